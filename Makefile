@@ -61,11 +61,12 @@ test-brokers: build
 
 check: lint test ## what a commit should pass
 
-lint: ## vet, staticcheck, formatting, dead code
+lint: ## vet, staticcheck, errcheck, formatting, dead code
 	go vet ./...
 	go vet -tags ostest,consoleload ./test/process ./test/chaos
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 	$(TOOL) staticcheck ./...
+	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload ./...
 	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet . && $$staticcheck .
 	@out=$$($(TOOL) deadcode -test -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 

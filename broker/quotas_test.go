@@ -185,7 +185,7 @@ func resetsConnections(t *testing.T, b *karsttest.Broker) bool {
 				return true
 			}
 			defer conn.Close()
-			go func() { conn.Read(make([]byte, 1)); reset <- struct{}{} }()
+			go func() { _, _ = conn.Read(make([]byte, 1)); reset <- struct{}{} }()
 		}
 		select {
 		case <-reset:

@@ -33,7 +33,7 @@ func producer(t *testing.T, o client.ProducerOptions) *client.Producer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { p.Close(context.Background()) })
+	t.Cleanup(func() { _ = p.Close(context.Background()) })
 	return p
 }
 

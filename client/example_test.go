@@ -19,7 +19,7 @@ func broker() (addr string, stop func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	return b.Addr(), func() { b.Shutdown(context.Background()) }
+	return b.Addr(), func() { _ = b.Shutdown(context.Background()) }
 }
 
 func ExampleProducer_Send() {
@@ -35,7 +35,7 @@ func ExampleProducer_Send() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer p.Close(ctx)
+	defer func() { _ = p.Close(ctx) }()
 
 	r := &client.Record{Topic: "orders", Key: []byte("customer-17"), Value: []byte(`{"amount": 120}`)}
 	if err := p.Send(ctx, r); err != nil { // returns once all in-sync replicas have it
@@ -178,7 +178,7 @@ func fill(ctx context.Context, addr, topic string, n int) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer p.Close(ctx)
+	defer func() { _ = p.Close(ctx) }()
 	for i := range n {
 		if err := p.Send(ctx, &client.Record{Topic: topic, Value: fmt.Append(nil, i)}); err != nil {
 			log.Fatal(err)

@@ -299,7 +299,7 @@ func TestAutoCreateIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer q.Close()
+	defer func() { _ = q.Close() }()
 	c, err := New(Options{Quorum: q, BrokerID: 1, Registry: registry}) // does not run: nothing is taken
 	if err != nil {
 		t.Fatal(err)

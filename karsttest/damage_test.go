@@ -99,7 +99,7 @@ func (r *rot) spoil(broker int32, how func(p []byte)) {
 	if err != nil {
 		r.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	p := make([]byte, 64<<10)
 	if _, err := f.ReadAt(p, 0); err != nil {
 		r.Fatal(err)

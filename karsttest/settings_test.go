@@ -324,7 +324,7 @@ func cutsOff(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 		}
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(time.Minute))
-		c.Write([]byte{byte(bytes >> 24), byte(bytes >> 16), byte(bytes >> 8), byte(bytes)})
+		_, _ = c.Write([]byte{byte(bytes >> 24), byte(bytes >> 16), byte(bytes >> 8), byte(bytes)})
 		_, err = c.Read(make([]byte, 1))
 		if n, ok := err.(net.Error); err == nil || ok && n.Timeout() {
 			t.Error("the connection stays open", err)

@@ -115,10 +115,10 @@ func (s *Server) tune(nc net.Conn) {
 		return
 	}
 	if n := s.opts.SendBufferBytes; n > 0 {
-		tcp.SetWriteBuffer(n)
+		_ = tcp.SetWriteBuffer(n)
 	}
 	if n := s.opts.ReceiveBufferBytes; n > 0 {
-		tcp.SetReadBuffer(n)
+		_ = tcp.SetReadBuffer(n)
 	}
 }
 

@@ -33,8 +33,8 @@ func startNoopServer(b *testing.B) (addr string, cpuNanos func() int64) {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() {
-		in.Close()
-		cmd.Wait()
+		_ = in.Close()
+		_ = cmd.Wait()
 	})
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {

@@ -81,7 +81,7 @@ func TestPartsOfBytesAndFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	var ranges []*osRange
 	var want [][]byte
 	for _, sizes := range [][]int{{100}, {sendfileBytes - 1}, {sendfileBytes}, {2 << 20}, {10, 70_000, 20, 1 << 20, 0}, {}, {30_000, 30_000, 30_000}} {

@@ -95,7 +95,7 @@ func BenchmarkWatchedWrite(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer d.Close()
+	defer func() { _ = d.Close() }()
 	p := make([]byte, 1024)
 	write := func(b *testing.B, f interface {
 		WriteAt([]byte, int64) (int, error)

@@ -68,7 +68,7 @@ func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
 	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 4))
 	fill(t, b, n)
 	f, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	p := &pauser{paused: make(chan struct{}), resume: make(chan struct{})}
 	first := start(t, b, Options{DB: db, Handle: insert, Extra: []kgo.Opt{kgo.WithHooks(p)}})
 	<-p.paused
@@ -99,9 +99,9 @@ func TestNoPartitionMovesWhileRecordsAreStored(t *testing.T) {
 	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 4))
 	fill(t, b, 40)
 	_, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	other, otherDB := newFakeDB()
-	defer otherDB.Close()
+	defer func() { _ = otherDB.Close() }()
 	p := &pauser{paused: make(chan struct{}), resume: make(chan struct{})}
 	defer close(p.resume)
 	start(t, b, Options{DB: db, Handle: func(ctx context.Context, tx *sql.Tx, records []*Record) error {
@@ -119,7 +119,7 @@ func TestSinkOutlivesBeingDropped(t *testing.T) {
 	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 1))
 	fill(t, b, 5)
 	f, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	reported := make(chan error, 100)
 	stop := start(t, b, Options{
 		DB: db, Handle: insert, Extra: []kgo.Opt{kgo.InstanceID("m")}, Report: func(err error) { reported <- err },
@@ -134,7 +134,8 @@ func TestSinkOutlivesBeingDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	select {
-	case <-reported:
+	case err := <-reported:
+		t.Log("reported:", err)
 	case <-time.After(20 * time.Second):
 		t.Fatal("no report:", stop())
 	}
@@ -148,7 +149,7 @@ func TestSinkOutlivesBeingDropped(t *testing.T) {
 func TestTableOfADeletedGroupEndsRun(t *testing.T) {
 	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 1))
 	f, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	f.offsets["sink/in/0"] = [2]int64{0, 1_000_000}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

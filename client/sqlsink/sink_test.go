@@ -21,7 +21,7 @@ func TestEveryRecordIsStoredOnce(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("in", 4), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
 	fill(t, b, n)
 	f, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	broken := errors.New("the process dies here")
 	var handled atomic.Int64
 	// Three processes in turn die in the middle of a transaction of the database; others run beside them and take over.
@@ -45,7 +45,7 @@ func TestEveryRecordIsStoredOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		cancel()
-		<-done
+		t.Log("the other sink ended with:", <-done)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -108,7 +108,7 @@ func insert(ctx context.Context, tx *sql.Tx, rs []*Record) error {
 // The client begins before it is handed to Run: what it is given meanwhile waits for it, and for the table.
 func TestNothingIsClaimedBeforeRun(t *testing.T) {
 	_, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	s, err := New(Options{Bootstrap: []string{"127.0.0.1:1"}, Topics: []string{"in"}, Group: "sink", DB: db, Handle: insert})
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func TestNothingIsClaimedBeforeRun(t *testing.T) {
 
 func TestZombieIsFenced(t *testing.T) {
 	_, db := newFakeDB()
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 	ctx, at := context.Background(), place{"t", 0}
 	s := store{table: "o", group: "g"}
 	do := func(f func(*sql.Tx) error) error { return inTx(ctx, db, f) }

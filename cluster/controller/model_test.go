@@ -46,10 +46,12 @@ func newWorld(t *rapid.T) *world {
 	for id := metadata.BrokerID(1); id <= brokers; id++ {
 		w.register(id, true)
 	}
-	w.apply(metadata.CreateTopic{
+	if err := w.apply(metadata.CreateTopic{
 		ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2, 3}, {2, 3}, {3}},
 		Configs: map[string]string{"min.insync.replicas": "2"},
-	})
+	}); err != nil {
+		t.Fatal(err)
+	}
 	return w
 }
 

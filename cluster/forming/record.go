@@ -165,7 +165,7 @@ func Load(files vfs.FS, dir string) (Record, bool, error) {
 	if err != nil {
 		return Record{}, false, err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, maxRecordBytes))
 	if err != nil {
 		return Record{}, false, err

@@ -187,7 +187,7 @@ func TestAnAnswerThatWaitsHoldsUpNobodyElse(t *testing.T) {
 		waiting <- err
 	}()
 	client := a.Client(2)
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	for i := range int32(3) {
 		resp, err := client.Call(within(t), beat(i))
 		if err != nil || resp.(*kmsg.HeartbeatResponse).ErrorCode != int16(i) {

@@ -54,7 +54,7 @@ func checkBolt(path string) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	if err := awaitLock(path, func() error { return vfs.LockShared(f) }); err != nil {
 		return err // bbolt locks the same way; what it is writing would look damaged
 	}

@@ -73,7 +73,7 @@ func flip(t testing.TB, path string, at int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	var b [1]byte
 	if _, err := f.ReadAt(b[:], at); err != nil {
 		t.Fatal(err)
@@ -144,7 +144,7 @@ func deleteEntries(t testing.TB, dir string, which func(i, last uint64) bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.Close()
+	defer func() { _ = s.Close() }()
 	last, err := s.LastIndex()
 	if err != nil {
 		t.Fatal(err)
@@ -329,25 +329,28 @@ func TestFirstStartCutOff(t *testing.T) {
 		return s
 	}
 	id := []byte("1-AAAAAAAAAAAAAAAAAAAABw\n")
-	for name, begin := range map[string]func(t *testing.T, dir string){
-		"nothing":          func(*testing.T, string) {},
-		"an empty log":     func(t *testing.T, dir string) { openStore(t, dir).Close() },
-		"an unfinished id": func(t *testing.T, dir string) { os.WriteFile(filepath.Join(dir, serverIDName+".tmp"), id[:5], 0o644) },
-		"log and id": func(t *testing.T, dir string) {
-			openStore(t, dir).Close()
-			os.WriteFile(filepath.Join(dir, serverIDName), id, 0o644)
+	for name, begin := range map[string]func(t *testing.T, dir string) error{
+		"nothing":      func(*testing.T, string) error { return nil },
+		"an empty log": func(t *testing.T, dir string) error { return openStore(t, dir).Close() },
+		"an unfinished id": func(t *testing.T, dir string) error {
+			return os.WriteFile(filepath.Join(dir, serverIDName+".tmp"), id[:5], 0o644)
 		},
-		"log, id and term": func(t *testing.T, dir string) {
+		"log and id": func(t *testing.T, dir string) error {
+			return errors.Join(openStore(t, dir).Close(), os.WriteFile(filepath.Join(dir, serverIDName), id, 0o644))
+		},
+		"log, id and term": func(t *testing.T, dir string) error {
 			s := openStore(t, dir)
-			s.SetUint64(termKey, 1)
-			s.Close()
-			os.WriteFile(filepath.Join(dir, serverIDName), id, 0o644)
+			return errors.Join(s.SetUint64(termKey, 1), s.Close(), os.WriteFile(filepath.Join(dir, serverIDName), id, 0o644))
 		},
-		"a file of no size": func(t *testing.T, dir string) { os.WriteFile(filepath.Join(dir, boltName), nil, 0o600) },
+		"a file of no size": func(t *testing.T, dir string) error {
+			return os.WriteFile(filepath.Join(dir, boltName), nil, 0o600)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			begin(t, dir)
+			if err := begin(t, dir); err != nil {
+				t.Fatal(err)
+			}
 			r := start(t, Options{Dir: dir})
 			r.create(t, 0, 1)
 			r.mustStop(t)
@@ -406,7 +409,7 @@ func TestMostlyFreeFileIsCompacted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.Close()
+	defer func() { _ = s.Close() }()
 	after, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)

@@ -345,7 +345,7 @@ func TestQueueIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer q.Close()
+	defer func() { _ = q.Close() }()
 	for n := 0; n < maxQueuedCommands; n += maxPackedCommands {
 		if err := q.queue.add(&proposal{commands: make([][]byte, maxPackedCommands)}); err != nil {
 			t.Fatal(err)
@@ -541,7 +541,7 @@ func BenchmarkRestart(b *testing.B) {
 	for n := range 200 {
 		var wg sync.WaitGroup
 		for i := range 100 {
-			wg.Go(func() { r.node.Load().Apply(metadata.Encode([]metadata.Command{topic(n*100 + i)}), 0).Error() })
+			wg.Go(func() { _ = r.node.Load().Apply(metadata.Encode([]metadata.Command{topic(n*100 + i)}), 0).Error() })
 		}
 		wg.Wait()
 	}

@@ -61,7 +61,7 @@ func batchesOf(t *testing.T, n int, epoch int32) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	var all []byte
 	for range n {
 		x := records(t, 1, 10)

@@ -258,7 +258,7 @@ func runTyped() int {
 		})
 	}
 	s.InTTY, s.ErrTTY, s.Out, s.Stderr = true, true, bufio.NewWriter(watch(os.Stdout)), watch(os.Stderr)
-	os.Setenv("NO_COLOR", "1")
+	_ = os.Setenv("NO_COLOR", "1")
 	return s.Exit(run(ctx, s, os.Args[1:]))
 }
 

@@ -22,7 +22,7 @@ func kafkaLogDir(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	z, err := gzip.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
 	status := make(chan int, 1)
 	go func() {
 		status <- s.Exit(run(t.Context(), s, []string{"produce", "t", "-b", b.Bootstrap()[0], "--timeout", "500ms"}))
-		r.Close()
+		_ = r.Close()
 	}()
 	if _, err := io.WriteString(w, "one\n"); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
 	for must(t, "", "consume", "t", "-s", "start", "-b", b.Bootstrap()[0]) == "" { // until it has arrived
 	}
 	b.Stop()
-	io.WriteString(w, "two\n")
+	_, _ = io.WriteString(w, "two\n")
 	for { // the reader stops reading once it has given up
 		if _, err := io.WriteString(w, "more\n"); err != nil {
 			break

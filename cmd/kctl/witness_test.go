@@ -85,7 +85,7 @@ func (w witness) background(line string) (interrupt func()) {
 	s, _, _ := testkit.Session("", nil)
 	done := make(chan error, 1)
 	go func() { done <- run(ctx, s, w.argv(line)) }()
-	return func() { cancel(); <-done }
+	return func() { cancel(); w.Log("interrupted:", <-done) }
 }
 
 func (w witness) file(text string) string {

@@ -21,7 +21,9 @@ func Reason(err error) string {
 		return "the name does not resolve: no name server answers"
 	}
 	// Some libraries keep only the text of an error.
-	is := func(target error) bool { return errors.Is(err, target) || strings.Contains(err.Error(), target.Error()) }
+	is := func(target error) bool {
+		return errors.Is(err, target) || strings.Contains(err.Error(), target.Error())
+	}
 	switch {
 	case is(syscall.ECONNREFUSED):
 		return "connection refused"

@@ -32,7 +32,7 @@ func table(t *testing.T) map[string]rule {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	rules := map[string]rule{}
 	for s := bufio.NewScanner(f); s.Scan(); {
 		line := s.Text()

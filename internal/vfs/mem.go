@@ -409,7 +409,7 @@ func (m *Mem) Lock(name string) (io.Closer, error) {
 	defer m.mu.Unlock()
 	key := filepath.Clean("/" + name)
 	if m.mu.locks[key] != 0 {
-		f.Close()
+		_ = f.Close()
 		return nil, pathError("flock", name, ErrLocked)
 	}
 	m.mu.seq++

@@ -30,7 +30,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		return nil, err
 	}
 	if err := ignoringEINTR(func() error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }); err != nil {
-		f.Close()
+		_ = f.Close()
 		if err == unix.EWOULDBLOCK {
 			err = ErrLocked
 		}

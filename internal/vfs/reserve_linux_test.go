@@ -12,7 +12,7 @@ func TestReserveTakesRoomAndLeavesTheSize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	blocks := func() int64 {
 		info, err := f.Sendfile().Stat()
 		if err != nil {
@@ -45,7 +45,7 @@ func TestOtherFileSystemsGainNothingFromReserving(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	if f.GainsFromReserve() {
 		t.Error("a file system that is neither ext4 nor XFS gets reservations")
 	}

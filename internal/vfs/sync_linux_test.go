@@ -14,7 +14,7 @@ func openOS(t *testing.T, name string, flag int) File {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { f.Close() })
+	t.Cleanup(func() { _ = f.Close() })
 	return f
 }
 

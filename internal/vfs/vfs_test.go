@@ -45,7 +45,7 @@ func get(t testing.TB, fsys FS, name string) string {
 		return "-"
 	}
 	must(t, err)
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	size, err := f.Size()
 	must(t, err)
 	b := make([]byte, size)
@@ -62,7 +62,7 @@ func TestMemBehavesLikeTheSystem(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer os.RemoveAll(root)
+		defer func() { _ = os.RemoveAll(root) }()
 		mem := NewMem(1)
 		if err := mem.MkdirAll(root, 0o755); err != nil {
 			t.Fatal(err)
@@ -97,7 +97,7 @@ func doStep(fsys FS, root string, step int, p, q string, off int64, n int) strin
 		if err != nil {
 			return errno(err)
 		}
-		defer f.Close()
+		defer func() { _ = f.Close() }()
 		data := bytes.Repeat([]byte{byte(n), byte(off)}, n)
 		done, err := f.Writev([][]byte{data[:n/3], data[n/3:]}, off)
 		if n%5 == 0 {
@@ -110,7 +110,7 @@ func doStep(fsys FS, root string, step int, p, q string, off int64, n int) strin
 		if err != nil {
 			return errno(err)
 		}
-		defer f.Close()
+		defer func() { _ = f.Close() }()
 		if info, err := fsys.Stat(path); err != nil || info.IsDir() {
 			return syscall.EISDIR.Error()
 		}
@@ -351,7 +351,7 @@ func TestWritevTakesMoreBuffersThanTheSystem(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "f")
 	f, err := OS().OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
 	must(t, err)
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	bufs := make([][]byte, 3000)
 	for i := range bufs {
 		bufs[i] = []byte(fmt.Sprint(i, ","))
@@ -414,7 +414,7 @@ func TestCloseNeverLetsAWriteReachAnotherFile(t *testing.T) {
 		f, err := OS().OpenFile(filepath.Join(dir, "victim"), os.O_CREATE|os.O_RDWR, 0o644)
 		must(t, err)
 		var wg sync.WaitGroup
-		wg.Go(func() { f.Close() })
+		wg.Go(func() { _ = f.Close() })
 		wg.Go(func() { _, _ = f.Writev([][]byte{[]byte("xx"), []byte("yy")}, 0) })
 		wg.Go(func() { _ = f.Sync() })
 		g, err := OS().OpenFile(filepath.Join(dir, fmt.Sprint("other", i)), os.O_CREATE|os.O_RDWR, 0o644)
@@ -423,14 +423,14 @@ func TestCloseNeverLetsAWriteReachAnotherFile(t *testing.T) {
 		if size, _ := g.Size(); size != 0 {
 			t.Fatal("the write went to another file")
 		}
-		g.Close()
+		_ = g.Close()
 	}
 }
 
 func BenchmarkWritev(b *testing.B) {
 	f, err := OS().OpenFile(filepath.Join(b.TempDir(), "f"), os.O_CREATE|os.O_RDWR, 0o644)
 	must(b, err)
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	one, two := [][]byte{make([]byte, 1024)}, [][]byte{make([]byte, 512), make([]byte, 512)}
 	b.Run("one", func(b *testing.B) {
 		b.ReportAllocs()

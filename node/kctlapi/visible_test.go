@@ -15,6 +15,7 @@ type denying map[string]acl.Operation
 func (d denying) Denied(op acl.Operation, _ acl.ResourceType, name string) bool {
 	return d[name] == op || d[name] == acl.All
 }
+
 func (d denying) May(op acl.Operation, t acl.ResourceType, name string) bool {
 	return !d.Denied(op, t, name)
 }

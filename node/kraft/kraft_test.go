@@ -43,7 +43,7 @@ func readFiles(t *testing.T, files map[string][]byte) (*State, error) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer f.Close()
+		defer func() { _ = f.Close() }()
 		if _, err := f.WriteAt(b, 0); err != nil {
 			t.Fatal(err)
 		}

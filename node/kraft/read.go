@@ -119,7 +119,7 @@ func eachBatch(fsys vfs.FS, path string, visit func(batch.Batch) error) (left in
 	if err != nil {
 		return 0, err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	if left, err = f.Size(); err != nil {
 		return 0, err
 	}

@@ -57,7 +57,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}}
 	trial.ctx, trial.cancel = context.WithCancel(context.Background())
 	trial.cancel() // a trial fetches no key set
-	defer trial.Close()
+	defer func() { _ = trial.Close() }()
 	for name, l := range ls.byName {
 		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {
 			continue

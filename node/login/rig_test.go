@@ -78,7 +78,7 @@ func start(t *testing.T, sets ...string) *broker {
 	}()
 	t.Cleanup(func() {
 		<-done
-		out.Close()
+		_ = out.Close()
 		if text := b.output(); err != nil || t.Failed() || strings.Contains(text, "canary") {
 			t.Errorf("Run returned %v; the logs, which must not show a password:\n%s", err, text)
 		}

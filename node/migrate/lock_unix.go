@@ -15,7 +15,7 @@ func hasRecordLock(fsys vfs.FS, path string) bool {
 	if err != nil {
 		return false
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	lock := syscall.Flock_t{Type: syscall.F_WRLCK}
 	file := f.Sendfile()
 	return file != nil && syscall.FcntlFlock(file.Fd(), syscall.F_GETLK, &lock) == nil && lock.Type != syscall.F_UNLCK

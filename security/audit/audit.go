@@ -68,8 +68,8 @@ type line struct {
 	Dropped int `json:"dropped,omitempty"` // the line stands for this many events of its class
 }
 
-// gaps counts dropped events. For changes it keeps the requests' names, so that nobody can hide what
-// kind of change was made by spending the budget first.
+// gaps counts dropped events. For changes it keeps the requests' names, so that nobody can hide
+// what kind of change was made by spending the budget first.
 type gaps map[string]int
 
 // Logger writes the audit log. A nil Logger records nothing.
@@ -140,7 +140,7 @@ func callKey(e Event) Event {
 	return e
 }
 
-// admit counts and charges an event. If it does not fit, admit names the account whose limit it met.
+// admit counts and charges an event, or names the account whose limit it met.
 func (l *Logger) admit(e Event) (account, bool) {
 	now, who := l.now(), accountOf(e)
 	everybody := account{class: who.class}

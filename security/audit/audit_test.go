@@ -79,7 +79,7 @@ func TestStalledAndFailingDiskDoesNotBlock(t *testing.T) {
 		if l.Lost() != maxOthers {
 			t.Errorf("%d events lost during the stall", l.Lost())
 		}
-		disk.Close()
+		_ = disk.Close()
 		if synctest.Wait(); l.Lost() < 2*maxOthers {
 			t.Errorf("%d events lost after the failure", l.Lost())
 		}

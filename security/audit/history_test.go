@@ -31,10 +31,14 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 }
 
 func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
-	for _, c := range []class{changes, {Change, true, true}, {Change, false, false}, {Login, true, false}, {Access, true, false}} {
+	for _, c := range []class{
+		changes, {Change, true, true}, {Change, false, false}, {Login, true, false}, {Access, true, false},
+	} {
 		var out bytes.Buffer
 		event := func(principal, request, resource string) Event {
-			return Event{Kind: c.kind, Allowed: c.allowed, Trial: c.trial, Principal: principal, Request: request, Resource: resource}
+			return Event{
+				Kind: c.kind, Allowed: c.allowed, Trial: c.trial, Principal: principal, Request: request, Resource: resource,
+			}
 		}
 		record(t, func() io.Writer { return &out }, func(l *Logger) {
 			for i := range 4000 { // 24 MiB

@@ -114,7 +114,7 @@ func TestLeaderWithADamagedOldBatchGivesWay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	if _, err := f.WriteAt([]byte{0x5a}, 250_000); err != nil {
 		t.Fatal(err)
 	}

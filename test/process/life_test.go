@@ -54,7 +54,7 @@ func TestPortZeroIsPrinted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer out.Close()
+	defer func() { _ = out.Close() }()
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -301,7 +301,7 @@ func tearTail(t *testing.T, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	batch := oneRecord(value(999, 200))
 	if _, err := f.Write(batch[:len(batch)/2]); err != nil {
 		t.Fatal(err)

@@ -103,7 +103,7 @@ func startProbe(t *testing.T, addr string) (end func()) {
 	}
 	warmUp, _ := stdout.ReadString(probeReady) // if it fails, Wait says so
 	return func() {
-		stdin.Close()
+		_ = stdin.Close()
 		report, _ := io.ReadAll(stdout)
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("small requests: %v\n%s%s", err, warmUp, report)

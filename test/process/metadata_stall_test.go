@@ -35,7 +35,8 @@ func TestOSStalledMetadataLog(t *testing.T) {
 	awaitKctl(t, c, "nothing to do", "doctor", "--only", "metadata-stalled,metadata-lag,broker-down")
 
 	c.MustKctl("config", "set", "broker", "default", "karst.metadata.stall.ms=10000")
-	defer hang("b").cmd.Process.Kill() // strace cannot detach from a process that exits in a delayed call
+	tracer := hang("b").cmd.Process
+	defer func() { _ = tracer.Kill() }() // strace cannot detach from a process that exits in a delayed call
 	testkit.Eventually(t, "the broker gives up", func() bool {
 		return strings.Contains(b.Log(), "did not end within 10s (the limit is karst.metadata.stall.ms)")
 	})

@@ -183,7 +183,7 @@ func (m *machines) launch(host string) {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	cmd := m.shell(host, "exec "+m.last[host])
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {

@@ -39,7 +39,7 @@ func attach(t *testing.T, b *proc.Broker, args ...string) *strace {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer said.Close()
+	defer func() { _ = said.Close() }()
 	s.cmd.Stderr = said
 	if err := s.cmd.Start(); err != nil {
 		t.Fatalf("strace (apt-get install strace): %v", err)

@@ -178,8 +178,8 @@ func syncTimes(dir string, n int) ([]time.Duration, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer os.Remove(f.Name())
-	defer f.Close()
+	defer func() { _ = os.Remove(f.Name()) }()
+	defer func() { _ = f.Close() }()
 	block := make([]byte, 4096)
 	var took []time.Duration
 	for range n {

@@ -69,7 +69,7 @@ func startDaemon(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	defer out.Close()
+	defer func() { _ = out.Close() }()
 	cmd := exec.Cmd{
 		Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: launch.Detached(),
 	}

@@ -92,7 +92,7 @@ func chownTree(dir string) error {
 	if err != nil {
 		return err
 	}
-	defer root.Close()
+	defer func() { _ = root.Close() }()
 	return fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.Type()&fs.ModeSymlink != 0 {
 			return err
@@ -118,7 +118,7 @@ func LockHolder(name string) (pid int, held bool) {
 	if err != nil {
 		return 0, false
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	lock := syscall.Flock_t{Type: syscall.F_WRLCK}
 	err = syscall.FcntlFlock(f.Fd(), syscall.F_GETLK, &lock)
 	return int(lock.Pid), err == nil && lock.Type != syscall.F_UNLCK && lock.Pid > 0

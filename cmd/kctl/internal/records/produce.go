@@ -121,7 +121,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	defer q.closeInput()
+	defer func() { _ = q.closeInput() }()
 	props, err := admin.LoadProperties(s, c)
 	if err != nil {
 		return err
@@ -188,7 +188,7 @@ func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 	}
 	src, err := openSource(s, c, &q)
 	if err != nil {
-		q.closeInput()
+		_ = q.closeInput()
 		return q, err
 	}
 	q.src = repeated(src, c.Int("repeat"))

@@ -23,7 +23,7 @@ func (s *Session) ReadText(file string) ([]byte, error) {
 		if err != nil {
 			return nil, exit.Usagef("%s", err)
 		}
-		defer f.Close()
+		defer func() { _ = f.Close() }()
 		in = f
 	}
 	b, err := io.ReadAll(io.LimitReader(in, MaxInputFile+1))

@@ -32,7 +32,7 @@ func (s *Session) AskNewPassword(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer term.Restore(int(in.Fd()), state)
+	defer func() { _ = term.Restore(int(in.Fd()), state) }()
 	terminal := term.NewTerminal(struct {
 		io.Reader
 		io.Writer

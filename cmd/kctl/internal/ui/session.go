@@ -87,7 +87,7 @@ func (s *Session) Paint(sgr, word string) string {
 
 // Exit prints an error and returns the status of the process.
 func (s *Session) Exit(err error) int {
-	s.Out.Flush()
+	_ = s.Out.Flush()                                                                      // a command that succeeds has called Flush; this is for one that failed
 	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the reader of stdout left, not a broker
 		return exit.OK
 	}
