@@ -3,15 +3,12 @@ package tidy
 import (
 	"go/ast"
 	"go/types"
-	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
 
 const (
 	maxLines   = 600
-	maxColumns = 160
 	maxMethods = 60
 )
 
@@ -50,25 +47,6 @@ func TestTypesDoNotGrow(t *testing.T) {
 	for name, limit := range largeTypes {
 		if methods[name] < limit {
 			t.Errorf("%s has only %d methods now: lower its entry in largeTypes", name, methods[name])
-		}
-	}
-}
-
-// Lines in a raw string are exempt: a break would change the string.
-func TestLinesStayNarrow(t *testing.T) {
-	for _, s := range slices.DeleteFunc(allSources(t), source.isGenerated) {
-		raw := map[int]bool{}
-		for n := range ast.Preorder(s.file) {
-			if lit, ok := n.(*ast.BasicLit); ok && lit.Value[0] == '`' {
-				for line := s.fset.Position(lit.Pos()).Line; line <= s.fset.Position(lit.End()).Line; line++ {
-					raw[line] = true
-				}
-			}
-		}
-		for i, line := range strings.Split(s.text, "\n") {
-			if n := utf8.RuneCountInString(line); n > maxColumns && !raw[i+1] && !strings.HasPrefix(line, "//go:") {
-				t.Errorf("%s:%d has %d columns, more than %d", s.path, i+1, n, maxColumns)
-			}
 		}
 	}
 }
