@@ -43,13 +43,14 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 	@VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' scripts/dist.sh
 
 # `make lint` vets. The tests of whole brokers run one package at a time, because some measure time.
+# Most of `make test` is compiling and linking, which a higher GOGC makes a fifth cheaper.
 TALLY   = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
 BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
 BESIDE  = $$(go list ./... | grep -vE '/test/(chaos|crash|powercut|process)$$')
 
 test: build ## the quick tests; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
-	@GOGC=400 $(TALLY) -short $(BESIDE)
+	@GOGC=800 $(TALLY) -short $(BESIDE)
 
 test-all: test-beside test-brokers ## also the slow tests, and those with processes, releases and root
 

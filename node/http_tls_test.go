@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/security/certs/certstest"
@@ -84,6 +85,7 @@ func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, parts := New(Options{Config: b}), &stages{fail: func(error) {}}
+	n.lobby = lobby.New(lobby.Options{})
 	n.certs = certs.NewWatcher(n.log, nil) // openMember has no other part either
 	if err := cmp.Or(openHTTPS(n), n.openConsole(t.Context(), parts)); err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ func ParseResource(args []string) (ops.Resource, []string, error) {
 		if args[0] != k.Word && args[0] != k.Word+"s" {
 			continue
 		}
-		r := ops.Resource{k.Kind, args[1]}
+		r := ops.Resource{Kind: k.Kind, Name: args[1]}
 		if k.Kind == kmsg.ConfigResourceTypeBroker {
 			if r.Name == "default" {
 				r.Name = ""

@@ -47,7 +47,9 @@ func writeBundle(s *ui.Session, c *cli.Context) error {
 	}{s.Build, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}, nil)
 	unreached := bundleCluster(s, c, b, chosen)
 	if unreached != nil { // its text may quote the client's settings
-		b.Missing = append(b.Missing, health.Gap{What: "the cluster", Why: "no broker could be asked; kctl has printed why"})
+		b.Missing = append(b.Missing, health.Gap{
+			What: "the cluster", Why: "no broker could be asked; the command has printed why",
+		})
 	}
 	if dir := c.String("data"); dir != "" {
 		files, err := listFiles(dir)

@@ -89,17 +89,17 @@ func parseResource(t acl.ResourceType, name string, prefix bool) aclrules.Resour
 		name = aclrules.Principal(name)
 	}
 	if stem, starred := strings.CutSuffix(name, acl.Wildcard); starred || prefix {
-		return aclrules.Resource{t, stem, acl.Prefixed}
+		return aclrules.Resource{Type: t, Name: stem, Pattern: acl.Prefixed}
 	}
-	return aclrules.Resource{t, name, acl.Literal}
+	return aclrules.Resource{Type: t, Name: name, Pattern: acl.Literal}
 }
 
 // allOf returns the pattern that covers every resource of a type.
 func allOf(t acl.ResourceType) aclrules.Resource {
 	if t == acl.Cluster {
-		return aclrules.Resource{t, acl.ClusterName, acl.Literal}
+		return aclrules.Resource{Type: t, Name: acl.ClusterName, Pattern: acl.Literal}
 	}
-	return aclrules.Resource{t, acl.Wildcard, acl.Literal}
+	return aclrules.Resource{Type: t, Name: acl.Wildcard, Pattern: acl.Literal}
 }
 
 // operationsOn returns the operations of --op and --role for a resource type.
