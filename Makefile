@@ -47,10 +47,12 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 TALLY   = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
 BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
 BESIDE  = $$(go list ./... | grep -vE '/test/(chaos|crash|powercut|process)$$')
+# The tests of share delivery would have the whole broker compiled a second time.
+QUICK   = $$(go list ./... | grep -vE '/test/(chaos|crash|groups|powercut|process)$$|/share/delivery$$')
 
 test: build ## the quick tests; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
-	@GOGC=800 $(TALLY) -short $(BESIDE)
+	@GOGC=800 $(TALLY) -short $(QUICK)
 
 test-all: test-beside test-brokers ## also the slow tests, and those with processes, releases and root
 

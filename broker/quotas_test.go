@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -197,6 +198,7 @@ func resetsConnections(t *testing.T, b *karsttest.Broker) bool {
 }
 
 func TestConnectionRates(t *testing.T) {
+	testkit.Slow(t)
 	for _, name := range []string{"ip=127.0.0.1", "max.connection.creation.rate", "listener.name.plaintext.max.connection.creation.rate"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

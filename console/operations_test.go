@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
@@ -34,6 +35,7 @@ func send(t *testing.T, client *kgo.Client, partition int32, value string) {
 }
 
 func TestConsoleWithABrokerAway(t *testing.T) {
+	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, settings(on, loopback)...)
 	client, u := connect(t, c.Bootstrap()), newUser(t, c.Broker(1))
 	create := kmsg.NewPtrCreateTopicsRequest()
@@ -179,6 +181,7 @@ func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
 
 // Together, these groups have more positions than the read model holds at once.
 func TestConsoleMeasuresManyWideGroups(t *testing.T) {
+	testkit.Slow(t)
 	const groups = 1010
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 500))...)
 	client := connect(t, b.Bootstrap())

@@ -186,6 +186,7 @@ var secured = []string{
 }
 
 func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
+	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, append(settings(secured...), karsttest.Topic("t", 3), karsttest.Topic("salaries", 1))...)
 	client := connect(t, c.Bootstrap())
 	admin := kadm.NewClient(client)

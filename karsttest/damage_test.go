@@ -168,6 +168,7 @@ func other(p kmsg.MetadataResponseTopicPartition) int32 {
 // A bit that flips in a closed segment, of a follower or of the leader: whoever has it gives its places up and gets the log
 // anew from the leader.
 func TestFlippedBitsHeal(t *testing.T) {
+	testkit.Slow(t)
 	r := newRot(t)
 	for _, who := range []string{"follower", "leader"} {
 		before := r.partition()

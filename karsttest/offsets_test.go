@@ -8,11 +8,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
 // Commits that later ones have replaced go from the disk while the broker runs, and the last ones are there after a restart.
 func TestOldCommitsGo(t *testing.T) {
+	testkit.Slow(t)
 	const partitions, rounds = 100, 600
 	b := karsttest.Start(t, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", partitions),
 		karsttest.Setting("offsets.topic.num.partitions", "1"), karsttest.Setting("offsets.topic.segment.bytes", "1048576"),

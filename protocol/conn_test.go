@@ -89,6 +89,7 @@ func TestProduceWithoutAcksHasNoAnswer(t *testing.T) {
 
 // A request that waits keeps its bytes while other requests come and go: they share buffers.
 func TestParkedRequestKeepsItsBytes(t *testing.T) {
+	testkit.Slow(t)
 	type held struct {
 		call *Call
 		req  *ProduceRequest
@@ -320,6 +321,7 @@ func TestRequestByteByByte(t *testing.T) {
 
 // Frames of all sizes, cut at any place, arrive whole: buffers are shared, left, grown and replaced on the way.
 func TestFramesOfAllSizes(t *testing.T) {
+	testkit.Slow(t)
 	for _, budget := range []int64{1, 100 << 10, 64 << 20} {
 		t.Run(fmt.Sprint("budget ", budget), func(t *testing.T) {
 			sums := make(chan uint32, 10000)

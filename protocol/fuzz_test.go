@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // Frames as clients send them, without the size: kcat (librdkafka) asking for versions, an old client's metadata, and
@@ -150,6 +152,7 @@ func FuzzRequest(f *testing.F) {
 
 // Arrays that claim billions, and arrays of the smallest elements there are, in every request and version.
 func TestHostileBodiesDoNotAllocate(t *testing.T) {
+	testkit.Slow(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	const size = 16 << 10
 	fills := map[string][]byte{}

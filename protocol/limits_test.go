@@ -45,6 +45,7 @@ func TestIdleConnectionIsClosedBusyOneIsNot(t *testing.T) {
 
 // A client that asks and never reads is cut off; until then it costs its requests in flight and no one else anything.
 func TestClientThatDoesNotReadIsCutOff(t *testing.T) {
+	testkit.Slow(t)
 	big := kmsg.NewPtrMetadataResponse()
 	name := string(bytes.Repeat([]byte("x"), 30_000))
 	big.ClusterID = &name

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -333,6 +334,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 
 // Three hundred partitions with a limit of 256 descriptors for the whole process.
 func TestDescriptorLimitIsNotReached(t *testing.T) {
+	testkit.Slow(t)
 	var old unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)

@@ -118,6 +118,7 @@ func (b *brokers) missing(known []Member) (addrs []string) {
 // TestHealedCutHealsGossip: a cut outlasts the time for which the dead are remembered. Afterwards nobody would dial them
 // again, if those that should be there were not.
 func TestHealedCutHealsGossip(t *testing.T) {
+	testkit.Slow(t)
 	all := &brokers{addrs: map[int32]string{}}
 	var members []*running
 	var networks []*network

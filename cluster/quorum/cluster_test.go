@@ -351,6 +351,7 @@ func TestEveryNodeProposes(t *testing.T) {
 
 // TestBarrierOutlastsABrokenConnection: a node that starts waits for the log like this, while others may be starting too.
 func TestBarrierOutlastsABrokenConnection(t *testing.T) {
+	testkit.Slow(t)
 	var broken atomic.Int32
 	tr := begin(t, shape{nodes: 3, tune: func(q *Quorum) {
 		forward := q.o.Network.Forward

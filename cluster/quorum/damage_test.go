@@ -374,6 +374,7 @@ func TestVotedWithoutEntriesIsDamage(t *testing.T) {
 }
 
 func TestMostlyFreeFileIsCompacted(t *testing.T) {
+	testkit.Slow(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, boltName)
 	s, err := openBoltStore(path)

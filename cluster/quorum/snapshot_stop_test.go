@@ -1,8 +1,13 @@
 package quorum
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
 
 func TestStopSparesTheNextStartALongReplay(t *testing.T) {
+	testkit.Slow(t)
 	dir := t.TempDir()
 	for _, step := range []struct{ from, to, inSnapshot int }{
 		{0, 1, 0}, {1, stopSnapshotCommands, stopSnapshotCommands}, {stopSnapshotCommands, stopSnapshotCommands + 1, stopSnapshotCommands},

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -63,6 +64,7 @@ func TestQuorumAliasShowsEveryBroker(t *testing.T) {
 }
 
 func TestTransactionsAlias(t *testing.T) {
+	testkit.Slow(t)
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
 	hang(t, b.Bootstrap()[0], "t", 0)
 	openTxn(t, b, "pay-3")

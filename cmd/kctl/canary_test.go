@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/certs"
 )
 
@@ -55,6 +56,7 @@ func TestSecretsOfWrongSettingsStayHidden(t *testing.T) {
 
 // TestPasswordsAppearNowhere gives a broker secrets in every way, uses them rightly and wrongly, and searches all output.
 func TestPasswordsAppearNowhere(t *testing.T) {
+	testkit.Slow(t)
 	w, data, dir := witness{T: t}, t.TempDir(), t.TempDir()
 	must(t, "", "cluster", "certs", "127.0.0.1", "--dir", dir)
 	pair, err := certs.ReadKeyPair([]byte(fileText(t, dir+"/127.0.0.1/listener.pem")), "", "")

@@ -9,11 +9,13 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
 // TestCommandsOfTheDocsRun runs the shell blocks of pages, and their staging, against a broker.
 func TestCommandsOfTheDocsRun(t *testing.T) {
+	testkit.Slow(t)
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```|<!-- staging:\n(.*?)-->")
 	for page, prelude := range map[string]string{
 		"groups.md": "", "compatibility.md": "",

@@ -101,6 +101,7 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 
 // A monitoring user may neither read topics nor describe transactional ids.
 func TestHangingTransactionsAreToldFromLiveOnesUnderACLs(t *testing.T) {
+	testkit.Slow(t)
 	s := startSecured(t, t.TempDir(), "transaction.partition.verification.enable=false")
 	s.says("topic create t -p 2", 0)
 	s.says("user create monitor --password-file "+s.file("pw"), 0)

@@ -11,10 +11,12 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // TestManPagesSayWhatTheHelpSays: every command has a page with its flags and examples, in macros that man(7) knows.
 func TestManPagesSayWhatTheHelpSays(t *testing.T) {
+	testkit.Slow(t)
 	dir := filepath.Join(t.TempDir(), "man1")
 	if _, stderr, status := execute(t, "", "man", "--dir", dir); status != 0 {
 		t.Fatal(stderr)

@@ -10,10 +10,12 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
 func TestCommandsSeeARunningMove(t *testing.T) {
+	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3)
 	w := newWitness(t, c.Bootstrap()[0])
 	w.says("topic create big small --assignments 0:1", 0)

@@ -25,6 +25,7 @@ import (
 	"github.com/karstlog/karst"
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // secured is a broker with an authorizer. Its witness uses the PLAINTEXT listener, where everybody is a super user.
@@ -341,6 +342,7 @@ func TestEveryMechanismLogsIn(t *testing.T) {
 
 // A user with the usual rights on one topic and one group has none on the cluster, and may not read settings.
 func TestCommandsNeedOnlyTheirOwnRights(t *testing.T) {
+	testkit.Slow(t)
 	s := startSecured(t, t.TempDir())
 	s.says("topic create b", 0)
 	s.says("user create app --password-file "+s.file("pw"), 0)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -69,6 +70,7 @@ func TestTransactionsAreListedAndAborted(t *testing.T) {
 
 // TestHangingTransactionIsFoundAndAborted makes one that no coordinator knows, which takes a broker that does not ask.
 func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
+	testkit.Slow(t)
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
 	hang(t, b.Bootstrap()[0], "t", 0)
 	at := func(args ...string) (int, string) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // crowd is the members of one group.
@@ -99,6 +100,7 @@ var manyGroups = flag.Int("groups", 30, "groups of TestManyLargeGroupsStayStable
 // TestManyLargeGroupsStayStable has many groups of 1,000 members join, beat and commit on one broker: nobody is expelled, no
 // group goes through a round that no member asked for, and one member that leaves moves its own group only.
 func TestManyLargeGroupsStayStable(t *testing.T) {
+	testkit.Slow(t)
 	groups, members := *manyGroups, 1000
 	if testing.Short() || raceEnabled {
 		groups, members = 20, 200

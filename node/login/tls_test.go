@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"software.sslmate.com/src/go-pkcs12"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
@@ -112,6 +113,7 @@ func TestSlowHandshakesDelayNobody(t *testing.T) {
 }
 
 func TestRenewalKeepsConnections(t *testing.T) {
+	testkit.Slow(t)
 	store, trust := certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, ca.CertPEM)
 	b := start(t, "listener.name.ssl.ssl.keystore.location="+store, "listener.name.ssl.ssl.truststore.location="+trust,
 		"ssl.client.auth=required", "ssl.allow.dn.changes=true", "ssl.allow.san.changes=true")

@@ -18,6 +18,7 @@ const (
 )
 
 func TestPolicyIsKafkasOrKeepsEverything(t *testing.T) {
+	testkit.Slow(t)
 	own := func(s ...string) func(*kafka) { return func(k *kafka) { k.set(ofTopic, "t", s...) } }
 	for name, c := range map[string]struct {
 		kafka   func(*kafka)

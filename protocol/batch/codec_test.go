@@ -14,6 +14,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 	"pgregory.net/rapid"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // noise is n bytes that hardly compress.
@@ -28,6 +30,7 @@ func noise(n int) []byte {
 }
 
 func TestCodecsGiveBackWhatTheyTook(t *testing.T) {
+	testkit.Slow(t)
 	text := bytes.Repeat([]byte("some text that repeats, more or less; "), 40000)
 	for i := range text {
 		text[i] += byte(i >> 12 & 1)
@@ -73,6 +76,7 @@ func TestWhatWePackIsReadByOtherImplementations(t *testing.T) {
 }
 
 func TestUnpackersTakeWhatOtherClientsWrite(t *testing.T) {
+	testkit.Slow(t)
 	src := slices.Concat(noise(70000), bytes.Repeat([]byte("text "), 500000))
 	want := func(name string, c Codec, packed []byte) {
 		t.Helper()
@@ -232,6 +236,7 @@ func codecOf(name string) Codec {
 const bombBudget = 84 << 20
 
 func TestBombsAreRefusedInLittleMemory(t *testing.T) {
+	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
 	for name, bomb := range bombs(128 << 20) {
 		c := codecOf(name)
@@ -301,6 +306,7 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 
 // A payload within the limit is admitted however large it is, in the memory of a piece.
 func TestLargePayloadWithinTheLimitStreams(t *testing.T) {
+	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
 	const size = 100 << 20
 	for name, c := range map[string]Codec{"lz4": LZ4, "gzip": Gzip} {

@@ -3,6 +3,8 @@ package batch
 import (
 	"runtime"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // cold is what f allocates when the pools are empty.
@@ -32,6 +34,7 @@ func hugeRecord(t *testing.T, c Codec) Batch {
 }
 
 func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
+	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
 	if n := AdmitBytes(one, open()); n != 0 {
 		t.Errorf("%d bytes for an uncompressed batch", n)

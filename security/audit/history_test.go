@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
@@ -31,6 +33,7 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 }
 
 func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
+	testkit.Slow(t)
 	for _, c := range []class{
 		changes, {Change, true, true}, {Change, false, false}, {Login, true, false}, {Access, true, false},
 	} {

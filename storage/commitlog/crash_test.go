@@ -296,6 +296,7 @@ func powerCuts(t failer, seed uint64, crashes, steps int) {
 // The process ends at every single operation that changes the disk, by a kill or by a power cut, during normal work,
 // during recovery and during a clean stop.
 func TestCrashAtEveryOperation(t *testing.T) {
+	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
 		for _, disk := range []bool{false, true} {
 			t.Run(fmt.Sprintf("power=%v disk=%v", power, disk), func(t *testing.T) {
