@@ -14,7 +14,7 @@ export GOFLAGS := $(filter-out $(SHARED_FLAGS),$(shell go env GOFLAGS)) $(SHARED
 
 SEEDS ?= 3000
 
-.PHONY: all build man run cluster dist test test-all test-beside test-brokers check lint race fuzz
+.PHONY: all build man run cluster dist test test-all test-slow test-brokers check lint race fuzz
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
 .PHONY: consoleload ostest bench interop packagingtest generate clean
 
@@ -42,22 +42,24 @@ DIST ?= dist
 dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, the Helm chart, checksums
 	@VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' scripts/dist.sh
 
-# `make lint` vets. The tests of whole brokers run one package at a time, because some measure time.
-# Most of `make test` is compiling and linking, which a higher GOGC makes a fifth cheaper.
-TALLY   = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
+# `make lint` vets.
+TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
+# Some tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
-BESIDE  = $$(go list ./... | grep -vE '/test/(chaos|crash|powercut|process)$$')
-# The tests of share delivery would have the whole broker compiled a second time.
-QUICK   = $$(go list ./... | grep -vE '/test/(chaos|crash|groups|powercut|process)$$|/share/delivery$$')
+# These two are quick to run, but would have the whole broker compiled once more.
+HEAVY = ./group/share/delivery ./test/groups
+QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
+SLOW  = $(sort $(dir $(shell grep -lE 'testkit.Slow|testing.Short' $(wildcard $(QUICK:=/*_test.go)))))
 
+# Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
 test: build ## the quick tests; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
 	@GOGC=800 $(TALLY) -short $(QUICK)
 
-test-all: test-beside test-brokers ## also the slow tests, and those with processes, releases and root
+test-all: test test-slow test-brokers ## also the slow tests, and those with processes, releases and root
 
-test-beside: build
-	@$(TALLY) $(BESIDE)
+test-slow: build
+	@$(TALLY) $(SLOW) $(HEAVY)
 
 test-brokers: build
 	@$(TALLY) -p 1 $(BROKERS)
