@@ -59,7 +59,7 @@ func TestAdmitRefusesWhatIsNotExactlyOneBatch(t *testing.T) {
 		"null": nil, "no bytes": {}, "truncated": one[:len(one)-1], "only a length": one[:12], "two batches": append(slices.Clone(one), one...),
 		"magic 1": v1, "magic 0": clientFile(t, "java-v0-gzip-20"), "batch and message": append(slices.Clone(one), v1...),
 	} {
-		t.Run(name, func(t *testing.T) { refused[*InvalidError](t, set, open()) })
+		t.Run(name, func(t *testing.T) { _ = refused[*InvalidError](t, set, open()) })
 	}
 }
 
@@ -74,7 +74,7 @@ func TestAdmitTellsDamage(t *testing.T) {
 	} {
 		c := slices.Clone(one)
 		f(c)
-		t.Run(name, func(t *testing.T) { refused[*CorruptError](t, c, open()) })
+		t.Run(name, func(t *testing.T) { _ = refused[*CorruptError](t, c, open()) })
 	}
 	c := slices.Clone(one)
 	c[posMagic] = 3
@@ -99,7 +99,7 @@ func TestAdmitHoldsTheHeaderAgainstItself(t *testing.T) {
 			"codec 7":                   func(b Batch) { b[posAttrs+1] |= 7 },
 			"sequence missing":          func(b Batch) { b[posPID] = 0; b[posPEpoch] = 0 },
 		} {
-			t.Run(fmt.Sprint(name, headerOnly), func(t *testing.T) { refused[*InvalidError](t, change(three, f), r) })
+			t.Run(fmt.Sprint(name, headerOnly), func(t *testing.T) { _ = refused[*InvalidError](t, change(three, f), r) })
 		}
 		noEpoch := change(three, func(b Batch) { b[posPID] = 0; putInt32(b[posSeq:], 0) })
 		if _, err := Admit(noEpoch, r); err != ErrProducerEpoch {
@@ -145,10 +145,10 @@ func TestAdmitRefusesWrongRecordsWithEveryCodec(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				refused[*InvalidError](t, withPayload(one, c, packed), open())
+				_ = refused[*InvalidError](t, withPayload(one, c, packed), open())
 				r := open()
 				r.Producer, r.Target = false, LZ4
-				refused[*InvalidError](t, withPayload(one, c, packed), r)
+				_ = refused[*InvalidError](t, withPayload(one, c, packed), r)
 			})
 		}
 	}
@@ -168,7 +168,7 @@ func TestRecordAcrossPiecesIsHeldToTheSameRules(t *testing.T) {
 	wantSame(t, records(t, withPayload(one, LZ4, shred(one.Payload()))), records(t, one))
 	for name, hex := range badRecords {
 		t.Run(name, func(t *testing.T) {
-			refused[*InvalidError](t, withPayload(one, LZ4, shred(unhex(t, hex))), open())
+			_ = refused[*InvalidError](t, withPayload(one, LZ4, shred(unhex(t, hex))), open())
 		})
 	}
 	long := build(t, BuilderOptions{}, clientRecords(2, 300)...)
@@ -183,8 +183,8 @@ func TestRecordAcrossPiecesIsHeldToTheSameRules(t *testing.T) {
 func TestAdmitRefusesGarbageOfEveryCodec(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	for _, c := range allCodecs[1:] {
-		refused[*InvalidError](t, withPayload(one, c, []byte("this is not compressed at all, I am afraid")), open())
-		refused[*InvalidError](t, withPayload(one, c, nil), open())
+		_ = refused[*InvalidError](t, withPayload(one, c, []byte("this is not compressed at all, I am afraid")), open())
+		_ = refused[*InvalidError](t, withPayload(one, c, nil), open())
 		whole, _ := Compress(nil, c, 0, build(t, BuilderOptions{}, some(50)...).Payload())
 		for n := range whole {
 			fifty := change(one, func(b Batch) { putInt32(b[posCount:], 50); putInt32(b[posLast:], 49) })
@@ -233,9 +233,9 @@ func TestAdmitBoundsTimestamps(t *testing.T) {
 		r.HeaderOnly = headerOnly
 		admit(t, build(t, BuilderOptions{}, at(hour), at(-2*hour)), r)
 		admit(t, build(t, BuilderOptions{}, Record{Timestamp: -1}), r)
-		refused[*TimestampError](t, build(t, BuilderOptions{}, at(hour+time.Millisecond)), r)
-		refused[*TimestampError](t, build(t, BuilderOptions{}, at(-2*hour-time.Millisecond)), r)
-		refused[*TimestampError](t, build(t, BuilderOptions{}, Record{Timestamp: 0}), r)
+		_ = refused[*TimestampError](t, build(t, BuilderOptions{}, at(hour+time.Millisecond)), r)
+		_ = refused[*TimestampError](t, build(t, BuilderOptions{}, at(-2*hour-time.Millisecond)), r)
+		_ = refused[*TimestampError](t, build(t, BuilderOptions{}, Record{Timestamp: 0}), r)
 	}
 	r.HeaderOnly = false
 	e := refused[*TimestampError](t, build(t, BuilderOptions{}, at(0), at(2*hour), at(0), at(3*hour)), r)
@@ -312,7 +312,7 @@ func TestRepackedBatchMustFitToo(t *testing.T) {
 	sent := build(t, BuilderOptions{Codec: Zstd}, clientRecords(2, 300)...)
 	r := open()
 	r.Producer, r.Target, r.MaxBytes = false, None, len(sent)+10
-	refused[*TooLargeError](t, sent, r)
+	_ = refused[*TooLargeError](t, sent, r)
 }
 
 func TestHeaderOnlyDoesNotLookAtRecords(t *testing.T) {

@@ -55,11 +55,11 @@ func TestParseControlToleratesUnknownTypesAndLaterVersions(t *testing.T) {
 		t.Error(kind, epoch, err)
 	}
 	_, _, err = ParseControl(build(t, o, Record{Key: []byte{0, 0, 0, 1}, Value: []byte{0, 0}}))
-	wantError[*InvalidError](t, err)
+	_ = wantError[*InvalidError](t, err)
 	_, _, err = ParseControl(build(t, o, Record{Key: []byte{0}}))
-	wantError[*InvalidError](t, err)
+	_ = wantError[*InvalidError](t, err)
 	_, _, err = ParseControl(build(t, BuilderOptions{}, Record{}))
-	wantError[*InvalidError](t, err)
+	_ = wantError[*InvalidError](t, err)
 }
 
 func TestBatchesOfOtherClientsAreRead(t *testing.T) {
@@ -98,8 +98,8 @@ func TestNextStopsAtWhatIsNotABatch(t *testing.T) {
 		c := slices.Clone(one)
 		break_(c)
 		_, _, err := Next(c)
-		wantError[*CorruptError](t, err)
-		wantError[*CorruptError](t, Batch(c).Check())
+		_ = wantError[*CorruptError](t, err)
+		_ = wantError[*CorruptError](t, Batch(c).Check())
 	}
 }
 
@@ -108,7 +108,7 @@ func TestCheckFindsEveryFlippedBitUnderTheCRC(t *testing.T) {
 	for i := posCRC * 8; i < len(one)*8; i++ {
 		c := slices.Clone(one)
 		c[i/8] ^= 1 << (i % 8)
-		wantError[*CorruptError](t, c.Check())
+		_ = wantError[*CorruptError](t, c.Check())
 	}
 	c := slices.Clone(one)
 	c.SetBaseOffset(77)
@@ -156,9 +156,9 @@ func TestBuilderKeepsOffsetsOfRecords(t *testing.T) {
 	if err := w.Append(rs[1]); err != nil {
 		t.Fatal(err)
 	}
-	wantError[*InvalidError](t, w.Append(rs[0]))
+	_ = wantError[*InvalidError](t, w.Append(rs[0]))
 	_, err := w.Build()
-	wantError[*InvalidError](t, err)
+	_ = wantError[*InvalidError](t, err)
 }
 
 func TestBuilderStopsAtMaxBytes(t *testing.T) {
@@ -172,7 +172,7 @@ func TestBuilderStopsAtMaxBytes(t *testing.T) {
 		if err == nil {
 			_, err = w.Build()
 		}
-		wantError[*TooLargeError](t, err)
+		_ = wantError[*TooLargeError](t, err)
 	}
 }
 

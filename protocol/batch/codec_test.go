@@ -139,7 +139,7 @@ func TestLZ4FramesThatJavaCannotReadAreRefused(t *testing.T) {
 		"no end mark": good[:len(good)-4],
 	} {
 		_, err := Decompress(nil, LZ4, f, 0)
-		t.Run(name, func(t *testing.T) { wantError[*InvalidError](t, err) })
+		t.Run(name, func(t *testing.T) { _ = wantError[*InvalidError](t, err) })
 	}
 }
 
@@ -170,7 +170,7 @@ func TestSnappyRefusesTheRepeatsOfS2(t *testing.T) {
 		t.Fatal("the example is not S2:", err)
 	}
 	_, err := Decompress(nil, Snappy, block, 0)
-	wantError[*InvalidError](t, err)
+	_ = wantError[*InvalidError](t, err)
 }
 
 // allocated is how many bytes f asks for.
@@ -244,7 +244,7 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 		r := open()
 		r.MaxDecompressedBytes = 64 << 20
 		t.Run("admit "+name, func(t *testing.T) {
-			n := allocated(func() { refused[*InvalidError](t, b, r) })
+			n := allocated(func() { _ = refused[*InvalidError](t, b, r) })
 			if n > bombBudget {
 				t.Errorf("%d KiB allocated", n>>10)
 			}
@@ -255,7 +255,7 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 				if rd.Reset(b) == nil && rd.Next() {
 					t.Error("there is no record of that size")
 				}
-				wantError[*InvalidError](t, rd.Err())
+				_ = wantError[*InvalidError](t, rd.Err())
 				rd.Close()
 			})
 			if n > bombBudget {
@@ -333,7 +333,7 @@ func TestLimitIsExact(t *testing.T) {
 			t.Error(c, err)
 		}
 		_, err := Decompress(nil, c, packed, 199999)
-		wantError[*InvalidError](t, err)
+		_ = wantError[*InvalidError](t, err)
 	}
 }
 

@@ -78,7 +78,7 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 	}
 	n = cold(func() {
 		_, err := DownConvert(nil, b, 1, DownOptions{MaxBytes: 1000, WholeFirst: true, MaxRecordBytes: 1 << 20})
-		wantError[*TooLargeError](t, err)
+		_ = wantError[*TooLargeError](t, err)
 	})
 	if n > few {
 		t.Errorf("conversion for a consumer: %d KiB allocated", n>>10)
@@ -91,7 +91,7 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 	r.MaxRecordBytes = 1 << 20
 	n = cold(func() {
 		_, err := AdmitLegacy(set, r)
-		wantError[*TooLargeError](t, err)
+		_ = wantError[*TooLargeError](t, err)
 	})
 	if n > few {
 		t.Errorf("conversion for a producer: %d KiB allocated", n>>10)

@@ -175,11 +175,11 @@ func TestDownConvertKeepsWrappersWhole(t *testing.T) {
 func TestDownConvertCannotGiveZstd(t *testing.T) {
 	z := build(t, BuilderOptions{Codec: Zstd, BaseOffset: 4}, some(4)...)
 	_, err := DownConvert(nil, z, 1, DownOptions{})
-	wantError[*UnsupportedCodecError](t, err)
+	_ = wantError[*UnsupportedCodecError](t, err)
 	before := build(t, BuilderOptions{}, some(4)...)
 	wantSame(t, down(t, slices.Concat(before, z), 1, DownOptions{}), down(t, before, 1, DownOptions{}))
 	_, err = DownConvert(nil, change(before, func(b Batch) { b[posMagic] = 1 }), 1, DownOptions{})
-	wantError[*CorruptError](t, err)
+	_ = wantError[*CorruptError](t, err)
 }
 
 func TestDownConvertSkipsBatchesThatCompactionEmptied(t *testing.T) {

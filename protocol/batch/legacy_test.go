@@ -116,7 +116,7 @@ func TestSetOfThreeMessagesKeepsThreeOffsetsAndChecksEachCRC(t *testing.T) {
 		}
 		c := slices.Clone(set)
 		c[i] ^= 1
-		refusedLegacy[*CorruptError](t, c, open())
+		_ = refusedLegacy[*CorruptError](t, c, open())
 	}
 }
 
@@ -159,7 +159,7 @@ func TestBatchInOldRequestIsAdmittedAsOne(t *testing.T) {
 		t.Error(a)
 	}
 	two := append(unhex(t, oneRecordHex), message(1, 0, 0, nil, nil)...)
-	refusedLegacy[*InvalidError](t, two, open())
+	_ = refusedLegacy[*InvalidError](t, two, open())
 }
 
 func TestAdmitLegacyRefusesMixtures(t *testing.T) {
@@ -186,7 +186,7 @@ func TestAdmitLegacyRefusesMixtures(t *testing.T) {
 		"key of -2":          resum(v1, func(e []byte) { e[legacyV1Key+3] = 0xfe }),
 		"value short":        resum(v1, func(e []byte) { e[len(e)-2] = 0 }),
 	} {
-		t.Run(name, func(t *testing.T) { refusedLegacy[*InvalidError](t, set, open()) })
+		t.Run(name, func(t *testing.T) { _ = refusedLegacy[*InvalidError](t, set, open()) })
 	}
 	for name, set := range map[string][]byte{
 		"inner CRC":    wrap(t, gzip1, 0, append(slices.Clone(v1[:len(v1)-1]), 'z')),
@@ -195,7 +195,7 @@ func TestAdmitLegacyRefusesMixtures(t *testing.T) {
 		"v1 below 22":  resum(v0, func(e []byte) { e[posMagic] = 1 }),
 		"inner size 3": wrap(t, gzip1, 0, resum(v1, func(e []byte) { putInt32(e[posSize:], 3) })),
 	} {
-		t.Run(name, func(t *testing.T) { refusedLegacy[*CorruptError](t, set, open()) })
+		t.Run(name, func(t *testing.T) { _ = refusedLegacy[*CorruptError](t, set, open()) })
 	}
 	// magic 0 had absolute offsets inside, whatever they are
 	v0b := message(0, 99, -1, nil, []byte("b"))
@@ -231,9 +231,9 @@ func TestRulesOfTheTopicHoldForMessageSets(t *testing.T) {
 	}
 	r = open()
 	r.MaxBytes = 20
-	refusedLegacy[*TooLargeError](t, plain, r)
+	_ = refusedLegacy[*TooLargeError](t, plain, r)
 	r.MaxBytes = 60 // each entry fits, the batch does not
-	refusedLegacy[*TooLargeError](t, plain, r)
+	_ = refusedLegacy[*TooLargeError](t, plain, r)
 
 	r = &Rules{Producer: true, LogAppendTime: true, Now: start + 1000}
 	a := admitLegacy(t, plain, r)
@@ -269,7 +269,7 @@ func TestOldLZ4FramesHaveTheWrongChecksum(t *testing.T) {
 		t.Error("a right checksum in magic 0 is refused")
 	}
 	bad := resum(now, func(e []byte) { e[slices.Index(e, 0x82)] = 0x1a })
-	refusedLegacy[*InvalidError](t, bad, open())
+	_ = refusedLegacy[*InvalidError](t, bad, open())
 }
 
 func (e entry) offset() int64 { return int64(binary.BigEndian.Uint64(e)) }

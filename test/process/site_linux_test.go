@@ -42,9 +42,7 @@ type siteOptions struct {
 
 func newSite(t *testing.T, o siteOptions) *site {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		testkit.Unable(t, "namespaces need root")
-	}
+	testkit.NeedsRoot(t) // for namespaces
 	for _, program := range []string{"ip", "nsenter", "unshare", "setpriv"} {
 		if _, err := exec.LookPath(program); err != nil {
 			testkit.Unable(t, "%v", err)
