@@ -46,6 +46,7 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 	binary := b.path(t.pkg + ".test")
 	if _, err := os.Stat(binary); err != nil {
 		compile := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.path("overlay.json"), "-o", binary, t.pkg)
+		compile.Env = append(os.Environ(), "GOGC=800") // compiles faster
 		if out, err := compile.CombinedOutput(); err != nil {
 			return "", fmt.Errorf("does not compile: %w\n%s", err, tail(out))
 		}
