@@ -49,6 +49,7 @@ type cellOptions struct {
 	disk   bool
 	racks  bool          // each broker has its own, and clients are sent to them
 	lease  replica.Lease // of broker 1
+	fetch  replica.FetchSettings
 }
 
 type cellNode struct {
@@ -104,7 +105,7 @@ func (n *cellNode) start() {
 		lease = n.c.o.lease
 	}
 	n.set = replica.NewSet(replica.Options{
-		Registry: n.counts, Lease: lease,
+		Registry: n.counts, Lease: lease, Fetch: n.c.o.fetch,
 		BrokerID: n.id, Dirs: n.dirs, Logger: slog.New(slog.DiscardHandler),
 		Subscribe:   func() replica.Subscription { return n.c.subscribe() },
 		Incarnation: func() uuid.UUID { return inc }, Dial: n.c.dial, MaxLag: n.c.o.maxLag, RackAware: n.c.o.racks,

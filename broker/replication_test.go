@@ -355,9 +355,12 @@ func TestDamagedLeaderGivesUpAndIsMadeAnew(t *testing.T) {
 // A replica that is being added is slowed by the quotas of either side; those in sync are not.
 func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
 	for _, side := range []string{"leader", "follower"} {
-		c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+		// The first fetch is never delayed, so it must not be able to bring everything.
+		c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
 		c.topic("t", map[string]string{side + ".replication.throttled.replicas": "*"}, 1, 2)
-		c.mustCommit(1, "t", 10)
+		for range 20 {
+			c.mustCommit(1, "t", 10)
+		}
 		slow := metadata.Resource{Type: metadata.ResourceBroker}
 		c.apply(metadata.SetConfigs{Resource: slow, Set: map[string]string{side + ".replication.throttled.rate": "1"}})
 		c.change("t", func(ch *metadata.PartitionChange) {
@@ -366,8 +369,8 @@ func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
 		for range 20 {
 			c.mustCommit(1, "t", 10)
 		}
-		if l, _ := c.nodes[3].dirs.Get(tp("t")); l.End() == 210 {
-			t.Errorf("%s: the throttled replica has it all", side)
+		if l, _ := c.nodes[3].dirs.Get(tp("t")); l.End() >= 200 {
+			t.Errorf("%s: the throttled replica has caught up", side)
 		}
 		c.apply(metadata.SetConfigs{Resource: slow, Delete: []string{side + ".replication.throttled.rate"}})
 		c.untilISR("t", 1, 2, 3)
