@@ -85,8 +85,8 @@ type check struct {
 	tests
 }
 
-// byPackage groups the checks, the largest group first. Those of one package run one after the other,
-// because its tests may use the same ports.
+// byPackage groups the checks, the largest group first. Those of one package run one after the
+// other, because its tests may use the same ports.
 func byPackage(mutants []mutant) [][]check {
 	groups := map[string][]check{}
 	for _, m := range mutants {
