@@ -48,8 +48,8 @@ TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
 BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
 # Each of these compiles or links the whole broker once more. `make test` may take 250 CPU-seconds
 # more than the build, and has room for only a few such packages.
-HEAVY = ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops ./node/login \
-	./node/migrate ./test/groups \
+HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \
+	./node/login ./node/migrate ./test/groups \
 	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch servecmd)
 QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
 SLOW  = $(sort $(dir $(shell grep -lE 'testkit.Slow|testing.Short' $(wildcard $(QUICK:=/*_test.go)))))
