@@ -73,6 +73,7 @@ func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 			return err
 		}
 	}
+	m.ids.dropBelow(next) // after a kill midway, this start's block lies within the distance
 	return nil
 }
 
