@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/security/dial"
 )
 
 const DefaultBootstrap = "localhost:9092"
@@ -215,18 +216,7 @@ func bootstrap(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
 			given = []string{text}
 		}
 	}
-	var seeds []string
-	for _, g := range given {
-		for _, seed := range strings.Split(g, ",") {
-			if seed = strings.TrimSpace(seed); seed == "" {
-				continue
-			}
-			if _, rest, ok := strings.Cut(seed, "://"); ok { // PLAINTEXT://host:port, as a broker prints it
-				seed = rest
-			}
-			seeds = append(seeds, seed)
-		}
-	}
+	seeds := dial.Seeds(strings.Join(given, ","))
 	if len(seeds) == 0 {
 		return nil, exit.Usagef("--bootstrap-server names no broker")
 	}

@@ -3,128 +3,99 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
-	"net/http"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/sasl"
-	"github.com/twmb/franz-go/pkg/sasl/oauth"
-	"golang.org/x/oauth2"
-	"golang.org/x/oauth2/clientcredentials"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/security/dial"
 )
 
-const (
-	oauthPrefix   = "sasl.oauthbearer."
-	issuerTimeout = 10 * time.Second
-)
-
-// oauthBearer returns a mechanism that gets a current token for each login, so that a long command outlives the first token.
-func (p *Properties) oauthBearer(jaas map[string]string) (sasl.Mechanism, error) {
-	token, err := p.tokenSource(jaas)
+// addOAuth adds the token, or the way to get one, configured as for Kafka's Java client or for librdkafka.
+func (p *Properties) addOAuth(login dial.Settings, jaas map[string]string) (err error) {
+	addRenamed(login, dial.ExtensionName, jaas, "extension_")
+	if reference := p.tokenReference(); reference != "" {
+		if login[dial.Token], err = p.resolve(dial.Token, reference); login[dial.Token] == "" {
+			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
+		}
+		return nil
+	}
+	if p.Values[dial.TokenEndpoint] == "" {
+		addRenamed(login, dial.ClaimName, jaas, "unsecuredLoginStringClaim_")
+		return nil
+	}
+	secret, err := p.secret(dial.ClientSecret)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if _, err := token(); err != nil { // fail here and not in the client's retries
-		return nil, err
-	}
-	return oauth.Oauth(func(context.Context) (oauth.Auth, error) {
-		t, err := token()
-		return oauth.Auth{Token: t, Extensions: withPrefix(jaas, "extension_")}, err
-	}), nil
+	login[dial.TokenEndpoint] = p.Values[dial.TokenEndpoint]
+	login[dial.ClientID] = cmp.Or(p.Values[dial.ClientID], jaas["clientId"])
+	login[dial.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
+	login[dial.Scope] = cmp.Or(p.Values[dial.Scope], jaas["scope"])
+	// As in Java, the issuer's trust store is named inside the JAAS line.
+	trust, err := (&Properties{Values: jaas, getenv: p.getenv}).plainTLS()
+	addRenamed(login, dial.OAuthPrefix, trust, "")
+	return err
 }
 
-func (p *Properties) tokenSource(jaas map[string]string) (func() (string, error), error) {
-	endpoint := p.Values[oauthPrefix+"token.endpoint.url"]
-	switch claims := withPrefix(jaas, "unsecuredLoginStringClaim_"); {
-	case p.Values[oauthPrefix+"token"] != "":
-		return p.storedToken(p.Values[oauthPrefix+"token"]), nil
-	case strings.HasPrefix(endpoint, "file:"):
-		return p.storedToken("@" + strings.TrimPrefix(strings.TrimPrefix(endpoint, "file:"), "//")), nil
-	case endpoint != "":
-		return p.issuedToken(endpoint, jaas)
-	case len(claims) > 0:
-		return func() (string, error) { return unsecuredToken(claims) }, nil
+// addRenamed copies the options that start with a prefix, under another prefix.
+func addRenamed(to dial.Settings, toPrefix string, options map[string]string, prefix string) {
+	for name, value := range options {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			to[toPrefix+rest] = value
+		}
 	}
-	return nil, exit.Usagef("sasl.mechanism=OAUTHBEARER needs sasl.oauthbearer.token or sasl.oauthbearer.token.endpoint.url")
 }
 
-// storedToken reads the token again for each login. It keeps the last one if that fails, since the file may be a pipe.
-func (p *Properties) storedToken(reference string) func() (string, error) {
+// tokenReference is the token itself, @FILE or env:NAME. It is empty if tokens are issued or made.
+func (p *Properties) tokenReference() string {
+	if file, ok := strings.CutPrefix(p.Values[dial.TokenEndpoint], "file:"); ok {
+		return cmp.Or(p.Values[dial.Token], "@"+strings.TrimPrefix(file, "//"))
+	}
+	return p.Values[dial.Token]
+}
+
+// oauthBearer gets the first token at once, so that a failure shows here and not in the client's retries.
+func (p *Properties) oauthBearer(login dial.Settings) (sasl.Mechanism, error) {
+	if first := login[dial.Token]; first != "" {
+		return login.Bearer(p.storedTokens(first)), nil
+	}
+	tokens, err := login.Tokens()
+	if err != nil {
+		return nil, asUsage(err)
+	}
+	tokens = withAdvice(tokens)
+	_, err = tokens(context.Background())
+	return login.Bearer(tokens), err
+}
+
+// storedTokens reads the token again for each login. It keeps the last one if that fails, since the
+// file may be a pipe.
+func (p *Properties) storedTokens(first string) dial.Tokens {
 	var last atomic.Pointer[string]
-	return func() (string, error) {
-		token, err := p.resolve(oauthPrefix+"token", reference)
-		if token != "" {
+	last.Store(&first)
+	return func(context.Context) (string, error) {
+		if token, _ := p.resolve(dial.Token, p.tokenReference()); token != "" {
 			last.Store(&token)
 		}
-		if t := last.Load(); t != nil {
-			return *t, nil
-		}
-		return "", cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
+		return *last.Load(), nil
 	}
 }
 
-// issuedToken uses the client credentials grant, configured as for Kafka's Java client or for librdkafka.
-func (p *Properties) issuedToken(endpoint string, jaas map[string]string) (func() (string, error), error) {
-	value := func(name string) string { return p.Values[oauthPrefix+name] }
-	secret, err := p.resolve(oauthPrefix+"client.secret", value("client.secret"))
-	if err != nil {
-		return nil, err
-	}
-	grant := clientcredentials.Config{
-		TokenURL: endpoint, ClientID: cmp.Or(value("client.id"), jaas["clientId"]), ClientSecret: cmp.Or(secret, jaas["clientSecret"]),
-		Scopes: strings.Fields(cmp.Or(value("scope"), jaas["scope"])),
-	}
-	if grant.ClientID == "" {
-		return nil, exit.Usagef("sasl.oauthbearer.token.endpoint.url needs sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret")
-	}
-	// As in Java, the issuer's trust store is named inside the JAAS line.
-	trust, err := (&Properties{Values: jaas, getenv: p.getenv}).TLSConfig()
-	if err != nil {
-		return nil, err
-	}
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: trust, DisableKeepAlives: true}
-	client := &http.Client{Timeout: issuerTimeout, Transport: transport}
-	source := grant.TokenSource(context.WithValue(context.Background(), oauth2.HTTPClient, client))
-	return func() (string, error) {
-		token, err := source.Token()
-		if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the body may repeat the secret
+func withAdvice(tokens dial.Tokens) dial.Tokens {
+	return func(ctx context.Context) (string, error) {
+		token, err := tokens(ctx)
+		if refusal, ok := errors.AsType[*dial.RefusedError](err); ok {
 			return "", &exit.Error{
-				Status: exit.Denied, Text: strings.TrimSpace("the token endpoint answered " + refusal.Response.Status + " " + refusal.ErrorCode),
+				Status: exit.Denied, Text: refusal.Error(),
 				Advice: "check the URL, the client id, the client secret and the scope",
 			}
 		}
 		if err != nil {
-			return "", &exit.Error{Text: "cannot get a token", Err: err, Advice: "check sasl.oauthbearer.token.endpoint.url"}
+			return "", &exit.Error{Text: "cannot get a token", Err: err, Advice: "check " + dial.TokenEndpoint}
 		}
-		return token.AccessToken, nil
-	}, nil
-}
-
-// unsecuredToken builds the unsigned JWT of Kafka's default login handler, which is meant for development.
-func unsecuredToken(texts map[string]string) (string, error) {
-	now := time.Now()
-	claims := map[string]any{"iat": now.Unix(), "exp": now.Add(time.Hour).Unix()}
-	for name, value := range texts {
-		claims[name] = value
+		return token, nil
 	}
-	body, err := json.Marshal(claims)
-	encode := base64.RawURLEncoding.EncodeToString
-	return encode([]byte(`{"alg":"none"}`)) + "." + encode(body) + ".", err
-}
-
-// withPrefix returns the options that start with prefix, under their remaining names.
-func withPrefix(options map[string]string, prefix string) map[string]string {
-	found := map[string]string{}
-	for name, value := range options {
-		if rest, ok := strings.CutPrefix(name, prefix); ok {
-			found[rest] = value
-		}
-	}
-	return found
 }

@@ -5,18 +5,19 @@ import (
 	"crypto/tls"
 	"errors"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/security/dial"
 )
 
 // Properties are client properties as Kafka's and librdkafka's clients name them.
@@ -132,25 +133,61 @@ func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) 
 
 const setupTimeout = "socket.connection.setup.timeout.ms"
 
-func (p *Properties) protocol() string {
-	return strings.ToUpper(cmp.Or(p.Values["security.protocol"], "PLAINTEXT"))
+func (p *Properties) protocol() string { return dial.Settings(p.Values).SecurityProtocol() }
+
+// NewProperties wraps properties that do not come from the connection flags, such as a mirror's.
+func NewProperties(s *ui.Session, values map[string]string) *Properties {
+	return &Properties{Values: values, getenv: s.Getenv, file: values}
+}
+
+// Plain returns the protocol, TLS and SASL as values that a broker can use: it reads the stores,
+// JAAS text, files and variables that the properties name. The address is not among them.
+func (p *Properties) Plain() (dial.Settings, error) {
+	plain := dial.Settings{dial.Protocol: p.protocol()}
+	withTLS, withSASL, err := plain.Layers()
+	if err != nil {
+		return nil, asUsage(err)
+	}
+	if withTLS {
+		secure, err := p.plainTLS()
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(plain, secure)
+	}
+	if withSASL {
+		login, err := p.plainLogin()
+		if err != nil {
+			return nil, err
+		}
+		if _, err := login.SASL(); err != nil {
+			return nil, asUsage(err)
+		}
+		maps.Copy(plain, login)
+	}
+	maps.DeleteFunc(plain, func(_, value string) bool { return value == "" })
+	return plain, nil
+}
+
+func asUsage(err error) error {
+	if err == nil {
+		return nil
+	}
+	return exit.Usagef("%s", err)
 }
 
 // security returns the TLS settings, if any, and the SASL option.
-func (p *Properties) security() (*tls.Config, []kgo.Opt, error) {
-	protocol := p.protocol()
-	var secure *tls.Config
-	var err error
-	switch protocol {
-	case "PLAINTEXT", "SASL_PLAINTEXT":
-	case "SSL", "SASL_SSL":
+func (p *Properties) security() (secure *tls.Config, _ []kgo.Opt, _ error) {
+	withTLS, withSASL, err := dial.Settings(p.Values).Layers()
+	if err != nil {
+		return nil, nil, asUsage(err)
+	}
+	if withTLS {
 		if secure, err = p.TLSConfig(); err != nil {
 			return nil, nil, err
 		}
-	default:
-		return nil, nil, exit.Usagef("security.protocol=%s: want PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", protocol)
 	}
-	if !strings.HasPrefix(protocol, "SASL_") {
+	if !withSASL {
 		return secure, nil, nil
 	}
 	mechanism, err := p.sasl()
@@ -158,6 +195,20 @@ func (p *Properties) security() (*tls.Config, []kgo.Opt, error) {
 }
 
 func (p *Properties) sasl() (kgo.Opt, error) {
+	login, err := p.plainLogin()
+	if err != nil {
+		return nil, err
+	}
+	if login[dial.Mechanism] == "OAUTHBEARER" {
+		m, err := p.oauthBearer(login)
+		return kgo.SASL(m), err
+	}
+	m, err := login.SASL()
+	return kgo.SASL(m), asUsage(err)
+}
+
+// plainLogin gathers the login from the sasl.* properties and from JAAS.
+func (p *Properties) plainLogin() (dial.Settings, error) {
 	user, err := p.secret("sasl.username")
 	if err != nil {
 		return nil, err
@@ -176,33 +227,17 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 			return nil, err
 		}
 	}
-	user, password = cmp.Or(user, jaas["username"]), cmp.Or(password, jaas["password"])
+	login := dial.Settings{dial.Protocol: p.protocol(), dial.Mechanism: mechanism}
 	if mechanism == "OAUTHBEARER" {
-		m, err := p.oauthBearer(jaas)
-		return kgo.SASL(m), err
+		return login, p.addOAuth(login, jaas)
 	}
-	if mechanism == "GSSAPI" {
-		return nil, exit.Usagef("sasl.mechanism=GSSAPI: Kerberos is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or PLAIN")
-	}
-	if p.Values["sasl.jaas.config"] != "" && (user == "" || password == "") {
+	user, password = cmp.Or(user, jaas["username"]), cmp.Or(password, jaas["password"])
+	if mechanism != "GSSAPI" && p.Values["sasl.jaas.config"] != "" && (user == "" || password == "") {
 		return nil, exit.Usagef("sasl.jaas.config needs both username=... and password=...")
 	}
-	if user == "" {
-		return nil, exit.Usagef("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)", p.Values["security.protocol"])
-	}
-	isToken := strings.EqualFold(cmp.Or(p.Values["sasl.tokenauth"], jaas["tokenauth"]), "true")
-	login := scram.Auth{User: user, Pass: password, IsToken: isToken}
-	switch mechanism {
-	case "PLAIN":
-		return kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()), nil
-	case "SCRAM-SHA-256":
-		return kgo.SASL(login.AsSha256Mechanism()), nil
-	case "SCRAM-SHA-512":
-		return kgo.SASL(login.AsSha512Mechanism()), nil
-	case "":
-		return nil, exit.Usagef("sasl.mechanism is missing: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")
-	}
-	return nil, exit.Usagef("sasl.mechanism=%s: want PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", mechanism)
+	login[dial.Username], login[dial.Password] = user, password
+	login[dial.TokenAuth] = cmp.Or(p.Values[dial.TokenAuth], jaas["tokenauth"])
+	return login, nil
 }
 
 // needsJAASFile is false if the properties say how to get a token, or for Kerberos, which is refused.
@@ -210,8 +245,7 @@ func (p *Properties) needsJAASFile(mechanism string) bool {
 	if mechanism != "OAUTHBEARER" {
 		return mechanism != "GSSAPI"
 	}
-	return p.Values[oauthPrefix+"token"]+p.Values[oauthPrefix+"client.id"] == "" &&
-		!strings.HasPrefix(p.Values[oauthPrefix+"token.endpoint.url"], "file:")
+	return p.tokenReference()+p.Values[dial.ClientID] == ""
 }
 
 // isReference reports whether a secret is given as @FILE or env:NAME.

@@ -18,24 +18,34 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/security/certs"
+	"github.com/karstlog/karst/security/dial"
 )
 
 // TLSConfig builds the client's TLS settings from the ssl.* properties.
 func (p *Properties) TLSConfig() (*tls.Config, error) {
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.Values["ssl.server.name"]}
+	plain, err := p.plainTLS()
+	if err != nil {
+		return nil, err
+	}
+	c, err := plain.TLS()
+	return c, asUsage(err)
+}
+
+// plainTLS reads the stores that the ssl.* properties name.
+func (p *Properties) plainTLS() (dial.Settings, error) {
 	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
 		if t := p.Values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
 			return nil, exit.Usagef("%s=%s: want PEM, JKS or PKCS12", kind, t)
 		}
 	}
-	if err := cmp.Or(p.addTrust(c), p.addCertificate(c)); err != nil {
-		return nil, err
+	s := dial.Settings{dial.ServerName: p.Values[dial.ServerName], dial.Verification: p.Values[dial.Verification]}
+	if algorithm, set := p.Values[dial.HostCheck]; set {
+		s[dial.HostCheck] = cmp.Or(algorithm, dial.NoHostCheck) // Java's and librdkafka's way to say it
 	}
-	p.verification(c)
-	return c, nil
+	return s, cmp.Or(p.addTrust(s), p.addCertificate(s))
 }
 
-func (p *Properties) addTrust(c *tls.Config) error {
+func (p *Properties) addTrust(s dial.Settings) error {
 	data, from, err := p.store("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
 	if err != nil || from == "" {
 		return err
@@ -48,14 +58,11 @@ func (p *Properties) addTrust(c *tls.Config) error {
 	if err != nil {
 		return exit.Usagef("%s: %s (the password of a Java store is ssl.truststore.password)", from, err)
 	}
-	c.RootCAs = x509.NewCertPool()
-	for _, a := range authorities {
-		c.RootCAs.AddCert(a)
-	}
+	s.Trust(authorities)
 	return nil
 }
 
-func (p *Properties) addCertificate(c *tls.Config) error {
+func (p *Properties) addCertificate(s dial.Settings) error {
 	data, from, err := p.store("ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.keystore.location")
 	if err != nil || from == "" {
 		return err
@@ -73,8 +80,7 @@ func (p *Properties) addCertificate(c *tls.Config) error {
 	if err != nil {
 		return exit.Usagef("%s: %s (the passwords are ssl.keystore.password and ssl.key.password)", from, err)
 	}
-	c.Certificates = []tls.Certificate{*pair}
-	return nil
+	return asUsage(s.Present(pair))
 }
 
 // store reads the first property that is set and returns its name, or "". inline holds PEM text, the others name files.
@@ -115,25 +121,4 @@ func (l *Client) SecurityAdvice(err error) string {
 			"; set the listener's protocol, and any client certificate, with -X or --command-config"
 	}
 	return ""
-}
-
-// verification loosens the checks as far as the properties say: an empty endpoint identification algorithm drops the
-// comparison of host names and keeps the chain, as in Kafka's clients.
-func (p *Properties) verification(c *tls.Config) {
-	algorithm, set := p.Values["ssl.endpoint.identification.algorithm"]
-	chain := !strings.EqualFold(p.Values["enable.ssl.certificate.verification"], "false")
-	c.InsecureSkipVerify = !chain
-	if !chain || !set || algorithm != "" && algorithm != "none" {
-		return
-	}
-	c.InsecureSkipVerify = true
-	roots := c.RootCAs
-	c.VerifyConnection = func(cs tls.ConnectionState) error {
-		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		for _, i := range cs.PeerCertificates[1:] {
-			o.Intermediates.AddCert(i)
-		}
-		_, err := cs.PeerCertificates[0].Verify(o)
-		return err
-	}
 }

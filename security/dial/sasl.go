@@ -1,0 +1,126 @@
+package dial
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+	"golang.org/x/oauth2"
+	"golang.org/x/oauth2/clientcredentials"
+)
+
+const (
+	issuerTimeout = 10 * time.Second
+	mechanisms    = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+)
+
+// SASL returns the mechanism of the login.
+func (s Settings) SASL() (sasl.Mechanism, error) {
+	name := strings.ToUpper(s[Mechanism])
+	login := scram.Auth{User: s[Username], Pass: s[Password], IsToken: strings.EqualFold(s[TokenAuth], "true")}
+	switch {
+	case name == "OAUTHBEARER":
+		tokens, err := s.Tokens()
+		return s.Bearer(tokens), err
+	case name == "GSSAPI":
+		return nil, errors.New(
+			"sasl.mechanism=GSSAPI: Kerberos is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or PLAIN")
+	case login.User == "":
+		return nil, fmt.Errorf("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)",
+			s[Protocol])
+	case name == "PLAIN":
+		return plain.Auth{User: login.User, Pass: login.Pass}.AsMechanism(), nil
+	case name == "SCRAM-SHA-256":
+		return login.AsSha256Mechanism(), nil
+	case name == "SCRAM-SHA-512":
+		return login.AsSha512Mechanism(), nil
+	case name == "":
+		return nil, errors.New("sasl.mechanism is missing: " + mechanisms)
+	}
+	return nil, fmt.Errorf("sasl.mechanism=%s: want %s", name, mechanisms)
+}
+
+// Tokens returns a current OAuth token. It is safe for concurrent use.
+type Tokens func(context.Context) (string, error)
+
+// Bearer is OAUTHBEARER. It gets a token for each login, so that a client outlives the first one.
+func (s Settings) Bearer(tokens Tokens) sasl.Mechanism {
+	extensions := s.under(ExtensionName)
+	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+		token, err := tokens(ctx)
+		return oauth.Auth{Token: token, Extensions: extensions}, err
+	})
+}
+
+// Tokens returns the source of tokens that the settings describe.
+func (s Settings) Tokens() (Tokens, error) {
+	switch token, claims := s[Token], s.under(ClaimName); {
+	case token != "":
+		return func(context.Context) (string, error) { return token, nil }, nil
+	case s[TokenEndpoint] != "":
+		return s.issuedTokens()
+	case len(claims) > 0:
+		return func(context.Context) (string, error) { return unsecuredToken(claims) }, nil
+	}
+	return nil, errors.New("sasl.mechanism=OAUTHBEARER needs " + Token + " or " + TokenEndpoint)
+}
+
+// RefusedError is a token endpoint's refusal, without its body, which may repeat the secret.
+type RefusedError struct{ Status, Code string }
+
+func (e *RefusedError) Error() string {
+	return strings.TrimSpace("the token endpoint answered " + e.Status + " " + e.Code)
+}
+
+// issuedTokens uses the client credentials grant, and keeps a token until it is about to expire.
+func (s Settings) issuedTokens() (Tokens, error) {
+	if s[ClientID] == "" {
+		return nil, errors.New(TokenEndpoint + " needs " + ClientID + " and " + ClientSecret)
+	}
+	trust, err := s.under(OAuthPrefix).TLS()
+	if err != nil {
+		return nil, err
+	}
+	grant := &clientcredentials.Config{
+		TokenURL: s[TokenEndpoint], ClientID: s[ClientID], ClientSecret: s[ClientSecret], Scopes: strings.Fields(s[Scope]),
+	}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: trust, DisableKeepAlives: true}
+	client := &http.Client{Timeout: issuerTimeout, Transport: transport}
+	var last atomic.Pointer[oauth2.Token]
+	return func(ctx context.Context) (string, error) {
+		if token := last.Load(); token.Valid() {
+			return token.AccessToken, nil
+		}
+		token, err := grant.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
+		if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+			return "", &RefusedError{Status: refusal.Response.Status, Code: refusal.ErrorCode}
+		}
+		if err != nil {
+			return "", err
+		}
+		last.Store(token)
+		return token.AccessToken, nil
+	}, nil
+}
+
+// unsecuredToken builds the unsigned JWT that Kafka's default login handler makes for development.
+func unsecuredToken(texts Settings) (string, error) {
+	now := time.Now()
+	claims := map[string]any{"iat": now.Unix(), "exp": now.Add(time.Hour).Unix()}
+	for name, value := range texts {
+		claims[name] = value
+	}
+	body, err := json.Marshal(claims)
+	encode := base64.RawURLEncoding.EncodeToString
+	return encode([]byte(`{"alg":"none"}`)) + "." + encode(body) + ".", err
+}

@@ -1,0 +1,130 @@
+package dial
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// A mirror's settings go into the metadata log, and from there into snapshots and backups. Each
+// secret is therefore sealed with AES-256-GCM under a key that only the brokers' own settings hold.
+//
+// The seal also covers the setting's name and every other setting of the connection. Otherwise a
+// user who may alter a mirror could have its password sent to another address, to a server with
+// another authority, or in the clear. This is a stored format: a sealed value is sealPrefix, then
+// nonce, ciphertext and tag in base64.
+
+const (
+	sealPrefix = "sealed:1:"
+	// minKeyLength keeps out passwords, which could be guessed from a backup.
+	minKeyLength = 32
+	makeKey      = "make one with `openssl rand -base64 32`, set it as karst.mirror.key on all brokers " +
+		"and restart them"
+)
+
+// Seal returns the stored settings with the changes applied and their secrets sealed. stored is nil
+// for a new mirror, and an empty value removes a setting. It refuses a result that makes no client.
+func Seal(key string, stored, changes Settings) (Settings, error) {
+	next := Settings{}
+	maps.Copy(next, stored)
+	maps.Copy(next, changes)
+	maps.DeleteFunc(next, func(_, value string) bool { return value == "" })
+
+	// Secrets that stay need not open, so that a change of filters works on a broker without the key.
+	kept := slices.DeleteFunc(next.secrets(), func(name string) bool { return changes[name] != "" })
+	switch same := slices.Equal(stored.binding(""), next.binding("")); {
+	case !same && len(kept) > 0:
+		return nil, fmt.Errorf("the address or another setting of the connection changes, so give %s again",
+			strings.Join(kept, " and "))
+	case len(kept) > 0 && len(kept) == len(next.secrets()):
+		return next, nil
+	}
+	plain := maps.Clone(next)
+	for _, name := range kept {
+		var err error
+		if plain[name], err = stored.open(key, name); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := plain.Options(); err != nil {
+		return nil, err
+	}
+	for _, name := range plain.secrets() {
+		aead, err := newCipher(key, name)
+		if err != nil {
+			return nil, err
+		}
+		sealed := aead.Seal(nil, nil, []byte(plain[name]), plain.binding(name))
+		next[name] = sealPrefix + base64.RawStdEncoding.EncodeToString(sealed)
+	}
+	return next, nil
+}
+
+// Open returns stored settings with their secrets readable. Without secrets it needs no key.
+func Open(key string, stored Settings) (Settings, error) {
+	plain := maps.Clone(stored)
+	for _, name := range stored.secrets() {
+		var err error
+		if plain[name], err = stored.open(key, name); err != nil {
+			return nil, err
+		}
+	}
+	return plain, nil
+}
+
+func (s Settings) open(key, name string) (string, error) {
+	if key == "" {
+		return "", fmt.Errorf("%s is sealed, and this broker has no karst.mirror.key; set the key of the other brokers", name)
+	}
+	aead, err := newCipher(key, name)
+	if err != nil {
+		return "", err
+	}
+	text, ok := strings.CutPrefix(s[name], sealPrefix)
+	sealed, err := base64.RawStdEncoding.DecodeString(text)
+	if !ok || err != nil {
+		return "", fmt.Errorf("%s is not a sealed value; give it again with `kctl mirror alter`", name)
+	}
+	secret, err := aead.Open(nil, nil, sealed, s.binding(name))
+	if err != nil {
+		return "", fmt.Errorf("%s does not open with this broker's karst.mirror.key; "+
+			"set the same key on all brokers, or give the secret again with `kctl mirror alter`", name)
+	}
+	return string(secret), nil
+}
+
+// binding encodes a secret's name and the settings that decide who gets to see it.
+func (s Settings) binding(secret string) []byte {
+	b := fmt.Appendf(nil, "%d:%s", len(secret), secret)
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		if IsSetting(name) && !IsSecret(name) {
+			b = fmt.Appendf(b, "%d:%s%d:%s", len(name), name, len(s[name]), s[name])
+		}
+	}
+	return b
+}
+
+func newCipher(key, secret string) (cipher.AEAD, error) {
+	switch {
+	case key == "":
+		return nil, errors.New(secret + " is a secret, and the brokers have no key to seal it; " + makeKey)
+	case len(key) < minKeyLength:
+		return nil, fmt.Errorf("karst.mirror.key is shorter than %d characters; %s", minKeyLength, makeKey)
+	}
+	derived, err := hkdf.Key(sha256.New, []byte(key), nil, "karst.mirror.key", 32)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(derived)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
+}

@@ -1,0 +1,174 @@
+// Package dial makes a Kafka client's TLS and SASL options from plain values, and seals the secrets
+// among them.
+//
+// A broker gets these values in a request, so none of them names a file or a variable: kctl reads
+// key stores, JAAS files and config providers, and passes on what they hold.
+package dial
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Settings are client properties by name. Those that are not about the connection are ignored.
+type Settings map[string]string
+
+// The names of the settings.
+const (
+	Bootstrap = "bootstrap.servers"
+	Protocol  = "security.protocol"
+
+	Mechanism = "sasl.mechanism"
+	Username  = "sasl.username"
+	Password  = "sasl.password"
+	TokenAuth = "sasl.tokenauth" // true: the user and password are a delegation token
+
+	Token         = OAuthPrefix + "token"
+	TokenEndpoint = OAuthPrefix + "token.endpoint.url"
+	ClientID      = OAuthPrefix + "client.id"
+	ClientSecret  = OAuthPrefix + "client.secret"
+	Scope         = OAuthPrefix + "scope"
+
+	Trusted       = "ssl.truststore.certificates"    // PEM; without it, the system's authorities
+	Chain         = "ssl.keystore.certificate.chain" // PEM, the leaf first
+	Key           = "ssl.keystore.key"               // PEM, not encrypted
+	HostCheck     = "ssl.endpoint.identification.algorithm"
+	Verification  = "enable.ssl.certificate.verification"
+	ServerName    = "ssl.server.name"
+	NoHostCheck   = "none"              // a value of HostCheck
+	OAuthPrefix   = "sasl.oauthbearer." // also before a TLS setting, which then is the token endpoint's
+	ExtensionName = OAuthPrefix + "extension."
+	ClaimName     = OAuthPrefix + "unsecured.claim."
+)
+
+const dialTimeout = 10 * time.Second
+
+// IsSetting reports whether a name is about the connection, even if it is not a valid one.
+func IsSetting(name string) bool {
+	return name == Bootstrap || name == Protocol || name == Verification ||
+		strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.")
+}
+
+// IsSecret reports whether a setting's value is sealed and never shown.
+func IsSecret(name string) bool {
+	return slices.Contains([]string{Password, Token, ClientSecret, Key, OAuthPrefix + Key}, name)
+}
+
+func isKnown(name string) bool {
+	return slices.Contains([]string{
+		Bootstrap, Protocol, Mechanism, Username, Password, TokenAuth,
+		Token, TokenEndpoint, ClientID, ClientSecret, Scope,
+	}, name) ||
+		slices.Contains([]string{Trusted, Chain, Key, HostCheck, Verification, ServerName},
+			strings.TrimPrefix(name, OAuthPrefix)) ||
+		strings.HasPrefix(name, ExtensionName) || strings.HasPrefix(name, ClaimName)
+}
+
+// SecurityProtocol is the protocol in upper case, with its default.
+func (s Settings) SecurityProtocol() string { return strings.ToUpper(cmp.Or(s[Protocol], "PLAINTEXT")) }
+
+// Layers says whether the protocol has TLS and SASL.
+func (s Settings) Layers() (withTLS, withSASL bool, err error) {
+	p := s.SecurityProtocol()
+	if !slices.Contains([]string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"}, p) {
+		return false, false, fmt.Errorf("security.protocol=%s: want PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", p)
+	}
+	return strings.HasSuffix(p, "SSL"), strings.HasPrefix(p, "SASL_"), nil
+}
+
+// Seeds splits a list of addresses. It accepts PLAINTEXT://host:port, as a broker prints it.
+func Seeds(list string) []string {
+	var seeds []string
+	for seed := range strings.SplitSeq(list, ",") {
+		if _, rest, ok := strings.Cut(seed, "://"); ok {
+			seed = rest
+		}
+		if seed = strings.TrimSpace(seed); seed != "" {
+			seeds = append(seeds, seed)
+		}
+	}
+	return seeds
+}
+
+// Options returns the seeds, TLS and SASL for franz-go. It does no I/O. Errors quote no secret.
+func (s Settings) Options() ([]kgo.Opt, error) {
+	if err := s.checkNames(); err != nil {
+		return nil, err
+	}
+	seeds := Seeds(s[Bootstrap])
+	if len(seeds) == 0 { // franz-go would turn to localhost
+		return nil, errors.New("bootstrap.servers names no broker")
+	}
+	withTLS, withSASL, err := s.Layers()
+	if err != nil {
+		return nil, err
+	}
+	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.DialTimeout(dialTimeout)}
+	if withTLS {
+		c, err := s.TLS()
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.DialTLSConfig(c))
+	}
+	if withSASL {
+		m, err := s.SASL()
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.SASL(m))
+	}
+	return opts, nil
+}
+
+// checkNames refuses what would be ignored: an unknown name may hold a secret that is not sealed.
+func (s Settings) checkNames() error {
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		if IsSetting(name) && !isKnown(name) {
+			return fmt.Errorf("%.80s is not a plain value of a connection; a broker reads no files and no JAAS text, "+
+				"so give it to kctl, which does", name)
+		}
+	}
+	if s[TokenEndpoint] == "" {
+		return nil
+	}
+	if u, err := url.Parse(s[TokenEndpoint]); err != nil || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
+		return errors.New(TokenEndpoint + " must be an http or https URL without a user or password")
+	}
+	return nil
+}
+
+// HasSecrets reports whether any setting is a secret.
+func (s Settings) HasSecrets() bool { return len(s.secrets()) > 0 }
+
+// Redacted returns a copy that may be shown.
+func (s Settings) Redacted() Settings {
+	shown := maps.Clone(s)
+	for _, name := range s.secrets() {
+		shown[name] = "(hidden)"
+	}
+	return shown
+}
+
+func (s Settings) secrets() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(name string) bool { return !IsSecret(name) })
+}
+
+// under returns the settings that start with prefix, by their remaining names.
+func (s Settings) under(prefix string) Settings {
+	found := Settings{}
+	for name, value := range s {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			found[rest] = value
+		}
+	}
+	return found
+}
