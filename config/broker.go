@@ -52,6 +52,7 @@ type Broker struct {
 	FirstUsers    []FirstUser // karst.admin.user, karst.client.users
 	Tokens        Tokens
 	Quotas        Quotas
+	Mirror        Mirror
 
 	// Outdated are the static settings that keep the meaning of an earlier release. Package
 	// node/settings fills it in, and sets FoundingError if they forbid founding a cluster.

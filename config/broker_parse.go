@@ -51,6 +51,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.logins(b)
 	p.http(b)
 	p.accounts(b)
+	b.Mirror = p.mirror()
 	b.Cluster = p.cluster(b.Listeners)
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))

@@ -1,0 +1,130 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/spelling"
+)
+
+// The settings of a mirror that choose what it copies. The names are those of KIP-1279.
+const (
+	TopicsInclude     = "topics.include"
+	TopicsExclude     = "topics.exclude"
+	GroupsInclude     = "groups.include"
+	GroupsExclude     = "groups.exclude"
+	ACLsInclude       = "acls.include"
+	ACLsExclude       = "acls.exclude"
+	PropertiesExclude = "topic.properties.exclude"
+)
+
+var filterDefaults = map[string]string{
+	TopicsInclude: ".*", TopicsExclude: "__.*", GroupsInclude: ".*", GroupsExclude: "",
+	ACLsInclude: ".*", ACLsExclude: "", PropertiesExclude: "",
+}
+
+// Settings are the filters of a mirror. Package security/dial reads its other settings.
+type Settings struct {
+	Topics, Groups Filter
+	ACLs           Filter // by the name of the resource
+	Properties     Filter // the names of topic settings
+}
+
+// ParseSettings reads the filters among a mirror's settings. It refuses a name that is neither a
+// filter nor about the connection.
+func ParseSettings(values map[string]string) (Settings, error) {
+	compiled := map[string]*regexp.Regexp{}
+	all := maps.Clone(filterDefaults)
+	maps.Copy(all, values)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if _, ok := filterDefaults[name]; !ok {
+			if err := checkOtherName(name); err != nil {
+				return Settings{}, err
+			}
+			continue
+		}
+		var err error
+		if compiled[name], err = compile(SplitPatterns(all[name])); err != nil {
+			return Settings{}, fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return Settings{
+		Topics:     Filter{compiled[TopicsInclude], compiled[TopicsExclude]},
+		Groups:     Filter{compiled[GroupsInclude], compiled[GroupsExclude]},
+		ACLs:       Filter{compiled[ACLsInclude], compiled[ACLsExclude]},
+		Properties: Filter{exclude: compiled[PropertiesExclude]},
+	}, nil
+}
+
+func checkOtherName(name string) error {
+	names := append(slices.Sorted(maps.Keys(filterDefaults)), "bootstrap.servers", "security.protocol")
+	if slices.Contains(names, name) || strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.") {
+		return nil
+	}
+	nearest := slices.MinFunc(names, func(a, b string) int {
+		return spelling.Distance(name, a, 4) - spelling.Distance(name, b, 4)
+	})
+	if spelling.Distance(name, nearest, 4) <= 3 {
+		return fmt.Errorf("a mirror has no setting %q; did you mean %s?", name, nearest)
+	}
+	return fmt.Errorf("a mirror has no setting %q; it has %s, sasl.* and ssl.*", name, strings.Join(names, ", "))
+}
+
+// FollowsStart reports whether the log start follows the source's. It does not where the user keeps
+// a retention setting local, since the copy is then meant to outlive the source's records.
+func (s Settings) FollowsStart() bool {
+	return s.Properties.Match("retention.ms") && s.Properties.Match("retention.bytes")
+}
+
+// Filter selects names. The zero Filter selects all.
+type Filter struct{ include, exclude *regexp.Regexp }
+
+// NewFilter selects the names that one of the patterns matches as a whole; without patterns, all.
+// Each argument may be a list with commas.
+func NewFilter(patterns ...string) (Filter, error) {
+	include, err := compile(SplitPatterns(strings.Join(patterns, ",")))
+	return Filter{include: include}, err
+}
+
+// Match reports whether a name is included and not excluded.
+func (f Filter) Match(name string) bool {
+	return (f.include == nil || f.include.MatchString(name)) && (f.exclude == nil || !f.exclude.MatchString(name))
+}
+
+// SplitPatterns splits a list at the commas outside of brackets, so that a{1,3} stays whole.
+func SplitPatterns(list string) (patterns []string) {
+	depth, begin := 0, 0
+	for i := 0; i < len(list); i++ {
+		switch list[i] {
+		case '\\':
+			i++
+		case '{', '[', '(':
+			depth++
+		case '}', ']', ')':
+			depth = max(0, depth-1)
+		case ',':
+			if depth == 0 {
+				patterns, begin = append(patterns, strings.TrimSpace(list[begin:i])), i+1
+			}
+		}
+	}
+	patterns = append(patterns, strings.TrimSpace(list[begin:]))
+	return slices.DeleteFunc(patterns, func(p string) bool { return p == "" })
+}
+
+// compile returns nil for no patterns.
+func compile(patterns []string) (*regexp.Regexp, error) {
+	if len(patterns) == 0 {
+		return nil, nil
+	}
+	for _, p := range patterns {
+		if _, err := pattern.Compile(p); err != nil {
+			return nil, fmt.Errorf("%q is not a regular expression (.* matches any text): %w", p, err)
+		}
+	}
+	return pattern.Compile("^(?:(?:" + strings.Join(patterns, ")|(?:") + "))$")
+}

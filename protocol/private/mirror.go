@@ -1,0 +1,215 @@
+package private
+
+// The requests for mirrors. Any broker answers them. Releases up to level 2 lack them.
+var (
+	// DescribeMirrors gives the whole status, gathered from the leaders and the controller.
+	DescribeMirrors = Method[MirrorsRequest, Mirrors]{DescribeMirrorsKey}
+	CreateMirror    = Method[CreateMirrorRequest, MirrorPlan]{CreateMirrorKey}
+	ChangeMirror    = Method[ChangeMirrorRequest, MirrorChanged]{ChangeMirrorKey}
+)
+
+// The API keys of the requests for mirrors.
+const (
+	DescribeMirrorsKey = 10060
+	CreateMirrorKey    = 10061
+	ChangeMirrorKey    = 10062
+)
+
+// The states of mirrors, topics and partitions, as KIP-1279 names them. STOPPING lasts until the
+// partitions take writes. RETURNING and RETURNED are Karst's, for `kctl mirror back`.
+const (
+	Mirroring = "MIRRORING"
+	Paused    = "PAUSED"
+	Stopping  = "STOPPING"
+	Stopped   = "STOPPED"
+	Failed    = "FAILED"
+	Returning = "RETURNING"
+	Returned  = "RETURNED"
+)
+
+// MirrorsRequest asks for one mirror, or for all if Name is empty.
+type MirrorsRequest struct {
+	Name       string `json:"name,omitempty"`
+	Partitions bool   `json:"partitions,omitempty"` // list every partition, not only those with an error
+}
+
+// Mirrors is the status of mirrors.
+type Mirrors struct {
+	Failure
+	Mirrors []Mirror `json:"mirrors"`
+	// Unreached are the brokers that did not report. The lag of their partitions is unknown.
+	Unreached []int32 `json:"unreached,omitempty"`
+}
+
+// Mirror is the status of one mirror.
+type Mirror struct {
+	Name     string            `json:"name"`
+	State    string            `json:"state"`
+	SourceID string            `json:"source_cluster_id"`
+	Settings map[string]string `json:"settings"` // secrets are hidden
+	MirrorLag
+	// SourceError says why the controller's last poll failed. PolledMs is the age of the last poll
+	// that succeeded; -1: none has.
+	SourceError string        `json:"source_error,omitempty"`
+	PolledMs    int64         `json:"polled_ms"`
+	Topics      []MirrorTopic `json:"topics"`
+	MirrorExtras
+	// Waiting is what a cut-over waits for, or what was still active when it gave up.
+	Waiting []MirrorNote `json:"waiting,omitempty"`
+	// Address is this cluster's bootstrap list, on the listener of the request.
+	Address string `json:"address"`
+}
+
+// MirrorExtras is what a mirror copies beside records, and what it cannot copy.
+type MirrorExtras struct {
+	Groups        int          `json:"groups"`
+	ACLs          int          `json:"acls"`
+	Quotas        int          `json:"quotas"`
+	UsersToCreate []string     `json:"users_to_create,omitempty"`
+	Skipped       []MirrorNote `json:"skipped,omitempty"`        // topics, settings, groups, ACLs, quotas
+	MissingRights []MirrorNote `json:"missing_rights,omitempty"` // at the source
+}
+
+// MirrorNote is a whole sentence, with the topic or group that it names, if any.
+type MirrorNote struct {
+	Topic string `json:"topic,omitempty"`
+	Group string `json:"group,omitempty"`
+	Text  string `json:"text"`
+}
+
+// MirrorLag is the progress of a partition, or the sum of several. -1 is "unknown".
+type MirrorLag struct {
+	LagRecords int64 `json:"lag_records"`
+	LagMs      int64 `json:"lag_ms"`
+	// Records counts the offsets that the copy holds, so Records+LagRecords is the whole.
+	Records          int64   `json:"records"`
+	RecordsPerSecond float64 `json:"records_per_second"`
+	BytesPerSecond   float64 `json:"bytes_per_second"`
+	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
+}
+
+// MirrorTopic is the status of one topic.
+type MirrorTopic struct {
+	Name           string `json:"name"`
+	ID             string `json:"id"`
+	SourceID       string `json:"source_id,omitempty"`
+	State          string `json:"state"`
+	Deleted        bool   `json:"deleted,omitempty"` // here
+	PartitionCount int    `json:"partition_count"`
+	MirrorLag
+	Partitions []MirrorPartition `json:"partitions,omitempty"`
+	Pending    []MirrorPending   `json:"pending,omitempty"`
+	// Frozen says that the source refuses records. ThawTo is the topic's own max.message.bytes from
+	// before; "" if it had none.
+	Frozen bool   `json:"frozen,omitempty"`
+	ThawTo string `json:"thaw_to,omitempty"`
+	// EndedAtMs is when the copy ended, in Unix milliseconds. Ends are the offsets up to which both
+	// sides were equal then, by partition. A failover has none.
+	EndedAtMs int64   `json:"ended_at_ms,omitempty"`
+	Ends      []int64 `json:"ends,omitempty"`
+	// LateRecords counts the offsets that the source has gained since the cut-over.
+	LateRecords int64 `json:"late_records,omitempty"`
+}
+
+// MirrorPartition is the status of one partition. -1 is "unknown".
+type MirrorPartition struct {
+	Partition     int32  `json:"partition"`
+	State         string `json:"state"`
+	Leader        int32  `json:"leader"`
+	Start         int64  `json:"start"`
+	HighWatermark int64  `json:"high_watermark"`
+	SourceEnd     int64  `json:"source_end"`
+	MirrorLag
+	// Missed counts the offsets that the source deleted before this leader had copied them.
+	Missed   int64  `json:"missed,omitempty"`
+	OpenTxns int    `json:"open_transactions,omitempty"`
+	Error    string `json:"error,omitempty"` // why it has failed, or why its last fetch did
+}
+
+// MirrorPending is a deletion at the source that waits for karst.mirror.delete.delay.ms: a setting,
+// or, with an empty Setting, the log start of a partition.
+type MirrorPending struct {
+	Setting   string `json:"setting,omitempty"`
+	Value     string `json:"value,omitempty"`
+	Partition int32  `json:"partition"`
+	Start     int64  `json:"start,omitempty"`
+	DueAtMs   int64  `json:"due_at_ms"` // Unix milliseconds
+}
+
+// CreateMirrorRequest creates a mirror and its topics. Secrets are in plain text here.
+type CreateMirrorRequest struct {
+	Name     string            `json:"name"`
+	Settings map[string]string `json:"settings"`
+	DryRun   bool              `json:"dry_run,omitempty"`
+}
+
+// MirrorPlan says what a new mirror copies. A refusal has it too, as far as it is known.
+type MirrorPlan struct {
+	Failure
+	SourceID string         `json:"source_cluster_id"`
+	Topics   []PlannedTopic `json:"topics"`
+	MirrorExtras
+}
+
+// PlannedTopic is a topic that the filters select. -1 is "unknown".
+type PlannedTopic struct {
+	Name       string `json:"name"`
+	Partitions int    `json:"partitions"`
+	Records    int64  `json:"records"` // offsets, so gaps count too
+	Bytes      int64  `json:"bytes"`
+	Adopted    bool   `json:"adopted,omitempty"` // it exists here with the same id, and becomes read-only
+	Refused    string `json:"refused,omitempty"` // why it cannot be copied
+}
+
+// MirrorAction is what ChangeMirror does. Each may be repeated.
+type MirrorAction string
+
+// The actions.
+const (
+	MirrorAlter  MirrorAction = "alter"
+	MirrorPause  MirrorAction = "pause"
+	MirrorResume MirrorAction = "resume" // also copies stopped topics again that were deleted here
+	// MirrorCutover returns at once. The topics are STOPPING until they are STOPPED, or MIRRORING
+	// again after the timeout or MirrorCancel.
+	MirrorCutover  MirrorAction = "cutover"
+	MirrorCancel   MirrorAction = "cancel"
+	MirrorFailover MirrorAction = "failover"
+	MirrorRecover  MirrorAction = "recover"
+	MirrorDelete   MirrorAction = "delete"
+)
+
+// ChangeMirrorRequest changes a mirror.
+type ChangeMirrorRequest struct {
+	Name   string       `json:"name"`
+	Action MirrorAction `json:"action"`
+	// Topics are patterns, as in topics.include. None: the whole mirror.
+	Topics []string `json:"topics,omitempty"`
+	DryRun bool     `json:"dry_run,omitempty"`
+
+	Settings  map[string]string `json:"settings,omitempty"`   // of MirrorAlter; "" removes one
+	Freeze    bool              `json:"freeze,omitempty"`     // of MirrorCutover
+	TimeoutMs int64             `json:"timeout_ms,omitempty"` // of MirrorCutover; 0: five minutes
+}
+
+// MirrorChanged says what a change did, or would do.
+type MirrorChanged struct {
+	Failure
+	Topics []string `json:"topics"` // those that it concerns
+	// Losses has each partition of a failover or a recovery.
+	Losses []MirrorLoss `json:"losses,omitempty"`
+	Notes  []MirrorNote `json:"notes,omitempty"`
+}
+
+// MirrorLoss is what one partition loses.
+type MirrorLoss struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// LagRecords is the last known lag at a failover; -1: unknown. Aborted are its open transactions.
+	LagRecords int64     `json:"lag_records"`
+	Aborted    []OpenTxn `json:"aborted,omitempty"`
+	// A recovery removes the local offsets from From up to To. With Anew it copies the partition again.
+	From   int64  `json:"from"`
+	To     int64  `json:"to"`
+	Anew   bool   `json:"anew,omitempty"`
+	Reason string `json:"reason,omitempty"`
+}
