@@ -142,7 +142,7 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 			break
 		}
 		if d.To > d.From {
-			empty := emptyBatch(d.From, d.To, d.Epoch)
+			empty := batch.Empty(d.From, d.To, d.Epoch)
 			if _, err = to.WriteAt(empty, at); err != nil {
 				break
 			}
@@ -189,17 +189,6 @@ func copyShifted(f, to vfs.File, from, end, at int64) error {
 		from, at = from+int64(len(p)), at+int64(len(p))
 	}
 	return nil
-}
-
-// emptyBatch takes the offsets [from, to) and holds nothing.
-func emptyBatch(from, to int64, epoch int32) batch.Batch {
-	w := batch.NewBuilder(batch.BuilderOptions{BaseOffset: from, LeaderEpoch: epoch, KeepOffsets: true})
-	_ = w.Append(batch.Record{Offset: to - 1, Timestamp: -1})
-	b, err := w.Build()
-	if err != nil { // impossible without compression
-		panic(err)
-	}
-	return batch.WithoutRecords(b)
 }
 
 // dropCaches removes the files that recovery rebuilds. It keeps the snapshot at the first segment, which describes deleted

@@ -1,0 +1,196 @@
+package batch
+
+import (
+	"encoding/binary"
+	"io"
+	"math"
+)
+
+// The functions of this file make batches for a log that copies another one. Unlike AdmitLegacy,
+// they keep the offsets, and no rule of a topic applies.
+
+// plainRunBytes bounds the uncompressed messages that become one batch, so that a consumer with a
+// small fetch size is not sent much more than the source would send.
+const plainRunBytes = 64 << 10
+
+// IsLegacy reports whether p begins with a message of format 0 or 1.
+func IsLegacy(p []byte) bool { return len(p) > posMagic && p[posMagic] < magicV2 }
+
+// Upgrade converts the start of a fetched message set of format 0 or 1 into one batch: a compressed
+// message, or a run of plain ones. Offsets, timestamps and their type, and the codec stay. Messages
+// below from are left out, and b is nil if none remains. The batch has no leader epoch.
+//
+// Errors: ErrShort if set ends inside its first message, *CorruptError, *InvalidError.
+func Upgrade(set []byte, from int64) (b Batch, rest []byte, err error) {
+	e, rest, err := cutEntry(set)
+	if err != nil {
+		return nil, set, err
+	}
+	if e == nil {
+		return nil, set, ErrShort
+	}
+	first, err := parsePlain(e)
+	if err != nil {
+		return nil, set, err
+	}
+	u := upgrader{from: from, like: first}
+	defer u.drop()
+	if first.codec == None {
+		rest, err = u.addRun(set)
+	} else {
+		err = u.addWrapped(Batch(e).BaseOffset())
+	}
+	if err == nil && u.w != nil {
+		b, err = u.w.Build()
+	}
+	if err != nil {
+		return nil, set, err
+	}
+	return b, rest, nil
+}
+
+// upgrader builds a batch that begins at the first offset that it keeps.
+type upgrader struct {
+	from int64
+	like legacyRecord // gives the codec and the timestamp type
+	w    *Builder
+}
+
+func (u *upgrader) add(offset int64, m *legacyRecord) error {
+	if offset < u.from {
+		return nil
+	}
+	if u.w == nil {
+		u.w = NewBuilder(BuilderOptions{
+			Codec: u.like.codec, BaseOffset: offset, LeaderEpoch: -1, KeepOffsets: true,
+			LogAppendTime: u.like.logAppend, AppendTime: u.like.timestamp,
+		})
+	}
+	return u.w.Append(Record{Offset: offset, Timestamp: m.timestamp, Key: m.key, Value: m.value})
+}
+
+func (u *upgrader) drop() {
+	if u.w != nil {
+		u.w.Drop()
+	}
+}
+
+// addRun adds plain messages while one batch can describe them. A message that it cannot read ends
+// the run, and the next call of Upgrade reports it.
+func (u *upgrader) addRun(set []byte) (rest []byte, err error) {
+	base := Batch(set).BaseOffset()
+	for rest = set; len(set)-len(rest) < plainRunBytes; {
+		e, after, err := cutEntry(rest)
+		if err != nil || e == nil {
+			break
+		}
+		m, err := parsePlain(e)
+		offset := Batch(e).BaseOffset()
+		if err != nil || m.codec != None || m.logAppend != u.like.logAppend ||
+			m.logAppend && m.timestamp != u.like.timestamp || offset-base > math.MaxInt32 {
+			break
+		}
+		if err := u.add(offset, &m); err != nil {
+			return set, err
+		}
+		rest = after
+	}
+	return rest, nil
+}
+
+// addWrapped adds the messages inside a compressed one, whose own offset is that of its last
+// message. Their offsets are absolute in format 0 and relative in format 1 (KIP-31). Compaction
+// leaves holes in both, so the distance is known only after a first pass.
+func (u *upgrader) addWrapped(last int64) error {
+	var shift int64
+	if u.like.magic == 1 {
+		err := eachWrapped(&u.like, func(offset int64, _ *legacyRecord) error {
+			shift = last - offset
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return eachWrapped(&u.like, func(offset int64, m *legacyRecord) error { return u.add(offset+shift, m) })
+}
+
+func eachWrapped(wrapper *legacyRecord, visit func(offset int64, m *legacyRecord) error) error {
+	if wrapper.codec > LZ4 {
+		return invalidf("message set of magic %d cannot have %s", wrapper.magic, wrapper.codec)
+	}
+	var s stream
+	if err := s.openAs(wrapper.codec, wrapper.value, 0, wrapper.magic == 0); err != nil {
+		return err
+	}
+	defer s.close()
+	for seen := false; ; seen = true {
+		e, err := s.takeEntry()
+		switch {
+		case err == io.EOF && seen:
+			return nil
+		case err == io.EOF:
+			return invalidf("compressed message has no messages inside")
+		case err != nil:
+			return err
+		}
+		m, err := inner(e, wrapper)
+		if err == nil {
+			err = visit(Batch(e).BaseOffset(), &m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Empty returns a batch without records that takes the offsets [from, to). A batch spans 2^31
+// offsets at most, so for a longer range it takes the last ones.
+func Empty(from, to int64, epoch int32) Batch {
+	from = max(from, to-math.MaxInt32)
+	w := NewBuilder(BuilderOptions{BaseOffset: from, LeaderEpoch: epoch})
+	defer w.Drop()
+	w.lastDelta = int32(to - 1 - from)
+	b := make(Batch, HeaderSize)
+	w.header(b)
+	b.renewCRC()
+	return b
+}
+
+// Tail returns a new batch with the offsets of b from the given one on, which must lie within b.
+// Its records and its last sequence number are those of b.
+func Tail(b Batch, from int64) (Batch, error) {
+	sequence := b.BaseSequence()
+	if sequence >= 0 {
+		sequence = int32((int64(sequence) + from - b.BaseOffset()) & math.MaxInt32)
+	}
+	w := NewBuilder(BuilderOptions{
+		Codec: b.Codec(), BaseOffset: from, LeaderEpoch: b.LeaderEpoch(), KeepOffsets: true,
+		HasProducer: true, ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), BaseSequence: sequence,
+		Transactional: b.Transactional(), LogAppendTime: b.LogAppendTime(), AppendTime: b.MaxTimestamp(),
+	})
+	defer w.Drop()
+	r := NewReader(0)
+	defer r.Close()
+	err := r.Reset(b)
+	for err == nil && r.Next() {
+		if r.Record().Offset >= from {
+			err = w.Append(*r.Record())
+		}
+	}
+	if err == nil {
+		err = r.Err()
+	}
+	out := WithoutRecords(b)
+	if err == nil && w.Len() > 0 {
+		out, err = w.Build()
+	}
+	if err != nil {
+		return nil, err
+	}
+	out.SetBaseOffset(from)
+	putInt32(out[posLast:], int32(b.LastOffset()-from))
+	binary.BigEndian.PutUint32(out[posSeq:], uint32(sequence))
+	out.renewCRC()
+	return out, nil
+}
