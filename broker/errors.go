@@ -324,6 +324,7 @@ var errorTable = []errorRow{
 	typed[*metadata.BrokerInUseError](codeDuplicateBroker),
 	typed[*metadata.StalePartitionError](codeInvalidUpdateVersion),
 	typed[*metadata.IneligibleReplicaError](codeIneligibleReplica),
+	typed[*metadata.CopyingError](codePolicyViolation),
 	typed[*metadata.PreconditionError](codeInvalidRequest),
 	typed[*metadata.ConfigVersionError](codeRequestTimedOut),
 	typed[*metadata.CorruptError](codeUnknown),

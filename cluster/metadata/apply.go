@@ -65,6 +65,8 @@ func (im *Image) apply(c Command) (Delta, error) {
 		return alterSecurity(im, c, featuresOf(c))
 	case UseFeature:
 		return alterSecurity(im, AlterSecurity{}, c.Feature)
+	case AlterCopies:
+		return alterCopies(im, c)
 	case SyncTxns:
 		return Delta{}, nil
 	}
@@ -110,8 +112,12 @@ func (im *Image) createTopic(c CreateTopic) (Delta, error) {
 		return Delta{}, err
 	}
 	t := &Topic{ID: c.ID, Name: c.Name, Partitions: im.newPartitions(c.Partitions, c.LeaderEpoch)}
+	d, err := createAsCopies(im, t.Partitions, c.Copy)
+	if err != nil {
+		return Delta{}, err
+	}
 	im.insertTopic(t)
-	d := Delta{Topics: []TopicChange{{t.ID, t.Name, nil, t}}}
+	d.Topics = []TopicChange{{t.ID, t.Name, nil, t}}
 	if len(c.Configs) > 0 {
 		r := Resource{ResourceTopic, c.Name}
 		im.putConfigs(r, maps.Clone(c.Configs))
@@ -199,6 +205,7 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
+	rememberEpochs(im, t)
 	d := Delta{Topics: []TopicChange{{t.ID, t.Name, t, nil}}}
 	r := Resource{ResourceTopic, t.Name}
 	if im.ConfigVersion(r) > 0 {
@@ -219,12 +226,19 @@ func (im *Image) createPartitions(c CreatePartitions) (Delta, error) {
 	if err := checkReplicas(c.New); err != nil {
 		return Delta{}, err
 	}
+	if copying := CopyOf(t); copying != nil && c.Copy == nil {
+		return Delta{}, &CopyingError{Topic: t.Name, Copy: *copying}
+	}
 	next := &Topic{ID: t.ID, Name: t.Name}
 	next.Partitions = append(slices.Clip(t.Partitions), im.newPartitions(c.New, 0)...)
-	change := TopicChange{t.ID, t.Name, t, next}
-	im.putTopics([]TopicChange{change})
+	d, err := createAsCopies(im, next.Partitions[c.Count:], c.Copy)
+	if err != nil {
+		return Delta{}, err
+	}
+	d.Topics = []TopicChange{{t.ID, t.Name, t, next}}
+	im.putTopics(d.Topics)
 	im.partitionCount += len(c.New)
-	return Delta{Topics: []TopicChange{change}}, nil
+	return d, nil
 }
 
 func (im *Image) setConfigs(c SetConfigs) (Delta, error) {

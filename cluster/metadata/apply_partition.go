@@ -126,6 +126,7 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 		Adding: lists.inOrder(c.Replicas, c.Adding), Removing: lists.inOrder(c.Replicas, c.Removing),
 		Leader: c.Leader, LeaderEpoch: old.LeaderEpoch, PartitionEpoch: old.PartitionEpoch + 1,
 		LastKnown: lists.inOrder(c.Replicas, old.LastKnown), Unproven: old.Unproven,
+		Copying: old.Copying, Rewind: old.Rewind,
 	}
 	if next.Leader != old.Leader || c.NewEpoch {
 		next.LeaderEpoch++

@@ -34,6 +34,7 @@ const (
 	hashConfig     = 6
 	hashBrokerID   = 7
 	hashAllotment  = 8
+	hashCopies     = 9
 	hashSecurity   = 40
 	hashFeatures   = 41
 )
@@ -215,6 +216,7 @@ func (p *Partition) sum(topic uuid.UUID, index int) uint64 {
 	if p.Unproven {
 		h.num(12, 1)
 	}
+	h.copyState(p)
 	return h.sum()
 }
 

@@ -119,6 +119,8 @@ type CreateTopic struct {
 	Configs    map[string]string
 	// LeaderEpoch is the first epoch of all partitions: 0 but for topics whose logs were imported, which have older ones.
 	LeaderEpoch LeaderEpoch
+	// Copy, unless nil, makes the partitions copying. Their first epoch may then be higher.
+	Copy *Copy
 }
 
 // DeleteTopic removes a topic and its settings.
@@ -129,6 +131,8 @@ type CreatePartitions struct {
 	ID    uuid.UUID
 	Count int32 // precondition
 	New   [][]BrokerID
+	// Copy is as in CreateTopic. Without it, a topic with a copying partition is refused.
+	Copy *Copy
 }
 
 // SetConfigs changes settings of a resource: Delete first, then Set. A change of min.insync.replicas empties the ELR of the

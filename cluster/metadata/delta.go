@@ -177,5 +177,6 @@ func partitionEqual(a, b Partition) bool {
 	return a.Leader == b.Leader && a.LeaderEpoch == b.LeaderEpoch && a.PartitionEpoch == b.PartitionEpoch &&
 		slices.Equal(a.Replicas, b.Replicas) && slices.Equal(a.ISR, b.ISR) && slices.Equal(a.ELR, b.ELR) &&
 		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.Removing, b.Removing) &&
-		slices.Equal(a.LastKnown, b.LastKnown) && a.Unproven == b.Unproven
+		slices.Equal(a.LastKnown, b.LastKnown) && a.Unproven == b.Unproven &&
+		sameCopy(a.Copying, b.Copying) && a.Rewind == b.Rewind
 }

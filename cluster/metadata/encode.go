@@ -78,13 +78,13 @@ func commandToProto(c Command) *PbCommand {
 	case CreateTopic:
 		return &PbCommand{Kind: &PbCommand_CreateTopic{&PbCreateTopic{
 			Id: c.ID[:], Name: c.Name, Partitions: replicasToProto(c.Partitions), Configs: configsToProto(c.Configs),
-			LeaderEpoch: int32(c.LeaderEpoch),
+			LeaderEpoch: int32(c.LeaderEpoch), Copy: copyToProto(c.Copy),
 		}}}
 	case DeleteTopic:
 		return &PbCommand{Kind: &PbCommand_DeleteTopic{&PbDeleteTopic{Id: c.ID[:]}}}
 	case CreatePartitions:
 		return &PbCommand{Kind: &PbCommand_CreatePartitions{&PbCreatePartitions{
-			Id: c.ID[:], Count: c.Count, New: replicasToProto(c.New),
+			Id: c.ID[:], Count: c.Count, New: replicasToProto(c.New), Copy: copyToProto(c.Copy),
 		}}}
 	case SetConfigs:
 		return &PbCommand{Kind: &PbCommand_SetConfigs{&PbSetConfigs{
@@ -93,6 +93,8 @@ func commandToProto(c Command) *PbCommand {
 		}}}
 	case AlterSecurity:
 		return &PbCommand{Kind: &PbCommand_AlterSecurity{c.toProto()}}
+	case AlterCopies:
+		return &PbCommand{Kind: &PbCommand_AlterCopies{c.toProto()}}
 	case UseFeature:
 		return &PbCommand{Kind: &PbCommand_UseFeature{uint32(c.Feature)}}
 	case AllocateProducerIDs:
@@ -140,17 +142,21 @@ func commandFromProto(p *PbCommand) (Command, error) {
 	case *PbCommand_CreateTopic:
 		c := k.CreateTopic
 		id, err := idFromProto(c.GetId())
+		state, cerr := copyFromProto(c.GetCopy())
 		return CreateTopic{
 			ID: id, Name: c.GetName(), Partitions: replicasFromProto(c.GetPartitions()),
-			Configs: configsFromProto(c.GetConfigs()), LeaderEpoch: LeaderEpoch(c.GetLeaderEpoch()),
-		}, first(knows(c), err)
+			Configs: configsFromProto(c.GetConfigs()), LeaderEpoch: LeaderEpoch(c.GetLeaderEpoch()), Copy: state,
+		}, first(knows(c), err, cerr)
 	case *PbCommand_DeleteTopic:
 		id, err := idFromProto(k.DeleteTopic.GetId())
 		return DeleteTopic{id}, first(knows(k.DeleteTopic), err)
 	case *PbCommand_CreatePartitions:
 		c := k.CreatePartitions
 		id, err := idFromProto(c.GetId())
-		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew())}, first(knows(c), err)
+		state, cerr := copyFromProto(c.GetCopy())
+		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew()), state}, first(knows(c), err, cerr)
+	case *PbCommand_AlterCopies:
+		return alterCopiesFromProto(k.AlterCopies)
 	case *PbCommand_SetConfigs:
 		return setConfigsFromProto(k.SetConfigs)
 	case *PbCommand_AlterSecurity:

@@ -47,6 +47,7 @@ type Image struct {
 	nextProducerID int64
 	nextBrokerID   BrokerID
 	allotted       []allotment
+	copies         copyHistory
 }
 
 // Topic is one topic. It never changes; a change of the topic is another Topic.
@@ -75,6 +76,10 @@ type Partition struct {
 	// Unproven says that the last of ISR and ELR came back without proof as well. It stays in the ISR, but leads only
 	// if it has the longest log of all of LastKnown (see ChangeRecovered).
 	Unproven bool
+
+	// Copying is set while producers may not write; see copy.go.
+	Copying *Copy
+	Rewind  Rewind
 }
 
 // Broker is a registered broker.

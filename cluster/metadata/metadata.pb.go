@@ -89,6 +89,7 @@ type PbCommand struct {
 	//	*PbCommand_Txn
 	//	*PbCommand_AlterSecurity
 	//	*PbCommand_UseFeature
+	//	*PbCommand_AlterCopies
 	Kind          isPbCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -266,6 +267,15 @@ func (x *PbCommand) GetUseFeature() uint32 {
 	return 0
 }
 
+func (x *PbCommand) GetAlterCopies() *PbAlterCopies {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_AlterCopies); ok {
+			return x.AlterCopies
+		}
+	}
+	return nil
+}
+
 type isPbCommand_Kind interface {
 	isPbCommand_Kind()
 }
@@ -330,6 +340,10 @@ type PbCommand_UseFeature struct {
 	UseFeature uint32 `protobuf:"varint,41,opt,name=use_feature,json=useFeature,oneof"`
 }
 
+type PbCommand_AlterCopies struct {
+	AlterCopies *PbAlterCopies `protobuf:"bytes,42,opt,name=alter_copies,json=alterCopies,oneof"`
+}
+
 func (*PbCommand_SetClusterId) isPbCommand_Kind() {}
 
 func (*PbCommand_RegisterBroker) isPbCommand_Kind() {}
@@ -359,6 +373,8 @@ func (*PbCommand_Txn) isPbCommand_Kind() {}
 func (*PbCommand_AlterSecurity) isPbCommand_Kind() {}
 
 func (*PbCommand_UseFeature) isPbCommand_Kind() {}
+
+func (*PbCommand_AlterCopies) isPbCommand_Kind() {}
 
 type PbSetClusterID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1202,6 +1218,7 @@ type PbCreateTopic struct {
 	Partitions    []*PbReplicas          `protobuf:"bytes,3,rep,name=partitions" json:"partitions,omitempty"`
 	Configs       []*PbConfig            `protobuf:"bytes,4,rep,name=configs" json:"configs,omitempty"`
 	LeaderEpoch   int32                  `protobuf:"varint,5,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
+	Copy          *PbCopy                `protobuf:"bytes,6,opt,name=copy" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1271,6 +1288,13 @@ func (x *PbCreateTopic) GetLeaderEpoch() int32 {
 	return 0
 }
 
+func (x *PbCreateTopic) GetCopy() *PbCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
 type PbDeleteTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -1320,6 +1344,7 @@ type PbCreatePartitions struct {
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
 	Count         int32                  `protobuf:"varint,2,opt,name=count" json:"count,omitempty"`
 	New           []*PbReplicas          `protobuf:"bytes,3,rep,name=new" json:"new,omitempty"`
+	Copy          *PbCopy                `protobuf:"bytes,4,opt,name=copy" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1375,6 +1400,210 @@ func (x *PbCreatePartitions) GetNew() []*PbReplicas {
 	return nil
 }
 
+func (x *PbCreatePartitions) GetCopy() *PbCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+// Copies need cluster level 3. copy.go says what the fields mean.
+type PbCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Phase         int32                  `protobuf:"varint,1,opt,name=phase" json:"phase,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner" json:"owner,omitempty"`
+	Hold          bool                   `protobuf:"varint,3,opt,name=hold" json:"hold,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbCopy) Reset() {
+	*x = PbCopy{}
+	mi := &file_metadata_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbCopy) ProtoMessage() {}
+
+func (x *PbCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbCopy.ProtoReflect.Descriptor instead.
+func (*PbCopy) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *PbCopy) GetPhase() int32 {
+	if x != nil {
+		return x.Phase
+	}
+	return 0
+}
+
+func (x *PbCopy) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *PbCopy) GetHold() bool {
+	if x != nil {
+		return x.Hold
+	}
+	return false
+}
+
+type PbCopyChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TopicId       []byte                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId" json:"topic_id,omitempty"`
+	Partition     int32                  `protobuf:"varint,2,opt,name=partition" json:"partition,omitempty"`
+	Step          int32                  `protobuf:"varint,3,opt,name=step" json:"step,omitempty"`
+	Copy          *PbCopy                `protobuf:"bytes,4,opt,name=copy" json:"copy,omitempty"`
+	SourceEpoch   int32                  `protobuf:"varint,5,opt,name=source_epoch,json=sourceEpoch" json:"source_epoch,omitempty"`
+	LeaderEpoch   int32                  `protobuf:"varint,6,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
+	To            int64                  `protobuf:"varint,7,opt,name=to" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbCopyChange) Reset() {
+	*x = PbCopyChange{}
+	mi := &file_metadata_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbCopyChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbCopyChange) ProtoMessage() {}
+
+func (x *PbCopyChange) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbCopyChange.ProtoReflect.Descriptor instead.
+func (*PbCopyChange) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *PbCopyChange) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *PbCopyChange) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PbCopyChange) GetStep() int32 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
+func (x *PbCopyChange) GetCopy() *PbCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *PbCopyChange) GetSourceEpoch() int32 {
+	if x != nil {
+		return x.SourceEpoch
+	}
+	return 0
+}
+
+func (x *PbCopyChange) GetLeaderEpoch() int32 {
+	if x != nil {
+		return x.LeaderEpoch
+	}
+	return 0
+}
+
+func (x *PbCopyChange) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+type PbAlterCopies struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Changes       []*PbCopyChange        `protobuf:"bytes,1,rep,name=changes" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbAlterCopies) Reset() {
+	*x = PbAlterCopies{}
+	mi := &file_metadata_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbAlterCopies) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbAlterCopies) ProtoMessage() {}
+
+func (x *PbAlterCopies) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbAlterCopies.ProtoReflect.Descriptor instead.
+func (*PbAlterCopies) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *PbAlterCopies) GetChanges() []*PbCopyChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
 type PbSetConfigs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Type          int32                  `protobuf:"varint,1,opt,name=type" json:"type,omitempty"`
@@ -1389,7 +1618,7 @@ type PbSetConfigs struct {
 
 func (x *PbSetConfigs) Reset() {
 	*x = PbSetConfigs{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1630,7 @@ func (x *PbSetConfigs) String() string {
 func (*PbSetConfigs) ProtoMessage() {}
 
 func (x *PbSetConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1643,7 @@ func (x *PbSetConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbSetConfigs.ProtoReflect.Descriptor instead.
 func (*PbSetConfigs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PbSetConfigs) GetType() int32 {
@@ -1470,7 +1699,7 @@ type PbAllocateProducerIDs struct {
 
 func (x *PbAllocateProducerIDs) Reset() {
 	*x = PbAllocateProducerIDs{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1711,7 @@ func (x *PbAllocateProducerIDs) String() string {
 func (*PbAllocateProducerIDs) ProtoMessage() {}
 
 func (x *PbAllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1724,7 @@ func (x *PbAllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbAllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*PbAllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PbAllocateProducerIDs) GetBroker() int32 {
@@ -1540,7 +1769,7 @@ type PbSnapshotRecord struct {
 
 func (x *PbSnapshotRecord) Reset() {
 	*x = PbSnapshotRecord{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1781,7 @@ func (x *PbSnapshotRecord) String() string {
 func (*PbSnapshotRecord) ProtoMessage() {}
 
 func (x *PbSnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1794,7 @@ func (x *PbSnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbSnapshotRecord.ProtoReflect.Descriptor instead.
 func (*PbSnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PbSnapshotRecord) GetKind() isPbSnapshotRecord_Kind {
@@ -1721,13 +1950,15 @@ type PbHeader struct {
 	ClusterId      []byte                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	NextProducerId int64                  `protobuf:"varint,4,opt,name=next_producer_id,json=nextProducerId" json:"next_producer_id,omitempty"`
 	NextBrokerId   int32                  `protobuf:"varint,5,opt,name=next_broker_id,json=nextBrokerId" json:"next_broker_id,omitempty"`
+	LocalIdsBelow  int64                  `protobuf:"varint,6,opt,name=local_ids_below,json=localIdsBelow" json:"local_ids_below,omitempty"`
+	DeletedEpoch   int32                  `protobuf:"varint,7,opt,name=deleted_epoch,json=deletedEpoch" json:"deleted_epoch,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PbHeader) Reset() {
 	*x = PbHeader{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1970,7 @@ func (x *PbHeader) String() string {
 func (*PbHeader) ProtoMessage() {}
 
 func (x *PbHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1983,7 @@ func (x *PbHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbHeader.ProtoReflect.Descriptor instead.
 func (*PbHeader) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PbHeader) GetVersion() int32 {
@@ -1790,6 +2021,20 @@ func (x *PbHeader) GetNextBrokerId() int32 {
 	return 0
 }
 
+func (x *PbHeader) GetLocalIdsBelow() int64 {
+	if x != nil {
+		return x.LocalIdsBelow
+	}
+	return 0
+}
+
+func (x *PbHeader) GetDeletedEpoch() int32 {
+	if x != nil {
+		return x.DeletedEpoch
+	}
+	return 0
+}
+
 type PbAllotment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Request       []byte                 `protobuf:"bytes,1,opt,name=request" json:"request,omitempty"`
@@ -1800,7 +2045,7 @@ type PbAllotment struct {
 
 func (x *PbAllotment) Reset() {
 	*x = PbAllotment{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +2057,7 @@ func (x *PbAllotment) String() string {
 func (*PbAllotment) ProtoMessage() {}
 
 func (x *PbAllotment) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +2070,7 @@ func (x *PbAllotment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbAllotment.ProtoReflect.Descriptor instead.
 func (*PbAllotment) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PbAllotment) GetRequest() []byte {
@@ -1853,7 +2098,7 @@ type PbTopic struct {
 
 func (x *PbTopic) Reset() {
 	*x = PbTopic{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1865,7 +2110,7 @@ func (x *PbTopic) String() string {
 func (*PbTopic) ProtoMessage() {}
 
 func (x *PbTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1878,7 +2123,7 @@ func (x *PbTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbTopic.ProtoReflect.Descriptor instead.
 func (*PbTopic) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PbTopic) GetId() []byte {
@@ -1914,13 +2159,17 @@ type PbPartition struct {
 	PartitionEpoch int32                  `protobuf:"varint,8,opt,name=partition_epoch,json=partitionEpoch" json:"partition_epoch,omitempty"`
 	LastKnown      []int32                `protobuf:"varint,9,rep,packed,name=last_known,json=lastKnown" json:"last_known,omitempty"`
 	Unproven       bool                   `protobuf:"varint,10,opt,name=unproven" json:"unproven,omitempty"`
+	Copy           *PbCopy                `protobuf:"bytes,11,opt,name=copy" json:"copy,omitempty"`
+	RewindEpoch    int32                  `protobuf:"varint,12,opt,name=rewind_epoch,json=rewindEpoch" json:"rewind_epoch,omitempty"`
+	RewindPrevious int32                  `protobuf:"varint,13,opt,name=rewind_previous,json=rewindPrevious" json:"rewind_previous,omitempty"`
+	RewindTo       int64                  `protobuf:"varint,14,opt,name=rewind_to,json=rewindTo" json:"rewind_to,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PbPartition) Reset() {
 	*x = PbPartition{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +2181,7 @@ func (x *PbPartition) String() string {
 func (*PbPartition) ProtoMessage() {}
 
 func (x *PbPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +2194,7 @@ func (x *PbPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbPartition.ProtoReflect.Descriptor instead.
 func (*PbPartition) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PbPartition) GetReplicas() []int32 {
@@ -2018,6 +2267,34 @@ func (x *PbPartition) GetUnproven() bool {
 	return false
 }
 
+func (x *PbPartition) GetCopy() *PbCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *PbPartition) GetRewindEpoch() int32 {
+	if x != nil {
+		return x.RewindEpoch
+	}
+	return 0
+}
+
+func (x *PbPartition) GetRewindPrevious() int32 {
+	if x != nil {
+		return x.RewindPrevious
+	}
+	return 0
+}
+
+func (x *PbPartition) GetRewindTo() int64 {
+	if x != nil {
+		return x.RewindTo
+	}
+	return 0
+}
+
 type PbConfigSet struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Type          int32                  `protobuf:"varint,1,opt,name=type" json:"type,omitempty"`
@@ -2030,7 +2307,7 @@ type PbConfigSet struct {
 
 func (x *PbConfigSet) Reset() {
 	*x = PbConfigSet{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2319,7 @@ func (x *PbConfigSet) String() string {
 func (*PbConfigSet) ProtoMessage() {}
 
 func (x *PbConfigSet) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2332,7 @@ func (x *PbConfigSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbConfigSet.ProtoReflect.Descriptor instead.
 func (*PbConfigSet) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PbConfigSet) GetType() int32 {
@@ -2099,7 +2376,7 @@ type PbEnd struct {
 
 func (x *PbEnd) Reset() {
 	*x = PbEnd{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2111,7 +2388,7 @@ func (x *PbEnd) String() string {
 func (*PbEnd) ProtoMessage() {}
 
 func (x *PbEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2124,7 +2401,7 @@ func (x *PbEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbEnd.ProtoReflect.Descriptor instead.
 func (*PbEnd) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PbEnd) GetRecords() uint64 {
@@ -2168,7 +2445,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
 	"\aPbEntry\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xae\b\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xf2\b\n" +
 	"\tPbCommand\x12F\n" +
 	"\x0eset_cluster_id\x18\x01 \x01(\v2\x1e.karst.metadata.PbSetClusterIDH\x00R\fsetClusterId\x12C\n" +
 	"\x0fregister_broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x0eregisterBroker\x12B\n" +
@@ -2187,7 +2464,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x03txn\x18\x1e \x01(\v2\x1c.karst.metadata.PbTxnCommandH\x00R\x03txn\x12H\n" +
 	"\x0ealter_security\x18( \x01(\v2\x1f.karst.metadata.PbAlterSecurityH\x00R\ralterSecurity\x12!\n" +
 	"\vuse_feature\x18) \x01(\rH\x00R\n" +
-	"useFeatureB\x06\n" +
+	"useFeature\x12B\n" +
+	"\falter_copies\x18* \x01(\v2\x1d.karst.metadata.PbAlterCopiesH\x00R\valterCopiesB\x06\n" +
 	"\x04kind\" \n" +
 	"\x0ePbSetClusterID\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\"d\n" +
@@ -2256,7 +2534,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\abrokers\x18\x01 \x03(\x05R\abrokers\"4\n" +
 	"\bPbConfig\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xc6\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xf2\x01\n" +
 	"\rPbCreateTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12:\n" +
@@ -2264,13 +2542,29 @@ const file_metadata_proto_rawDesc = "" +
 	"partitions\x18\x03 \x03(\v2\x1a.karst.metadata.PbReplicasR\n" +
 	"partitions\x122\n" +
 	"\aconfigs\x18\x04 \x03(\v2\x18.karst.metadata.PbConfigR\aconfigs\x12!\n" +
-	"\fleader_epoch\x18\x05 \x01(\x05R\vleaderEpoch\"\x1f\n" +
+	"\fleader_epoch\x18\x05 \x01(\x05R\vleaderEpoch\x12*\n" +
+	"\x04copy\x18\x06 \x01(\v2\x16.karst.metadata.PbCopyR\x04copy\"\x1f\n" +
 	"\rPbDeleteTopic\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\fR\x02id\"h\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\"\x94\x01\n" +
 	"\x12PbCreatePartitions\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x05R\x05count\x12,\n" +
-	"\x03new\x18\x03 \x03(\v2\x1a.karst.metadata.PbReplicasR\x03new\"\xb9\x01\n" +
+	"\x03new\x18\x03 \x03(\v2\x1a.karst.metadata.PbReplicasR\x03new\x12*\n" +
+	"\x04copy\x18\x04 \x01(\v2\x16.karst.metadata.PbCopyR\x04copy\"H\n" +
+	"\x06PbCopy\x12\x14\n" +
+	"\x05phase\x18\x01 \x01(\x05R\x05phase\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
+	"\x04hold\x18\x03 \x01(\bR\x04hold\"\xdd\x01\n" +
+	"\fPbCopyChange\x12\x19\n" +
+	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x12\n" +
+	"\x04step\x18\x03 \x01(\x05R\x04step\x12*\n" +
+	"\x04copy\x18\x04 \x01(\v2\x16.karst.metadata.PbCopyR\x04copy\x12!\n" +
+	"\fsource_epoch\x18\x05 \x01(\x05R\vsourceEpoch\x12!\n" +
+	"\fleader_epoch\x18\x06 \x01(\x05R\vleaderEpoch\x12\x0e\n" +
+	"\x02to\x18\a \x01(\x03R\x02to\"G\n" +
+	"\rPbAlterCopies\x126\n" +
+	"\achanges\x18\x01 \x03(\v2\x1c.karst.metadata.PbCopyChangeR\achanges\"\xb9\x01\n" +
 	"\fPbSetConfigs\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\x05R\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12*\n" +
@@ -2294,14 +2588,16 @@ const file_metadata_proto_rawDesc = "" +
 	"\bfeatures\x18\v \x01(\rH\x00R\bfeatures\x12>\n" +
 	"\bsecurity\x18\f \x01(\v2 .karst.metadata.PbSecurityRecordH\x00R\bsecurity\x12)\n" +
 	"\x03end\x18\x0f \x01(\v2\x15.karst.metadata.PbEndH\x00R\x03endB\x06\n" +
-	"\x04kind\"\xa9\x01\n" +
+	"\x04kind\"\xf6\x01\n" +
 	"\bPbHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x05R\aversion\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\fR\tclusterId\x12(\n" +
 	"\x10next_producer_id\x18\x04 \x01(\x03R\x0enextProducerId\x12$\n" +
-	"\x0enext_broker_id\x18\x05 \x01(\x05R\fnextBrokerId\"7\n" +
+	"\x0enext_broker_id\x18\x05 \x01(\x05R\fnextBrokerId\x12&\n" +
+	"\x0flocal_ids_below\x18\x06 \x01(\x03R\rlocalIdsBelow\x12#\n" +
+	"\rdeleted_epoch\x18\a \x01(\x05R\fdeletedEpoch\"7\n" +
 	"\vPbAllotment\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x05R\x02id\"j\n" +
@@ -2310,7 +2606,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12;\n" +
 	"\n" +
 	"partitions\x18\x03 \x03(\v2\x1b.karst.metadata.PbPartitionR\n" +
-	"partitions\"\xa0\x02\n" +
+	"partitions\"\xb5\x03\n" +
 	"\vPbPartition\x12\x1a\n" +
 	"\breplicas\x18\x01 \x03(\x05R\breplicas\x12\x10\n" +
 	"\x03isr\x18\x02 \x03(\x05R\x03isr\x12\x10\n" +
@@ -2323,7 +2619,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"last_known\x18\t \x03(\x05R\tlastKnown\x12\x1a\n" +
 	"\bunproven\x18\n" +
-	" \x01(\bR\bunproven\"\x83\x01\n" +
+	" \x01(\bR\bunproven\x12*\n" +
+	"\x04copy\x18\v \x01(\v2\x16.karst.metadata.PbCopyR\x04copy\x12!\n" +
+	"\frewind_epoch\x18\f \x01(\x05R\vrewindEpoch\x12'\n" +
+	"\x0frewind_previous\x18\r \x01(\x05R\x0erewindPrevious\x12\x1b\n" +
+	"\trewind_to\x18\x0e \x01(\x03R\brewindTo\"\x83\x01\n" +
 	"\vPbConfigSet\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\x05R\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x122\n" +
@@ -2349,7 +2649,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 	return file_metadata_proto_rawDescData
 }
 
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_metadata_proto_goTypes = []any{
 	(*PbEntry)(nil),               // 0: karst.metadata.PbEntry
 	(*PbCommand)(nil),             // 1: karst.metadata.PbCommand
@@ -2368,19 +2668,22 @@ var file_metadata_proto_goTypes = []any{
 	(*PbCreateTopic)(nil),         // 14: karst.metadata.PbCreateTopic
 	(*PbDeleteTopic)(nil),         // 15: karst.metadata.PbDeleteTopic
 	(*PbCreatePartitions)(nil),    // 16: karst.metadata.PbCreatePartitions
-	(*PbSetConfigs)(nil),          // 17: karst.metadata.PbSetConfigs
-	(*PbAllocateProducerIDs)(nil), // 18: karst.metadata.PbAllocateProducerIDs
-	(*PbSnapshotRecord)(nil),      // 19: karst.metadata.PbSnapshotRecord
-	(*PbHeader)(nil),              // 20: karst.metadata.PbHeader
-	(*PbAllotment)(nil),           // 21: karst.metadata.PbAllotment
-	(*PbTopic)(nil),               // 22: karst.metadata.PbTopic
-	(*PbPartition)(nil),           // 23: karst.metadata.PbPartition
-	(*PbConfigSet)(nil),           // 24: karst.metadata.PbConfigSet
-	(*PbEnd)(nil),                 // 25: karst.metadata.PbEnd
-	(*PbTxnCommand)(nil),          // 26: karst.metadata.PbTxnCommand
-	(*PbAlterSecurity)(nil),       // 27: karst.metadata.PbAlterSecurity
-	(*PbTxn)(nil),                 // 28: karst.metadata.PbTxn
-	(*PbSecurityRecord)(nil),      // 29: karst.metadata.PbSecurityRecord
+	(*PbCopy)(nil),                // 17: karst.metadata.PbCopy
+	(*PbCopyChange)(nil),          // 18: karst.metadata.PbCopyChange
+	(*PbAlterCopies)(nil),         // 19: karst.metadata.PbAlterCopies
+	(*PbSetConfigs)(nil),          // 20: karst.metadata.PbSetConfigs
+	(*PbAllocateProducerIDs)(nil), // 21: karst.metadata.PbAllocateProducerIDs
+	(*PbSnapshotRecord)(nil),      // 22: karst.metadata.PbSnapshotRecord
+	(*PbHeader)(nil),              // 23: karst.metadata.PbHeader
+	(*PbAllotment)(nil),           // 24: karst.metadata.PbAllotment
+	(*PbTopic)(nil),               // 25: karst.metadata.PbTopic
+	(*PbPartition)(nil),           // 26: karst.metadata.PbPartition
+	(*PbConfigSet)(nil),           // 27: karst.metadata.PbConfigSet
+	(*PbEnd)(nil),                 // 28: karst.metadata.PbEnd
+	(*PbTxnCommand)(nil),          // 29: karst.metadata.PbTxnCommand
+	(*PbAlterSecurity)(nil),       // 30: karst.metadata.PbAlterSecurity
+	(*PbTxn)(nil),                 // 31: karst.metadata.PbTxn
+	(*PbSecurityRecord)(nil),      // 32: karst.metadata.PbSecurityRecord
 }
 var file_metadata_proto_depIdxs = []int32{
 	1,  // 0: karst.metadata.PbEntry.commands:type_name -> karst.metadata.PbCommand
@@ -2389,39 +2692,45 @@ var file_metadata_proto_depIdxs = []int32{
 	14, // 3: karst.metadata.PbCommand.create_topic:type_name -> karst.metadata.PbCreateTopic
 	15, // 4: karst.metadata.PbCommand.delete_topic:type_name -> karst.metadata.PbDeleteTopic
 	16, // 5: karst.metadata.PbCommand.create_partitions:type_name -> karst.metadata.PbCreatePartitions
-	17, // 6: karst.metadata.PbCommand.set_configs:type_name -> karst.metadata.PbSetConfigs
-	18, // 7: karst.metadata.PbCommand.allocate_producer_ids:type_name -> karst.metadata.PbAllocateProducerIDs
+	20, // 6: karst.metadata.PbCommand.set_configs:type_name -> karst.metadata.PbSetConfigs
+	21, // 7: karst.metadata.PbCommand.allocate_producer_ids:type_name -> karst.metadata.PbAllocateProducerIDs
 	5,  // 8: karst.metadata.PbCommand.fence_broker:type_name -> karst.metadata.PbFenceBroker
 	6,  // 9: karst.metadata.PbCommand.drain_broker:type_name -> karst.metadata.PbDrainBroker
 	7,  // 10: karst.metadata.PbCommand.unregister_broker:type_name -> karst.metadata.PbUnregisterBroker
 	8,  // 11: karst.metadata.PbCommand.allot_broker_id:type_name -> karst.metadata.PbAllotBrokerID
 	9,  // 12: karst.metadata.PbCommand.alter_partitions:type_name -> karst.metadata.PbAlterPartitions
-	26, // 13: karst.metadata.PbCommand.txn:type_name -> karst.metadata.PbTxnCommand
-	27, // 14: karst.metadata.PbCommand.alter_security:type_name -> karst.metadata.PbAlterSecurity
-	3,  // 15: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
-	11, // 16: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 17: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 18: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
-	10, // 19: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
-	12, // 20: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
-	13, // 21: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
-	12, // 22: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
-	13, // 23: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
-	20, // 24: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
-	4,  // 25: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
-	22, // 26: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
-	24, // 27: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
-	21, // 28: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
-	28, // 29: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
-	29, // 30: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
-	25, // 31: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
-	23, // 32: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	13, // 33: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	29, // 13: karst.metadata.PbCommand.txn:type_name -> karst.metadata.PbTxnCommand
+	30, // 14: karst.metadata.PbCommand.alter_security:type_name -> karst.metadata.PbAlterSecurity
+	19, // 15: karst.metadata.PbCommand.alter_copies:type_name -> karst.metadata.PbAlterCopies
+	3,  // 16: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
+	11, // 17: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 18: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 19: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
+	10, // 20: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
+	12, // 21: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
+	13, // 22: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
+	17, // 23: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
+	12, // 24: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
+	17, // 25: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
+	17, // 26: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
+	18, // 27: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
+	13, // 28: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
+	23, // 29: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
+	4,  // 30: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
+	25, // 31: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
+	27, // 32: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
+	24, // 33: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
+	31, // 34: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
+	32, // 35: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
+	28, // 36: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
+	26, // 37: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	17, // 38: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
+	13, // 39: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	40, // [40:40] is the sub-list for method output_type
+	40, // [40:40] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -2447,8 +2756,9 @@ func file_metadata_proto_init() {
 		(*PbCommand_Txn)(nil),
 		(*PbCommand_AlterSecurity)(nil),
 		(*PbCommand_UseFeature)(nil),
+		(*PbCommand_AlterCopies)(nil),
 	}
-	file_metadata_proto_msgTypes[19].OneofWrappers = []any{
+	file_metadata_proto_msgTypes[22].OneofWrappers = []any{
 		(*PbSnapshotRecord_Header)(nil),
 		(*PbSnapshotRecord_Broker)(nil),
 		(*PbSnapshotRecord_Topic)(nil),
@@ -2465,7 +2775,7 @@ func file_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -29,7 +29,7 @@ func commands() []Command {
 			ID: id, Name: "t", Partitions: [][]BrokerID{{3, 1}, {1}}, LeaderEpoch: 4,
 			Configs: map[string]string{"retention.ms": "1", "b": "\xff\x00 not UTF-8"},
 		},
-		CreatePartitions{id, 2, [][]BrokerID{{3}}},
+		CreatePartitions{id, 2, [][]BrokerID{{3}}, nil},
 		SetConfigs{
 			Resource: Resource{ResourceTopic, "t"}, Set: map[string]string{"a": "b"}, Delete: []string{"b", "c"},
 			CheckVersion: true, Version: 3,
@@ -172,7 +172,9 @@ func genCommand(t *rapid.T) Command {
 	values := rapid.MapOfN(rapid.SampledFrom([]string{"x", "y", "z"}), rapid.SampledFrom([]string{"", "1", "2"}), 0, 3)
 	broker := func(min int32) BrokerID { return BrokerID(rapid.Int32Range(min, 4).Draw(t, "broker")) }
 	changes := rapid.SliceOfN(rapid.Custom(genChange), 0, 3)
-	switch rapid.IntRange(0, 13).Draw(t, "kind") {
+	switch rapid.IntRange(0, 15).Draw(t, "kind") {
+	case 14, 15:
+		return AlterCopies{rapid.SliceOfN(rapid.Custom(genCopyChange), 0, 3).Draw(t, "copies")}
 	case 12, 13:
 		return genSecurityCommand(t)
 	case 7:
@@ -197,12 +199,12 @@ func genCommand(t *rapid.T) Command {
 	case 2:
 		return CreateTopic{
 			ID: id(5), Name: name.Draw(t, "name"), Partitions: replicas.Draw(t, "replicas"), Configs: values.Draw(t, "values"),
-			LeaderEpoch: LeaderEpoch(rapid.Int32Range(-1, 3).Draw(t, "epoch")),
+			LeaderEpoch: LeaderEpoch(rapid.Int32Range(-1, 3).Draw(t, "epoch")), Copy: genCopy(t),
 		}
 	case 3:
 		return DeleteTopic{id(5)}
 	case 4:
-		return CreatePartitions{id(5), rapid.Int32Range(0, 4).Draw(t, "count"), replicas.Draw(t, "replicas")}
+		return CreatePartitions{id(5), rapid.Int32Range(0, 4).Draw(t, "count"), replicas.Draw(t, "replicas"), genCopy(t)}
 	case 5:
 		return SetConfigs{
 			Resource: Resource{rapid.SampledFrom([]ResourceType{2, 4, 8, 16, 32}).Draw(t, "type"), name.Draw(t, "name")},
@@ -449,7 +451,7 @@ func BenchmarkApply(b *testing.B) {
 	id := uuid.UUID{1, 1, 1}
 	run("create-topic", CreateTopic{ID: uuid.UUID{2}, Name: "x.y", Partitions: [][]BrokerID{{1}}})
 	run("delete-topic-of-100", DeleteTopic{id})
-	run("add-partition-to-100", CreatePartitions{id, 100, [][]BrokerID{{1}}})
+	run("add-partition-to-100", CreatePartitions{id, 100, [][]BrokerID{{1}}, nil})
 	run("set-config", SetConfigs{Resource: Resource{ResourceTopic, "topic-0007"}, Set: map[string]string{"a": "c"}})
 	run("allocate-producer-ids", AllocateProducerIDs{1, uuid.UUID{1}, 1000})
 	run("register-leader-of-100000", RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{2}}})

@@ -116,7 +116,7 @@ func throughSnapshot(t testing.TB, im *Image) *Image {
 // sumOfAll computes the checksum the slow way.
 func sumOfAll(im *Image) uint64 {
 	sum := sumClusterID(im.clusterID) ^ sumNextProducerID(im.nextProducerID) ^ sumNextBrokerID(im.nextBrokerID)
-	sum ^= im.security.used.sum()
+	sum ^= im.security.used.sum() ^ im.copies.sum()
 	for _, r := range im.security.records() {
 		sum ^= r.sum()
 	}
@@ -195,7 +195,7 @@ func parseCommand(t *testing.T, line string) Command {
 	case "delete":
 		return DeleteTopic{id}
 	case "add":
-		return CreatePartitions{id, int32(num("count")), parseReplicas(t, fields["new"])}
+		return CreatePartitions{id, int32(num("count")), parseReplicas(t, fields["new"]), nil}
 	case "set":
 		c := SetConfigs{Resource: parseResource(t, bare[0]), Set: parseConfigs(fields["set"])}
 		if fields["delete"] != "" {

@@ -23,8 +23,9 @@ const (
 	ShareGroups
 	StreamsGroups
 	Revocations
+	Copies
 
-	allFeatures = Revocations<<1 - 1
+	allFeatures = Copies<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
@@ -104,6 +105,9 @@ func featuresOf(c Command) (f Feature) {
 			f |= r.feature()
 		}
 		return max(f, SCRAMUsers) // an older broker cannot decode an empty command either
+	}
+	if usesCopies(c) {
+		return Copies
 	}
 	return 0
 }

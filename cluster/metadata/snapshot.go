@@ -29,7 +29,8 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	s.write([]byte(snapshotMagic))
 	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Header{&PbHeader{
 		Version: snapshotVersion, Index: im.index, ClusterId: im.clusterID[:], NextProducerId: im.nextProducerID,
-		NextBrokerId: int32(im.nextBrokerID),
+		NextBrokerId: int32(im.nextBrokerID), LocalIdsBelow: im.copies.localIDsBelow,
+		DeletedEpoch: int32(im.copies.deletedEpoch),
 	}}})
 	for _, b := range im.brokers {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Broker{brokerToProto(b)}})
@@ -99,7 +100,8 @@ func topicToProto(t *Topic) *PbTopic {
 			Replicas: brokerIDs[int32](x.Replicas), Isr: brokerIDs[int32](x.ISR), Elr: brokerIDs[int32](x.ELR),
 			Adding: brokerIDs[int32](x.Adding), Removing: brokerIDs[int32](x.Removing), Leader: int32(x.Leader),
 			LeaderEpoch: int32(x.LeaderEpoch), PartitionEpoch: int32(x.PartitionEpoch),
-			LastKnown: brokerIDs[int32](x.LastKnown), Unproven: x.Unproven,
+			LastKnown: brokerIDs[int32](x.LastKnown), Unproven: x.Unproven, Copy: copyToProto(x.Copying),
+			RewindEpoch: int32(x.Rewind.Epoch), RewindPrevious: int32(x.Rewind.Previous), RewindTo: x.Rewind.To,
 		}
 	}
 	return p
@@ -228,6 +230,7 @@ func (s *snapshotReader) header(h *PbHeader) error {
 	s.im.index, s.im.clusterID, s.im.nextProducerID = h.GetIndex(), id, h.GetNextProducerId()
 	s.im.nextBrokerID = BrokerID(h.GetNextBrokerId())
 	s.im.checksum = sumClusterID(id) ^ sumNextProducerID(h.GetNextProducerId()) ^ sumNextBrokerID(s.im.nextBrokerID)
+	setCopyHistory(s.im, copyHistory{h.GetLocalIdsBelow(), LeaderEpoch(h.GetDeletedEpoch())})
 	return knows(h)
 }
 
@@ -280,6 +283,9 @@ func (s *snapshotReader) topic(p *PbTopic) error {
 			Removing: brokerIDs[BrokerID](x.GetRemoving()), Leader: BrokerID(x.GetLeader()),
 			LeaderEpoch: LeaderEpoch(x.GetLeaderEpoch()), PartitionEpoch: PartitionEpoch(x.GetPartitionEpoch()),
 			LastKnown: brokerIDs[BrokerID](x.GetLastKnown()), Unproven: x.GetUnproven(),
+		}
+		if err := s.readCopyState(t, i, x); err != nil {
+			return err
 		}
 	}
 	s.im.insertTopic(t)

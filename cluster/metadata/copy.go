@@ -1,0 +1,164 @@
+package metadata
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// A copying partition takes its batches from a source outside the cluster, with their offsets and
+// leader epochs, instead of from producers. It is a role of the partition: followers and consumers
+// work as always, and the log's end is the progress. This package does not know the source.
+//
+// Two things of the source can collide with ours. Its leader epochs are in the log, so the
+// partition's epoch stays above them. Its producer ids are in the log, and both clusters count from
+// 0, so the first copy moves this cluster's counter far away.
+
+// CopyLevel is the level of brokers that know copying partitions.
+const CopyLevel Level = 3
+
+// CopyPhase says what a copying partition does, and what its producers are told.
+type CopyPhase int8
+
+// The phases. Their values are stored.
+const (
+	// CopyRunning takes copied batches and refuses producers for good.
+	CopyRunning CopyPhase = 1
+	// CopyDraining takes copied batches and tells producers to retry, because the end is near.
+	CopyDraining CopyPhase = 2
+	// CopyEnding takes no more batches. The leader closes the log's history and proposes ClearCopy.
+	CopyEnding CopyPhase = 3
+	// CopyReadOnly refuses producers and copies nothing. Its log is local, so the transactions in it
+	// still get their markers.
+	CopyReadOnly CopyPhase = 4
+)
+
+// Copy is the state of a copying partition. It is shared between images: do not modify.
+type Copy struct {
+	Phase CopyPhase
+	// Owner is what refusals name, such as `mirror "old"`.
+	Owner string
+	// Hold stops retention and compaction.
+	Hold bool
+	// LocalIDsBelow is the producer id counter before the cluster's first copy. A copied id below it
+	// may also belong to a local producer. Apply fills it.
+	LocalIDsBelow int64
+}
+
+// TakesBatches reports whether the leader may append copied batches. c may be nil.
+func (c *Copy) TakesBatches() bool {
+	return c != nil && (c.Phase == CopyRunning || c.Phase == CopyDraining)
+}
+
+// Foreign reports whether the log's offsets and transactions are still the source's. c may be nil.
+func (c *Copy) Foreign() bool { return c != nil && c.Phase != CopyReadOnly }
+
+// Ending reports whether the leader is to end the copy. c may be nil.
+func (c *Copy) Ending() bool { return c != nil && c.Phase == CopyEnding }
+
+// Rewind is the last time that a partition gave up the end of its history. Leader epochs cannot
+// show that to a replica, because the source may use the same ones for other records. So each
+// replica truncates by this record before it leads or follows, however late it returns. The record
+// therefore outlives the copy. The zero Rewind means never.
+type Rewind struct {
+	Epoch LeaderEpoch // the first leader epoch after it
+	// Previous is the Epoch of the rewind before, or 0. A log that has missed that too keeps nothing.
+	Previous LeaderEpoch
+	To       int64 // the records from here on are gone; 0: the log begins anew
+}
+
+// CopyStep is one kind of CopyChange.
+type CopyStep int8
+
+// The steps. Their values are stored.
+const (
+	// BeginCopy gives a partition the state Copy, in a new leader epoch above SourceEpoch. It is
+	// refused while another owner's copy runs, or a copy ends.
+	BeginCopy CopyStep = 1
+	// UpdateCopy replaces Copy. It skips a partition whose copy is ending or has ended.
+	UpdateCopy CopyStep = 2
+	// RaiseEpoch lifts the leader epoch to SourceEpoch + EpochLead, unless it is above SourceEpoch.
+	RaiseEpoch CopyStep = 3
+	// EndCopy begins CopyEnding, in a leader epoch at least EpochGap above SourceEpoch and its own.
+	// A partition in CopyReadOnly is open at once.
+	EndCopy CopyStep = 4
+	// ClearCopy opens a partition in CopyEnding whose leader epoch is still LeaderEpoch.
+	ClearCopy CopyStep = 5
+	// RewindCopy drops the records from To on, and leaves the leader alone in the ISR. It is refused
+	// unless the partition has a leader, and its leader epoch is still LeaderEpoch.
+	RewindCopy CopyStep = 6
+)
+
+const (
+	// EpochLead is how far a copying partition's epoch is put ahead of the source's, so that few of
+	// the source's elections need a command.
+	EpochLead LeaderEpoch = 100
+	// EpochGap separates the epochs of local records from those that the source goes on to use.
+	EpochGap LeaderEpoch = 10_000
+	// MaxSourceEpoch leaves room for the gap and for later elections.
+	MaxSourceEpoch LeaderEpoch = 2_000_000_000
+)
+
+// AllPartitions as CopyChange.Partition stands for each partition of the topic.
+const AllPartitions int32 = -1
+
+// CopyChange is one step of one partition. Each step says which other fields it reads.
+type CopyChange struct {
+	TopicID     uuid.UUID
+	Partition   int32
+	Step        CopyStep
+	Copy        Copy
+	SourceEpoch LeaderEpoch // the highest leader epoch of the source that the proposer knows
+	LeaderEpoch LeaderEpoch // precondition
+	To          int64
+}
+
+// AlterCopies applies its changes in order. A refused BeginCopy or RewindCopy fails the whole
+// command. The other steps skip a partition that is gone or has moved on, so they can be repeated.
+type AlterCopies struct{ Changes []CopyChange }
+
+func (AlterCopies) isCommand() {}
+
+// CopyingError refuses a change to a partition that only its copy may change.
+type CopyingError struct {
+	Topic string
+	Copy  Copy
+}
+
+func (e *CopyingError) Error() string {
+	if e.Copy.Phase == CopyReadOnly {
+		return fmt.Sprintf("topic %s was made read-only by %s", e.Topic, e.Copy.Owner)
+	}
+	return fmt.Sprintf("topic %s is read-only while %s copies it", e.Topic, e.Copy.Owner)
+}
+
+// CopyOf returns the state of the topic's first copying partition, or nil if it has none.
+func CopyOf(t *Topic) *Copy {
+	for i := range t.Partitions {
+		if c := t.Partitions[i].Copying; c != nil {
+			return c
+		}
+	}
+	return nil
+}
+
+// usesCopies reports whether a command needs CopyLevel.
+func usesCopies(c Command) bool {
+	switch c := c.(type) {
+	case CreateTopic:
+		return c.Copy != nil
+	case CreatePartitions:
+		return c.Copy != nil
+	case AlterCopies:
+		return true
+	}
+	return false
+}
+
+// copyHistory is what an image remembers of all copies. It is zero until the first.
+type copyHistory struct {
+	localIDsBelow int64 // see Copy.LocalIDsBelow
+	// deletedEpoch is the highest leader epoch of the topics deleted since. A copy can bring a deleted
+	// topic's id back, and neither brokers nor clients accept a lower epoch under the same id.
+	deletedEpoch LeaderEpoch
+}

@@ -1,0 +1,207 @@
+package metadata
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// The first copy moves the producer id counter to a multiple of idStride from minMovedID on, below
+// maxMovedID. Tools that read ids as JSON numbers are exact up to there.
+const (
+	idStride   = 1 << 32
+	minMovedID = 1 << 40
+	maxMovedID = 1 << 53
+)
+
+// useCopies records the feature, and at its first use moves the producer id counter. The checksum
+// serves as the random number: it covers random ids, and is the same on every broker. Brokers drop
+// their blocks when they see the counter that far ahead.
+func useCopies(im *Image) Delta {
+	if im.security.InUse(Copies) {
+		return Delta{}
+	}
+	old := im.nextProducerID
+	from := max(minMovedID, (old/idStride+2)*idStride)
+	next := from + int64(im.checksum%uint64(max(1, (maxMovedID-from)/idStride)))*idStride
+	im.checksum ^= sumNextProducerID(old) ^ sumNextProducerID(next)
+	im.nextProducerID = next
+	setCopyHistory(im, copyHistory{localIDsBelow: old})
+	d, _ := alterSecurity(im, AlterSecurity{}, Copies) // it has no precondition
+	return d
+}
+
+func setCopyHistory(im *Image, h copyHistory) {
+	im.checksum ^= im.copies.sum() ^ h.sum()
+	im.copies = h
+}
+
+// rememberEpochs is called for a topic that is deleted.
+func rememberEpochs(im *Image, t *Topic) {
+	if !im.security.InUse(Copies) {
+		return
+	}
+	h := im.copies
+	for i := range t.Partitions {
+		h.deletedEpoch = max(h.deletedEpoch, t.Partitions[i].LeaderEpoch)
+	}
+	setCopyHistory(im, h)
+}
+
+// createAsCopies makes new partitions copying, unless c is nil. They begin with a rewind, because a
+// broker that was down may still have a log of a deleted topic with the same id.
+func createAsCopies(im *Image, partitions []Partition, c *Copy) (Delta, error) {
+	if c == nil {
+		return Delta{}, nil
+	}
+	if !c.TakesBatches() {
+		return Delta{}, refuse("a new partition cannot be in copy phase %d", c.Phase)
+	}
+	d := useCopies(im)
+	state := stored(im, *c)
+	for i := range partitions {
+		p := &partitions[i]
+		p.LeaderEpoch = max(p.LeaderEpoch, im.copies.deletedEpoch+EpochLead)
+		if err := checkSourceEpoch(p.LeaderEpoch - EpochLead); err != nil {
+			return Delta{}, err
+		}
+		p.Copying, p.Rewind = state, Rewind{Epoch: p.LeaderEpoch}
+	}
+	return d, nil
+}
+
+func stored(im *Image, c Copy) *Copy {
+	c.LocalIDsBelow = im.copies.localIDsBelow
+	return &c
+}
+
+func checkSourceEpoch(e LeaderEpoch) error {
+	if e > MaxSourceEpoch {
+		return refuse("leader epoch %d is above %d, the highest that can be copied", e, MaxSourceEpoch)
+	}
+	return nil
+}
+
+// alterCopies applies c to im, a fresh copy. Each topic is cloned once, however many of its
+// partitions change.
+func alterCopies(im *Image, c AlterCopies) (Delta, error) {
+	d := useCopies(im)
+	at := map[uuid.UUID]int{}
+	for _, change := range c.Changes {
+		t, ok := im.TopicByID(change.TopicID)
+		if !ok || change.Partition < AllPartitions || int(change.Partition) >= len(t.Partitions) {
+			if change.Step == BeginCopy || change.Step == RewindCopy {
+				return Delta{}, refuse("topic %s has no partition %d", change.TopicID, change.Partition)
+			}
+			continue
+		}
+		n, cloned := at[t.ID]
+		if cloned {
+			t = d.Topics[n].After
+		}
+		from, to := int(change.Partition), int(change.Partition)+1
+		if change.Partition == AllPartitions {
+			from, to = 0, len(t.Partitions)
+		}
+		state := stored(im, change.Copy)
+		for i := from; i < to; i++ {
+			p, err := change.applied(im, t.Name, t.Partitions[i], state)
+			if err != nil {
+				return Delta{}, err
+			}
+			if partitionEqual(p, t.Partitions[i]) {
+				continue
+			}
+			if !cloned {
+				next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
+				at[t.ID], cloned = len(d.Topics), true
+				d.Topics, t = append(d.Topics, TopicChange{t.ID, t.Name, t, next}), next
+			}
+			p.PartitionEpoch++
+			t.Partitions[i] = p
+		}
+	}
+	im.putTopics(d.Topics)
+	return d, nil
+}
+
+// applied returns p after the step. state is c.Copy as the image stores it.
+func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) (Partition, error) {
+	now := p.Copying
+	switch c.Step {
+	case BeginCopy:
+		return c.begun(topic, p, state)
+	case UpdateCopy:
+		if now != nil && sameKind(now, state) {
+			p.Copying = state
+		}
+	case RaiseEpoch:
+		if now.TakesBatches() && p.LeaderEpoch <= c.SourceEpoch && c.SourceEpoch <= MaxSourceEpoch {
+			p.LeaderEpoch = c.SourceEpoch + EpochLead
+		}
+	case EndCopy:
+		if now.TakesBatches() {
+			ending := *now
+			ending.Phase, p.Copying = CopyEnding, &ending
+			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + endingGap(im)
+		} else if !now.Foreign() {
+			p.Copying = nil
+		}
+	case ClearCopy:
+		if now.Ending() && p.LeaderEpoch == c.LeaderEpoch {
+			p.Copying = nil
+		}
+	case RewindCopy:
+		return c.rewound(topic, p)
+	default:
+		return p, refuse("a copy has no step %d", c.Step)
+	}
+	return p, nil
+}
+
+// sameKind reports whether a partition can change from one state to the other within a leader epoch.
+func sameKind(a, b *Copy) bool {
+	return a.TakesBatches() && b.TakesBatches() || a.Phase == CopyReadOnly && b.Phase == CopyReadOnly
+}
+
+// endingGap differs between clusters. Two copies of one source then share no epoch of their own
+// either, and one of them can later copy the other.
+func endingGap(im *Image) LeaderEpoch {
+	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
+}
+
+// begun raises the leader epoch in any case, so that the log refuses a producer's append that is
+// under way.
+func (c *CopyChange) begun(topic string, p Partition, state *Copy) (Partition, error) {
+	switch now := p.Copying; {
+	case !sameKind(state, state):
+		return p, refuse("a copy cannot begin in phase %d", state.Phase)
+	case now != nil && now.Owner == state.Owner && sameKind(now, state):
+		p.Copying = state
+		return p, nil
+	case now.Foreign():
+		return p, &CopyingError{Topic: topic, Copy: *now}
+	}
+	p.Copying = state
+	if p.LeaderEpoch++; p.LeaderEpoch <= c.SourceEpoch {
+		p.LeaderEpoch = c.SourceEpoch + EpochLead
+	}
+	return p, checkSourceEpoch(c.SourceEpoch)
+}
+
+// rewound leaves nobody but the leader eligible, because a follower may have to drop more than the
+// leader does.
+func (c *CopyChange) rewound(topic string, p Partition) (Partition, error) {
+	switch {
+	case !p.Copying.TakesBatches() || c.To < 0:
+		return p, refuse("topic %s is not being copied, or %d is no offset", topic, c.To)
+	case p.LeaderEpoch != c.LeaderEpoch || p.Leader == NoBroker:
+		return p, refuse("the leader of %s-%d has changed, or it has none", topic, c.Partition)
+	}
+	p.LeaderEpoch++
+	p.Rewind = Rewind{Epoch: p.LeaderEpoch, Previous: p.Rewind.Epoch, To: c.To}
+	p.ISR, p.ELR, p.LastKnown = []BrokerID{p.Leader}, nil, nil
+	return p, nil
+}
+
+func sameCopy(a, b *Copy) bool { return a == b || a != nil && b != nil && *a == *b }

@@ -1,0 +1,91 @@
+package metadata
+
+import "fmt"
+
+// Nothing here adds a byte or changes a checksum while no partition was ever copied.
+
+func (h copyHistory) sum() uint64 {
+	if h == (copyHistory{}) {
+		return 0
+	}
+	s := newHasher(hashCopies)
+	s.signed(1, h.localIDsBelow)
+	s.signed(2, int64(h.deletedEpoch))
+	return s.sum()
+}
+
+// copyState adds a partition's copy and rewind to its hash.
+func (h *hasher) copyState(p *Partition) {
+	if c := p.Copying; c != nil {
+		h.num(13, uint64(c.Phase))
+		h.text(14, c.Owner)
+		if c.Hold {
+			h.num(15, 1)
+		}
+	}
+	h.signed(16, int64(p.Rewind.Epoch))
+	h.signed(17, int64(p.Rewind.Previous))
+	h.signed(18, p.Rewind.To)
+}
+
+func copyToProto(c *Copy) *PbCopy {
+	if c == nil {
+		return nil
+	}
+	return &PbCopy{Phase: int32(c.Phase), Owner: c.Owner, Hold: c.Hold}
+}
+
+func copyFromProto(p *PbCopy) (*Copy, error) {
+	if p == nil {
+		return nil, nil
+	}
+	if p.GetPhase() < 0 || p.GetPhase() > int32(CopyReadOnly) {
+		return nil, &CorruptError{fmt.Sprintf("copy phase %d", p.GetPhase())}
+	}
+	return &Copy{Phase: CopyPhase(p.GetPhase()), Owner: p.GetOwner(), Hold: p.GetHold()}, knows(p)
+}
+
+func (c AlterCopies) toProto() *PbAlterCopies {
+	out := &PbAlterCopies{Changes: make([]*PbCopyChange, len(c.Changes))}
+	for i := range c.Changes {
+		x := &c.Changes[i]
+		out.Changes[i] = &PbCopyChange{
+			TopicId: x.TopicID[:], Partition: x.Partition, Step: int32(x.Step), Copy: copyToProto(&x.Copy),
+			SourceEpoch: int32(x.SourceEpoch), LeaderEpoch: int32(x.LeaderEpoch), To: x.To,
+		}
+	}
+	return out
+}
+
+func alterCopiesFromProto(p *PbAlterCopies) (Command, error) {
+	var c AlterCopies
+	for _, x := range p.GetChanges() {
+		id, idErr := idFromProto(x.GetTopicId())
+		state, err := copyFromProto(x.GetCopy())
+		if err = first(knows(x), idErr, err); err != nil {
+			return nil, err
+		}
+		if state == nil || x.GetStep() < 0 || x.GetStep() > int32(RewindCopy) {
+			return nil, &CorruptError{fmt.Sprintf("copy step %d", x.GetStep())}
+		}
+		c.Changes = append(c.Changes, CopyChange{
+			TopicID: id, Partition: x.GetPartition(), Step: CopyStep(x.GetStep()), Copy: *state,
+			SourceEpoch: LeaderEpoch(x.GetSourceEpoch()), LeaderEpoch: LeaderEpoch(x.GetLeaderEpoch()), To: x.GetTo(),
+		})
+	}
+	return c, knows(p)
+}
+
+// readCopyState fills a partition of a snapshot. It shares the state of the partition before.
+func (s *snapshotReader) readCopyState(t *Topic, i int, x *PbPartition) error {
+	p := &t.Partitions[i]
+	p.Rewind = Rewind{LeaderEpoch(x.GetRewindEpoch()), LeaderEpoch(x.GetRewindPrevious()), x.GetRewindTo()}
+	c, err := copyFromProto(x.GetCopy())
+	if c == nil {
+		return err
+	}
+	if p.Copying = stored(s.im, *c); i > 0 && sameCopy(p.Copying, t.Partitions[i-1].Copying) {
+		p.Copying = t.Partitions[i-1].Copying
+	}
+	return err
+}
