@@ -67,6 +67,10 @@ func (im *Image) apply(c Command) (Delta, error) {
 		return alterSecurity(im, AlterSecurity{}, c.Feature)
 	case AlterCopies:
 		return alterCopies(im, c)
+	case AlterMirror:
+		return alterMirror(im, c)
+	case ReportMirror:
+		return reportMirror(im, c)
 	case SyncTxns:
 		return Delta{}, nil
 	}

@@ -22,11 +22,13 @@ type Delta struct {
 	ClusterID bool
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
+	Mirrors   bool // a mirror or one of its topics
 }
 
 // IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
-	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && !d.ClusterID && !d.Txns && !d.Security
+	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 &&
+		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors
 }
 
 // Merge is the change from before d to after next.
@@ -50,6 +52,7 @@ type Merger struct {
 	clusterID bool
 	txns      bool
 	security  bool
+	mirrors   bool
 }
 
 // Add puts the next delta behind those that were added.
@@ -77,6 +80,7 @@ func (m *Merger) Add(d Delta) {
 	m.clusterID = m.clusterID || d.ClusterID
 	m.txns = m.txns || d.Txns
 	m.security = m.security || d.Security
+	m.mirrors = m.mirrors || d.Mirrors
 }
 
 func (m *Merger) addTopic(t TopicChange) {
@@ -109,7 +113,10 @@ func (m *Merger) Take() Delta {
 	if m.dropped > 0 {
 		m.compact()
 	}
-	d := Delta{Topics: m.topics, Brokers: m.brokers, Configs: m.configs, ClusterID: m.clusterID, Txns: m.txns, Security: m.security}
+	d := Delta{
+		Topics: m.topics, Brokers: m.brokers, Configs: m.configs,
+		ClusterID: m.clusterID, Txns: m.txns, Security: m.security, Mirrors: m.mirrors,
+	}
 	*m = Merger{}
 	return d
 }
@@ -152,6 +159,7 @@ func Diff(from, to *Image) Delta {
 	d.ClusterID = from.clusterID != to.clusterID
 	d.Txns = from.txns != to.txns && !sameTxns(from, to)
 	d.Security = from.security.checksum != to.security.checksum
+	d.Mirrors = from.mirrors.checksum != to.mirrors.checksum
 	return d
 }
 

@@ -95,6 +95,10 @@ func commandToProto(c Command) *PbCommand {
 		return &PbCommand{Kind: &PbCommand_AlterSecurity{c.toProto()}}
 	case AlterCopies:
 		return &PbCommand{Kind: &PbCommand_AlterCopies{c.toProto()}}
+	case AlterMirror:
+		return &PbCommand{Kind: &PbCommand_AlterMirror{c.toProto()}}
+	case ReportMirror:
+		return &PbCommand{Kind: &PbCommand_ReportMirror{c.toProto()}}
 	case UseFeature:
 		return &PbCommand{Kind: &PbCommand_UseFeature{uint32(c.Feature)}}
 	case AllocateProducerIDs:
@@ -161,6 +165,10 @@ func commandFromProto(p *PbCommand) (Command, error) {
 		return setConfigsFromProto(k.SetConfigs)
 	case *PbCommand_AlterSecurity:
 		return alterSecurityFromProto(k.AlterSecurity)
+	case *PbCommand_AlterMirror:
+		return alterMirrorFromProto(k.AlterMirror)
+	case *PbCommand_ReportMirror:
+		return reportMirrorFromProto(k.ReportMirror)
 	case *PbCommand_UseFeature:
 		f, err := featureFromProto(k.UseFeature)
 		return UseFeature{f}, err

@@ -43,6 +43,7 @@ type Image struct {
 	busyTxns       radix.Tree[*Txn] // those of txns that are ongoing or prepared
 	ledger         Ledger           // not in the checksum
 	security       *Security
+	mirrors        Mirrors
 	partitionCount int
 	nextProducerID int64
 	nextBrokerID   BrokerID

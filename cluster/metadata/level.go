@@ -52,6 +52,8 @@ var features = []feature{
 	recorded(2, "a streams group", StreamsGroups),
 	// Level 2 ignores revocations, so revoked bearer tokens would log in again.
 	recorded(RevocationLevel, "a revocation", Revocations),
+	// Level 2 cannot decode its command.
+	recorded(MirrorLevel, "a mirror", MirrorFeature),
 	// Level 2 cannot decode the commands, and would let producers write into a copy.
 	recorded(CopyLevel, "a copied topic", Copies),
 }

@@ -89,6 +89,8 @@ type PbCommand struct {
 	//	*PbCommand_Txn
 	//	*PbCommand_AlterSecurity
 	//	*PbCommand_UseFeature
+	//	*PbCommand_AlterMirror
+	//	*PbCommand_ReportMirror
 	//	*PbCommand_AlterCopies
 	Kind          isPbCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
@@ -267,6 +269,24 @@ func (x *PbCommand) GetUseFeature() uint32 {
 	return 0
 }
 
+func (x *PbCommand) GetAlterMirror() *PbAlterMirror {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_AlterMirror); ok {
+			return x.AlterMirror
+		}
+	}
+	return nil
+}
+
+func (x *PbCommand) GetReportMirror() *PbReportMirror {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_ReportMirror); ok {
+			return x.ReportMirror
+		}
+	}
+	return nil
+}
+
 func (x *PbCommand) GetAlterCopies() *PbAlterCopies {
 	if x != nil {
 		if x, ok := x.Kind.(*PbCommand_AlterCopies); ok {
@@ -340,6 +360,14 @@ type PbCommand_UseFeature struct {
 	UseFeature uint32 `protobuf:"varint,41,opt,name=use_feature,json=useFeature,oneof"`
 }
 
+type PbCommand_AlterMirror struct {
+	AlterMirror *PbAlterMirror `protobuf:"bytes,60,opt,name=alter_mirror,json=alterMirror,oneof"`
+}
+
+type PbCommand_ReportMirror struct {
+	ReportMirror *PbReportMirror `protobuf:"bytes,61,opt,name=report_mirror,json=reportMirror,oneof"`
+}
+
 type PbCommand_AlterCopies struct {
 	AlterCopies *PbAlterCopies `protobuf:"bytes,42,opt,name=alter_copies,json=alterCopies,oneof"`
 }
@@ -373,6 +401,10 @@ func (*PbCommand_Txn) isPbCommand_Kind() {}
 func (*PbCommand_AlterSecurity) isPbCommand_Kind() {}
 
 func (*PbCommand_UseFeature) isPbCommand_Kind() {}
+
+func (*PbCommand_AlterMirror) isPbCommand_Kind() {}
+
+func (*PbCommand_ReportMirror) isPbCommand_Kind() {}
 
 func (*PbCommand_AlterCopies) isPbCommand_Kind() {}
 
@@ -1762,6 +1794,7 @@ type PbSnapshotRecord struct {
 	//	*PbSnapshotRecord_Features
 	//	*PbSnapshotRecord_Security
 	//	*PbSnapshotRecord_End
+	//	*PbSnapshotRecord_Mirror
 	Kind          isPbSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1885,6 +1918,15 @@ func (x *PbSnapshotRecord) GetEnd() *PbEnd {
 	return nil
 }
 
+func (x *PbSnapshotRecord) GetMirror() *PbAlterMirror {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_Mirror); ok {
+			return x.Mirror
+		}
+	}
+	return nil
+}
+
 type isPbSnapshotRecord_Kind interface {
 	isPbSnapshotRecord_Kind()
 }
@@ -1925,6 +1967,10 @@ type PbSnapshotRecord_End struct {
 	End *PbEnd `protobuf:"bytes,15,opt,name=end,oneof"`
 }
 
+type PbSnapshotRecord_Mirror struct {
+	Mirror *PbAlterMirror `protobuf:"bytes,20,opt,name=mirror,oneof"`
+}
+
 func (*PbSnapshotRecord_Header) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Broker) isPbSnapshotRecord_Kind() {}
@@ -1942,6 +1988,8 @@ func (*PbSnapshotRecord_Features) isPbSnapshotRecord_Kind() {}
 func (*PbSnapshotRecord_Security) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_End) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_Mirror) isPbSnapshotRecord_Kind() {}
 
 type PbHeader struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -2443,9 +2491,9 @@ var File_metadata_proto protoreflect.FileDescriptor
 
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
-	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
+	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\fmirror.proto\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
 	"\aPbEntry\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xf2\b\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xfd\t\n" +
 	"\tPbCommand\x12F\n" +
 	"\x0eset_cluster_id\x18\x01 \x01(\v2\x1e.karst.metadata.PbSetClusterIDH\x00R\fsetClusterId\x12C\n" +
 	"\x0fregister_broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x0eregisterBroker\x12B\n" +
@@ -2465,6 +2513,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0ealter_security\x18( \x01(\v2\x1f.karst.metadata.PbAlterSecurityH\x00R\ralterSecurity\x12!\n" +
 	"\vuse_feature\x18) \x01(\rH\x00R\n" +
 	"useFeature\x12B\n" +
+	"\falter_mirror\x18< \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\valterMirror\x12E\n" +
+	"\rreport_mirror\x18= \x01(\v2\x1e.karst.metadata.PbReportMirrorH\x00R\freportMirror\x12B\n" +
 	"\falter_copies\x18* \x01(\v2\x1d.karst.metadata.PbAlterCopiesH\x00R\valterCopiesB\x06\n" +
 	"\x04kind\" \n" +
 	"\x0ePbSetClusterID\x12\x0e\n" +
@@ -2575,7 +2625,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x15PbAllocateProducerIDs\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x05R\x05count\"\xe2\x03\n" +
+	"\x05count\x18\x03 \x01(\x05R\x05count\"\x9b\x04\n" +
 	"\x10PbSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.karst.metadata.PbHeaderH\x00R\x06header\x122\n" +
 	"\x06broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x06broker\x12/\n" +
@@ -2587,7 +2637,8 @@ const file_metadata_proto_rawDesc = "" +
 	" \x01(\v2\x15.karst.metadata.PbTxnH\x00R\x03txn\x12\x1c\n" +
 	"\bfeatures\x18\v \x01(\rH\x00R\bfeatures\x12>\n" +
 	"\bsecurity\x18\f \x01(\v2 .karst.metadata.PbSecurityRecordH\x00R\bsecurity\x12)\n" +
-	"\x03end\x18\x0f \x01(\v2\x15.karst.metadata.PbEndH\x00R\x03endB\x06\n" +
+	"\x03end\x18\x0f \x01(\v2\x15.karst.metadata.PbEndH\x00R\x03end\x127\n" +
+	"\x06mirror\x18\x14 \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\x06mirrorB\x06\n" +
 	"\x04kind\"\xf6\x01\n" +
 	"\bPbHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x05R\aversion\x12\x14\n" +
@@ -2682,8 +2733,10 @@ var file_metadata_proto_goTypes = []any{
 	(*PbEnd)(nil),                 // 28: karst.metadata.PbEnd
 	(*PbTxnCommand)(nil),          // 29: karst.metadata.PbTxnCommand
 	(*PbAlterSecurity)(nil),       // 30: karst.metadata.PbAlterSecurity
-	(*PbTxn)(nil),                 // 31: karst.metadata.PbTxn
-	(*PbSecurityRecord)(nil),      // 32: karst.metadata.PbSecurityRecord
+	(*PbAlterMirror)(nil),         // 31: karst.metadata.PbAlterMirror
+	(*PbReportMirror)(nil),        // 32: karst.metadata.PbReportMirror
+	(*PbTxn)(nil),                 // 33: karst.metadata.PbTxn
+	(*PbSecurityRecord)(nil),      // 34: karst.metadata.PbSecurityRecord
 }
 var file_metadata_proto_depIdxs = []int32{
 	1,  // 0: karst.metadata.PbEntry.commands:type_name -> karst.metadata.PbCommand
@@ -2701,36 +2754,39 @@ var file_metadata_proto_depIdxs = []int32{
 	9,  // 12: karst.metadata.PbCommand.alter_partitions:type_name -> karst.metadata.PbAlterPartitions
 	29, // 13: karst.metadata.PbCommand.txn:type_name -> karst.metadata.PbTxnCommand
 	30, // 14: karst.metadata.PbCommand.alter_security:type_name -> karst.metadata.PbAlterSecurity
-	19, // 15: karst.metadata.PbCommand.alter_copies:type_name -> karst.metadata.PbAlterCopies
-	3,  // 16: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
-	11, // 17: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 18: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 19: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
-	10, // 20: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
-	12, // 21: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
-	13, // 22: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
-	17, // 23: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
-	12, // 24: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
-	17, // 25: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
-	17, // 26: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
-	18, // 27: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
-	13, // 28: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
-	23, // 29: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
-	4,  // 30: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
-	25, // 31: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
-	27, // 32: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
-	24, // 33: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
-	31, // 34: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
-	32, // 35: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
-	28, // 36: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
-	26, // 37: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	17, // 38: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
-	13, // 39: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	40, // [40:40] is the sub-list for method output_type
-	40, // [40:40] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	31, // 15: karst.metadata.PbCommand.alter_mirror:type_name -> karst.metadata.PbAlterMirror
+	32, // 16: karst.metadata.PbCommand.report_mirror:type_name -> karst.metadata.PbReportMirror
+	19, // 17: karst.metadata.PbCommand.alter_copies:type_name -> karst.metadata.PbAlterCopies
+	3,  // 18: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
+	11, // 19: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 20: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 21: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
+	10, // 22: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
+	12, // 23: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
+	13, // 24: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
+	17, // 25: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
+	12, // 26: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
+	17, // 27: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
+	17, // 28: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
+	18, // 29: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
+	13, // 30: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
+	23, // 31: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
+	4,  // 32: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
+	25, // 33: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
+	27, // 34: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
+	24, // 35: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
+	33, // 36: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
+	34, // 37: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
+	28, // 38: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
+	31, // 39: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
+	26, // 40: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	17, // 41: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
+	13, // 42: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -2738,6 +2794,7 @@ func file_metadata_proto_init() {
 	if File_metadata_proto != nil {
 		return
 	}
+	file_mirror_proto_init()
 	file_security_proto_init()
 	file_txn_proto_init()
 	file_metadata_proto_msgTypes[1].OneofWrappers = []any{
@@ -2756,6 +2813,8 @@ func file_metadata_proto_init() {
 		(*PbCommand_Txn)(nil),
 		(*PbCommand_AlterSecurity)(nil),
 		(*PbCommand_UseFeature)(nil),
+		(*PbCommand_AlterMirror)(nil),
+		(*PbCommand_ReportMirror)(nil),
 		(*PbCommand_AlterCopies)(nil),
 	}
 	file_metadata_proto_msgTypes[22].OneofWrappers = []any{
@@ -2768,6 +2827,7 @@ func file_metadata_proto_init() {
 		(*PbSnapshotRecord_Features)(nil),
 		(*PbSnapshotRecord_Security)(nil),
 		(*PbSnapshotRecord_End)(nil),
+		(*PbSnapshotRecord_Mirror)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

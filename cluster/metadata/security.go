@@ -24,8 +24,9 @@ const (
 	StreamsGroups
 	Revocations
 	Copies
+	MirrorFeature
 
-	allFeatures = Copies<<1 - 1
+	allFeatures = MirrorFeature<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
@@ -100,6 +101,8 @@ func featuresOf(c Command) (f Feature) {
 	switch c := c.(type) {
 	case UseFeature:
 		return c.Feature
+	case AlterMirror, ReportMirror:
+		return MirrorFeature
 	case AlterSecurity:
 		for _, r := range slices.Concat(c.Put, c.Delete) {
 			f |= r.feature()

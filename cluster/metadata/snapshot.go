@@ -50,6 +50,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Txn{txnToProto(t)}})
 	}
 	s.security(im.security)
+	s.mirrors(im.mirrors)
 	end := &PbEnd{Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum}
 	s.err = first(s.err, im.ledger.encodeInto(end))
 	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
@@ -215,6 +216,8 @@ func (s *snapshotReader) take(rec *PbSnapshotRecord) error {
 		return s.features(k.Features)
 	case *PbSnapshotRecord_Security:
 		return s.security(k.Security)
+	case *PbSnapshotRecord_Mirror:
+		return s.mirror(k.Mirror)
 	}
 	return &CorruptError{"record of an unknown kind"}
 }

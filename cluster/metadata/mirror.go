@@ -1,0 +1,351 @@
+package metadata
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/karstlog/karst/internal/radix"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// A mirror copies topics from another cluster. The image holds what must outlive a broker: the
+// settings, each topic's state, and what a cut-over has done so far. It holds no progress, because
+// the end of each log is the progress.
+//
+// AlterMirror carries the commands that belong to a change, such as the creation of a topic, so a
+// crash never leaves a copying topic without its mirror.
+
+// MirrorLevel is the level of brokers that have mirrors.
+const MirrorLevel Level = 3
+
+// Mirrors is the part of an image that holds the mirrors. Images share it until it changes, so ==
+// tells whether any mirror has changed. The zero value has none.
+type Mirrors struct {
+	byName   radix.Tree[*Mirror]
+	checksum uint64
+}
+
+// Mirror is one mirror. It never changes.
+type Mirror struct {
+	Name string
+	// Version rises with each change of the mirror or its topics.
+	Version uint64
+	MirrorHead
+	topics radix.Tree[*MirrorTopic]
+}
+
+// MirrorHead is a mirror without its topics. Maps and lists are shared: do not modify.
+type MirrorHead struct {
+	SourceID string            // the source's cluster id, pinned at creation
+	Settings map[string]string // secrets are sealed
+	// State is that of the mirror as a whole, and new topics of the source begin in it. Nothing is
+	// read from the source while it is MirrorPaused, and nothing is copied once it is MirrorStopped.
+	State MirrorState
+	// Made are the ACLs and quotas that the mirror has created. It touches no others.
+	Made []Record
+}
+
+// MirrorState is the state of a mirror or one of its topics. The values are stored.
+type MirrorState int8
+
+// The states. Leaders fetch in MirrorMirroring and MirrorStopping.
+const (
+	MirrorMirroring MirrorState = iota
+	MirrorPaused
+	MirrorStopping  // a cut-over waits for the source to stand still
+	MirrorStopped   // the copy has ended; the leaders open the partitions by themselves
+	MirrorReturning // the topic is read-only while `kctl mirror back` sends its records to the source
+	MirrorReturned  // it has sent them; the topic stays read-only
+)
+
+// Fetches reports whether leaders fetch from the source in this state.
+func (s MirrorState) Fetches() bool { return s == MirrorMirroring || s == MirrorStopping }
+
+// Ended reports whether the copy is over.
+func (s MirrorState) Ended() bool { return s >= MirrorStopped }
+
+// MirrorTopic is one topic of a mirror. It outlives the deletion of the local topic, so that a
+// stopped topic is not copied again by itself. Lists are shared: do not modify.
+type MirrorTopic struct {
+	Name     string
+	ID       uuid.UUID // of the local topic
+	SourceID uuid.UUID // zero if the source has no topic ids
+	State    MirrorState
+
+	// Partitions has those with something to record, sorted by number. Their leaders write them.
+	Partitions []MirrorPartition
+	// Pending are the source's settings that wait for karst.mirror.delete.delay.ms, sorted by name.
+	Pending []PendingSetting
+
+	// DeadlineMillis is when a waiting cut-over gives up, and Freeze whether it freezes the source.
+	DeadlineMillis int64
+	Freeze         bool
+	// ApplyDeletions tells the leaders to follow the source's log start at once. A cut-over sets it
+	// when nothing else holds it up.
+	ApplyDeletions bool
+	// Frozen is set before the source's max.message.bytes is changed, and cleared after it has been
+	// put back. ThawTo is the topic's own earlier value there; "" if it had none.
+	Frozen bool
+	ThawTo string
+
+	// EndedMillis is when the copy ended. Ends are the offsets up to which both sides were equal
+	// then, by partition. A failover has none.
+	EndedMillis int64
+	Ends        []int64
+	// Marks say how far `kctl mirror back` has come, sorted by partition.
+	Marks []BackMark
+}
+
+// BackMark is the batch that `kctl mirror back` has in flight for a partition: the local offsets from
+// From up to To go to the offset Source, with this producer id and sequence.
+type BackMark struct {
+	Partition        int32
+	ProducerID       int64
+	Sequence         int32
+	Source, From, To int64
+}
+
+// MirrorPartition is what the copy of one partition must remember through restarts and elections.
+type MirrorPartition struct {
+	Partition int32
+	// Cause, unless it is zero, stops the copy until `kctl mirror recover`. At is the first local
+	// offset that is not the source's, and Anew says that a recovery must copy everything again.
+	Cause  MirrorCause
+	At     int64
+	Anew   bool
+	Reason string // for people
+	// PendingStart is a log start of the source that waits for karst.mirror.delete.delay.ms, since
+	// PendingSinceMillis.
+	PendingStart       int64
+	PendingSinceMillis int64
+	Missed             int64 // offsets that the source deleted before they were copied
+}
+
+// MirrorCause says why a partition has failed. The values are stored.
+type MirrorCause int8
+
+// The causes.
+const (
+	MirrorDiverged     MirrorCause = 1 + iota // the source has lost records that the copy has
+	MirrorTopicGone                           // the source's topic was deleted or has another id
+	MirrorMissedDelete                        // tombstones may have been missed
+)
+
+// PendingSetting is a value at the source that would delete records, and when it was first seen.
+type PendingSetting struct {
+	Name, Value string
+	SeenMillis  int64
+}
+
+// Partition returns the record of a partition, which is empty if there is none.
+func (t *MirrorTopic) Partition(partition int32) MirrorPartition {
+	if i, ok := t.findPartition(partition); ok {
+		return t.Partitions[i]
+	}
+	return MirrorPartition{Partition: partition}
+}
+
+// SetPartition replaces the record of a partition in t, which must be the caller's copy.
+func (t *MirrorTopic) SetPartition(p MirrorPartition) {
+	t.Partitions = slices.Clone(t.Partitions)
+	i, found := t.findPartition(p.Partition)
+	if found {
+		t.Partitions = slices.Delete(t.Partitions, i, i+1)
+	}
+	if p != (MirrorPartition{Partition: p.Partition}) {
+		t.Partitions = slices.Insert(t.Partitions, i, p)
+	}
+}
+
+func (t *MirrorTopic) findPartition(partition int32) (int, bool) {
+	return slices.BinarySearchFunc(t.Partitions, partition, func(p MirrorPartition, n int32) int {
+		return int(p.Partition) - int(n)
+	})
+}
+
+// MirrorsOf returns the mirrors of an image.
+func MirrorsOf(im *Image) Mirrors { return im.mirrors }
+
+// Len is the number of mirrors.
+func (ms Mirrors) Len() int { return ms.byName.Len() }
+
+// Get finds a mirror.
+func (ms Mirrors) Get(name string) (*Mirror, bool) { return ms.byName.Get([]byte(name)) }
+
+// All walks the mirrors in the order of their names.
+func (ms Mirrors) All() iter.Seq[*Mirror] { return ms.byName.Values() }
+
+// Of finds the mirror of a local topic. Several may have had it, but at most one has not stopped,
+// and that one is preferred.
+func (ms Mirrors) Of(t *Topic) (mirror *Mirror, topic *MirrorTopic, ok bool) {
+	for m := range ms.All() {
+		if mt, found := m.Topic(t.Name); found && mt.ID == t.ID && (!ok || mt.State < topic.State) {
+			mirror, topic, ok = m, mt, true
+		}
+	}
+	return mirror, topic, ok
+}
+
+// Topic finds a topic of the mirror.
+func (m *Mirror) Topic(name string) (*MirrorTopic, bool) { return m.topics.Get([]byte(name)) }
+
+// Topics walks the mirror's topics in the order of their names.
+func (m *Mirror) Topics() iter.Seq[*MirrorTopic] { return m.topics.Values() }
+
+// Alter begins a command that holds only while the mirror is as it is now.
+func (m *Mirror) Alter() AlterMirror { return AlterMirror{Name: m.Name, Version: m.Version} }
+
+// AlterMirror creates, changes or deletes a mirror. All of it is applied, or nothing.
+type AlterMirror struct {
+	Name    string
+	Version uint64      // precondition; 0: there is no such mirror yet
+	Head    *MirrorHead // nil: it stays
+	Put     []MirrorTopic
+	Drop    []string // names of topics to forget
+	Delete  bool     // forget the whole mirror
+	// With are applied first, in order. Commands of transactions and mirrors and DeleteTopic are
+	// refused here.
+	With []Command
+}
+
+func (AlterMirror) isCommand() {}
+
+// IsEmpty reports whether the command would change nothing.
+func (c AlterMirror) IsEmpty() bool {
+	return c.Head == nil && !c.Delete && len(c.Put)+len(c.Drop)+len(c.With) == 0
+}
+
+// ReportMirror stores what leaders have found out. It skips a report whose leader epoch is over or
+// whose topic has stopped, and never takes back a failure.
+type ReportMirror struct {
+	Name    string
+	Reports []MirrorReport
+}
+
+// MirrorReport is the whole new record of one partition.
+type MirrorReport struct {
+	TopicID     uuid.UUID
+	LeaderEpoch LeaderEpoch // precondition
+	MirrorPartition
+}
+
+func (ReportMirror) isCommand() {}
+
+// reportMirror applies c to im, a fresh copy.
+func reportMirror(im *Image, c ReportMirror) (Delta, error) {
+	m, ok := im.mirrors.Get(c.Name)
+	if !ok {
+		return Delta{}, refuse("there is no mirror %s", c.Name)
+	}
+	change, at := m.Alter(), map[uuid.UUID]int{}
+	for _, r := range c.Reports {
+		t, ok := im.TopicByID(r.TopicID)
+		if !ok || r.Partition < 0 || int(r.Partition) >= len(t.Partitions) ||
+			t.Partitions[r.Partition].LeaderEpoch != r.LeaderEpoch {
+			continue
+		}
+		mt, ok := m.Topic(t.Name)
+		if !ok || mt.ID != t.ID || mt.State.Ended() || mt.Partition(r.Partition).Cause != 0 {
+			continue
+		}
+		if _, ok := at[t.ID]; !ok {
+			at[t.ID], change.Put = len(change.Put), append(change.Put, *mt)
+		}
+		change.Put[at[t.ID]].SetPartition(r.MirrorPartition)
+	}
+	if change.IsEmpty() {
+		return Delta{}, refuse("the reports about the mirror %s are stale", c.Name)
+	}
+	return alterMirror(im, change)
+}
+
+// alterMirror applies c to im, a fresh copy.
+func alterMirror(im *Image, c AlterMirror) (Delta, error) {
+	next := Mirror{Name: c.Name}
+	if old, ok := im.mirrors.Get(c.Name); ok {
+		next = *old
+	} else if c.Head == nil {
+		return Delta{}, refuse("there is no mirror %s", c.Name)
+	}
+	if next.Version != c.Version {
+		return Delta{}, refuse("another request changed the mirror %s", c.Name)
+	}
+	var all Merger
+	for _, with := range c.With {
+		d, err := applyWithMirror(im, with)
+		if err != nil {
+			return Delta{}, err
+		}
+		all.Add(d)
+	}
+	if !im.security.InUse(MirrorFeature) {
+		d, _ := alterSecurity(im, AlterSecurity{}, MirrorFeature) // it has no precondition
+		all.Add(d)
+	}
+	before := im.mirrors.checksum
+	im.mirrors.alter(next, c, im.index)
+	im.checksum ^= before ^ im.mirrors.checksum
+	all.Add(Delta{Mirrors: true})
+	return all.Take(), nil
+}
+
+func applyWithMirror(im *Image, c Command) (Delta, error) {
+	switch c.(type) {
+	case AlterMirror, ReportMirror, DeleteTopic, InitTxn, AddToTxn, PrepareTxn, CompleteTxn, ForgetTxn, SyncTxns:
+		return Delta{}, refuse("%T cannot be part of a change of a mirror", c) // Ledger would miss it
+	}
+	return im.apply(c)
+}
+
+// alter applies c to m, which is a copy of the stored mirror, or new.
+func (ms *Mirrors) alter(m Mirror, c AlterMirror, index uint64) {
+	if m.Version != 0 {
+		ms.checksum ^= m.sum()
+	}
+	if c.Delete {
+		for t := range m.Topics() {
+			ms.checksum ^= t.sum(m.Name)
+		}
+		ms.byName = ms.byName.Without([]byte(m.Name))
+		return
+	}
+	m.Version = max(m.Version+1, index) // the index keeps it apart from a deleted mirror's versions
+	if c.Head != nil {
+		m.MirrorHead = *c.Head
+	}
+	for _, name := range c.Drop {
+		ms.dropTopic(&m, name)
+	}
+	for _, t := range c.Put {
+		ms.dropTopic(&m, t.Name)
+		m.topics = m.topics.With([]byte(t.Name), &t)
+		ms.checksum ^= t.sum(m.Name)
+	}
+	ms.checksum ^= m.sum()
+	ms.byName = ms.byName.With([]byte(m.Name), &m)
+}
+
+func (ms *Mirrors) dropTopic(m *Mirror, name string) {
+	if old, ok := m.Topic(name); ok {
+		m.topics = m.topics.Without([]byte(name))
+		ms.checksum ^= old.sum(m.Name)
+	}
+}
+
+const hashMirror, hashMirrorTopic = 60, 61
+
+// sum covers the mirror without its topics.
+func (m *Mirror) sum() uint64 {
+	h := newHasher(hashMirror)
+	h.text(1, m.Name)
+	h.num(2, m.Version)
+	h.message(3, m.toProto())
+	return h.sum()
+}
+
+func (t *MirrorTopic) sum(mirror string) uint64 {
+	h := newHasher(hashMirrorTopic)
+	h.text(1, mirror)
+	h.message(2, t.toProto())
+	return h.sum()
+}

@@ -1,0 +1,183 @@
+package metadata
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// message hashes the encoding of a message without maps, which leaves out zero fields.
+func (h *hasher) message(n uint64, m proto.Message) {
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	if err != nil {
+		panic("metadata: a record does not encode: " + err.Error())
+	}
+	h.text(n, string(b))
+}
+
+func (c AlterMirror) toProto() *PbAlterMirror {
+	p := &PbAlterMirror{Name: c.Name, Version: c.Version, Drop: c.Drop, Delete: c.Delete}
+	if c.Head != nil {
+		p.Head = c.Head.toProto()
+	}
+	for i := range c.Put {
+		p.Put = append(p.Put, c.Put[i].toProto())
+	}
+	if len(c.With) > 0 {
+		p.With = Encode(c.With)
+	}
+	return p
+}
+
+func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
+	c = AlterMirror{Name: p.GetName(), Version: p.GetVersion(), Drop: p.GetDrop(), Delete: p.GetDelete()}
+	if len(p.GetWith()) > 0 {
+		c.With, err = Decode(p.GetWith())
+	}
+	if p.GetHead() != nil {
+		head, headErr := mirrorHeadFromProto(p.GetHead())
+		c.Head, err = &head, first(err, headErr)
+	}
+	for _, pt := range p.GetPut() {
+		t, topicErr := mirrorTopicFromProto(pt)
+		c.Put, err = append(c.Put, t), first(err, topicErr)
+	}
+	return c, first(err, knows(p))
+}
+
+func (m *MirrorHead) toProto() *PbMirrorHead {
+	p := &PbMirrorHead{SourceId: m.SourceID, State: int32(m.State)}
+	for _, c := range configsToProto(m.Settings) {
+		p.Settings = append(p.Settings, &PbMirrorSetting{Name: c.GetName(), Value: c.GetValue()})
+	}
+	for _, r := range m.Made {
+		p.Made = append(p.Made, r.toProto())
+	}
+	return p
+}
+
+func mirrorHeadFromProto(p *PbMirrorHead) (MirrorHead, error) {
+	state, err := mirrorStateFromProto(p.GetState())
+	m := MirrorHead{SourceID: p.GetSourceId(), State: state, Settings: map[string]string{}}
+	for _, s := range p.GetSettings() {
+		m.Settings[s.GetName()], err = s.GetValue(), first(err, knows(s))
+	}
+	for _, pr := range p.GetMade() {
+		r, recordErr := recordFromProto(pr)
+		m.Made, err = append(m.Made, r), first(err, recordErr)
+	}
+	return m, first(err, knows(p))
+}
+
+func mirrorStateFromProto(n int32) (MirrorState, error) {
+	if n < 0 || n > int32(MirrorReturned) {
+		return 0, &CorruptError{fmt.Sprintf("mirror state %d of a newer release", n)}
+	}
+	return MirrorState(n), nil
+}
+
+func (t *MirrorTopic) toProto() *PbMirrorTopic {
+	p := &PbMirrorTopic{
+		Name: t.Name, Id: t.ID[:], SourceId: t.SourceID[:], State: int32(t.State),
+		DeadlineMillis: t.DeadlineMillis, Freeze: t.Freeze, Frozen: t.Frozen, ThawTo: t.ThawTo,
+		ApplyDeletions: t.ApplyDeletions, EndedMillis: t.EndedMillis, Ends: t.Ends,
+	}
+	for _, x := range t.Partitions {
+		p.Partitions = append(p.Partitions, x.toProto())
+	}
+	for _, m := range t.Marks {
+		p.BackMarks = append(p.BackMarks, &PbBackMark{
+			Partition: m.Partition, ProducerId: m.ProducerID, Sequence: m.Sequence,
+			Source: m.Source, From: m.From, To: m.To,
+		})
+	}
+	for _, s := range t.Pending {
+		p.Pending = append(p.Pending, &PbMirrorSetting{Name: s.Name, Value: s.Value, SeenMillis: s.SeenMillis})
+	}
+	return p
+}
+
+func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
+	id, idErr := idFromProto(p.GetId())
+	source, sourceErr := idFromProto(p.GetSourceId())
+	state, stateErr := mirrorStateFromProto(p.GetState())
+	err := first(idErr, sourceErr, stateErr, knows(p))
+	t := MirrorTopic{
+		Name: p.GetName(), ID: id, SourceID: source, State: state,
+		DeadlineMillis: p.GetDeadlineMillis(), Freeze: p.GetFreeze(), Frozen: p.GetFrozen(), ThawTo: p.GetThawTo(),
+		ApplyDeletions: p.GetApplyDeletions(), EndedMillis: p.GetEndedMillis(), Ends: p.GetEnds(),
+	}
+	for _, x := range p.GetPartitions() {
+		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), first(err, knows(x))
+	}
+	for _, m := range p.GetBackMarks() {
+		t.Marks = append(t.Marks,
+			BackMark{m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo()})
+		err = first(err, knows(m))
+	}
+	for _, s := range p.GetPending() {
+		t.Pending = append(t.Pending, PendingSetting{s.GetName(), s.GetValue(), s.GetSeenMillis()})
+		err = first(err, knows(s))
+	}
+	return t, err
+}
+
+func (x MirrorPartition) toProto() *PbMirrorPartition {
+	return &PbMirrorPartition{
+		Partition: x.Partition, Cause: int32(x.Cause), At: x.At, Anew: x.Anew, Reason: x.Reason,
+		PendingStart: x.PendingStart, PendingSinceMillis: x.PendingSinceMillis, Missed: x.Missed,
+	}
+}
+
+func mirrorPartitionFromProto(p *PbMirrorPartition) MirrorPartition {
+	return MirrorPartition{
+		Partition: p.GetPartition(), Cause: MirrorCause(p.GetCause()), At: p.GetAt(), Anew: p.GetAnew(),
+		Reason: p.GetReason(), PendingStart: p.GetPendingStart(), PendingSinceMillis: p.GetPendingSinceMillis(),
+		Missed: p.GetMissed(),
+	}
+}
+
+func (c ReportMirror) toProto() *PbReportMirror {
+	p := &PbReportMirror{Name: c.Name}
+	for _, r := range c.Reports {
+		p.Reports = append(p.Reports, &PbMirrorReport{
+			TopicId: r.TopicID[:], LeaderEpoch: int32(r.LeaderEpoch), Record: r.toProto(),
+		})
+	}
+	return p
+}
+
+func reportMirrorFromProto(p *PbReportMirror) (Command, error) {
+	c, failed := ReportMirror{Name: p.GetName()}, knows(p)
+	for _, r := range p.GetReports() {
+		id, err := idFromProto(r.GetTopicId())
+		report := MirrorReport{id, LeaderEpoch(r.GetLeaderEpoch()), mirrorPartitionFromProto(r.GetRecord())}
+		c.Reports, failed = append(c.Reports, report), first(failed, err, knows(r, r.GetRecord()))
+	}
+	return c, failed
+}
+
+// mirrors writes each mirror as the command that creates it.
+func (s *snapshotWriter) mirrors(ms Mirrors) {
+	for m := range ms.All() {
+		c := AlterMirror{Name: m.Name, Version: m.Version, Head: &m.MirrorHead}
+		for t := range m.Topics() {
+			c.Put = append(c.Put, *t)
+		}
+		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Mirror{c.toProto()}})
+	}
+}
+
+func (s *snapshotReader) mirror(p *PbAlterMirror) error {
+	c, err := alterMirrorFromProto(p)
+	if err != nil {
+		return err
+	}
+	if _, twice := s.im.mirrors.Get(c.Name); twice || c.Head == nil {
+		return &CorruptError{fmt.Sprintf("mirror %q twice or without settings", c.Name)}
+	}
+	before := s.im.mirrors.checksum
+	s.im.mirrors.alter(Mirror{Name: c.Name}, c, c.Version)
+	s.im.checksum ^= before ^ s.im.mirrors.checksum
+	return nil
+}
