@@ -44,6 +44,8 @@ type Budget struct {
 	Reading *Pool
 	// Console is for the records that pages of the console read.
 	Console *Pool
+	// Mirror is for the records that mirrors have fetched and not yet written.
+	Mirror *Pool
 
 	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
 	ParkedBytes, SessionBytes int64
@@ -91,6 +93,7 @@ func New(o Options) *Budget {
 	b.Validation = newWork("validation", limit/16, cores)
 	b.SmallValidation = newWork("small_validation", limit/64, cores)
 	b.Reading = newWork("reading", limit/16, cores)
+	b.Mirror = NewPool("mirror", limit/16)
 	b.RecordBytes = int(min(max(limit/32, 16<<20), 128<<20))
 	return b
 }
@@ -133,7 +136,7 @@ type Usage struct {
 
 // Usage describes the pools.
 func (b *Budget) Usage() []Usage {
-	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console}
+	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console, b.Mirror}
 	for _, c := range []*Connections{b.Clients, b.Brokers} {
 		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
 	}
