@@ -138,10 +138,10 @@ func TestChartMountsExistingSecrets(t *testing.T) {
 	r := render(t, "chart", "--set-json",
 		`listener={"protocol":"SSL","clientAuth":"required"},kctl={"existingSecret":"cli"},`+
 			`tls={"existingSecret":"stores","keys":{"cert":"k{index}.p12","key":"","ca":"trust.jks"},"https":false},`+
-			`clusterTLS={"existingSecret":"peer-{index}"},`+
+			`clusterTLS={"existingSecret":"peer-{index}"},mirrorKey={"existingSecret":"stores"},`+
 			`secretConfig={"listener.name.ssl.ssl.keystore.password":{"name":"stores","key":"password"}}`)
 	r.secrets["stores"] = map[string]string{
-		"k0.p12": "0", "k1.p12": "1", "k2.p12": "2", "trust.jks": "ca", "password": "pw",
+		"k0.p12": "0", "k1.p12": "1", "k2.p12": "2", "trust.jks": "ca", "password": "pw", "mirror.key": "seal",
 	}
 	r.secrets["cli"] = map[string]string{"client.properties": "login"}
 	for i := range 3 {
@@ -158,7 +158,7 @@ func TestChartMountsExistingSecrets(t *testing.T) {
 	want := map[string]string{
 		"KARST_SSL_KEYSTORE_LOCATION": "1", "KARST_SSL_TRUSTSTORE_LOCATION": "ca", "KCTL_COMMAND_CONFIG": "login",
 		"KARST_CLUSTER_TLS_CERT": "c", "KARST_CLUSTER_TLS_KEY": "key 1", "KARST_CLUSTER_TLS_CA": "a",
-		"KARST_LISTENER_NAME_SSL_SSL_KEYSTORE_PASSWORD_FILE": "pw",
+		"KARST_LISTENER_NAME_SSL_SSL_KEYSTORE_PASSWORD_FILE": "pw", "KARST_MIRROR_KEY_FILE": "seal",
 	}
 	if !maps.Equal(got, want) || r.container().ReadinessProbe.HTTPGet.Scheme != core.URISchemeHTTP {
 		t.Errorf("files by variable: %v, want %v; probe %v", got, want, r.container().ReadinessProbe)

@@ -53,6 +53,9 @@ clusterTLS:
 # The key that encrypts and authenticates gossip: 32 random bytes in base64.
 gossipKey: {existingSecret: "", key: gossip.key}
 
+# The key that seals the passwords of mirrors in the metadata log: 32 random bytes in base64.
+mirrorKey: {existingSecret: "", key: mirror.key}
+
 # The first user, with ACLs that allow everything. kctl in the pods logs in as this user.
 admin: {user: admin, existingSecret: "", key: password}
 

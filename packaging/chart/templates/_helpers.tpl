@@ -18,11 +18,12 @@ lack these values. Every template that reads them begins with this.
 {{- define "karst.completeValues" -}}
 {{- $none := dict "existingSecret" "" "certManager" false "issuerRef" dict "extraNames" list }}
 {{- range $name, $off := dict "listener" (dict "protocol" "PLAINTEXT") "tls" $none "clusterTLS" $none "secretConfig" dict
-  "gossipKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict }}
+  "gossipKey" dict "mirrorKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict }}
   {{- if not (hasKey $.Values $name) }}{{ $_ := set $.Values $name $off }}{{ end }}
 {{- end }}
 {{- $v := .Values }}
-{{- range $value, $default := dict "tls" "keys" "clusterTLS" "keys" "gossipKey" "key" "admin" "key" "networkPolicy" "clients" "maintenance" "image" }}
+{{- range $value, $default := dict "tls" "keys" "clusterTLS" "keys" "gossipKey" "key" "mirrorKey" "key"
+  "admin" "key" "networkPolicy" "clients" "maintenance" "image" }}
   {{- $given := get $v $value }}
   {{- if and (or $given.existingSecret $given.certManager $given.enabled $given.args) (not (hasKey $given $default)) }}
     {{- fail (printf "%s.%s is missing: use --reset-then-reuse-values instead of --reuse-values" $value $default) }}

@@ -45,6 +45,9 @@ variable with its index selects its own. A subPath would hide the others, but al
 {{- with $v.gossipKey.existingSecret }}
   {{- $_ := set $files "karst.gossip.key.file" (dict "name" . "key" $v.gossipKey.key) }}
 {{- end }}
+{{- with $v.mirrorKey.existingSecret }}
+  {{- $_ := set $files "karst.mirror.key" (dict "name" . "key" $v.mirrorKey.key) }}
+{{- end }}
 {{- with $v.admin.existingSecret }}
   {{- $_ := set $files "karst.admin.password" (dict "name" . "key" $v.admin.key) }}
   {{- $_ := set $settings "karst.admin.user" $v.admin.user }}
