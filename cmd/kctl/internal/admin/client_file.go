@@ -49,6 +49,9 @@ func PropertyName(written string) string {
 	return cmp.Or(propertyAliases[written], written)
 }
 
+// IsClientProperty reports whether some client has a property of this name.
+func IsClientProperty(written string) bool { return isKnownProperty(PropertyName(strings.ToLower(written))) }
+
 func isKnownProperty(name string) bool {
 	_, known := ClientProperties[name]
 	return known || foreignProperty(name)
@@ -87,6 +90,15 @@ func ReadClientFile(s *ui.Session, file string) (map[string]string, error) {
 }
 
 func parseClientFile(s *ui.Session, file, text string) (map[string]string, error) {
+	lines, err := ClientLines(text)
+	if err != nil {
+		return nil, err
+	}
+	return ClientValues(s, file, lines)
+}
+
+// ClientLines parses a file of a Java client or of librdkafka.
+func ClientLines(text string) ([]properties.Property, error) {
 	lines, err := properties.ParseMixed(text, isLibrdkafkas)
 	if err != nil {
 		return nil, err
@@ -97,6 +109,12 @@ func parseClientFile(s *ui.Session, file, text string) (map[string]string, error
 			return isLibrdkafkas(name) || strings.HasSuffix(name, ".password")
 		})
 	}
+	return lines, nil
+}
+
+// ClientValues returns the values of a file's lines under the names that kctl reads, with references
+// to config providers resolved. It warns of the lines that it does not know.
+func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
 	values, ownName := map[string]string{}, map[string]bool{}
 	for _, l := range properties.Mask(lines, func(name string) bool {
 		return isKnownProperty(PropertyName(strings.ToLower(name))) && !properties.HasGluedSecret(name)
