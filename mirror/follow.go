@@ -33,12 +33,13 @@ type LogState struct {
 	DeleteRetention           time.Duration // delete.retention.ms
 }
 
-// LocalLog is what a Follower reads. Only State is called for every response.
+// LocalLog is what a Follower reads. Only State is called for every response. After an error
+// the step is repeated.
 type LocalLog interface {
 	State() LogState
 	// EndOf returns the largest epoch at or below the given one, and its end; -1, -1 for none.
-	EndOf(epoch int32) (found int32, end int64)
-	// Last returns the last batch of a log that is not empty. After an error the step is repeated.
+	EndOf(epoch int32) (found int32, end int64, err error)
+	// Last returns the last batch of a log that is not empty.
 	Last() (batch.Batch, error)
 	// LastAppend returns when a batch was last written, also before a restart.
 	LastAppend() time.Time
@@ -159,7 +160,7 @@ type Failure struct {
 	Reason FailureReason
 	// At is where the log must be truncated to follow the source again.
 	At int64
-	// Anew says that no part of the log can be kept. At is its start.
+	// Anew says that no part of the log can be kept.
 	Anew bool
 	Text string // a clause for people
 }
@@ -244,8 +245,10 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 		return log.End, false, nil
 	}
 	if r.Epoch < log.LastEpoch {
-		found, end := local.EndOf(r.Epoch)
+		found, end, err := local.EndOf(r.Epoch)
 		switch {
+		case err != nil:
+			return 0, false, err
 		case log.Compacted && r.To.Epoch == log.LastEpoch && r.EpochEnd >= log.End:
 			// A replica that copied a compacted log knows only the epochs whose records were left.
 			f.search.suspect = max(end, log.Start)

@@ -38,11 +38,6 @@ func (f *Follower) observe(now time.Time, start, end int64, log LogState) {
 	}
 }
 
-// Measured takes the source's ends for a partition that does not fetch, such as a paused one.
-func (f *Follower) Measured(now time.Time, start, end int64, log LogState) {
-	f.observe(now, start, end, log)
-}
-
 // Unchanged says that the source answered a fetch at that time and left this partition out, because
 // it had no news about it (KIP-227).
 func (f *Follower) Unchanged(at time.Time) {

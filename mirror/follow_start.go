@@ -47,3 +47,8 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 	}
 	return max(log.Start, min(to, log.HighWatermark)), pending
 }
+
+// TrimsLater reports whether Trim may still move the log start, without any news from the source.
+func (f *Follower) TrimsLater(rules StartRules, log LogState) bool {
+	return f.source.start > log.Start && (rules.Follows || f.vacant > log.Start)
+}

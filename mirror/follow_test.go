@@ -32,17 +32,17 @@ func (l *memLog) State() LogState {
 	return s
 }
 
-func (l *memLog) EndOf(epoch int32) (int32, int64) {
+func (l *memLog) EndOf(epoch int32) (int32, int64, error) {
 	found := int32(-1)
 	for _, b := range l.batches {
 		if b.LeaderEpoch() > epoch && found < 0 {
-			return -1, -1
+			return -1, -1, nil
 		} else if b.LeaderEpoch() > epoch {
-			return found, b.BaseOffset()
+			return found, b.BaseOffset(), nil
 		}
 		found = b.LeaderEpoch()
 	}
-	return found, l.end
+	return found, l.end, nil
 }
 
 func (l *memLog) Last() (batch.Batch, error) { return l.batches[len(l.batches)-1], nil }
@@ -96,7 +96,7 @@ func (c *following) step() Step {
 	if q.Check {
 		r := CheckResponse{To: q, Epoch: -1, EpochEnd: -1, Start: c.source.start, End: c.source.end}
 		if !c.noEpochs {
-			r.Epoch, r.EpochEnd = c.source.EndOf(q.Epoch)
+			r.Epoch, r.EpochEnd, _ = c.source.EndOf(q.Epoch)
 		}
 		return c.apply(c.Checked(c.now, r, &c.local))
 	}
@@ -447,6 +447,8 @@ func TestLagGrowsWhileBehindOrUnanswered(t *testing.T) {
 	}
 	after(2*time.Second, 0, 0, 500)
 	after(18*time.Second, 0, 20*time.Second, 50)
-	c.Measured(c.now, 0, 50, c.local.State())
+	c.source.write(0, 40, "b")
+	c.Recheck()
+	c.step()
 	after(10*time.Second, 40, 30*time.Second, 0)
 }
