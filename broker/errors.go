@@ -275,6 +275,11 @@ var errorTable = []errorRow{
 	typed[*replica.UnknownEpochError](codeUnknownLeaderEpoch).orOld(codeNotLeader),
 	typed[*replica.NotEnoughReplicasError](codeNotEnoughReplicas),
 	typed[*replica.ShrunkAfterAppendError](codeShrunkAfterAppend),
+	typed[*replica.CopyEndsError](codeNotEnoughReplicas), // every client retries it
+	// Only the source of a copy gets these three.
+	typed[*replica.CopyBacklogError](codeUnknown),
+	typed[*replica.NotCopyingError](codeUnknown),
+	typed[*commitlog.CopyEpochError](codeUnknown),
 
 	typed[*commitlog.OffsetRangeError](codeOffsetOutOfRange),
 	typed[*commitlog.StaleEpochError](codeNotLeader),

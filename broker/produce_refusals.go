@@ -8,7 +8,7 @@ import (
 )
 
 // Produce can refuse a partition in four places, listed by precedence:
-//  1. writablePartition and checkDuplicate: ACLs, acks, and unknown, internal or repeated partitions.
+//  1. writablePartition and checkDuplicate: ACLs, acks, and unknown, internal, copied or repeated partitions.
 //  2. validateRecords, through batch.Admit: size, CRC, format, timestamps and keys.
 //  3. verifyTxns: the partition is not in the producer's transaction, or the producer is fenced.
 //  4. replica.Partition.Append: leadership, min.insync.replicas, sequence numbers and the disk.
@@ -35,6 +35,9 @@ func (p *produce) writablePartition(t *protocol.ProduceTopic, partition int32) (
 	}
 	if err == nil && metadata.IsInternal(part.Topic()) {
 		return nil, errInternalTopic
+	}
+	if err == nil {
+		err = replica.CopierOf(part).Refusal()
 	}
 	return part, err
 }

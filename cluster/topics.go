@@ -148,7 +148,11 @@ func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartition
 	}
 	left := *budget
 	return a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
-		if topic, ok := v.Image.Topic(t.Name); ok && t.Assignment == nil { // before they are placed
+		topic, ok := v.Image.Topic(t.Name)
+		if ok && metadata.CopyOf(topic) != nil {
+			return nil, &metadata.CopyingError{Topic: t.Name, Copy: *metadata.CopyOf(topic)}
+		}
+		if ok && t.Assignment == nil { // before they are placed
 			if added := int64(t.Count) - int64(len(topic.Partitions)); added > left {
 				return nil, &controller.TooManyPartitionsError{Requested: added, Max: controller.MaxPartitionsPerRequest}
 			}

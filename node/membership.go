@@ -98,6 +98,9 @@ func (n *Node) replicaOptions() replica.Options {
 		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
 		Incarnation: n.cluster.Incarnation,
+		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error {
+			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
+		},
 	}
 	f := n.o.Config.Follow
 	o.MaxLag, o.RackAware = f.MaxLag, f.RackAware

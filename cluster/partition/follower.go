@@ -13,6 +13,7 @@ type LogState struct {
 	Undecided bool  // it has a transaction that is open, or whose marker is not committed
 	Compacted int64 // below it, compaction has dropped records in favour of later ones
 	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
+	Copying   bool  // the partition takes its batches from another cluster
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -61,6 +62,9 @@ func (f Follower) Begin(log LogState, tail *Tail) Action {
 		return Action{Kind: Truncate, To: keep}
 	}
 	tail.led = false
+	if keep := max(log.HighWatermark, log.Compacted, log.Start); f.dropsCopiedTail(log) && log.End > keep {
+		return Action{Kind: Truncate, To: keep}
+	}
 	if log.LastEpoch < 0 && log.End > log.HighWatermark {
 		return Action{Kind: Truncate, To: log.HighWatermark}
 	}
@@ -91,6 +95,8 @@ type FetchResponse struct {
 	LogStart      int64 // also with OutOfRange
 	LeaderEnd     int64 // with OutOfRange only
 	Removals      Removals
+	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
+	FirstBase, FirstEnd int64
 }
 
 // Failure is the reason why a fetch failed.
@@ -123,6 +129,11 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
 	case a.Removals.missedBy(log):
 		return recopy(a, log)
+	case a.crosses(log):
+		if a.Removals.cutsCompacted(a.FirstBase, log) {
+			return recopy(a, log)
+		}
+		return protectCommitted(Action{Kind: Truncate, To: a.FirstBase}, log)
 	}
 	return Action{Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart, Inherit: a.Removals.inheritedBy(log)}
 }

@@ -97,3 +97,20 @@ type DeleteRecordsTimeoutError struct{}
 func (e *DeleteRecordsTimeoutError) Error() string {
 	return "not all replicas have deleted the records yet"
 }
+
+// CopyEndsError refuses a producer while a copy is about to end. It should retry.
+type CopyEndsError struct{ Topic, Owner string }
+
+func (e *CopyEndsError) Error() string {
+	return fmt.Sprintf("topic %s opens for producers when %s has ended its copy", e.Topic, e.Owner)
+}
+
+// NotCopyingError refuses copied batches in a partition that takes none, or no more.
+type NotCopyingError struct{}
+
+func (e *NotCopyingError) Error() string { return "the partition is not being copied" }
+
+// CopyBacklogError pauses a copy until the in-sync followers have fetched.
+type CopyBacklogError struct{}
+
+func (e *CopyBacklogError) Error() string { return "the copy waits for its in-sync followers" }

@@ -157,7 +157,7 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 func (a *fetchers) synced(p *Partition) {
 	a.report(p, func(d *followed) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced
-		return fresh, fresh && (p.Settings().Log.Fsync || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
+		return fresh, fresh && (syncsAtOnce(p) || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
 	})
 }
 

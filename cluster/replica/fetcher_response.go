@@ -32,6 +32,9 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		d.reportsRemovals.Store(true)
 	}
 	a.Removals = removalsIn(res, asked.From, d.p.Settings().Log.Compact)
+	if b, _, err := batch.Next(res.Records); err == nil {
+		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
+	}
 	switch {
 	case res.ErrorCode == kerr.OffsetOutOfRange.Code:
 		a.Failure = partition.OutOfRange
@@ -101,7 +104,7 @@ func (s *session) copy(d *followed, a partition.Action, records []byte) error {
 	if err != nil {
 		return err
 	}
-	if len(records) > 0 && d.p.Settings().Log.Fsync {
+	if len(records) > 0 && syncsAtOnce(d.p) {
 		d.p.env.requestSync(log)
 	}
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {

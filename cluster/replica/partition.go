@@ -46,6 +46,8 @@ type Partition struct {
 	savedStart atomic.Int64
 	// doubted is set if the leadership may be in doubt; see confirmer. It changes under mu.
 	doubted atomic.Bool
+	// unrewound is set if the partition went offline because its log could not be rewound.
+	unrewound atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -78,6 +80,7 @@ type env struct {
 	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
 	starts startSaver
+	copies copyQueue
 }
 
 // role is this broker's role for a partition. It is immutable.

@@ -336,8 +336,12 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 // force: an offset below it changes nothing. The other replicas follow (AwaitStarts).
 // Above the high watermark or otherwise negative: *commitlog.OffsetRangeError.
 func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) {
-	if err := p.role.Load().leading(); err != nil {
+	r := p.role.Load()
+	if err := r.leading(); err != nil {
 		return -1, err
+	}
+	if c := r.meta.Copying; c != nil {
+		return -1, &metadata.CopyingError{Topic: p.topic.name, Copy: *c}
 	}
 	hw := p.log.HighWatermark()
 	if offset == -1 {

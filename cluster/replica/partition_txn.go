@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -14,8 +15,12 @@ import (
 //
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
-	if err := p.role.Load().leading(); err != nil {
+	r := p.role.Load()
+	if err := r.leading(); err != nil {
 		return producer.TxnGuard{}, err
+	}
+	if r.meta.Copying.Foreign() { // the id may be that of the source's producer
+		return producer.TxnGuard{Epoch: -1, First: -1, Marker: -1}, nil
 	}
 	return p.log.TxnGuard(producerID)
 }
@@ -28,13 +33,18 @@ type MarkerOptions struct {
 }
 
 // AppendMarker writes a control batch that ends a transaction, as leader. Like Append it does not wait: the end of the
-// transaction counts once the high watermark has passed the marker.
+// transaction counts once the high watermark has passed the marker. A copy acknowledges the marker
+// and does not write it.
 //
 // Errors: those of Append, *producer.CoordinatorEpochError, *producer.TxnChangedError.
 func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && o.Epoch >= 0 && r.meta.LeaderEpoch != o.Epoch {
 		return Appended{}, r.notLeader()
+	}
+	if r.leading() == nil && r.meta.Copying.Foreign() { // it would take one of the source's offsets
+		none := commitlog.Appended{First: -1, Last: -1, AppendTime: -1, LogStart: p.log.Start(), End: p.log.End()}
+		return Appended{Appended: none, Epoch: r.meta.LeaderEpoch, Committed: true}, nil
 	}
 	return p.append(r, b, AppendOptions{Acks: 1, Now: o.Now, Records: 1, Guard: o.Guard, marker: true})
 }

@@ -52,7 +52,7 @@ type failures struct {
 	unservable []controller.Partition // eligible, and so is another replica
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
 	damaged    []*Partition           // no longer eligible, with a leader to copy from
-	unopened   []*Partition           // a transient error kept the log from being opened
+	unopened   []*Partition           // a transient error kept the log from being opened or rewound
 }
 
 func (s *Set) findFailures() (f failures) {
@@ -73,7 +73,7 @@ func (s *Set) findFailures() (f failures) {
 		case m.Leader >= 0 && p.isDamaged():
 			f.damaged = append(f.damaged, p)
 		}
-		if p.log == nil && isTransient(r.err) {
+		if (p.log == nil || p.unrewound.Load()) && isTransient(r.err) {
 			f.unopened = append(f.unopened, p)
 		}
 	}
@@ -167,7 +167,8 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
-		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(), Config: p.Settings().Log,
+		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(),
+		Config: logConfigIn(p.Settings(), p.role.Load().meta.Copying),
 	}
 }
 

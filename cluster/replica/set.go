@@ -49,6 +49,8 @@ type Options struct {
 	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
+	// AlterCopies proposes for copying leaders, also on a single broker. Nil: no copy can end.
+	AlterCopies func(context.Context, metadata.AlterCopies) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
 	// Lease tells the leaders about process pauses and about the controller. Nil: there are neither.
@@ -122,6 +124,7 @@ func (s *Set) replicate(o Options) {
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait,
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
+	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
 	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newSparseLog(o.Logger, o.Mono)
 	s.env.leading.Burst, s.env.following.Burst = throttleBurst, throttleBurst
 	if o.RackAware {
@@ -156,6 +159,9 @@ func (s *Set) Run(ctx context.Context) error {
 	g.Go(func() { s.fetchers.run(ctx) })
 	g.Go(func() { s.resign(ctx) })
 	g.Go(func() { s.saveStarts(ctx) })
+	if s.env.copies.alter != nil {
+		g.Go(func() { s.env.copies.run(ctx, s.env.confirmer.log) })
+	}
 	if s.changes != nil {
 		g.Go(func() { s.watch(ctx) })
 		for range changers {

@@ -21,7 +21,8 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
 				requests = append(requests, storage.OpenRequest{
-					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID, Config: settings().Log,
+					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
+					Config: logConfigIn(settings(), t.Partitions[i].Copying),
 				})
 			}
 		}
@@ -70,8 +71,16 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 
 // become gives a partition its role, and a place at the fetcher of the broker it follows.
 func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
+	s.prepareCopy(p, m)
 	p.Become(m, peers(im, m.Replicas)...)
 	r := p.role.Load()
+	if r.err == nil && r.meta.Copying.Ending() {
+		if r.leads {
+			s.env.copies.end(p)
+		} else if p.log.SyncedEnd() < p.log.End() {
+			s.env.requestSync(p.log)
+		}
+	}
 	if p.isBroken() {
 		notify(s.broken)
 	}
@@ -135,7 +144,7 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 			s.byName.put(t.Name, here)
 		}
 		here.grow(len(t.Partitions))
-		if i < old && ok && c.Before.Partitions[i].PartitionEpoch == m.PartitionEpoch && here.partition(int32(i)) != nil {
+		if i < old && sameEpochs(&c.Before.Partitions[i], &m) && here.partition(int32(i)) != nil {
 			continue // nothing has changed in this one
 		}
 		if p := here.partition(int32(i)); p != nil {
@@ -144,10 +153,17 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 		}
 		opens = append(opens, storage.OpenRequest{
 			TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
-			Config: here.settings.Load().Log, New: !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
+			Config: logConfigIn(here.settings.Load(), m.Copying),
+			New:    !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
 		})
 	}
 	return opens
+}
+
+// sameEpochs compares the leader epoch too: a topic that is created again under its old id counts
+// its partition epochs from 0.
+func sameEpochs(a, b *metadata.Partition) bool {
+	return a.PartitionEpoch == b.PartitionEpoch && a.LeaderEpoch == b.LeaderEpoch
 }
 
 // open opens logs, many at a time. Each partition takes its role as soon as its log is there. With unverified the logs may
@@ -173,7 +189,8 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 			old.fail(&RemovedError{Leader: leader, Epoch: epoch})
 		}
 		if err == nil {
-			log.SetConfig(t.settings.Load().Log) // Recover may have opened it under older settings
+			// Recover may have opened it under older settings.
+			log.SetConfig(logConfigIn(t.settings.Load(), m.Partitions[tp.Partition].Copying))
 			// No checksum covers a batch's epoch, and no later batch contradicts that of the last.
 			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
 				err = log.DisputeEpoch(epoch)

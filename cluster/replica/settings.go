@@ -94,7 +94,7 @@ func (s *Set) reloadSettings(im *metadata.Image, t *topic) {
 	t.settings.Store(next)
 	for _, slot := range *t.slots.Load() {
 		if p := slot.Load(); p != nil && p.log != nil {
-			p.log.SetConfig(next.Log)
+			p.log.SetConfig(logConfigIn(next, p.role.Load().meta.Copying))
 			p.settingsChanged()
 		}
 	}

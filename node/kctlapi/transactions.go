@@ -29,8 +29,8 @@ func (h *Handlers) hangingTransactions(ctx context.Context) (found []private.Ope
 func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 	for t := range h.o.Set.Image().Topics() {
 		for i := range t.Partitions {
-			if t.Partitions[i].Leader != h.o.ID {
-				continue
+			if t.Partitions[i].Leader != h.o.ID || t.Partitions[i].Copying.Foreign() {
+				continue // the transactions in a copy are the source's
 			}
 			p, err := h.o.Set.ByID(t.ID, int32(i))
 			if err != nil {

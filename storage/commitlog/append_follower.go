@@ -44,9 +44,6 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 		}
 		batches = batches[n:]
 	}
-	if e := l.epochs.Load(); e.lead.Epoch > e.last && e.lead.Start < l.end.Load() { // the new epoch starts after the copied batches
-		l.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: e.lead.Epoch, Start: l.end.Load()}, last: e.last})
-	}
 	l.writer.mu.Unlock()
 	a, err := l.afterAppend(Appended{}, err)
 	if err == nil {
@@ -134,6 +131,12 @@ func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (
 	}
 	if err != nil {
 		return 0, err
+	}
+	// The new epoch starts after the batches of older ones. A copying leader is asked where those end
+	// as soon as they can be read.
+	if e, last := w.epochs.Load(), batches[n-1]; e.lead.Epoch > max(e.last, last.LeaderEpoch()) {
+		lead := files.EpochStart{Epoch: e.lead.Epoch, Start: last.NextOffset()}
+		w.epochs.Store(&epochList{starts: e.starts, lead: lead, last: e.last})
 	}
 	for _, b := range batches[:n] {
 		if !b.Control() {

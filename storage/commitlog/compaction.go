@@ -153,6 +153,9 @@ func (c *cleanable) ratio() float64 {
 func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 	c := cleanable{segs: cp.segments.all()}
 	limit := min(cp.stableOffset(), cp.synced.Load())
+	if cp.config.Load().Hold {
+		limit = -1
+	}
 	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
 	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {
 		if minLag > 0 {

@@ -55,8 +55,8 @@ func (t *txnTracker) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry
 
 func (t *txnTracker) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
-	if !ok {
-		return false, nil // of another kind: it stays
+	if !ok || m.ProducerID == producer.ForgetID && t.open[m.ProducerID] == nil {
+		return false, nil // it stays: it is of another kind, or a replay needs it to forget producers
 	}
 	if m.Commit {
 		idle = !t.decided[m.ProducerID]

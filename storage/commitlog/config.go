@@ -32,6 +32,10 @@ type Config struct {
 	Preallocate        bool          // preallocate: a new segment's file gets its full length at once
 	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
 	MaxProducers       int           // most producers remembered per log; beyond it the longest idle are forgotten
+
+	// These two come from the partition's copy state, not from the topic.
+	Hold               bool  // neither retention nor compaction removes anything
+	KeepProducersBelow int64 // producers with a lower id do not expire
 }
 
 const (

@@ -18,6 +18,8 @@ type gapMarks struct {
 	deleted   gapMark // the first segment may begin here or below: retention
 	compacted gapMark // segments that begin here or below need not touch the previous one
 	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
+	// rewound is no offset but the leader epoch of the last Log.Rewind. It is stored and moved alike.
+	rewound gapMark
 
 	tracked atomic.Bool // the marks explain every gap
 }
@@ -35,10 +37,13 @@ func newGapMarks() *gapMarks {
 		deleted:   gapMark{prefix: "karst.deleted-below-"},
 		compacted: gapMark{prefix: "karst.compacted-below-"},
 		skipped:   gapMark{prefix: "karst.skipped-below-"},
+		rewound:   gapMark{prefix: "karst.rewound-in-epoch-"},
 	}
 }
 
-func (g *gapMarks) all() []*gapMark { return []*gapMark{&g.deleted, &g.compacted, &g.skipped} }
+func (g *gapMarks) all() []*gapMark {
+	return []*gapMark{&g.deleted, &g.compacted, &g.skipped, &g.rewound}
+}
 
 // read takes the marks from the listing of a partition's directory.
 func (g *gapMarks) read(entries []fs.DirEntry) {

@@ -72,7 +72,7 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
 		err = l.writer.rollAgedLocked(now)
-		l.writer.mu.producers.Expire(now, c.ProducerExpiry)
+		l.writer.mu.producers.Expire(now, c.ProducerExpiry, c.KeepProducersBelow)
 	}
 	l.writer.mu.Unlock()
 	if err == nil {
@@ -215,6 +215,8 @@ func (r *retention) findExpired(now time.Time) (x expired, err error) {
 		switch excess -= s.size.Load(); {
 		case end <= r.start.Load():
 			reason = "below the log start offset"
+		case c.Hold:
+			return x, nil
 		case !last && excess >= 0:
 			reason = fmt.Sprintf("retention.bytes=%d", c.RetentionBytes)
 		case !c.Delete || c.RetentionAge < 0:

@@ -188,10 +188,11 @@ func (ps *State) Touch(nowMs int64) {
 
 // Expire forgets producers that did not write for age, unless they have a transaction open. Only time does this:
 // deleting the segments with a producer's data does not, since its retry may still be in flight.
-func (ps *State) Expire(now time.Time, age time.Duration) {
+// Ids below keepBelow stay.
+func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) {
 	limit := now.UnixMilli() - age.Milliseconds()
 	for id, p := range ps.byID {
-		if p.txnFirst < 0 && p.touched < limit {
+		if p.txnFirst < 0 && p.touched < limit && id >= keepBelow {
 			delete(ps.byID, id)
 		}
 	}

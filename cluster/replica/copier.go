@@ -1,0 +1,219 @@
+package replica
+
+import (
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// maxUncommittedCopy is how many bytes a copying leader may be ahead of its in-sync followers. No
+// producer waits for them, so without a bound they would fall out of the ISR.
+const maxUncommittedCopy = 32 << 20
+
+// Copier is a partition as its source sees it, while it leads and is copying (metadata.Copy). The
+// log's end is the progress, so a caller keeps nothing but the leader epoch in which it has read it.
+type Copier struct{ p *Partition }
+
+// CopierOf returns that view of a partition.
+func CopierOf(p *Partition) Copier { return Copier{p} }
+
+// CopyState is a snapshot of a copying leader.
+type CopyState struct {
+	Epoch                     metadata.LeaderEpoch // of this leadership
+	Start, End, HighWatermark int64
+	LastEpoch                 metadata.LeaderEpoch // of the last batch; -1 for none
+	// Compacted is the offset below which a rewind empties the log, because compaction has dropped
+	// records in favour of later ones.
+	Compacted int64
+	// Blocked is the error that AppendCopied would return now; nil if it takes batches.
+	Blocked error
+}
+
+// State returns the log's offsets. It does not load an idle log.
+//
+// Errors: *NotLeaderError, *files.OfflineError.
+func (c Copier) State() (CopyState, error) {
+	p := c.p
+	r := p.role.Load()
+	if err := r.leading(); err != nil {
+		return CopyState{}, err
+	}
+	s := CopyState{
+		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
+		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Blocked: c.blocked(r),
+	}
+	if p.Settings().Log.Compact {
+		s.Compacted = p.log.Removals().Compacted()
+	}
+	return s, nil
+}
+
+func (c Copier) blocked(r *role) error {
+	p := c.p
+	if !r.meta.Copying.TakesBatches() {
+		return &NotCopyingError{}
+	}
+	if have, want := p.inSync(r); have < want {
+		return &NotEnoughReplicasError{InSync: have, Wanted: want}
+	}
+	p.mu.Lock()
+	takes := p.mu.lead != nil && p.mu.lead.TakesCopies(p.env.mono())
+	p.mu.Unlock()
+	if !takes || p.appended.Load()-p.readable.Load() >= maxUncommittedCopy {
+		return &CopyBacklogError{}
+	}
+	return p.log.Unwritable()
+}
+
+// AppendCopied appends the whole batches of a source's log with their offsets and leader epochs.
+// No rule of the topic applies. They must begin at or above the log's end; a gap stays a gap. It
+// does not wait for followers, and may write into batches. epoch is that of State.
+//
+// After a *commitlog.CopyEpochError the leader raises its epoch. Call State again later then, and
+// after a *NotEnoughReplicasError or a *CopyBacklogError. Other errors: *NotLeaderError,
+// *NotCopyingError, and those of commitlog.Log.AppendAsFollower.
+func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
+	p := c.p
+	r := p.role.Load()
+	if err := r.leading(); err != nil || r.meta.LeaderEpoch != epoch {
+		return cmpErr(err, r.notLeader())
+	}
+	if err := c.blocked(r); err != nil {
+		return err
+	}
+	before := p.log.End()
+	records, bytes, err := p.log.AppendCopied(int32(epoch), batches)
+	if p.log.End() > before { // also after an error: earlier batches stay
+		p.topic.bytesIn.Add(int64(bytes))
+		p.topic.recordsIn.Add(int64(records))
+		p.appended.Add(int64(bytes))
+		if p.Settings().Log.Fsync {
+			p.env.requestSync(p.log)
+		}
+		p.advance(-1, 0, nil)
+	}
+	if low, ok := errors.AsType[*commitlog.CopyEpochError](err); ok {
+		c.RaiseAbove(metadata.LeaderEpoch(low.Copied))
+	}
+	if stale, ok := errors.AsType[*commitlog.StaleEpochError](err); ok && stale.Epoch < int32(epoch) {
+		return err // the source's epochs go back, which says nothing about this leadership
+	}
+	return p.appendFailed(err)
+}
+
+// RaiseAbove reports whether the partition's leader epoch is above one of the source. If not, it has
+// it raised soon, which begins a new leadership. Call it for each epoch that the source reports:
+// clients that come from there ignore metadata with a lower one.
+func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
+	r := c.p.role.Load()
+	if r.meta.LeaderEpoch > source {
+		return true
+	}
+	if r.leads && r.meta.Copying.TakesBatches() && source <= metadata.MaxSourceEpoch {
+		c.p.env.copies.raise(c.p, source)
+	}
+	return false
+}
+
+// AdvanceStart raises the log start, at most to the high watermark. Followers follow.
+//
+// Errors: *NotLeaderError, *NotCopyingError, those of the disk.
+func (c Copier) AdvanceStart(to int64) error {
+	p := c.p
+	r := p.role.Load()
+	if err := r.leading(); err != nil || !r.meta.Copying.TakesBatches() {
+		return cmpErr(err, &NotCopyingError{})
+	}
+	if err := p.followStart(to); err != nil {
+		return p.appendFailed(err)
+	}
+	p.advance(-1, 0, nil)
+	return nil
+}
+
+// EndOf returns the largest epoch at or below the given one among the log's batches, and where it
+// ends; -1, -1 if there is none. State must have succeeded before, here and in the methods below.
+func (c Copier) EndOf(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
+	return c.p.epochEnd(min(epoch, metadata.LeaderEpoch(c.p.log.LastEpoch())))
+}
+
+// Last returns a copy of the last batch, committed or not.
+//
+// Errors: *commitlog.OffsetRangeError for an empty log, those of the disk.
+func (c Copier) Last() (batch.Batch, error) {
+	end := c.p.log.End()
+	s, err := c.p.log.Read(commitlog.ReadOptions{From: end - 1, Before: end, MaxBytes: 1, WholeFirst: true})
+	if err != nil {
+		return nil, c.p.readFailed(err)
+	}
+	defer s.Release()
+	p, err := s.Append(nil)
+	if err != nil {
+		return nil, c.p.readFailed(err)
+	}
+	b, _, err := batch.Next(p)
+	return b, err
+}
+
+// LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
+func (c Copier) LastAppend() time.Time { return c.p.log.LastAppend() }
+
+// Refusal returns why a leader refuses producers because of its copy, or nil.
+//
+// Errors: *metadata.CopyingError, *CopyEndsError.
+func (c Copier) Refusal() error { return c.p.role.Load().copyRefusal(c.p.topic.name) }
+
+func (r *role) copyRefusal(topic string) error {
+	switch c := r.meta.Copying; {
+	case c == nil || !r.leads:
+		return nil
+	case c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding:
+		return &CopyEndsError{Topic: topic, Owner: c.Owner}
+	default:
+		return &metadata.CopyingError{Topic: topic, Copy: *c}
+	}
+}
+
+// logConfigIn returns a log's settings while its partition has the copy state c, which may be nil.
+// Ids that may collide do not expire, so that each replica still knows them when the copy ends.
+func logConfigIn(s *Settings, c *metadata.Copy) commitlog.Config {
+	config := s.Log
+	config.Hold = c != nil && c.Hold
+	if c.Foreign() {
+		config.KeepProducersBelow = c.LocalIDsBelow
+	}
+	return config
+}
+
+// prepareCopy brings a log in line with the copy state and the rewind in m, before its partition
+// takes the role that m gives it.
+func (s *Set) prepareCopy(p *Partition, m metadata.Partition) {
+	old := p.role.Load()
+	if old.err != nil || m.LeaderEpoch < old.meta.LeaderEpoch {
+		return
+	}
+	if m.Copying != old.meta.Copying {
+		p.log.SetConfig(logConfigIn(p.Settings(), m.Copying))
+	}
+	if m.Rewind == old.meta.Rewind {
+		return
+	}
+	leaderless := m
+	leaderless.Leader = metadata.NoBroker
+	p.Become(leaderless) // nothing is served or appended while the log shrinks
+	before, err := p.log.Rewind(int32(m.LeaderEpoch), commitlog.Rewind{
+		Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To,
+	})
+	if err != nil {
+		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
+		p.unrewound.Store(true)
+		p.fail(offline(p, err))
+	} else if before >= 0 {
+		p.readable.Store(p.appended.Load())
+		s.logger.Warn("log is truncated, because its copy was rewound or its topic was created again",
+			"topic", p.Topic(), "partition", p.Index(), "from", before, "to", p.log.End())
+	}
+}

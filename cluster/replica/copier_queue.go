@@ -1,0 +1,158 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Copying leaders change the metadata twice: to raise their epoch, and to open the partition at the
+// end. One loop does both for the whole broker, with one command for all partitions that are ready.
+// It sleeps while there is nothing to do.
+
+// The pause between two rounds grows from the first to the second while nothing gets done.
+const (
+	minCopyPause = 5 * time.Millisecond
+	maxCopyPause = 200 * time.Millisecond
+)
+
+// copyQueue holds the leaders that need a metadata.AlterCopies.
+type copyQueue struct {
+	alter func(context.Context, metadata.AlterCopies) error
+	more  chan struct{}
+	mu    struct {
+		sync.Mutex
+		// waiting has the source's epoch for a raise, and -1 for a copy that is ending.
+		waiting map[*Partition]metadata.LeaderEpoch
+	}
+}
+
+func (q *copyQueue) raise(p *Partition, source metadata.LeaderEpoch) {
+	q.put(p, source)
+	notify(q.more)
+}
+
+func (q *copyQueue) end(p *Partition) { q.raise(p, -1) }
+
+func (q *copyQueue) put(p *Partition, source metadata.LeaderEpoch) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.waiting == nil {
+		q.mu.waiting = map[*Partition]metadata.LeaderEpoch{}
+	}
+	if old, ok := q.mu.waiting[p]; !ok || old < source {
+		q.mu.waiting[p] = source
+	}
+}
+
+func (q *copyQueue) take() map[*Partition]metadata.LeaderEpoch {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := q.mu.waiting
+	q.mu.waiting = nil
+	return all
+}
+
+// run serves the queue until ctx ends.
+func (q *copyQueue) run(ctx context.Context, log *sparseLog) {
+	var again <-chan time.Time
+	for pause := minCopyPause; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-q.more:
+			pause = minCopyPause
+		case <-again:
+			pause = min(2*pause, maxCopyPause)
+		}
+		if again = nil; q.round(ctx, log) {
+			again = time.After(pause)
+		}
+	}
+}
+
+// round proposes what is ready, and reports whether any partition still waits.
+func (q *copyQueue) round(ctx context.Context, log *sparseLog) (left bool) {
+	var changes []metadata.CopyChange
+	var proposed []*Partition
+	waiting := q.take()
+	for p, source := range waiting {
+		r := p.role.Load()
+		c := metadata.CopyChange{TopicID: p.TopicID(), Partition: p.index, LeaderEpoch: r.meta.LeaderEpoch}
+		switch leads := r.leading() == nil; {
+		case leads && r.meta.Copying.Ending():
+			ready, err := closeCopy(p, r)
+			if err != nil {
+				log.warn("copy cannot end yet", "log", "topic", p.Topic(), "partition", p.index, "err", err)
+			}
+			if !ready {
+				continue
+			}
+			c.Step = metadata.ClearCopy
+		case leads && r.meta.Copying.TakesBatches() && r.meta.LeaderEpoch <= source:
+			c.Step, c.SourceEpoch = metadata.RaiseEpoch, source
+		default:
+			delete(waiting, p)
+			continue
+		}
+		changes, proposed = append(changes, c), append(proposed, p)
+	}
+	if err := q.propose(ctx, changes); err == nil {
+		for _, p := range proposed {
+			delete(waiting, p)
+		}
+	} else if ctx.Err() == nil {
+		log.warn("state of copies is not changed yet", "metadata", "partitions", len(changes), "err", err)
+	}
+	for p, source := range waiting {
+		q.put(p, source)
+	}
+	return len(waiting) > 0
+}
+
+func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) error {
+	const perCommand = 10_000
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	for part := range slices.Chunk(changes, perCommand) {
+		if err := q.alter(ctx, metadata.AlterCopies{Changes: part}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// syncsAtOnce reports whether the leader waits for a follower's syncs.
+func syncsAtOnce(p *Partition) bool {
+	return p.Settings().Log.Fsync || p.role.Load().meta.Copying.Ending()
+}
+
+// closeCopy appends the markers that end a copy, and reports whether the partition may be opened.
+// It derives everything from the log, so it is simply repeated, also by the next leader.
+func closeCopy(p *Partition, r *role) (ready bool, err error) {
+	if err := p.loadable(); err != nil {
+		return false, p.readFailed(err)
+	}
+	now := time.Now()
+	markers := producer.ClosingMarkers(p.log.Producers(), r.meta.Copying.LocalIDsBelow, now.UnixMilli())
+	for _, b := range markers {
+		if _, err := p.append(r, b, AppendOptions{Acks: 1, Now: now, Records: 1, marker: true}); err != nil {
+			if _, unconfirmed := err.(*NotLeaderError); unconfirmed {
+				err = nil
+			}
+			return false, err
+		}
+	}
+	end, synced := p.log.End(), p.log.SyncedEnd()
+	if synced < end {
+		p.env.requestSync(p.log)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	same := p.mu.lead != nil && p.role.Load().meta.LeaderEpoch == r.meta.LeaderEpoch
+	return same && p.mu.lead.MayClearCopy(end, synced), nil
+}
