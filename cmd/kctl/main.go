@@ -25,6 +25,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/kafkatools"
 	"github.com/karstlog/karst/cmd/kctl/internal/metricscmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/mirrorcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
@@ -62,6 +63,7 @@ func commands(s *ui.Session) []*cli.Command {
 		groupcmd.ShareCommand(s),
 		txncmd.Command(s),
 		partitioncmd.Command(s),
+		mirrorcmd.Command(s),
 		configcmd.Command(s),
 		securitycmd.UserCommand(s),
 		securitycmd.ACLCommand(s),

@@ -50,7 +50,9 @@ func PropertyName(written string) string {
 }
 
 // IsClientProperty reports whether some client has a property of this name.
-func IsClientProperty(written string) bool { return isKnownProperty(PropertyName(strings.ToLower(written))) }
+func IsClientProperty(written string) bool {
+	return isKnownProperty(PropertyName(strings.ToLower(written)))
+}
 
 func isKnownProperty(name string) bool {
 	_, known := ClientProperties[name]

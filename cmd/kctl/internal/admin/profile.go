@@ -105,7 +105,11 @@ func (p *Profiles) Write() error {
 
 // chosenProfile tries --profile, KCTL_PROFILE, the project's current profile and the user's. If none is set, the result is empty.
 func chosenProfile(s *ui.Session, c *cli.Context) (Profile, error) {
-	name := cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE"))
+	return FindProfile(s, cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE")))
+}
+
+// FindProfile looks in the project's file, then in the user's. "" is the current profile.
+func FindProfile(s *ui.Session, name string) (Profile, error) {
 	var files []string
 	if f := ProjectProfiles(); f != "" {
 		files = append(files, f)

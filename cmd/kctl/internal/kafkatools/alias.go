@@ -58,7 +58,7 @@ func aliases(s *ui.Session) []Alias {
 	return []Alias{
 		topicsAlias(s), configsAlias(s), consumerGroupsAlias(), consoleProducerAlias(s), consoleConsumerAlias(s),
 		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
-		shareGroupsAlias(), streamsGroupsAlias(),
+		shareGroupsAlias(), streamsGroupsAlias(), mirrorsAlias(),
 		serverStartAlias(), serverStopAlias(), storageAlias(), aclsAlias(), tokensAlias(),
 		apiVersionsAlias(), clusterAlias(), quorumAlias(), featuresAlias(), transactionsAlias(), groupsAlias(), streamsResetAlias(),
 		dumpLogAlias(), producerPerfAlias(), consumerPerfAlias(), latencyAlias(), runClassAlias(), toolsAlias(s),

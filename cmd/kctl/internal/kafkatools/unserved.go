@@ -8,7 +8,7 @@ var unservedTools = map[string]string{
 	"kafka-console-share-consumer":     javaShareClient,
 	"kafka-jmx":                        "Karst has no JMX; read /metrics on a broker's HTTP port",
 	"kafka-metadata-shell":             "Karst's metadata log is not in Kafka's format; use `kctl cluster status` and `kctl topic describe`",
-	"kafka-mirror-maker":               "MirrorMaker is a Java client; run it from a distribution of Apache Kafka",
+	"kafka-mirror-maker":               "MirrorMaker is a Java client; `kctl mirror create` copies another cluster",
 	"kafka-preferred-replica-election": "use kafka-leader-election --election-type preferred",
 	"kafka-replica-verification":       "Karst's brokers compare their replicas themselves, and `kctl doctor` reports differences",
 	"kafka-share-consumer-perf-test":   javaShareClient,

@@ -1,0 +1,264 @@
+package kafkatools
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/mirrorconfig"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// noTopics is a pattern that no name matches. In KIP-1279 a mirror without topics.include copies
+// nothing until --start, where Karst's default is every topic.
+const noTopics = "^$"
+
+func mirrorsAlias() Alias {
+	return Alias{
+		name: "kafka-cluster-mirrors", usage: "as the tool of KIP-1279: create, start, stop and describe mirrors",
+		about: "It has the options that KIP-1279 proposes, and works only with Karst, since Kafka has not released " +
+			"the requests. `kctl mirror` does more, such as a cut-over that loses nothing.",
+		failed: "Error while executing cluster mirrors command",
+		options: commonOptions([]aliasOption{
+			{"create", switchOption, "create a mirror; without topics.include it copies nothing until --start"},
+			{"start", switchOption, "add --topics to what the mirror copies"},
+			{"stop", switchOption, "fail over: open --topics for writes at once, and lose what is not copied yet"},
+			{"pause", switchOption, "stop copying --topics for a while"},
+			{"resume", switchOption, "go on copying --topics"},
+			{"recover", switchOption, "copy failed partitions of --topics again, if that removes no record"},
+			{"delete", switchOption, "forget a mirror whose topics are stopped"},
+			{"list", switchOption, "list the mirrors"},
+			{"describe", switchOption, "show each partition of --mirror, or of all mirrors"},
+			{"mirror", valueOption, "`NAME` of the mirror"},
+			{"mirror-config", valueOption, "`FILE` with the source's client properties and the mirror's settings"},
+			{"topics", valueOption, "`PATTERNS` for whole names of topics, separated by commas"},
+			{"failed", switchOption, "with --describe, only the failed partitions"},
+			{"json", switchOption, "with --describe, print JSON"},
+		}...),
+		examples: []string{
+			"kctl kafka-cluster-mirrors --bootstrap-server localhost:9092 --create --mirror old " +
+				"--mirror-config source.properties",
+			"kctl kafka-cluster-mirrors --bootstrap-server localhost:9092 --start --mirror old --topics clicks",
+			"kctl kafka-cluster-mirrors --bootstrap-server localhost:9092 --describe --json",
+		},
+		run: runMirrors,
+	}
+}
+
+type mirrorAction struct {
+	needs []string // options
+	run   func(context.Context, *aliasCall, mirrorops.Client) error
+}
+
+func runMirrors(a *aliasCall) error {
+	name, err := a.only("create", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe")
+	if err != nil {
+		return err
+	}
+	onTopics := []string{"mirror", "topics"}
+	action := map[string]mirrorAction{
+		"create":   {[]string{"mirror", "mirror-config"}, createMirror},
+		"start":    {onTopics, startMirrorTopics},
+		"stop":     {onTopics, stopMirrorTopics},
+		"pause":    {onTopics, changeMirrorTopics(private.MirrorPause, "Paused")},
+		"resume":   {onTopics, changeMirrorTopics(private.MirrorResume, "Resumed")},
+		"recover":  {onTopics, recoverMirrorTopics},
+		"delete":   {[]string{"mirror"}, deleteMirror},
+		"list":     {nil, listMirrors},
+		"describe": {nil, describeMirrors},
+	}[name]
+	if err := a.need(action.needs...); err != nil {
+		return err
+	}
+	if a.has("topics") && (!slices.Contains(action.needs, "topics") || len(a.mirrorRequest("").Topics) == 0) {
+		return exit.Usagef("--topics needs a pattern, and one of --start, --stop, --pause, --resume and --recover")
+	}
+	return a.connected(func(ctx context.Context, a *aliasCall, l *admin.Client) error {
+		return action.run(ctx, a, mirrorops.Client{Client: l.Ops()})
+	})
+}
+
+func (a *aliasCall) mirrorRequest(action private.MirrorAction) private.ChangeMirrorRequest {
+	patterns := mirror.SplitPatterns(strings.Join(a.values["topics"], ","))
+	return private.ChangeMirrorRequest{Name: a.value("mirror"), Action: action, Topics: patterns}
+}
+
+func createMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	name := a.value("mirror")
+	given, err := mirrorconfig.ReadFile(a.s, a.value("mirror-config"), name)
+	if err != nil {
+		return err
+	}
+	if given.Filters[mirror.TopicsInclude] == "" && !given.MirrorMaker {
+		given.Filters[mirror.TopicsInclude] = noTopics
+	}
+	settings, err := given.Settings(a.s)
+	if err != nil {
+		return err
+	}
+	plan, err := m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings})
+	if err != nil {
+		return err
+	}
+	for _, n := range mirrorops.Omissions(plan.MirrorExtras) {
+		a.s.Warn("%s", ui.Printable(n.Text))
+	}
+	a.print("Created mirror %s", name)
+	return m.WaitForTopics(ctx, plan)
+}
+
+func startMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	q := a.mirrorRequest(private.MirrorAlter)
+	before, err := m.Status(ctx, q.Name, false)
+	if err != nil {
+		return err
+	}
+	wanted, err := mirror.NewFilter(q.Topics...)
+	if err != nil {
+		return exit.Usagef("--topics: %s", err)
+	}
+	for _, t := range before.Topics {
+		if wanted.Match(t.Name) && mirrorops.HasEnded(t.State) {
+			return toolError("the copy of %s has ended; to copy it anew, delete the topic here and use --resume",
+				t.Name)
+		}
+	}
+	added := q.Topics
+	if include := mirror.SplitPatterns(before.Settings[mirror.TopicsInclude]); len(include) > 0 { // else it has all
+		include = slices.DeleteFunc(include, func(p string) bool { return p == noTopics || slices.Contains(added, p) })
+		q.Topics = nil
+		q.Settings = map[string]string{mirror.TopicsInclude: strings.Join(append(include, added...), ",")}
+		if _, err := m.Change(ctx, q); err != nil {
+			return err
+		}
+	}
+	if exclude := before.Settings[mirror.TopicsExclude]; exclude != "" {
+		a.s.Say("topics that match %s=%s stay left out", mirror.TopicsExclude, exclude)
+	}
+	a.print("Started mirroring %s from %s", strings.Join(added, ","), q.Name)
+	return nil
+}
+
+func stopMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	ended, err := m.End(ctx, a.mirrorRequest(private.MirrorFailover), func(private.Mirror) {})
+	for _, l := range ended.Losses {
+		if l.LagRecords < 0 {
+			a.s.Warn("%s-%d: the lag is unknown, so records may be missing", l.Topic, l.Partition)
+		} else if l.LagRecords > 0 {
+			a.s.Warn("%s-%d: %d offsets were not copied", l.Topic, l.Partition, l.LagRecords)
+		}
+		if len(l.Aborted) > 0 {
+			a.s.Warn("%s-%d: %d open transactions are aborted", l.Topic, l.Partition, len(l.Aborted))
+		}
+	}
+	if err == nil {
+		a.print("Stopped mirroring %s from %s", strings.Join(ended.Topics, ","), a.value("mirror"))
+	}
+	return err
+}
+
+func changeMirrorTopics(action private.MirrorAction, did string,
+) func(context.Context, *aliasCall, mirrorops.Client) error {
+	return func(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+		changed, err := m.Change(ctx, a.mirrorRequest(action))
+		if err == nil && len(changed.Topics) == 0 {
+			a.print("No topic of %s needed it", a.value("mirror"))
+		} else if err == nil {
+			a.print("%s mirroring %s from %s", did, strings.Join(changed.Topics, ","), a.value("mirror"))
+		}
+		return err
+	}
+}
+
+// recoverMirrorTopics removes no record, because this tool has no way to ask.
+func recoverMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	q := a.mirrorRequest(private.MirrorRecover)
+	q.DryRun = true
+	planned, err := m.Change(ctx, q)
+	if err != nil {
+		return err
+	}
+	for _, l := range planned.Losses {
+		if l.To != l.From {
+			return toolError("%s-%d would lose the offsets from %d up to %d, which may be the last copy; "+
+				"`kctl mirror recover %s` shows all losses and asks", l.Topic, l.Partition, l.From, l.To, q.Name)
+		}
+	}
+	return changeMirrorTopics(private.MirrorRecover, "Recovered")(ctx, a, m)
+}
+
+func deleteMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	changed, err := m.Change(ctx, a.mirrorRequest(private.MirrorDelete))
+	if err != nil {
+		return err
+	}
+	for _, n := range changed.Notes {
+		a.s.Warn("%s", ui.Printable(n.Text))
+	}
+	a.print("Deleted mirror %s", a.value("mirror"))
+	return nil
+}
+
+func listMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	all, err := m.Describe(ctx, private.MirrorsRequest{})
+	if err != nil {
+		return err
+	}
+	rows := [][]any{{"MIRROR", "SOURCE-CLUSTER-ID", "SOURCE-BOOTSTRAP", "TOPICS"}}
+	for _, one := range all.Mirrors {
+		rows = append(rows,
+			[]any{one.Name, ui.Printable(one.SourceID), ui.Printable(one.Settings[dial.Bootstrap]), len(one.Topics)})
+	}
+	a.padded(rows, " ")
+	return nil
+}
+
+// mirroredPartition is a row of --describe. -1 is "unknown".
+type mirroredPartition struct {
+	Mirror      string `json:"mirror"`
+	Topic       string `json:"topic"`
+	Partition   int32  `json:"partition"`
+	Source      int64  `json:"sourceOffset"`
+	Destination int64  `json:"destinationOffset"`
+	Lag         int64  `json:"lag"`
+	State       string `json:"state"`
+	Error       string `json:"error,omitempty"`
+}
+
+func describeMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+	all, err := m.Describe(ctx, private.MirrorsRequest{Name: a.value("mirror"), Partitions: true})
+	if err != nil {
+		return err
+	}
+	found := []mirroredPartition{}
+	for _, one := range all.Mirrors {
+		for _, t := range one.Topics {
+			for _, p := range t.Partitions {
+				if !a.has("failed") || p.State == private.Failed {
+					found = append(found, mirroredPartition{
+						one.Name, t.Name, p.Partition, p.SourceEnd, p.HighWatermark, p.LagRecords, p.State, p.Error,
+					})
+				}
+			}
+		}
+	}
+	if a.has("json") {
+		text, err := output.JSONBytes(found)
+		a.print("%s", text)
+		return err
+	}
+	rows := [][]any{{"MIRROR", "TOPIC", "PARTITION", "SOURCE-OFFSET", "DESTINATION-OFFSET", "LAG", "STATE", "ERROR"}}
+	for _, p := range found {
+		rows = append(rows,
+			[]any{p.Mirror, p.Topic, p.Partition, p.Source, p.Destination, p.Lag, p.State, ui.Printable(p.Error)})
+	}
+	a.padded(rows, " ")
+	return nil
+}

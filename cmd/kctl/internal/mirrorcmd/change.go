@@ -1,0 +1,127 @@
+package mirrorcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// change is one command that changes a mirror.
+type change struct {
+	mirrorops.Client
+	q private.ChangeMirrorRequest
+}
+
+// changing connects, and runs do with the request that the command line asks for.
+func changing[T any](action private.MirrorAction, do func(*ui.Session, *cli.Context, change) ([]T, error),
+) func(*ui.Session, *cli.Context) ([]T, error) {
+	return func(s *ui.Session, c *cli.Context) ([]T, error) {
+		name, m, closeClient, err := open(s, c)
+		if err != nil {
+			return nil, err
+		}
+		defer closeClient()
+		topics, _ := topicPatterns(c) // open has checked them
+		return do(s, c, change{m, private.ChangeMirrorRequest{
+			Name: name, Action: action, Topics: topics, DryRun: c.Bool("dry-run"),
+		}})
+	}
+}
+
+// send has a timeout of its own, which therefore starts after any prompt.
+func (ch change) send(c *cli.Context) (private.MirrorChanged, error) {
+	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
+	defer cancel()
+	return ch.Change(ctx, ch.q)
+}
+
+func (ch change) preview(c *cli.Context) (private.MirrorChanged, error) {
+	ch.q.DryRun = true
+	return ch.send(c)
+}
+
+// topicChange is what a command did to one topic.
+type topicChange struct{ topic, action, status string }
+
+func topicChangeColumns() []output.Column[topicChange] {
+	return []output.Column[topicChange]{
+		{Key: "topic", Doc: "its name", Value: func(r topicChange) any { return r.topic }},
+		{Key: "action", Doc: "what the command does", Value: func(r topicChange) any { return r.action }},
+		{Key: "status", Doc: "planned, started or done", Value: func(r topicChange) any { return r.status }},
+	}
+}
+
+func (ch change) rows(topics []string, status string) (rows []topicChange) {
+	for _, t := range topics {
+		rows = append(rows, topicChange{t, string(ch.q.Action), status})
+	}
+	return rows
+}
+
+func sendOnce(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+	changed, err := ch.send(c)
+	if err != nil {
+		return nil, err
+	}
+	sayNotes(s, changed.Notes)
+	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun)), nil
+}
+
+func pauseCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "pause", Usage: "stop copying for a while; the topics stay read-only", ArgsUsage: "NAME",
+		Description: cmdline.Describe("Records that the source deletes meanwhile are never copied.",
+			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
+		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorPause, sendOnce)),
+	}
+}
+
+func resumeCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "resume", Usage: "go on copying after a pause", ArgsUsage: "NAME",
+		Description: cmdline.Describe("A topic that you have deleted here after its copy ended is copied anew.",
+			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
+		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorResume, sendOnce)),
+	}
+}
+
+func deleteCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "delete", Usage: "forget a mirror and its secrets; the topics stay", ArgsUsage: "NAME",
+		Description: cmdline.Describe("The copy of each topic must have ended, by a cut-over or a failover. "+
+			"Afterwards there is no way back with this mirror, and a frozen source stays frozen.",
+			"kctl mirror delete old --dry-run", "kctl mirror delete old"),
+		Flags:  cmdline.FlagSet([]cli.Flag{ui.YesFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorDelete, deleteMirror)),
+	}
+}
+
+func deleteMirror(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+	changed, err := ch.preview(c)
+	if err != nil {
+		return nil, err
+	}
+	sayNotes(s, changed.Notes)
+	if !ch.q.DryRun {
+		loss := fmt.Sprintf("mirror %s is forgotten, and with it the way back; its topics stay", ch.q.Name)
+		if err := s.Confirm(c, []string{loss}, ch.q.Name); err != nil {
+			return nil, err
+		}
+		if changed, err = ch.send(c); err != nil {
+			return nil, err
+		}
+		s.Say("mirror %s is deleted", ch.q.Name)
+	}
+	ch.q.Action = "keep"
+	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun)), nil
+}

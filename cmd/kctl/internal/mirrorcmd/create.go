@@ -1,0 +1,294 @@
+package mirrorcmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/mirrorconfig"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// filterFlags are the short forms of the most used settings.
+var filterFlags = []struct{ flag, setting, usage string }{
+	{"topics", mirror.TopicsInclude, "copy the topics whose whole name matches one of these `PATTERNS`, separated by " +
+		"commas (default: all)"},
+	{"exclude-topics", mirror.TopicsExclude, "leave out the topics that match these `PATTERNS` (default: __.*)"},
+	{"groups", mirror.GroupsInclude, "copy the offsets of the groups that match these `PATTERNS` (default: all)"},
+	{"exclude-groups", mirror.GroupsExclude, "leave out the groups that match these `PATTERNS`"},
+}
+
+func settingFlags() (flags []cli.Flag) {
+	for _, f := range filterFlags {
+		flags = append(flags, &cli.StringSliceFlag{Name: f.flag, Usage: f.usage})
+	}
+	return append(flags, sourceFlags()...)
+}
+
+func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error) {
+	g, err := givenSettings(s, c)
+	for _, f := range filterFlags {
+		if err != nil || !c.IsSet(f.flag) {
+			continue
+		}
+		g.Filters[f.setting] = strings.Join(c.StringSlice(f.flag), ",")
+		if strings.Trim(g.Filters[f.setting], ", ") == "" {
+			err = exit.Usagef("--%s is empty; -c %s= gives the default", f.flag, f.setting)
+		}
+	}
+	return g, err
+}
+
+func createCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "create", Usage: "start to copy topics, group offsets, ACLs and quotas from another cluster",
+		ArgsUsage: "NAME",
+		Description: cmdline.Describe("The source is Apache Kafka 2.1 or later, or Karst. The brokers connect to "+
+			"it, so they must reach its advertised addresses. Topics keep their names and offsets, and are "+
+			"read-only here until the cut-over. Topics that appear at the source later are copied too. --dry-run "+
+			"says what would be copied, what cannot be, and which rights are missing at the source. Needs cluster "+
+			"level 3; after the first mirror, a release of level 2 cannot open the data. See docs/migration.md.",
+			"kctl mirror create old --from kafka1:9092 --dry-run",
+			`kctl mirror create old --from kafka1:9092 --topics 'shop\..*,clicks'`,
+			"kctl mirror create old --mirror-config mm2.properties"),
+		Flags: cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.DryRunFlag(), cmdline.NoWaitFlag()},
+			output.Flags(), admin.Flags()),
+		Action: report(s, planColumns(), create, printPlan),
+	}
+}
+
+// plan is what a new mirror copies.
+type plan struct {
+	private.MirrorPlan
+	name, source, status string
+}
+
+type plannedTopic struct {
+	Name       string  `json:"name"`
+	Partitions int     `json:"partitions"`
+	Records    *int64  `json:"records"`
+	Bytes      *int64  `json:"size_bytes"`
+	Action     string  `json:"action"`
+	Reason     *string `json:"reason"`
+}
+
+func (p plan) topics() []plannedTopic {
+	rows := []plannedTopic{}
+	for _, t := range p.Topics {
+		action := "copy"
+		if t.Refused != "" {
+			action = "refuse"
+		} else if t.Adopted {
+			action = "adopt"
+		}
+		rows = append(rows,
+			plannedTopic{t.Name, t.Partitions, known(t.Records), known(t.Bytes), action, output.TextOrNull(t.Refused)})
+	}
+	return rows
+}
+
+func planColumns() []output.Column[plan] {
+	return []output.Column[plan]{
+		{Key: "name", Doc: "the mirror", Value: func(p plan) any { return p.name }},
+		{Key: "status", Doc: "planned, done or failed", Value: func(p plan) any { return p.status }},
+		{Key: "source", Doc: "addresses of the source", Value: func(p plan) any { return p.source }},
+		{Key: "source_cluster_id", Doc: "the source's cluster id", Value: func(p plan) any { return p.SourceID }},
+		{
+			Key: "topics", Value: func(p plan) any { return p.topics() },
+			Doc: "each topic: name, partitions, records (offsets, so gaps count), size_bytes (null: unknown), " +
+				"action (copy, adopt or refuse) and reason",
+		},
+		{Key: "groups", Doc: "groups whose offsets are copied", Value: func(p plan) any { return p.Groups }},
+		{Key: "acls", Doc: "ACLs that are copied", Value: func(p plan) any { return p.ACLs }},
+		{Key: "quotas", Doc: "quotas that are copied", Value: func(p plan) any { return p.Quotas }},
+		{
+			Key: "users_to_create", Doc: "users of the source that do not exist here",
+			Value: func(p plan) any { return output.NotNil(p.UsersToCreate) },
+		},
+		{
+			Key: "notes", Doc: "what is not copied: kind (missing-right, skipped or users), topic, group and text",
+			Value: func(p plan) any { return output.NotNil(mirrorops.Omissions(p.MirrorExtras)) },
+		},
+	}
+}
+
+func create(s *ui.Session, c *cli.Context) (*plan, error) {
+	name, err := mirrorName(c)
+	if err != nil {
+		return nil, err
+	}
+	g, err := givenWithFilters(s, c)
+	if err != nil {
+		return nil, err
+	}
+	settings, err := g.Settings(s)
+	if err != nil {
+		return nil, err
+	}
+	_, m, closeClient, err := open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	targets := dial.Seeds(g.Target)
+	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t string) bool { return slices.Contains(m.Seeds, t) }) {
+		s.Warn("the copy goes to %s, not to the file's target %s; -b names another cluster",
+			strings.Join(m.Seeds, ","), g.Target)
+	}
+	ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
+	defer cancel()
+	dry := c.Bool("dry-run")
+	p := &plan{name: name, source: settings[dial.Bootstrap], status: cmdline.Status(dry)}
+	p.MirrorPlan, err = m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
+	if err != nil {
+		if p.status = "failed"; len(p.Topics) == 0 {
+			p = nil
+		}
+		return p, err
+	}
+	if len(p.Topics) == 0 {
+		s.Warn("no topic of the source matches yet; a pattern must match the whole name, and the login needs Describe")
+	}
+	if !dry && !c.Bool("no-wait") {
+		err = m.WaitForTopics(ctx, p.MirrorPlan)
+	}
+	return p, err
+}
+
+func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
+	type row = plannedTopic
+	if len(p.Topics) > 0 {
+		err := output.PrintTable(printer, []output.Column[row]{
+			{Key: "topic", Value: func(t row) any { return t.Name }},
+			{Key: "partitions", Right: true, Value: func(t row) any { return t.Partitions }},
+			{Key: "records", Right: true, Text: func(t row) string { return orUnknown(t.Records, units.FormatCount) }},
+			{Key: "size", Right: true, Text: func(t row) string { return orUnknown(t.Bytes, units.FormatSize) }},
+			{Key: "action", Text: row.actionText},
+		}, p.topics())
+		if err != nil {
+			return err
+		}
+	}
+	if err := printNotes(s, mirrorops.Omissions(p.MirrorExtras), printer.Format == "wide"); err != nil {
+		return err
+	}
+	switch p.status {
+	case "planned":
+		fmt.Fprintf(s.Out, "mirror %s would copy %s; nothing was changed\n", p.name, p.total())
+	case "done":
+		fmt.Fprintf(s.Out, "mirror %s copies %s\nfollow it with: kctl mirror status %[1]s --watch\n", p.name, p.total())
+	}
+	return nil
+}
+
+func (t plannedTopic) actionText() string {
+	switch t.Action {
+	case "refuse":
+		return "refuse: " + *t.Reason
+	case "adopt":
+		return "adopt: it exists here, and becomes read-only"
+	}
+	return t.Action
+}
+
+func (p plan) total() string {
+	var topics, partitions int
+	var bytes int64
+	size := units.FormatSize
+	for _, t := range p.Topics {
+		if t.Refused != "" {
+			continue
+		}
+		topics, partitions, bytes = topics+1, partitions+t.Partitions, bytes+max(0, t.Bytes)
+		if t.Bytes < 0 {
+			size = func(int64) string { return "size unknown" }
+		}
+	}
+	return fmt.Sprintf("%s (%s, %s), %s from %s", count(topics, "topic"), count(partitions, "partition"), size(bytes),
+		extrasText(p.MirrorExtras), ui.Printable(p.source))
+}
+
+// settingChange is one row of `kctl mirror alter`.
+type settingChange struct{ setting, from, to, status string }
+
+func alterCommand(s *ui.Session) *cli.Command {
+	type row = settingChange
+	columns := []output.Column[row]{
+		{Key: "setting", Doc: "its name", Value: func(r row) any { return r.setting }},
+		{
+			Key: "previous", Doc: "the value before; null: none",
+			Value: func(r row) any { return output.TextOrNull(r.from) },
+			Text:  func(r row) string { return settingText(r.from) },
+		},
+		{
+			Key: "value", Doc: "the new value; null: none", Value: func(r row) any { return output.TextOrNull(r.to) },
+			Text: func(r row) string { return settingText(r.to) },
+		},
+		{Key: "status", Doc: "planned or done", Value: func(r row) any { return r.status }},
+	}
+	return &cli.Command{
+		Name: "alter", Usage: "change what a mirror copies, or how it reaches its source", ArgsUsage: "NAME",
+		Description: cmdline.Describe("A new list of patterns replaces the old one, and -c KEY= restores the default. "+
+			"A change of the address, of TLS or of the login needs the secrets again. The source must stay the same "+
+			"cluster.",
+			`kctl mirror alter old --topics 'shop\..*,clicks,invoices'`,
+			"kctl mirror alter old --exclude-groups 'console-consumer-.*' --dry-run",
+			"kctl mirror alter old --mirror-config source.properties"),
+		Flags:  cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns, alter),
+	}
+}
+
+func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
+	g, err := givenWithFilters(s, c)
+	if err != nil {
+		return nil, err
+	}
+	if len(g.Connection)+len(g.Filters) == 0 {
+		return nil, exit.Usagef("nothing to change; give --topics, --from, --mirror-config or -c KEY=VALUE")
+	}
+	name, m, closeClient, err := open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
+	defer cancel()
+	before, err := m.Status(ctx, name, false)
+	if err != nil {
+		return nil, err
+	}
+	q := private.ChangeMirrorRequest{Name: name, Action: private.MirrorAlter, DryRun: c.Bool("dry-run")}
+	if q.Settings, err = g.Changes(s, before.Settings); err != nil {
+		return nil, err
+	}
+	changed, err := m.Change(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	sayNotes(s, changed.Notes)
+	var rows []settingChange
+	shown := dial.Settings(q.Settings).Redacted()
+	for _, setting := range slices.Sorted(maps.Keys(shown)) {
+		if q.Settings[setting] == "" {
+			shown[setting] = ""
+		}
+		if from := before.Settings[setting]; q.Settings[setting] != from {
+			rows = append(rows, settingChange{setting, from, shown[setting], cmdline.Status(q.DryRun)})
+		}
+	}
+	return rows, nil
+}

@@ -1,0 +1,108 @@
+package mirrorcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const cutoverTimeout = 5 * time.Minute
+
+func cutoverCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "cutover", Usage: "finish the copy and open the topics for writes; it loses nothing, or refuses",
+		ArgsUsage: "NAME",
+		Description: cmdline.Describe("Stop the producers and consumers at the source first. The brokers wait until "+
+			"the source has stood still for 2 s, no transaction is open, the groups of these topics have no members "+
+			"there, and everything is copied. After --timeout (here 5m by default) it names what is still active "+
+			"and exits with 7, and the mirror goes on. Ctrl-C does not stop the cut-over: run the command again, or "+
+			"give --cancel.",
+			"kctl mirror cutover old --dry-run",
+			"kctl mirror cutover old --freeze",
+			"kctl mirror cutover old --topics clicks --timeout 1m"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			topicsFlag(),
+			&cli.BoolFlag{Name: "freeze", Usage: "make late producers at the source fail; needs AlterConfigs there"},
+			&cli.BoolFlag{Name: "cancel", Usage: "give up a cut-over that is waiting, and go on copying"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl mirror status shows the outcome"},
+			cmdline.DryRunFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorCutover, cutover)),
+	}
+}
+
+func cutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+	if c.Bool("cancel") {
+		if c.Bool("freeze") {
+			return nil, exit.Usagef("--cancel and --freeze contradict each other")
+		}
+		ch.q.Action = private.MirrorCancel
+		return sendOnce(s, c, ch)
+	}
+	limit, err := timeout(s, c, cutoverTimeout)
+	if err != nil {
+		return nil, err
+	}
+	ch.q.Freeze, ch.q.TimeoutMs = c.Bool("freeze"), min(max(1, limit.Milliseconds()), math.MaxInt32)
+	ch.Timeout = 30 * time.Second // --timeout is the cut-over's, not that of each request
+	if ch.q.DryRun {
+		return sendOnce(s, c, ch)
+	}
+	if c.Bool("no-wait") {
+		changed, err := ch.send(c)
+		sayNotes(s, changed.Notes)
+		if err != nil {
+			return nil, err
+		}
+		return ch.rows(changed.Topics, "started"), nil
+	}
+	ended, err := ch.end(s, c)
+	if err != nil {
+		return nil, err
+	}
+	if !ch.q.Freeze {
+		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
+	}
+	return ch.rows(ended.Topics, "done"), nil
+}
+
+// end runs a cut-over or a failover until the topics take writes, and says where clients go now.
+func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
+	tell := every(s)
+	ended, err := ch.End(c.Context, ch.q, func(m private.Mirror) {
+		switch len(m.Waiting) {
+		case 0:
+		case 1:
+			tell("waiting: " + m.Waiting[0].Text)
+		default:
+			tell(fmt.Sprintf("waiting: %s (and %d more)", m.Waiting[0].Text, len(m.Waiting)-1))
+		}
+	})
+	sayNotes(s, ended.Notes)
+	if errors.Is(err, context.Canceled) {
+		s.Say("the brokers go on with it; `kctl mirror status %s` shows the outcome", ch.q.Name)
+	}
+	if err != nil {
+		return ended, err
+	}
+	for _, n := range mirrorops.Omissions(ended.Mirror.MirrorExtras) {
+		if n.Kind != "skipped" || n.Group != "" { // these keep clients from going on
+			s.Warn("%s", ui.Printable(n.Text))
+		}
+	}
+	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", count(len(ended.Topics), "topic"),
+		ended.Mirror.Address)
+	return ended, nil
+}

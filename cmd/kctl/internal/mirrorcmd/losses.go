@@ -1,0 +1,189 @@
+package mirrorcmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A failover and a recovery can lose records. Both show what is lost and ask before they act.
+
+// loss is what one partition loses.
+type loss struct {
+	private.MirrorLoss
+	status string
+}
+
+func losses(changed private.MirrorChanged, status string) (rows []loss) {
+	for _, l := range changed.Losses {
+		rows = append(rows, loss{l, status})
+	}
+	return rows
+}
+
+func lossColumns(own ...output.Column[loss]) []output.Column[loss] {
+	return slices.Concat([]output.Column[loss]{
+		{Key: "topic", Doc: "its name", Value: func(l loss) any { return l.Topic }},
+		{Key: "partition", Right: true, Doc: "its number", Value: func(l loss) any { return l.Partition }},
+	}, own, []output.Column[loss]{
+		{Key: "status", Doc: "planned, started or done", Value: func(l loss) any { return l.status }},
+	})
+}
+
+func failoverCommand(s *ui.Session) *cli.Command {
+	columns := lossColumns(output.Column[loss]{
+		Key: "lag_records", Head: "LAST KNOWN LAG", Right: true,
+		Doc:   "offsets that the source had and the copy lacks, when it last answered; null: unknown",
+		Value: func(l loss) any { return known(l.LagRecords) },
+		Text:  func(l loss) string { return orUnknown(known(l.LagRecords), units.FormatCount) },
+	}, output.Column[loss]{
+		Key: "aborted_transactions", Doc: "the open transactions, which are aborted: producer_id and start_offset",
+		Value: func(l loss) any { return l.aborted() }, Text: loss.abortedText,
+	})
+	return &cli.Command{
+		Name: "failover", Usage: "open the topics for writes at once, without the source", ArgsUsage: "NAME",
+		Description: cmdline.Describe("For a source that is lost. Records that are not copied yet never arrive, and "+
+			"groups go on from the last offsets that were copied. Open transactions are aborted, so one that the "+
+			"source has committed can be committed in one partition and aborted in another. If the source still "+
+			"runs, use `kctl mirror cutover`.",
+			"kctl mirror failover old --dry-run", "kctl mirror failover old --topics clicks"),
+		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), ui.YesFlag(), cmdline.DryRunFlag()},
+			output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns, changing(private.MirrorFailover, failover)),
+	}
+}
+
+func (l loss) aborted() []output.Object {
+	txns := []output.Object{}
+	for _, t := range l.Aborted {
+		txns = append(txns,
+			output.Object{{Key: "producer_id", Value: t.ProducerID}, {Key: "start_offset", Value: t.Start}})
+	}
+	return txns
+}
+
+func (l loss) abortedText() string {
+	var txns []string
+	for _, t := range l.Aborted {
+		txns = append(txns, fmt.Sprintf("producer %d from offset %d", t.ProducerID, t.Start))
+	}
+	return strings.Join(txns, ", ")
+}
+
+func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
+	if ch.q.DryRun || !c.Bool("yes") {
+		planned, err := ch.preview(c)
+		if err != nil || ch.q.DryRun {
+			sayNotes(s, planned.Notes)
+			return losses(planned, "planned"), err
+		}
+		if err := s.Confirm(c, failoverSummary(planned), ch.q.Name); err != nil {
+			return nil, err
+		}
+	}
+	ended, err := ch.end(s, c)
+	if err != nil {
+		return losses(ended.MirrorChanged, "started"), err
+	}
+	return losses(ended.MirrorChanged, "done"), nil
+}
+
+func failoverSummary(planned private.MirrorChanged) []string {
+	var lag int64
+	var unknown, aborted int
+	for _, l := range planned.Losses {
+		lag, aborted = lag+max(0, l.LagRecords), aborted+len(l.Aborted)
+		if l.LagRecords < 0 {
+			unknown++
+		}
+	}
+	lines := []string{
+		fmt.Sprintf("the copy of %s ends now", count(len(planned.Topics), "topic")),
+		fmt.Sprintf("never copied: %s, and whatever the source has got since it last answered", count(lag, "record")),
+	}
+	if unknown > 0 {
+		lines = append(lines, "the lag is unknown for "+count(unknown, "partition"))
+	}
+	if aborted > 0 {
+		lines = append(lines, "aborted: "+count(aborted, "open transaction"))
+	}
+	return lines
+}
+
+func recoverCommand(s *ui.Session) *cli.Command {
+	columns := lossColumns([]output.Column[loss]{
+		{
+			Key: "from", Right: true, Doc: "the first offset that is removed here",
+			Value: func(l loss) any { return l.From },
+		},
+		{Key: "to", Right: true, Doc: "the end of what is removed, exclusive", Value: func(l loss) any { return l.To }},
+		{
+			Key: "anew", Doc: "whether the partition is copied from its start again",
+			Value: func(l loss) any { return l.Anew },
+		},
+		{Key: "reason", Doc: "why it has failed", Value: func(l loss) any { return l.Reason }},
+	}...)
+	return &cli.Command{
+		Name: "recover", Usage: "make FAILED partitions follow the source again, by removing records here",
+		ArgsUsage: "NAME",
+		Description: cmdline.Describe("A partition fails when the source has lost records that the copy has, so "+
+			"these may be the last copy. Save them with `kctl consume` first, or keep them with `kctl mirror "+
+			"failover`.",
+			"kctl mirror recover old --dry-run", "kctl mirror recover old --topics clicks"),
+		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), ui.YesFlag(), cmdline.DryRunFlag()},
+			output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns, changing(private.MirrorRecover, recoverPartitions)),
+	}
+}
+
+func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
+	planned, err := ch.preview(c)
+	if err != nil {
+		return nil, err
+	}
+	sayNotes(s, planned.Notes)
+	if len(planned.Losses) == 0 {
+		s.Say("no partition has failed")
+	}
+	if ch.q.DryRun || len(planned.Losses) == 0 {
+		return losses(planned, "planned"), nil
+	}
+	var lines []string
+	for _, l := range planned.Losses {
+		lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d loses %s from %d on: %s",
+			l.Topic, l.Partition, count(l.To-l.From, "offset"), l.From, l.Reason)))
+	}
+	if err := s.Confirm(c, lines, ch.q.Name); err != nil {
+		return nil, err
+	}
+	ch.q.Topics = mirrorops.Exactly(planned.Topics)
+	// More may have failed while the question stood, and the user has not agreed to lose that.
+	if now, err := ch.preview(c); err != nil {
+		return nil, err
+	} else if !slices.EqualFunc(now.Losses, planned.Losses, sameLoss) {
+		return losses(now, "planned"), &exit.Error{
+			Status: exit.Conflict, Text: "the losses have changed meanwhile, so nothing was removed",
+			Advice: "run it again",
+		}
+	}
+	changed, err := ch.send(c)
+	if err != nil {
+		return nil, err
+	}
+	return losses(changed, "done"), nil
+}
+
+func sameLoss(a, b private.MirrorLoss) bool {
+	return a.Topic == b.Topic && a.Partition == b.Partition && a.From == b.From && a.To == b.To && a.Anew == b.Anew
+}

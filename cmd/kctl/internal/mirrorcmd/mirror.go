@@ -1,0 +1,78 @@
+// Package mirrorcmd implements `kctl mirror`.
+package mirrorcmd
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/mirror"
+)
+
+// Command is `kctl mirror`.
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "mirror", Usage: "keep a live copy of another cluster, with equal offsets",
+		Subcommands: []*cli.Command{
+			createCommand(s),
+			listCommand(s),
+			statusCommand(s),
+			alterCommand(s),
+			pauseCommand(s),
+			resumeCommand(s),
+			cutoverCommand(s),
+			failoverCommand(s),
+			recoverCommand(s),
+			deleteCommand(s),
+		},
+	}
+}
+
+func mirrorName(c *cli.Context) (string, error) {
+	if err := cmdline.NeedArgs(c, 1, 1, "the mirror's name"); err != nil {
+		return "", err
+	}
+	if c.Args().First() == "" {
+		return "", exit.Usagef("the mirror's name is empty")
+	}
+	return c.Args().First(), nil
+}
+
+// open connects to the cluster that has the mirror which the command names.
+func open(s *ui.Session, c *cli.Context) (name string, m mirrorops.Client, closeClient func(), err error) {
+	if name, err = mirrorName(c); err != nil {
+		return "", m, nil, err
+	}
+	if _, err := topicPatterns(c); err != nil {
+		return "", m, nil, err
+	}
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return "", m, nil, err
+	}
+	return name, mirrorops.Client{Client: l.Ops()}, l.Close, nil
+}
+
+func topicsFlag() cli.Flag {
+	return &cli.StringSliceFlag{
+		Name: "topics", Usage: "only the topics whose whole name matches one of these `PATTERNS`, separated by commas",
+	}
+}
+
+// topicPatterns reads --topics. An empty value, as from an unset variable, must not mean all
+// topics.
+func topicPatterns(c *cli.Context) (patterns []string, _ error) {
+	for _, list := range c.StringSlice("topics") {
+		patterns = append(patterns, mirror.SplitPatterns(list)...)
+	}
+	if c.IsSet("topics") && len(patterns) == 0 {
+		return nil, exit.Usagef("--topics is empty; leave it out for all topics")
+	}
+	if _, err := mirror.NewFilter(patterns...); err != nil {
+		return nil, exit.Usagef("--topics: %s", err)
+	}
+	return patterns, nil
+}

@@ -1,0 +1,348 @@
+package mirrorcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+const watchInterval = 2 * time.Second
+
+// status is a mirror at one moment.
+type status struct {
+	private.Mirror
+	at         time.Time
+	partitions bool // the user has asked for them
+}
+
+func (m status) progress() progress { return progressOf(m.State, m.MirrorLag) }
+
+func (m status) notes() []mirrorops.Note { return mirrorops.Notes(m.Mirror, m.at) }
+
+// The json tags of these rows are the keys that users see.
+type topicRow struct {
+	Name       string `json:"name"`
+	State      string `json:"state"`
+	Deleted    bool   `json:"deleted"`
+	Partitions int    `json:"partitions"`
+	progress
+	Frozen      bool                    `json:"frozen"`
+	LateRecords int64                   `json:"late_records"`
+	Pending     []private.MirrorPending `json:"pending"`
+	Details     []partitionRow          `json:"partition_details,omitempty"`
+}
+
+type partitionRow struct {
+	topic     string
+	Partition int32  `json:"partition"`
+	State     string `json:"state"`
+	Leader    int32  `json:"leader"`
+	Start     *int64 `json:"start"`
+	End       *int64 `json:"end"`
+	SourceEnd *int64 `json:"source_end"`
+	progress
+	Missed   int64   `json:"missed"`
+	OpenTxns int     `json:"open_transactions"`
+	Error    *string `json:"error"`
+}
+
+func (m status) topics() []topicRow {
+	rows := []topicRow{}
+	for _, t := range m.Topics {
+		row := topicRow{
+			t.Name, t.State, t.Deleted, t.PartitionCount, progressOf(t.State, t.MirrorLag), t.Frozen, t.LateRecords,
+			output.NotNil(t.Pending), nil,
+		}
+		for _, p := range t.Partitions {
+			if m.partitions {
+				row.Details = append(row.Details, partitionRow{
+					t.Name, p.Partition, p.State, p.Leader, known(p.Start), known(p.HighWatermark), known(p.SourceEnd),
+					progressOf(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.TextOrNull(p.Error),
+				})
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func listColumns() []output.Column[status] {
+	return slices.Concat([]output.Column[status]{
+		{Key: "name", Doc: "the mirror", Value: func(m status) any { return m.Name }},
+		{
+			Key: "state", Doc: "MIRRORING, PAUSED, STOPPING, STOPPED, FAILED, RETURNING or RETURNED",
+			Value: func(m status) any { return m.State },
+		},
+		{
+			Key: "source", Doc: "addresses of the source",
+			Value: func(m status) any { return m.Settings[dial.Bootstrap] },
+		},
+		{
+			Key: "source_cluster_id", Wide: true, Doc: "the source's cluster id",
+			Value: func(m status) any { return m.SourceID },
+		},
+		{
+			Key: "topic_count", Head: "TOPICS", Right: true, Doc: "number of topics",
+			Value: func(m status) any { return len(m.Topics) },
+		},
+	}, progressColumns(status.progress))
+}
+
+func statusColumns() []output.Column[status] {
+	return append(listColumns(), []output.Column[status]{
+		{
+			Key: "time", Doc: "when this was so",
+			Value: func(m status) any { return units.FormatMillis(m.at.UnixMilli()) },
+		},
+		{
+			Key: "settings", Doc: "as name and value; secrets are hidden",
+			Value: func(m status) any { return m.Settings },
+		},
+		{
+			Key: "topics", Value: func(m status) any { return m.topics() },
+			Doc: "each topic: name, state, deleted (here), partitions, the figures above, frozen, late_records, " +
+				"pending and, with --partitions, partition_details",
+		},
+		{Key: "groups", Doc: "groups whose offsets are copied", Value: func(m status) any { return m.Groups }},
+		{Key: "acls", Doc: "ACLs that are copied", Value: func(m status) any { return m.ACLs }},
+		{Key: "quotas", Doc: "quotas that are copied", Value: func(m status) any { return m.Quotas }},
+		{
+			Key: "users_to_create", Doc: "users of the source that do not exist here",
+			Value: func(m status) any { return output.NotNil(m.UsersToCreate) },
+		},
+		{
+			Key: "notes", Value: func(m status) any { return output.NotNil(m.notes()) },
+			Doc: "each with topic, group, text and a kind: source, failed, retrying, missed, late-writes, waiting, " +
+				"pending, frozen, missing-right, skipped or users",
+		},
+	}...)
+}
+
+func listCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "list", Usage: "list the mirrors with their lag",
+		Description: cmdline.Describe("", "kctl mirror list", "kctl mirror list -o json"),
+		Flags:       cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
+		Action:      output.Listing(s, listColumns(), list),
+	}
+}
+
+func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	all, err := mirrorops.Client{Client: l.Ops()}.Describe(ctx, private.MirrorsRequest{})
+	for _, m := range all.Mirrors {
+		rows = append(rows, status{Mirror: m, at: s.Now()})
+	}
+	for _, id := range all.Unreached {
+		s.Warn("broker %d did not answer, so the lag of its partitions is unknown", id)
+	}
+	return rows, err
+}
+
+func statusCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "status", Aliases: []string{"describe"}, ArgsUsage: "NAME",
+		Usage: "show a mirror's progress, rate and time left, and what it does not copy",
+		Description: cmdline.Describe("Records are counted as offsets, so gaps count too. The lag is unknown until "+
+			"the source has answered. --wait has no time limit unless you give --timeout (status 6), and ends with "+
+			"status 7 if a topic is paused or has failed. -o wide adds the settings.",
+			"kctl mirror status old",
+			"kctl mirror status old --watch",
+			"kctl mirror status old --wait --max-lag 1000",
+			"kctl mirror status old --partitions -o json"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "partitions", Usage: "a line for each partition"},
+			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "go on with a line every 2 s, until Ctrl-C"},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until the mirror has caught up"},
+			&cli.Int64Flag{Name: "max-lag", Usage: "with --wait, a lag of `N` records is enough"},
+		}, output.Flags(), admin.Flags()),
+		Action: report(s, statusColumns(), findStatus, printStatus),
+	}
+}
+
+func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
+	switch {
+	case c.Bool("watch") && c.Bool("wait"):
+		return nil, exit.Usagef("give --watch or --wait, not both")
+	case c.IsSet("max-lag") && (!c.Bool("wait") || c.Int64("max-lag") < 0):
+		return nil, exit.Usagef("--max-lag takes a number from 0, and needs --wait")
+	}
+	name, m, closeClient, err := open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	look := func() (*status, error) {
+		ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
+		defer cancel()
+		found, err := m.Status(ctx, name, true) // the notes come from all partitions
+		if err != nil {
+			return nil, err
+		}
+		return &status{found, s.Now(), c.Bool("partitions")}, nil
+	}
+	if c.Bool("watch") {
+		return nil, watch(s, c, look)
+	}
+	var failure error
+	if c.Bool("wait") {
+		failure = awaitCopy(s, c, m, name)
+	}
+	found, err := look()
+	if failure != nil {
+		err = failure
+	}
+	return found, err
+}
+
+func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) error {
+	limit, err := timeout(s, c, math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, limit)
+	defer cancel()
+	tell := every(s)
+	_, err = m.Follow(ctx, name, func(found private.Mirror) (bool, error) {
+		if found.SourceError != "" {
+			tell("the source does not answer: " + found.SourceError)
+		} else {
+			tell(progressOf(found.State, found.MirrorLag).line())
+		}
+		return mirrorops.CaughtUp(found, c.Int64("max-lag"))
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return &exit.Error{
+			Status: exit.Timeout, Text: fmt.Sprintf("mirror %s has not caught up after %s", name, limit),
+			Advice: "raise --timeout; while producers write, --max-lag N accepts some lag",
+		}
+	}
+	return err
+}
+
+// every returns a function that passes a line of progress on from time to time.
+func every(s *ui.Session) func(line string) {
+	interval, next := 10*time.Second, s.Now().Add(time.Second)
+	if s.ErrTTY {
+		interval = watchInterval
+	}
+	return func(line string) {
+		if s.Now().After(next) {
+			s.Say("%s", ui.Printable(line))
+			next = s.Now().Add(interval)
+		}
+	}
+}
+
+// watch prints the whole status once. A table then goes on with a line of progress and the new
+// notes, and the other formats with the whole status. It outlasts the loss of the cluster.
+func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
+	p, err := output.NewPrinter(s, c)
+	if err != nil {
+		return err
+	}
+	p.Single = true
+	var last *status
+	for {
+		now, err := look()
+		code, _ := exit.Classify(err)
+		switch {
+		case err != nil && (last == nil || code != exit.Timeout && code != exit.Failed):
+			return err
+		case err != nil:
+			s.Warn("%s", exit.Text(err))
+			now, err = last, nil
+		case !isTable(p):
+			err = output.PrintRows(p, statusColumns(), []status{*now})
+		case last == nil:
+			err = printStatus(s, p, *now)
+		default:
+			fmt.Fprintf(s.Out, "%s  %s  %s\n", now.at.Format(time.TimeOnly), now.State, now.progress().line())
+			err = printNotes(s, newNotes(last.notes(), now.notes()), p.Format == "wide")
+		}
+		if err := errors.Join(err, s.Flush()); err != nil {
+			return err
+		}
+		if last = now; !tick.Sleep(c.Context.Done(), watchInterval) {
+			return c.Context.Err()
+		}
+	}
+}
+
+// newNotes leaves out the notes about the same thing as before, whose figures may have changed.
+func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
+	seen := map[[3]string]bool{}
+	for _, n := range before {
+		seen[[3]string{n.Kind, n.Topic, n.Group}] = true
+	}
+	return slices.DeleteFunc(now, func(n mirrorops.Note) bool { return seen[[3]string{n.Kind, n.Topic, n.Group}] })
+}
+
+func printStatus(s *ui.Session, p *output.Printer, m status) error {
+	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
+		ui.Printable(m.Settings[dial.Bootstrap]),
+		m.progress().line(), count(len(m.Topics), "topic"), extrasText(m.MirrorExtras))
+	var errs []error
+	if p.Format == "wide" {
+		lines := [][]string{{"  source cluster id", ui.Printable(m.SourceID)}}
+		for _, name := range slices.Sorted(maps.Keys(m.Settings)) {
+			lines = append(lines, []string{"  " + name, ui.Printable(settingText(m.Settings[name]))})
+		}
+		errs = append(errs, output.WriteLines(s.Out, lines, nil))
+	}
+	if m.partitions {
+		errs = append(errs, printPartitions(p, m.topics()))
+	} else if len(m.Topics) > 0 {
+		errs = append(errs, output.PrintTable(p, slices.Concat([]output.Column[topicRow]{
+			{Key: "topic", Value: func(t topicRow) any { return t.Name }},
+			{Key: "state", Text: topicRow.stateText},
+			{Key: "partitions", Right: true, Value: func(t topicRow) any { return t.Partitions }},
+		}, progressColumns(func(t topicRow) progress { return t.progress })), m.topics()))
+	}
+	return errors.Join(append(errs, printNotes(s, m.notes(), p.Format == "wide"))...)
+}
+
+func (t topicRow) stateText() string {
+	if t.Deleted {
+		return t.State + ", deleted here"
+	}
+	return t.State
+}
+
+func printPartitions(p *output.Printer, topics []topicRow) error {
+	type row = partitionRow
+	var rows []row
+	for _, t := range topics {
+		rows = append(rows, t.Details...)
+	}
+	return output.PrintTable(p, slices.Concat([]output.Column[row]{
+		{Key: "topic", Value: func(r row) any { return r.topic }},
+		{Key: "partition", Head: "P", Right: true, Value: func(r row) any { return r.Partition }},
+		{Key: "state", Value: func(r row) any { return r.State }},
+		{Key: "leader", Right: true, Value: func(r row) any { return known(int64(r.Leader)) }},
+		{Key: "start", Right: true, Value: func(r row) any { return r.Start }},
+		{Key: "end", Right: true, Value: func(r row) any { return r.End }},
+		{Key: "source_end", Right: true, Value: func(r row) any { return r.SourceEnd }},
+	}, progressColumns(func(r row) progress { return r.progress })), rows)
+}

@@ -1,0 +1,180 @@
+package mirrorcmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// report is the action of a command whose result is one object, with a text of its own in place of
+// a table. A result that comes with an error is printed before it.
+func report[T any](s *ui.Session, columns []output.Column[T], find func(*ui.Session, *cli.Context) (*T, error),
+	text func(*ui.Session, *output.Printer, T) error,
+) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		p, err := output.NewPrinter(s, c)
+		if err != nil {
+			return err
+		}
+		if p.Format == "schema" {
+			return output.PrintSchema(p, columns)
+		}
+		result, failure := find(s, c)
+		switch p.Single = true; {
+		case result == nil:
+		case isTable(p):
+			err = text(s, p, *result)
+		default:
+			err = output.PrintRows(p, columns, []T{*result})
+		}
+		if failure != nil {
+			return failure
+		}
+		return err
+	}
+}
+
+func isTable(p *output.Printer) bool { return p.Format == "table" || p.Format == "wide" }
+
+// known turns the -1 of a broker's answer into null.
+func known(n int64) *int64 {
+	if n < 0 {
+		return nil
+	}
+	return &n
+}
+
+func orUnknown(n *int64, format func(int64) string) string {
+	if n == nil {
+		return "unknown"
+	}
+	return format(*n)
+}
+
+func millisText(ms int64) string { return units.ShortDuration(time.Duration(ms) * time.Millisecond) }
+
+func count[N int | int64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return units.FormatCount(int64(n)) + " " + noun
+}
+
+func extrasText(x private.MirrorExtras) string {
+	return fmt.Sprintf("%s, %s and %s", count(x.Groups, "group"), count(x.ACLs, "ACL"), count(x.Quotas, "quota"))
+}
+
+// settingText keeps certificates out of tables.
+func settingText(value string) string {
+	if n := strings.Count(value, "-----BEGIN "); n > 0 {
+		return "(" + count(n, "certificate") + ")"
+	}
+	return value
+}
+
+// printNotes shows the first notes of each kind, or all.
+func printNotes(s *ui.Session, notes []mirrorops.Note, all bool) error {
+	const most = 10
+	var lines [][]string
+	seen, left := map[string]int{}, 0
+	for _, n := range notes {
+		if seen[n.Kind]++; seen[n.Kind] > most && !all {
+			left++
+		} else {
+			lines = append(lines, []string{n.Kind + ":", ui.Printable(n.Text)})
+		}
+	}
+	if left > 0 {
+		lines = append(lines, []string{"more:", fmt.Sprintf("-o wide shows %d more", left)})
+	}
+	return output.WriteLines(s.Out, lines, nil)
+}
+
+func sayNotes(s *ui.Session, notes []private.MirrorNote) {
+	for _, n := range notes {
+		s.Say("%s", ui.Printable(n.Text))
+	}
+}
+
+// progress is the lag of a mirror, a topic or a partition. Null is "unknown".
+type progress struct {
+	Records          int64   `json:"records"`
+	LagRecords       *int64  `json:"lag_records"`
+	LagMs            *int64  `json:"lag_ms"`
+	RecordsPerSecond float64 `json:"records_per_second"`
+	BytesPerSecond   float64 `json:"bytes_per_second"`
+	LeftMs           *int64  `json:"left_ms"`
+	ended            bool    // nothing is copied any more, so there is no lag
+}
+
+func progressOf(state string, l private.MirrorLag) progress {
+	return progress{
+		max(0, l.Records), known(l.LagRecords), known(l.LagMs), max(0, l.RecordsPerSecond), max(0, l.BytesPerSecond),
+		known(l.LeftMs), mirrorops.HasEnded(state),
+	}
+}
+
+// percent rounds down, so that 100% means that nothing is missing.
+func (p progress) percent() string {
+	return orUnknown(p.LagRecords, func(lag int64) string {
+		if lag == 0 {
+			return "100%"
+		}
+		return fmt.Sprintf("%d%%", min(99, int(100*float64(p.Records)/(float64(p.Records)+float64(lag)))))
+	})
+}
+
+func (p progress) rate() string { return units.FormatSize(int64(p.BytesPerSecond)) + "/s" }
+
+// line says in one line how far the copy is.
+func (p progress) line() string {
+	switch {
+	case p.ended:
+		return "the copy has ended"
+	case p.LagRecords == nil:
+		return "lag unknown, " + p.rate()
+	case *p.LagRecords == 0:
+		return "caught up, " + p.rate()
+	}
+	return fmt.Sprintf("%s copied, lag %s and %s, %s, time left %s", p.percent(), count(*p.LagRecords, "record"),
+		orUnknown(p.LagMs, millisText), p.rate(), orUnknown(p.LeftMs, millisText))
+}
+
+// progressColumns are the columns of a progress in the rows of any type.
+func progressColumns[T any](of func(T) progress) []output.Column[T] {
+	column := func(key, head, doc string, value func(progress) any, text func(progress) string) output.Column[T] {
+		return output.Column[T]{
+			Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return value(of(r)) },
+			Text: func(r T) string {
+				if of(r).ended {
+					return ""
+				}
+				return text(of(r))
+			},
+		}
+	}
+	return []output.Column[T]{
+		column("records", "COPIED", "offsets that the copy holds",
+			func(p progress) any { return p.Records }, progress.percent),
+		column("lag_records", "LAG", "offsets that are not copied yet; null: unknown",
+			func(p progress) any { return p.LagRecords },
+			func(p progress) string { return orUnknown(p.LagRecords, units.FormatCount) }),
+		column("lag_ms", "BEHIND", "the lag in milliseconds; null: unknown",
+			func(p progress) any { return p.LagMs }, func(p progress) string { return orUnknown(p.LagMs, millisText) }),
+		column("records_per_second", "-", "offsets copied per second",
+			func(p progress) any { return p.RecordsPerSecond }, nil),
+		column("bytes_per_second", "RATE", "bytes copied per second",
+			func(p progress) any { return p.BytesPerSecond }, progress.rate),
+		column("left_ms", "TIME LEFT", "milliseconds until the lag is gone; null: unknown, or it does not shrink",
+			func(p progress) any { return p.LeftMs },
+			func(p progress) string { return orUnknown(p.LeftMs, millisText) }),
+	}
+}

@@ -1,0 +1,141 @@
+// Package mirrorconfig turns what a user gives for a mirror into the settings that a broker takes:
+// client properties, a file of MirrorMaker 2, or a profile. Key stores, files and variables are
+// read here, since a broker opens no path from a request.
+package mirrorconfig
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/providers"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// filterNames are the settings that choose what a mirror copies.
+var filterNames = []string{
+	mirror.TopicsInclude, mirror.TopicsExclude, mirror.GroupsInclude, mirror.GroupsExclude,
+	mirror.ACLsInclude, mirror.ACLsExclude, mirror.PropertiesExclude,
+}
+
+// Given is what a user has said about a mirror. Its files and variables are not read yet.
+type Given struct {
+	Connection map[string]string // client properties
+	Filters    map[string]string
+	// Whole says that Connection is a file or a profile, so a stored setting that it lacks is
+	// unwanted.
+	Whole bool
+	// MirrorMaker says that the file is MirrorMaker's. Target is its address of the cluster that
+	// gets the copy, if any.
+	MirrorMaker bool
+	Target      string
+}
+
+// New returns an empty Given.
+func New() Given { return Given{Connection: map[string]string{}, Filters: map[string]string{}} }
+
+// ReadFile reads the file of --mirror-config. The mirror's name chooses among MirrorMaker's flows.
+func ReadFile(s *ui.Session, file, mirrorName string) (Given, error) {
+	text, err := s.ReadText(file)
+	if err != nil {
+		return Given{}, err
+	}
+	g, err := parse(s, ui.InputName(file), string(text), mirrorName)
+	return g, ui.BadInput(file, err)
+}
+
+func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
+	g := New()
+	remark := func(format string, args ...any) { s.Warn("%s: %s", file, fmt.Sprintf(format, args...)) }
+	if first := strings.TrimSpace(text); strings.HasPrefix(first, "{") || strings.Contains(text, "apiVersion:") {
+		return g, errors.New("this is JSON or YAML; write one NAME=VALUE on each line")
+	}
+	lines, err := admin.ClientLines(text)
+	if g.MirrorMaker = isMirrorMakers(lines); g.MirrorMaker {
+		lines, g.Target, err = fromMirrorMaker(lines, mirrorName, remark)
+	}
+	if err != nil {
+		return g, err
+	}
+	var client []properties.Property
+	for _, l := range lines {
+		name := strings.ToLower(l.Name)
+		if slices.Contains(filterNames, name) {
+			if g.Filters[name], err = filterValue(l, remark); err != nil {
+				return g, err
+			}
+			continue
+		}
+		// A misspelt filter would copy everything.
+		if hint := exit.DidYouMean(name, filterNames); hint != "" && !admin.IsClientProperty(name) {
+			return g, fmt.Errorf("line %d: a mirror has no setting %s%s", l.Line, l.Name, hint)
+		}
+		client = append(client, l)
+	}
+	values, err := admin.ClientValues(s, file, append(defaultProviders(client), client...))
+	if err != nil {
+		return g, err
+	}
+	var unused []string
+	for name, value := range values {
+		if dial.IsSetting(name) {
+			g.Connection[name], g.Whole = value, true
+		} else if admin.IsClientProperty(name) && !strings.HasPrefix(name, providers.Setting) {
+			unused = append(unused, name)
+		}
+	}
+	remarkNoEffect(remark, unused)
+	if len(g.Connection)+len(g.Filters) == 0 {
+		return g, errors.New("it has no setting of a mirror, such as bootstrap.servers or topics.include")
+	}
+	return g, nil
+}
+
+// filterValue refuses a list that was meant to say something else than it would.
+func filterValue(l properties.Property, remark func(string, ...any)) (string, error) {
+	value := strings.TrimSpace(l.Value)
+	switch {
+	case properties.HoldsSecret(value):
+		return "", fmt.Errorf(`line %d: the value of %s seems to hold a secret; is there a \ at the end of the line?`,
+			l.Line, l.Name)
+	case strings.Contains(value, " #") || strings.Contains(value, "\t#"):
+		return "", fmt.Errorf("line %d: a comment must have a line of its own; here it is part of the pattern", l.Line)
+	case strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'"):
+		return "", fmt.Errorf("line %d: remove the quotes; here they are part of the pattern", l.Line)
+	case strings.Contains(strings.ReplaceAll(l.Written, `\\`, ""), `\`):
+		remark(`line %d: a single \ is dropped in a properties file, so the pattern is %s; write \\`, l.Line, value)
+	}
+	return value, nil
+}
+
+// defaultProviders declares Kafka's config providers under their usual names, unless the file
+// declares its own. A connector's file leaves that to its worker, and ${env:NAME} would serve as a
+// password.
+func defaultProviders(lines []properties.Property) []properties.Property {
+	if slices.ContainsFunc(lines, func(l properties.Property) bool { return l.Name == providers.Setting }) {
+		return nil
+	}
+	classes := map[string]string{"env": "EnvVar", "file": "File", "dir": "Directory"}
+	names := slices.Sorted(maps.Keys(classes))
+	declared := []properties.Property{{Name: providers.Setting, Value: strings.Join(names, ",")}}
+	for _, name := range names {
+		declared = append(declared, properties.Property{
+			Name:  providers.Setting + "." + name + ".class",
+			Value: "org.apache.kafka.common.config.provider." + classes[name] + "ConfigProvider",
+		})
+	}
+	return declared
+}
+
+func remarkNoEffect(remark func(string, ...any), names []string) {
+	if len(names) > 0 {
+		remark("no effect on a mirror: %s", strings.Join(slices.Sorted(slices.Values(names)), ", "))
+	}
+}

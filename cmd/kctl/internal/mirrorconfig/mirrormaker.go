@@ -1,0 +1,242 @@
+package mirrorconfig
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/providers"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// A file of MirrorMaker 2 describes several clusters and the flows between them, and a setting can
+// stand at several levels. A mirror is one flow, so the file is reduced to the settings that apply
+// to that flow. What would give other topics or records than under MirrorMaker is refused or
+// reported.
+
+// mirrorMakerNames are MirrorMaker's filters under the mirror's names. The old names come first,
+// so that the new ones win.
+var mirrorMakerNames = [][2]string{
+	{"topics", mirror.TopicsInclude},
+	{"topics.blacklist", mirror.TopicsExclude},
+	{"topics.exclude", mirror.TopicsExclude},
+	{"groups", mirror.GroupsInclude},
+	{"groups.blacklist", mirror.GroupsExclude},
+	{"groups.exclude", mirror.GroupsExclude},
+	{"config.properties.blacklist", mirror.PropertiesExclude},
+	{"config.properties.exclude", mirror.PropertiesExclude},
+}
+
+// mirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
+const mirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
+
+const identityPolicy = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"
+
+// flow is one direction between two of a file's clusters.
+type flow struct{ source, target string }
+
+func (f flow) String() string { return f.source + "->" + f.target }
+
+// mirrorMaker is a file of connect-mirror-maker.sh, or of a MirrorSourceConnector.
+type mirrorMaker struct {
+	lines  map[string]properties.Property // by name; the last line of a name wins
+	used   map[string]bool
+	flow   flow
+	remark func(format string, args ...any)
+}
+
+func isMirrorMakers(lines []properties.Property) bool {
+	return slices.ContainsFunc(lines, func(l properties.Property) bool {
+		return l.Name == "clusters" || strings.HasPrefix(l.Name, "source.cluster.") ||
+			strings.HasSuffix(l.Name, ".enabled") && strings.Contains(l.Name, "->")
+	})
+}
+
+// fromMirrorMaker returns the lines that a file for this mirror would have, and the address of the
+// flow's target.
+func fromMirrorMaker(lines []properties.Property, mirrorName string, remark func(string, ...any),
+) (own []properties.Property, target string, err error) {
+	m := &mirrorMaker{lines: map[string]properties.Property{}, used: map[string]bool{}, remark: remark}
+	for _, l := range properties.Mask(lines, func(name string) bool { return name == "clusters" || isFilter(name) }) {
+		if l.Masked {
+			remark("%s: %s", l.Name, properties.MaskedAdvice)
+		} else {
+			m.lines[l.Name] = l
+		}
+	}
+	if err := m.chooseFlow(mirrorName); err != nil {
+		return nil, "", err
+	}
+	if err := m.checkRecordsAndNames(); err != nil {
+		return nil, "", err
+	}
+	own = slices.Concat(m.connection(), m.filters())
+	target = cmp.Or(m.value(m.flow.target+".bootstrap.servers"), m.value("target.cluster.bootstrap.servers"))
+	m.reportRest()
+	return own, target, nil
+}
+
+func isFilter(name string) bool {
+	return slices.ContainsFunc(mirrorMakerNames, func(pair [2]string) bool { return pair[0] == name })
+}
+
+func (m *mirrorMaker) value(name string) string {
+	m.used[name] = true
+	return strings.TrimSpace(m.lines[name].Value)
+}
+
+// setting returns the line that applies to a flow: its own, else the one for all flows.
+func (m *mirrorMaker) setting(f flow, name string) (properties.Property, bool) {
+	own := f.String() + "." + name
+	m.used[name], m.used[own] = true, true
+	l, ok := m.lines[own]
+	if !ok {
+		l, ok = m.lines[name]
+	}
+	l.Value = strings.TrimSpace(l.Value)
+	return l, ok
+}
+
+func (m *mirrorMaker) is(f flow, name, value string) bool {
+	l, ok := m.setting(f, name)
+	return ok && strings.EqualFold(l.Value, value)
+}
+
+// chooseFlow takes the only enabled flow, or the one whose source has the mirror's name.
+func (m *mirrorMaker) chooseFlow(mirrorName string) error {
+	if _, ok := m.lines["clusters"]; !ok {
+		if m.value("source.cluster.bootstrap.servers") == "" {
+			return errors.New("it looks like a file of MirrorMaker, but has neither clusters nor " +
+				"source.cluster.bootstrap.servers")
+		}
+		m.flow.source = cmp.Or(m.value("source.cluster.alias"), "source")
+		m.flow.target = cmp.Or(m.value("target.cluster.alias"), "target")
+		return nil
+	}
+	clusters := strings.Fields(strings.ReplaceAll(m.value("clusters"), ",", " "))
+	var enabled []flow
+	for _, source := range clusters {
+		for _, target := range clusters {
+			if f := (flow{source, target}); source != target && m.is(f, "enabled", "true") {
+				enabled = append(enabled, f)
+			}
+		}
+	}
+	chosen := enabled
+	if len(enabled) > 1 {
+		chosen = slices.DeleteFunc(slices.Clone(enabled), func(f flow) bool { return f.source != mirrorName })
+	}
+	switch {
+	case len(enabled) == 0:
+		return fmt.Errorf("no flow between the clusters %s is enabled; write SOURCE->TARGET.enabled = true",
+			strings.Join(clusters, ", "))
+	case len(chosen) != 1:
+		return fmt.Errorf("it enables the flows %v, and a mirror is one flow; give the mirror the name of its "+
+			"source cluster, or disable the other flows", enabled)
+	}
+	m.flow = chosen[0]
+	for _, f := range enabled {
+		if f == (flow{m.flow.target, m.flow.source}) {
+			m.remark("the flow %s is left out: no topic is written on both sides", f)
+		} else if f != m.flow {
+			m.remark("the flow %s is left out: it needs a mirror of its own", f)
+		}
+	}
+	return nil
+}
+
+// checkRecordsAndNames refuses what changes the records or the names of topics.
+func (m *mirrorMaker) checkRecordsAndNames() error {
+	for _, name := range []string{"transforms", "topic.filter.class", "group.filter.class"} {
+		if l, _ := m.setting(m.flow, name); l.Value != "" && !strings.Contains(l.Value, ".mirror.Default") {
+			return fmt.Errorf("line %d: %s cannot be honoured: a mirror runs no Java class, and copies records "+
+				"as they are", l.Line, name)
+		}
+	}
+	policy, _ := m.setting(m.flow, "replication.policy.class")
+	separator, given := m.setting(m.flow, "replication.policy.separator")
+	if !given {
+		separator.Value = "."
+	}
+	isDefault := policy.Value == "" || strings.HasSuffix(policy.Value, ".DefaultReplicationPolicy")
+	switch {
+	case strings.HasSuffix(policy.Value, "IdentityReplicationPolicy"):
+	case isDefault && separator.Value == "" && m.is(m.flow, "source.cluster.alias", ""): // an empty prefix
+	case policy.Value == "":
+		m.remark("MirrorMaker would name the copies %s%sTOPIC; a mirror keeps the names", m.flow.source,
+			separator.Value)
+	default:
+		return fmt.Errorf("line %d: this replication.policy.class renames topics, and a mirror keeps their names; "+
+			"to accept that, set it to %s", policy.Line, identityPolicy)
+	}
+	return nil
+}
+
+// connection returns the source's client properties. Later levels win.
+func (m *mirrorMaker) connection() []properties.Property {
+	source, f := m.flow.source+".", m.flow.String()+"."
+	found := map[string]properties.Property{}
+	for _, prefix := range []string{
+		"", "source.cluster.", source, f + "source.cluster.", source + "admin.", "consumer.", "source.consumer.",
+		source + "consumer.", f + "consumer.", f + "source.consumer.",
+	} {
+		for written, l := range m.lines {
+			if name, ok := strings.CutPrefix(written, prefix); ok && isConnection(name) {
+				l.Name, m.used[written] = name, true
+				found[name] = l
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(found), func(a, b properties.Property) int { return a.Line - b.Line })
+}
+
+func isConnection(name string) bool {
+	return dial.IsSetting(name) || strings.HasPrefix(name, providers.Setting)
+}
+
+func (m *mirrorMaker) filters() []properties.Property {
+	line := func(name, value string) properties.Property { return properties.Property{Name: name, Value: value} }
+	lines := []properties.Property{line(mirror.TopicsExclude, mirrorMakerExcludes)}
+	for _, pair := range mirrorMakerNames {
+		if l, ok := m.setting(m.flow, pair[0]); ok {
+			l.Name = pair[1]
+			lines = append(lines, l)
+		}
+	}
+	if m.is(m.flow, "sync.topic.acls.enabled", "false") {
+		lines = append(lines, line(mirror.ACLsExclude, ".*"))
+	}
+	// Without the sync, MirrorMaker's consumers find their offsets in its checkpoints. A mirror has
+	// none.
+	if m.is(m.flow, "sync.group.offsets.enabled", "false") {
+		m.remark("the offsets of groups are copied in spite of sync.group.offsets.enabled; %s=.* prevents it",
+			mirror.GroupsExclude)
+	}
+	if m.is(m.flow, "sync.topic.configs.enabled", "false") {
+		m.remark("the settings of topics are copied in spite of sync.topic.configs.enabled; %s=.* prevents it",
+			mirror.PropertiesExclude)
+	}
+	if l, ok := m.setting(m.flow, "replication.factor"); ok {
+		m.remark("line %d: replication.factor has no effect; topics get this cluster's default.replication.factor",
+			l.Line)
+	}
+	return lines
+}
+
+// reportRest names the settings of the flow and of its source that were not used.
+func (m *mirrorMaker) reportRest() {
+	var rest []string
+	for name := range m.lines {
+		otherFlow := strings.Contains(name, "->") && !strings.HasPrefix(name, m.flow.String()+".")
+		ofTarget := strings.HasPrefix(name, m.flow.target+".") || strings.HasPrefix(name, "target.")
+		if !m.used[name] && !otherFlow && !ofTarget {
+			rest = append(rest, name)
+		}
+	}
+	remarkNoEffect(m.remark, rest)
+}

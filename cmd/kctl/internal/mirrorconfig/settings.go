@@ -1,0 +1,174 @@
+package mirrorconfig
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// Set takes one KEY=VALUE of the command line.
+func (g *Given) Set(s *ui.Session, pair string) error {
+	key, value, ok := strings.Cut(pair, "=")
+	name := admin.PropertyName(strings.TrimSpace(key))
+	switch {
+	case !ok:
+		return exit.Usagef("-c: want KEY=VALUE") // the text may be a password
+	case slices.Contains(filterNames, name):
+		g.Filters[name] = value
+		return nil
+	case !dial.IsSetting(name) || !slices.Contains(admin.PropertyNames(), name):
+		return exit.Usagef("a mirror has no setting %s%s", key, exit.DidYouMean(key, settingNames()))
+	}
+	if file, ok := strings.CutPrefix(value, "@"); ok {
+		if _, err := os.Stat(file); err != nil {
+			return exit.Usagef("%s: %s", name, err)
+		}
+	} else if ops.LooksSecret(name) && value != "" && !strings.HasPrefix(value, "env:") {
+		s.Warn("a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME", key,
+			key)
+	}
+	g.Connection[name] = value
+	return nil
+}
+
+func settingNames() []string {
+	connection := slices.DeleteFunc(admin.PropertyNames(), func(n string) bool { return !dial.IsSetting(n) })
+	return append(connection, filterNames...)
+}
+
+// UseProfile takes the connection from a profile of kctl.
+func (g *Given) UseProfile(s *ui.Session, name string) error {
+	p, err := admin.FindProfile(s, name)
+	if err != nil {
+		return err
+	}
+	for key, value := range p.Properties {
+		if key = admin.PropertyName(key); dial.IsSetting(key) {
+			g.Connection[key] = value
+		}
+	}
+	g.Connection[dial.Bootstrap], g.Whole = strings.Join(p.Bootstrap, ","), true
+	return nil
+}
+
+// Settings returns all settings of a new mirror.
+func (g Given) Settings(s *ui.Session) (map[string]string, error) {
+	if len(dial.Seeds(g.Connection[dial.Bootstrap])) == 0 {
+		return nil, exit.Usagef("the source has no address; give --from HOST:PORT, or bootstrap.servers in a file")
+	}
+	settings, err := g.Changes(s, nil)
+	maps.DeleteFunc(settings, func(_, value string) bool { return value == "" })
+	return settings, err
+}
+
+// Changes returns what must be sent to change the stored settings. An empty value removes one.
+func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]string, error) {
+	if _, err := mirror.ParseSettings(g.Filters); err != nil {
+		return nil, exit.Usagef("%s", err)
+	}
+	changes := maps.Clone(g.Filters)
+	if len(g.Connection) == 0 {
+		return changes, nil
+	}
+	plain, err := g.Dial(s, stored)
+	if err != nil {
+		return nil, err
+	}
+	for name := range stored {
+		if dial.IsSetting(name) {
+			changes[name] = ""
+		}
+	}
+	maps.Copy(changes, plain)
+	return changes, nil
+}
+
+// replaces lists the properties that stand for a stored setting, which would otherwise win over
+// them.
+var replaces = map[string][]string{
+	dial.Trusted:  {"ssl.ca.location", "ssl.truststore.location"},
+	dial.Chain:    {"ssl.certificate.location", "ssl.keystore.location"},
+	dial.Username: {"sasl.jaas.config"},
+	dial.ClientID: {"sasl.jaas.config"},
+}
+
+// Dial returns the connection to the source: what was given, completed by the stored settings. The
+// stored secrets are hidden, so they must be given again.
+func (g Given) Dial(s *ui.Session, stored map[string]string) (dial.Settings, error) {
+	isGiven := func(name string) bool { return g.Connection[name] != "" }
+	kept, hidden := map[string]string{}, []string(nil)
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		switch {
+		case !dial.IsSetting(name), g.Whole && name != dial.Bootstrap, slices.ContainsFunc(replaces[name], isGiven):
+		case dial.IsSecret(name):
+			hidden = append(hidden, name)
+		default:
+			kept[name] = stored[name]
+		}
+	}
+	values := maps.Clone(kept)
+	maps.Copy(values, g.Connection)
+	if len(hidden) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(g.Connection)), concernsLogin) {
+		return nil, missingSecrets(hidden)
+	}
+	plain, err := admin.NewProperties(s, values).Plain()
+	if err != nil {
+		return nil, err
+	}
+	if plain[dial.Mechanism] == "OAUTHBEARER" { // extensions and the issuer's TLS come only from JAAS or from here
+		for name, value := range kept {
+			_, given := g.Connection[name]
+			if strings.HasPrefix(name, dial.OAuthPrefix) && plain[name] == "" && !given {
+				plain[name] = value
+			}
+		}
+	}
+	if plain[dial.Username] != "" && plain[dial.Password] == "" {
+		return nil, missingSecrets([]string{dial.Password})
+	}
+	plain[dial.Bootstrap] = strings.Join(dial.Seeds(values[dial.Bootstrap]), ",")
+	g.warnOfUnusedLogin(s, plain)
+	return plain, nil
+}
+
+// concernsLogin reports whether a property can supply a secret, or do away with the need for one.
+func concernsLogin(name string) bool {
+	return dial.IsSecret(name) || slices.Contains([]string{
+		dial.Protocol, "sasl.jaas.config", "ssl.key.location", "ssl.keystore.location",
+	}, name)
+}
+
+func missingSecrets(names []string) error {
+	example := dial.Password + "=@FILE"
+	if names[0] == dial.Key {
+		example = "ssl.keystore.location=FILE"
+	} else if names[0] != dial.Password {
+		example = names[0] + "=@FILE"
+	}
+	return &exit.Error{
+		Status: exit.Usage,
+		Text: fmt.Sprintf("the login at the source needs %s; a mirror never shows its secrets",
+			strings.Join(names, " and ")),
+		Advice: "add --mirror-config FILE, --from-profile NAME or -c " + example,
+	}
+}
+
+func (g Given) warnOfUnusedLogin(s *ui.Session, plain dial.Settings) {
+	withTLS, withSASL, _ := plain.Layers() // Plain has checked the protocol
+	for _, name := range slices.Sorted(maps.Keys(g.Connection)) {
+		unused := strings.HasPrefix(name, "sasl.") && !withSASL || strings.HasPrefix(name, "ssl.") && !withTLS
+		if unused && g.Connection[name] != "" {
+			s.Warn("%s has no effect with security.protocol=%s", name, plain.SecurityProtocol())
+			return
+		}
+	}
+}

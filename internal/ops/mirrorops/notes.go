@@ -1,0 +1,107 @@
+package mirrorops
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Note is something about a mirror that its figures do not show.
+type Note struct {
+	Kind  string `json:"kind"`
+	Topic string `json:"topic,omitempty"`
+	Group string `json:"group,omitempty"`
+	Text  string `json:"text"`
+}
+
+// Notes lists what an operator must know about a mirror, the most urgent first.
+func Notes(m private.Mirror, now time.Time) (notes []Note) {
+	if m.SourceError != "" {
+		since := "has not answered yet"
+		if m.PolledMs >= 0 {
+			since = "last answered " + humanize.Duration(time.Duration(m.PolledMs)*time.Millisecond) + " ago"
+		}
+		notes = append(notes, Note{Kind: "source", Text: "the source " + since + ": " + m.SourceError})
+	}
+	for _, t := range m.Topics {
+		notes = append(notes, troubles(t)...)
+	}
+	notes = append(notes, ofKind("waiting", m.Waiting)...)
+	frozen := 0
+	for _, t := range m.Topics {
+		notes = append(notes, pending(t, now)...)
+		if t.Frozen {
+			frozen++
+		}
+	}
+	if frozen > 0 {
+		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
+			"the source refuses records for %d of these topics; `kctl mirror back %s` lifts that", frozen, m.Name)})
+	}
+	return append(notes, Omissions(m.MirrorExtras)...)
+}
+
+func troubles(t private.MirrorTopic) (notes []Note) {
+	add := func(kind, format string, args ...any) {
+		notes = append(notes, Note{Kind: kind, Topic: t.Name, Text: fmt.Sprintf(format, args...)})
+	}
+	for _, p := range t.Partitions {
+		switch {
+		case p.State == private.Failed:
+			add("failed", "%s-%d: %s", t.Name, p.Partition, p.Error)
+		case p.Error != "":
+			add("retrying", "%s-%d: %s", t.Name, p.Partition, p.Error)
+		}
+		if p.Missed > 0 {
+			add("missed", "%s-%d: the source deleted %d offsets before they were copied", t.Name, p.Partition, p.Missed)
+		}
+	}
+	if t.LateRecords > 0 {
+		add("late-writes", "%s has gained %d offsets at the source since the cut-over; they are not copied",
+			t.Name, t.LateRecords)
+	}
+	return notes
+}
+
+// pending has one note for each setting, and one for the log starts of all partitions.
+func pending(t private.MirrorTopic, now time.Time) (notes []Note) {
+	add := func(what string, dueMs int64) {
+		wait := humanize.Duration(max(0, time.UnixMilli(dueMs).Sub(now)))
+		notes = append(notes, Note{Kind: "pending", Topic: t.Name, Text: t.Name + ": " + what + " in " + wait})
+	}
+	trimmed, first := map[int32]bool{}, int64(0)
+	for _, p := range t.Pending {
+		if p.Setting != "" {
+			add(fmt.Sprintf("the source's %s=%s applies here", p.Setting, p.Value), p.DueAtMs)
+		} else if trimmed[p.Partition] = true; first == 0 || p.DueAtMs < first {
+			first = p.DueAtMs
+		}
+	}
+	if len(trimmed) > 0 {
+		add(fmt.Sprintf("the source has deleted old records in %d of %d partitions; the copy follows",
+			len(trimmed), t.PartitionCount), first)
+	}
+	return notes
+}
+
+// Omissions lists what a mirror or a plan leaves to the operator.
+func Omissions(x private.MirrorExtras) []Note {
+	notes := append(ofKind("missing-right", x.MissingRights), ofKind("skipped", x.Skipped)...)
+	if len(x.UsersToCreate) > 0 {
+		notes = append(notes, Note{
+			Kind: "users",
+			Text: "passwords cannot be copied; create with `kctl user create`: " + strings.Join(x.UsersToCreate, ", "),
+		})
+	}
+	return notes
+}
+
+func ofKind(kind string, given []private.MirrorNote) (notes []Note) {
+	for _, n := range given {
+		notes = append(notes, Note{kind, n.Topic, n.Group, n.Text})
+	}
+	return notes
+}
