@@ -1,0 +1,46 @@
+package fetcher
+
+import (
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+var errDeposed = errors.New("the local leader epoch has changed")
+
+// localLog implements mirror.LocalLog for one moment of a leadership.
+type localLog struct {
+	copier  replica.Copier
+	state   mirror.LogState
+	blocked error // why it takes no batches now
+}
+
+// log returns the partition's log, unless its leadership is over or its disk has failed.
+func (p *partition) log() (*localLog, error) {
+	copier := replica.CopierOf(p.local)
+	s, err := copier.State()
+	if err != nil {
+		return nil, err
+	}
+	if s.Epoch != p.epoch {
+		return nil, errDeposed
+	}
+	c := &p.local.Settings().Log
+	return &localLog{copier: copier, blocked: s.Blocked, state: mirror.LogState{
+		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
+		Compacted: c.Compact, CompactedBelow: s.Compacted, DeleteRetention: c.DeleteRetention,
+	}}, nil
+}
+
+func (l *localLog) State() mirror.LogState     { return l.state }
+func (l *localLog) Last() (batch.Batch, error) { return l.copier.Last() }
+func (l *localLog) LastAppend() time.Time      { return l.copier.LastAppend() }
+
+func (l *localLog) EndOf(epoch int32) (found int32, end int64, err error) {
+	e, err := l.copier.EndOf(metadata.LeaderEpoch(epoch))
+	return e.Epoch, e.End, err
+}

@@ -1,0 +1,223 @@
+package fetcher
+
+import (
+	"cmp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+const (
+	firstPause   = 25 * time.Millisecond
+	longestPause = 2 * time.Second
+	// shownAfter is how many attempts in a row must fail before the error is shown. An election at
+	// the source takes fewer.
+	shownAfter = 4
+)
+
+type key struct {
+	topic string
+	index int32
+}
+
+func (k key) compare(o key) int {
+	return cmp.Or(strings.Compare(k.topic, o.topic), cmp.Compare(k.index, o.index))
+}
+
+// partition is a copying partition in one local leader epoch.
+type partition struct {
+	key     key
+	source  *source
+	topic   *topic
+	local   *replica.Partition
+	epoch   metadata.LeaderEpoch
+	fetches bool // it is neither paused nor failed
+
+	ended   atomic.Bool             // the image has moved on; whoever holds it drops it
+	moved   atomic.Bool             // the router has newer metadata, and wants it back
+	session atomic.Pointer[session] // nil while it is with the router
+
+	mu struct {
+		sync.Mutex
+		follower *mirror.Follower
+		sourceID uuid.UUID // of the topic, as the router last saw it
+		meter    mirror.Meter
+		missed   int64
+		failure  *mirror.Failure // until the image has it
+
+		// After attempts failures in a row, the last being problem, the router tries again at retryAt.
+		attempts int
+		problem  error
+		retryAt  time.Time
+	}
+}
+
+func newPartition(s *source, t *topic, local *replica.Partition, epoch metadata.LeaderEpoch) *partition {
+	p := &partition{
+		key: key{local.Topic(), local.Index()}, source: s, topic: t, local: local, epoch: epoch,
+	}
+	p.mu.follower, p.mu.missed = mirror.NewFollower(s.grace()), p.record().Missed
+	return p
+}
+
+// record is what the image remembers of the partition.
+func (p *partition) record() metadata.MirrorPartition {
+	return p.topic.view.Load().mirrored.Partition(p.key.index)
+}
+
+func (p *partition) end() {
+	p.ended.Store(true)
+	p.notifySession()
+}
+
+func (p *partition) notifySession() {
+	if s := p.session.Load(); s != nil {
+		s.inbox.put(p)
+	}
+}
+
+// take passes the partition from the router to a session.
+func (p *partition) take(s *session, to route) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.follower.SetSourceEpoch(to.epoch)
+	p.mu.sourceID = to.id
+	p.moved.Store(false)
+	p.session.Store(s)
+}
+
+// release ends the session's hold.
+func (p *partition) release() {
+	p.decide(func(*mirror.Follower) { p.session.Store(nil) })
+}
+
+func (p *partition) sourceID() uuid.UUID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.sourceID
+}
+
+func (p *partition) next(log *localLog) mirror.Request {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.follower.Next(log.state)
+}
+
+// decide calls f with the follower, which knows of the session's last answer.
+func (p *partition) decide(f func(*mirror.Follower)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.settleLocked()
+	f(p.mu.follower)
+}
+
+// settleLocked passes on the time of the session's last answer. That is done on demand, so that an
+// answer costs nothing for the partitions that it leaves out.
+func (p *partition) settleLocked() {
+	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
+		if at := s.answeredAt.Load(); at != nil {
+			p.mu.follower.Unchanged(*at)
+		}
+	}
+}
+
+// append writes the batches of a step.
+func (p *partition) append(step mirror.Step, log *localLog) error {
+	if err := log.copier.AppendCopied(p.epoch, step.Batches); err != nil {
+		return err
+	}
+	var offsets int64
+	for rest := step.Batches; len(rest) > 0; {
+		var b batch.Batch
+		if b, rest, _ = batch.Next(rest); b.RecordCount() > 0 { // the follower gives whole batches
+			offsets += b.NextOffset() - b.BaseOffset()
+		}
+	}
+	p.mu.Lock()
+	p.mu.meter.Add(time.Now(), int64(len(step.Batches)), offsets)
+	p.mu.missed += step.Missed
+	p.mu.Unlock()
+	if step.Missed > 0 {
+		p.source.logger.Warn("the source deleted records before they were copied",
+			"topic", p.key.topic, "partition", p.key.index, "offset", log.state.End, "records", step.Missed)
+		p.source.recorder.touch(p)
+	}
+	return nil
+}
+
+// delay counts a failed attempt.
+func (p *partition) delay(now time.Time, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.follower.Recheck()
+	p.mu.retryAt = now.Add(min(firstPause<<min(p.mu.attempts, 10), longestPause))
+	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
+}
+
+// lastingProblem returns the error that keeps recurring, or nil.
+func (p *partition) lastingProblem() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.attempts < shownAfter {
+		return nil
+	}
+	return p.mu.problem
+}
+
+func (p *partition) retryAt() time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.retryAt
+}
+
+// succeeded ends a row of failed attempts.
+func (p *partition) succeeded() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.follower.Verified() {
+		p.mu.attempts, p.mu.problem = 0, nil
+	}
+}
+
+// fail stops the copying for good. The caller must not pass the partition on.
+func (p *partition) fail(f *mirror.Failure) {
+	p.mu.Lock()
+	p.mu.follower.Recheck()
+	p.mu.failure = f
+	p.mu.Unlock()
+	p.source.logger.Error("mirrored partition has failed and keeps its records; see kctl mirror recover",
+		"topic", p.key.topic, "partition", p.key.index, "offset", f.At, "err", f.Text)
+	p.source.recorder.touch(p)
+}
+
+func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress {
+	record, rules := p.record(), p.source.startRules(p)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.settleLocked()
+	out := p.mu.follower.Progress(now, log)
+	p.mu.meter.Describe(now, &out)
+	out.Topic, out.Partition, out.Missed = p.key.topic, p.key.index, p.mu.missed
+	if start := max(out.SourceStart, record.PendingStart); rules.Follows && start > log.Start {
+		out.PendingStart, out.PendingDue = start, now.Add(rules.Delay)
+		if record.PendingStart > log.Start {
+			out.PendingDue = time.UnixMilli(record.PendingSinceMillis).Add(rules.Delay)
+		}
+	}
+	switch {
+	case p.mu.failure != nil:
+		out.Problem = p.mu.failure.Text
+	case p.source.unusable != nil:
+		out.Problem = p.source.unusable.Error()
+	case p.mu.attempts >= shownAfter:
+		out.Problem = p.mu.problem.Error()
+	}
+	return out
+}

@@ -1,0 +1,232 @@
+package fetcher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
+)
+
+const (
+	// firstTrustedEpochs is the first version of Metadata whose leader epochs are right during a
+	// reassignment (KAFKA-9212). With an older source, only the comparison of records finds a loss.
+	firstTrustedEpochs = 9
+	// warnEvery bounds the warnings of one mirror.
+	warnEvery = 30 * time.Second
+)
+
+// route is where a partition is at the source.
+type route struct {
+	broker int32
+	epoch  int32     // -1 if the source has none
+	id     uuid.UUID // of the topic; zero if the source has none
+}
+
+// router finds the leaders at the source and gives each partition to a session. It also refreshes
+// the metadata of the others, because a deposed leader may go on answering without records.
+type router struct {
+	source *source
+	inbox  *inbox // new partitions, and those that sessions hand back
+
+	waiting  map[*partition]time.Time // the time since which the source lacks it; zero if it does not
+	routes   map[*partition]route     // of those that sessions have
+	sessions map[lane]*session
+	warnedAt time.Time
+}
+
+func newRouter(s *source) *router {
+	return &router{
+		source: s, inbox: newInbox(),
+		waiting: map[*partition]time.Time{}, routes: map[*partition]route{}, sessions: map[lane]*session{},
+	}
+}
+
+func (r *router) run(ctx context.Context) {
+	refreshAt := time.Now().Add(r.source.settings.Refresh)
+	for ctx.Err() == nil {
+		for p := range r.inbox.take() {
+			delete(r.routes, p)
+			r.waiting[p] = time.Time{}
+		}
+		now := time.Now()
+		due, next := r.due(now, refreshAt)
+		if !now.Before(refreshAt) {
+			refreshAt, due = now.Add(r.source.settings.Refresh), r.appendRouted(due)
+		}
+		if len(due) == 0 {
+			tick.SleepOr(ctx.Done(), r.inbox.wake, next.Sub(now))
+			continue
+		}
+		r.route(ctx, due)
+		tick.Sleep(ctx.Done(), firstPause) // the next request serves all that come back meanwhile
+	}
+}
+
+// due returns the waiting partitions whose pause is over, and when the next one's is.
+func (r *router) due(now, latest time.Time) (due []*partition, next time.Time) {
+	next = latest
+	for p := range r.waiting {
+		switch at := p.retryAt(); {
+		case p.ended.Load():
+			delete(r.waiting, p)
+		case !at.After(now):
+			due = append(due, p)
+		case at.Before(next):
+			next = at
+		}
+	}
+	return due, next
+}
+
+func (r *router) appendRouted(parts []*partition) []*partition {
+	for p := range r.routes {
+		if p.ended.Load() {
+			delete(r.routes, p)
+		} else {
+			parts = append(parts, p)
+		}
+	}
+	return parts
+}
+
+// route asks the source where the partitions are.
+func (r *router) route(ctx context.Context, parts []*partition) {
+	leaders, err := r.lookUp(ctx, parts)
+	now := time.Now()
+	for _, p := range parts {
+		to, err := leaders.find(p, err)
+		if old, routed := r.routes[p]; routed {
+			if isGone(err) || err == nil && to != old && (to.epoch >= old.epoch || to.id != old.id) {
+				p.moved.Store(true)
+				p.notifySession()
+			}
+		} else if err != nil {
+			r.keep(now, p, err)
+		} else {
+			r.assign(ctx, p, to)
+		}
+	}
+}
+
+// keep delays a partition that has no route. It fails once the source has lacked it for so long that
+// stale metadata is no explanation.
+func (r *router) keep(now time.Time, p *partition, err error) {
+	switch since := r.waiting[p]; {
+	case !isGone(err):
+		r.waiting[p] = time.Time{}
+	case since.IsZero():
+		r.waiting[p] = now
+	case now.Sub(since) >= r.source.grace():
+		delete(r.waiting, p)
+		p.fail(&mirror.Failure{Reason: mirror.SourceDeleted, Anew: true, Text: err.Error()})
+		return
+	}
+	p.delay(now, err)
+	r.warn(now, p)
+}
+
+// warn logs why a partition keeps failing, unless another one was logged a moment ago.
+func (r *router) warn(now time.Time, p *partition) {
+	if err := p.lastingProblem(); err != nil && now.Sub(r.warnedAt) >= warnEvery {
+		r.warnedAt = now
+		r.source.logger.Warn("mirror cannot copy, and keeps trying",
+			"topic", p.key.topic, "partition", p.key.index, "err", err)
+	}
+}
+
+func (r *router) assign(ctx context.Context, p *partition, to route) {
+	clients := r.source.clients
+	spread := crc32.ChecksumIEEE([]byte(p.key.topic)) + uint32(p.key.index)
+	l := lane{broker: to.broker, client: int(spread % uint32(len(clients))), byName: to.id == uuid.UUID{}}
+	s := r.sessions[l]
+	if s == nil {
+		s = newSession(r.source, l)
+		r.sessions[l] = s
+		r.source.running.Go(func() { s.run(ctx) })
+	}
+	r.warn(time.Now(), p)
+	delete(r.waiting, p)
+	r.routes[p] = to
+	replica.CopierOf(p.local).RaiseAbove(metadata.LeaderEpoch(to.epoch))
+	p.take(s, to)
+	s.inbox.put(p)
+}
+
+// sourceTopic is a topic in the source's metadata.
+type sourceTopic struct {
+	err        error
+	id         uuid.UUID
+	partitions map[int32]route // without those that do not exist
+}
+
+type sourceTopics map[string]sourceTopic
+
+func (r *router) lookUp(ctx context.Context, parts []*partition) (sourceTopics, error) {
+	req, topics := kmsg.NewPtrMetadataRequest(), sourceTopics{}
+	for _, p := range parts {
+		if _, ok := topics[p.key.topic]; !ok {
+			topics[p.key.topic] = sourceTopic{err: errors.New("the source's metadata leaves the topic out")}
+			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &p.key.topic})
+		}
+	}
+	resp, err := req.RequestWith(ctx, r.source.clients[0])
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("ask the source for metadata: %w", err)
+	case len(resp.Brokers) == 0:
+		return nil, errors.New("a broker of the source has no metadata yet")
+	case resp.ClusterID != nil && *resp.ClusterID != r.source.clusterID:
+		return nil, fmt.Errorf("the source's address leads to cluster %s, not to %s", *resp.ClusterID, r.source.clusterID)
+	}
+	for _, t := range resp.Topics {
+		if t.Topic == nil {
+			continue
+		}
+		found := sourceTopic{err: kerr.ErrorForCode(t.ErrorCode), id: t.TopicID, partitions: map[int32]route{}}
+		for _, p := range t.Partitions {
+			if resp.Version < firstTrustedEpochs {
+				p.LeaderEpoch = -1
+			}
+			found.partitions[p.Partition] = route{broker: p.Leader, epoch: p.LeaderEpoch, id: t.TopicID}
+		}
+		topics[*t.Topic] = found
+	}
+	return topics, nil
+}
+
+var (
+	errDeleted  = errors.New("the topic was deleted at the source")
+	errReplaced = errors.New("the topic was deleted and created again at the source")
+	errNoLeader = errors.New("the partition has no leader at the source")
+)
+
+func isGone(err error) bool { return errors.Is(err, errDeleted) || errors.Is(err, errReplaced) }
+
+// find returns a partition's route. failed is the error of the request.
+func (ts sourceTopics) find(p *partition, failed error) (route, error) {
+	t, pinned := ts[p.key.topic], p.topic.view.Load().mirrored.SourceID
+	to, exists := t.partitions[p.key.index]
+	switch none := (uuid.UUID{}); {
+	case failed != nil:
+		return to, failed
+	case errors.Is(t.err, kerr.UnknownTopicOrPartition):
+		return to, errDeleted
+	case t.err != nil:
+		return to, fmt.Errorf("ask the source for metadata: %w", t.err)
+	case !exists, pinned != none && t.id != none && t.id != pinned:
+		return to, errReplaced
+	case to.broker < 0:
+		return to, errNoLeader
+	}
+	return to, nil
+}

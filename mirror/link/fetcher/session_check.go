@@ -1,0 +1,165 @@
+package fetcher
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/mirror"
+)
+
+// The timestamps with which ListOffsets asks for the log start and the high watermark.
+const earliest, latest = -2, -1
+
+// answer collects the three responses of one partition's check.
+type answer struct {
+	mirror.CheckResponse
+	missing int // responses
+	err     error
+}
+
+type answers map[key]*answer
+
+// got counts a response. It returns nil for a partition that was not asked for.
+func (as answers) got(k key, code int16) *answer {
+	a := as[k]
+	if a != nil {
+		a.missing, a.err = a.missing-1, cmp.Or(a.err, kerr.ErrorForCode(code))
+	}
+	return a
+}
+
+// check sends the checks of all partitions that need one, in three requests.
+func (s *session) check(ctx context.Context) error {
+	var due []*entry
+	for e := range s.todo {
+		if log, ok := s.logOf(e); ok && e.next(log).Check {
+			s.unlist(e)
+			e.request, due = e.next(log), append(due, e)
+		}
+	}
+	if len(due) == 0 {
+		return nil
+	}
+	as := make(answers, len(due))
+	for _, e := range due {
+		as[e.key] = &answer{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}, missing: 2}
+	}
+	if err := s.askEpochs(ctx, due, as); err != nil {
+		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.lane.broker, err)
+	}
+	for _, which := range []int64{earliest, latest} {
+		if err := s.askOffsets(ctx, due, as, which); err != nil {
+			return fmt.Errorf("ask broker %d of the source for offsets: %w", s.lane.broker, err)
+		}
+	}
+	for _, e := range due {
+		s.checked(e, as[e.key])
+	}
+	return nil
+}
+
+func (s *session) checked(e *entry, a *answer) {
+	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
+		a.err = errors.New("its response is incomplete")
+	}
+	if a.err != nil {
+		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.lane.broker, a.err))
+		return
+	}
+	log, ok := s.logOf(e)
+	if !ok {
+		return
+	}
+	var step mirror.Step
+	e.decide(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
+	if s.take(e, step, log) {
+		s.source.recorder.touch(e.partition)
+	}
+}
+
+func (s *session) askEpochs(ctx context.Context, due []*entry, as answers) error {
+	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
+	req.ReplicaID = -1
+	due = slices.DeleteFunc(slices.Clone(due), func(e *entry) bool { return e.request.Epoch < 0 })
+	if len(due) == 0 {
+		return nil
+	}
+	for same := range byTopic(due) {
+		t := kmsg.OffsetForLeaderEpochRequestTopic{Topic: same[0].key.topic}
+		for _, e := range same {
+			as[e.key].missing++
+			t.Partitions = append(t.Partitions, kmsg.OffsetForLeaderEpochRequestTopicPartition{
+				Partition: e.key.index, CurrentLeaderEpoch: e.request.SourceEpoch, LeaderEpoch: e.request.Epoch,
+			})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := req.RequestWith(ctx, s.broker())
+	if err != nil {
+		return err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if a := as.got(key{t.Topic, p.Partition}, p.ErrorCode); a != nil && p.EndOffset >= 0 {
+				a.Epoch, a.EpochEnd = p.LeaderEpoch, p.EndOffset
+			}
+		}
+	}
+	return nil
+}
+
+func (s *session) askOffsets(ctx context.Context, due []*entry, as answers, which int64) error {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID = -1
+	for same := range byTopic(due) {
+		t := kmsg.ListOffsetsRequestTopic{Topic: same[0].key.topic}
+		for _, e := range same {
+			t.Partitions = append(t.Partitions, kmsg.ListOffsetsRequestTopicPartition{
+				Partition: e.key.index, CurrentLeaderEpoch: e.request.SourceEpoch, Timestamp: which,
+			})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := req.RequestWith(ctx, s.broker())
+	if err != nil {
+		return err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			switch a := as.got(key{t.Topic, p.Partition}, p.ErrorCode); {
+			case a == nil:
+			case which == earliest:
+				a.Start = p.Offset
+			default:
+				a.End = p.Offset
+			}
+		}
+	}
+	return nil
+}
+
+func (s *session) broker() kmsg.Requestor { return s.client.Broker(int(s.lane.broker)) }
+
+// byTopic groups entries by their topic, and otherwise keeps their order. That order is random, so a
+// source without fetch sessions does not serve the same partitions first each time.
+func byTopic(entries []*entry) iter.Seq[[]*entry] {
+	return func(yield func([]*entry) bool) {
+		topics := map[string][]*entry{}
+		for _, e := range entries {
+			topics[e.key.topic] = append(topics[e.key.topic], e)
+		}
+		for _, same := range topics {
+			if !yield(same) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,247 @@
+package fetcher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
+)
+
+// A fetch that may wait at the source must hold no memory that others need, and the size of a
+// response is known only when it has arrived. So there are two kinds. A session that keeps up asks
+// for little, and is charged for what arrives. One that is behind first claims a large response, and
+// asks the source not to wait.
+const (
+	smallFetchBytes = 256 << 10
+	largeFetchBytes = 4 << 20
+	// lastNamedFetch is the last version of Fetch that has topic names instead of ids (KIP-516).
+	lastNamedFetch = 12
+
+	probeAfter = time.Second
+	maxProbes  = 16 // in one round
+)
+
+// remoteSession is the source's side of a fetch session (KIP-227).
+type remoteSession struct {
+	id, epoch int32 // epoch 0 lists every partition, and replaces the session id if there is one
+	forget    map[key]uuid.UUID
+	behind    bool // the last response was large
+}
+
+func (r *remoteSession) restart() {
+	r.epoch = 0
+	clear(r.forget)
+}
+
+// advance follows a response. The source answers with id 0 while it has no room for a session.
+func (r *remoteSession) advance(id int32) {
+	clear(r.forget)
+	if r.id, r.epoch = id, r.epoch%math.MaxInt32+1; id == 0 {
+		r.epoch = 0
+	}
+}
+
+// fetch sends the next request of the session, and handles its response.
+func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duration) error {
+	set := s.source.set
+	req := fetchRequest(s.listed(changed), set.fetchBytes(s.remote.behind))
+	req.SessionID, req.SessionEpoch = s.remote.id, s.remote.epoch
+	req.ForgottenTopics = s.forgotten()
+	var claim memory.Claim
+	defer claim.Release()
+	if req.MaxBytes > smallFetchBytes {
+		var err error
+		if claim, err = set.o.Memory.Wait(ctx, int(req.MaxBytes)); err != nil {
+			return err
+		}
+	} else if req.SessionEpoch > 0 || req.SessionID == 0 && len(changed) == 0 {
+		req.MaxWaitMillis = int32(wait.Milliseconds())
+	}
+	sentAt := time.Now()
+	resp, size, err := s.send(ctx, req)
+	if err != nil {
+		return err
+	}
+	if req.MaxBytes <= smallFetchBytes || size > int(req.MaxBytes) {
+		claim.Release()
+		claim = set.o.Memory.Force(size)
+	}
+	s.remote.advance(resp.SessionID)
+	s.remote.behind = size >= smallFetchBytes/2
+	s.handle(resp, false)
+	if resp.ThrottleMillis == 0 { // a throttled response is empty, whatever has changed
+		s.answeredAt.Store(&sentAt)
+	}
+	return nil
+}
+
+// fetchBytes is the size of the next response. Under a throttle it lasts a quarter of a second.
+func (s *Set) fetchBytes(behind bool) int32 {
+	size := int64(smallFetchBytes)
+	if behind {
+		size = largeFetchBytes
+	}
+	return int32(max(1, min(size, s.rate.Load()/4)))
+}
+
+// listed returns the partitions that the next request must name.
+func (s *session) listed(changed []*entry) []*entry {
+	if s.remote.epoch > 0 {
+		return changed
+	}
+	all := make([]*entry, 0, len(s.entries))
+	for _, e := range s.entries {
+		if e.listed {
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+func (s *session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
+	if s.remote.epoch == 0 {
+		return nil
+	}
+	at := map[string]int{}
+	for k, id := range s.remote.forget {
+		i, ok := at[k.topic]
+		if !ok {
+			i, at[k.topic] = len(topics), len(topics)
+			topics = append(topics, kmsg.FetchRequestForgottenTopic{Topic: k.topic, TopicID: id})
+		}
+		topics[i].Partitions = append(topics[i].Partitions, k.index)
+	}
+	return topics
+}
+
+// fetchRequest returns a fetch that has no session and does not wait.
+func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
+	req := kmsg.NewPtrFetchRequest()
+	req.ReplicaID, req.SessionEpoch, req.MinBytes, req.MaxBytes = -1, -1, 1, maxBytes
+	for same := range byTopic(entries) {
+		t := kmsg.FetchRequestTopic{Topic: same[0].key.topic, TopicID: same[0].id}
+		for _, e := range same {
+			p := kmsg.NewFetchRequestTopicPartition()
+			p.Partition, p.FetchOffset, p.CurrentLeaderEpoch = e.key.index, e.request.From, e.request.SourceEpoch
+			p.PartitionMaxBytes = largeFetchBytes
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	return req
+}
+
+// namedFetch is a fetch for a source whose brokers know topic ids while its topics have none.
+type namedFetch struct{ *kmsg.FetchRequest }
+
+func (namedFetch) MaxVersion() int16 { return lastNamedFetch }
+
+// send returns a response and the bytes of its records, which it charges to the throttle.
+func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
+	var sent kmsg.Request = req
+	if s.lane.byName {
+		sent = namedFetch{req}
+	}
+	answer, err := s.broker().Request(ctx, sent)
+	resp, _ := answer.(*kmsg.FetchResponse)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, 0, fmt.Errorf("fetch from broker %d of the source: %w", s.lane.broker, err)
+	}
+	size := 0
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			size += len(t.Partitions[i].RecordBatches)
+		}
+	}
+	s.source.set.throttle.Take(int64(size), time.Now())
+	return resp, size, nil
+}
+
+func (s *session) handle(resp *kmsg.FetchResponse, alone bool) {
+	for _, t := range resp.Topics {
+		if resp.Version > lastNamedFetch {
+			t.Topic = s.names[t.TopicID]
+		}
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			e := s.entries[key{t.Topic, p.Partition}]
+			if e != nil && e.listed && (resp.Version <= lastNamedFetch || e.id == t.TopicID) {
+				s.fetched(e, p, alone)
+			}
+		}
+	}
+}
+
+func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone bool) {
+	if e.ended.Load() { // it may have been paused while the fetch waited
+		s.remove(e)
+		return
+	}
+	err := kerr.ErrorForCode(p.ErrorCode)
+	r := mirror.FetchResponse{
+		To: e.request, OutOfRange: errors.Is(err, kerr.OffsetOutOfRange), Start: p.LogStartOffset, End: p.HighWatermark,
+		Records: p.RecordBatches, Alone: alone,
+	}
+	if err != nil && !r.OutOfRange {
+		s.handBack(e, fmt.Errorf("fetch from broker %d of the source: %w", s.lane.broker, err))
+		return
+	}
+	log, ok := s.logOf(e)
+	if !ok {
+		return
+	}
+	now := time.Now()
+	var step mirror.Step
+	var behind bool
+	e.decide(func(f *mirror.Follower) { step, behind = f.Fetched(now, r, log), f.Behind(log.state) })
+	if r.OutOfRange { // the pause keeps a source that goes on saying so from being asked in a loop
+		step.Wait = fmt.Errorf("fetch offset %d from the source: %w", r.To.From, err)
+	}
+	if !s.take(e, step, log) {
+		return
+	}
+	e.succeeded()
+	if _, was := s.starved[e]; len(r.Records) > 0 || !behind || !log.state.Compacted {
+		delete(s.starved, e)
+	} else if !was {
+		s.starved[e] = now
+	}
+	if r.Start > log.state.Start && r.Start != e.seenStart {
+		e.seenStart = r.Start
+		s.source.recorder.touch(e.partition)
+	}
+}
+
+// probe fetches starved partitions one by one. Others may have filled the responses, or compaction
+// has left nothing up to the source's end. Only a fetch of one partition tells the two apart.
+func (s *session) probe(ctx context.Context) error {
+	now, probes := time.Now(), 0
+	for e, since := range s.starved {
+		if !e.listed || now.Sub(since) < probeAfter || s.source.set.throttle.Take(0, now) > 0 {
+			continue
+		}
+		if probes++; probes > maxProbes {
+			break
+		}
+		s.starved[e] = now
+		resp, size, err := s.send(ctx, fetchRequest([]*entry{e}, s.source.set.fetchBytes(false)))
+		if err != nil {
+			return err
+		}
+		claim := s.source.set.o.Memory.Force(size)
+		s.handle(resp, resp.ThrottleMillis == 0)
+		claim.Release()
+	}
+	return nil
+}

@@ -1,0 +1,160 @@
+// Package fetcher copies records from the sources of mirrors into the partitions that this broker
+// leads. Package mirror makes the decisions.
+//
+// It fetches as a plain consumer at read_uncommitted, with one fetch session (KIP-227) for each
+// broker of a source, so an idle partition costs nothing. A partition belongs to one goroutine at a
+// time. The router finds its leader at the source and gives it to that broker's session. After any
+// error the session hands it back, and the router tries again after a pause. So one failing
+// partition holds up no other, and every way back begins with fresh metadata and a check.
+//
+//	set.go        follows the image: which partitions are led here, and for which mirror
+//	source.go     one mirror's clients and goroutines
+//	router.go     the source's metadata
+//	session*.go   checks and fetches
+//	recorder.go   log starts, and what must be stored in the image
+//	partition.go  one partition's state
+package fetcher
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/mirror"
+)
+
+// Options configures a Set.
+type Options struct {
+	Self      metadata.BrokerID
+	Replicas  *replica.Set
+	Subscribe func() replica.Subscription
+	Propose   func(context.Context, metadata.Command) error
+	Memory    *memory.Pool
+	Logger    *slog.Logger
+}
+
+// Set is the fetchers of all mirrors on this broker. Without a mirror it only waits for images.
+type Set struct {
+	o        Options
+	throttle pace.Pacer   // mirror.replication.throttled.rate, for all mirrors together
+	rate     atomic.Int64 // the same, in bytes per second
+	settings config.Mirror
+
+	mu struct {
+		sync.Mutex
+		sources map[string]*source // by the mirror's name; only Run changes it
+	}
+}
+
+// New starts nothing; Run does.
+func New(o Options) *Set {
+	s := &Set{o: o, throttle: pace.Pacer{Burst: 100 * time.Millisecond}}
+	s.mu.sources = map[string]*source{}
+	return s
+}
+
+// Run copies until ctx ends.
+func (s *Set) Run(ctx context.Context) error {
+	defer func() {
+		for name := range s.mu.sources {
+			s.stop(name)
+		}
+	}()
+	for images, first := s.o.Subscribe(), true; ; first = false {
+		im, delta, err := images.Next(ctx)
+		changed := first || delta.Mirrors || len(delta.Topics)+len(delta.Configs) > 0
+		if err == nil && changed && metadata.MirrorsOf(im).Len()+len(s.mu.sources) > 0 {
+			if err = s.o.Replicas.WaitApplied(ctx, im.Index()); err == nil {
+				s.apply(ctx, im)
+			}
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// apply starts, updates and stops the sources.
+func (s *Set) apply(ctx context.Context, im *metadata.Image) {
+	s.settings = config.MirrorOf(s.o.Replicas.Layers(im, ""))
+	s.throttle.SetRate(float64(s.settings.ThrottledRate))
+	s.rate.Store(s.settings.ThrottledRate)
+	mirrors := metadata.MirrorsOf(im)
+	for name, src := range s.mu.sources {
+		if m, ok := mirrors.Get(name); !ok || m.SourceID != src.clusterID || !maps.Equal(m.Settings, src.stored) {
+			s.stop(name)
+		}
+	}
+	for m := range mirrors.All() {
+		topics, src := s.ledTopics(im, m), s.mu.sources[m.Name]
+		switch {
+		case len(topics) > 0 && src == nil:
+			src = newSource(s, m)
+			src.update(topics)
+			src.start(ctx)
+			s.mu.Lock()
+			s.mu.sources[m.Name] = src
+			s.mu.Unlock()
+		case len(topics) > 0:
+			src.update(topics)
+		case src != nil:
+			s.stop(m.Name)
+		}
+	}
+}
+
+func (s *Set) stop(name string) {
+	s.mu.Lock()
+	src := s.mu.sources[name]
+	delete(s.mu.sources, name)
+	s.mu.Unlock()
+	src.stop()
+}
+
+// ledTopics returns the mirror's topics of which this broker copies a partition.
+func (s *Set) ledTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
+	for mt := range m.Topics() {
+		t, ok := im.TopicByID(mt.ID)
+		if ok && !mt.State.Ended() && slices.ContainsFunc(t.Partitions, s.copies) {
+			fetches := m.State != metadata.MirrorPaused && mt.State.Fetches()
+			topics = append(topics, topicView{local: t, mirrored: mt, fetches: fetches})
+		}
+	}
+	return topics
+}
+
+func (s *Set) copies(p metadata.Partition) bool {
+	return p.Leader == s.o.Self && p.Copying.TakesBatches()
+}
+
+// Progress describes the partitions of a mirror that this broker leads, by topic and number. A
+// partition whose leadership has only just begun, or that is offline, is missing.
+func (s *Set) Progress(name string) []mirror.Progress {
+	s.mu.Lock()
+	src := s.mu.sources[name]
+	s.mu.Unlock()
+	if src == nil {
+		return nil
+	}
+	now, parts := time.Now(), src.partitions()
+	slices.SortFunc(parts, func(a, b *partition) int { return a.key.compare(b.key) })
+	all := make([]mirror.Progress, 0, len(parts))
+	for _, p := range parts {
+		if log, err := p.log(); err == nil {
+			all = append(all, p.progress(now, log.state))
+		}
+	}
+	return all
+}

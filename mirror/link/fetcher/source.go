@@ -1,0 +1,225 @@
+package fetcher
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/security/dial"
+)
+
+const (
+	// requestTimeout is how long a broker of the source may take to answer, as request.timeout.ms.
+	requestTimeout = 30 * time.Second
+	// maxResponseBytes admits any batch that a source can hold: a fetch brings its first one whole.
+	maxResponseBytes = 1 << 30
+	// leastGrace is the shortest time for which a source's metadata must show a loss before it counts.
+	leastGrace = 2 * time.Second
+)
+
+// source is one mirror on this broker. It is replaced when the mirror's settings change.
+type source struct {
+	set          *Set
+	name         string
+	clusterID    string
+	stored       map[string]string // the mirror's settings
+	settings     config.Mirror     // its read-only fields
+	followsStart bool
+	logger       *slog.Logger
+
+	router   *router
+	recorder *recorder
+	unusable error // why there are no clients
+	// clients has one for each of mirror.num.replica.fetchers, because a client has one connection
+	// for fetches to a broker.
+	clients []*kgo.Client
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu struct {
+		sync.Mutex
+		topics map[string]*topic // only Set.Run changes it and its topics' partitions
+	}
+}
+
+// topicView is a topic in the newest image.
+type topicView struct {
+	local    *metadata.Topic
+	mirrored *metadata.MirrorTopic
+	fetches  bool // it is not paused
+}
+
+type topic struct {
+	view  atomic.Pointer[topicView]
+	parts map[int32]*partition
+}
+
+func newSource(set *Set, m *metadata.Mirror) *source {
+	s := &source{
+		set: set, name: m.Name, clusterID: m.SourceID, stored: m.Settings, settings: set.settings,
+		logger: set.o.Logger.With("mirror", m.Name),
+	}
+	s.router, s.recorder = newRouter(s), newRecorder(s)
+	if s.unusable = s.connect(); s.unusable != nil {
+		s.logger.Error("mirror cannot connect to its source", "err", s.unusable)
+	}
+	return s
+}
+
+// connect makes the clients, which dial only when they are used.
+func (s *source) connect() error {
+	filters, err := mirror.ParseSettings(s.stored)
+	if err != nil {
+		return err
+	}
+	s.followsStart = filters.FollowsStart()
+	plain, err := dial.Open(s.settings.Key, s.stored)
+	if err != nil {
+		return err
+	}
+	opts, err := plain.Options()
+	if err != nil {
+		return err
+	}
+	opts = append(opts, kgo.ClientID("karst-mirror"), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
+		kgo.RequestTimeoutOverhead(requestTimeout), kgo.BrokerMaxReadBytes(maxResponseBytes))
+	for range s.settings.Fetchers {
+		c, err := kgo.NewClient(opts...)
+		if err != nil {
+			return err
+		}
+		s.clients = append(s.clients, c)
+	}
+	return nil
+}
+
+func (s *source) start(ctx context.Context) {
+	ctx, s.cancel = context.WithCancel(ctx)
+	if s.unusable == nil {
+		s.running.Go(func() { s.router.run(ctx) })
+		s.running.Go(func() { s.recorder.run(ctx) })
+	}
+}
+
+func (s *source) stop() {
+	s.cancel()
+	for _, c := range s.clients {
+		c.Close() // also ends a request that is still connecting
+	}
+	s.running.Wait()
+}
+
+// grace is how long the source's metadata may be stale.
+func (s *source) grace() time.Duration { return max(s.settings.Refresh, leastGrace) }
+
+func (s *source) startRules(p *partition) mirror.StartRules {
+	if p.topic.view.Load().mirrored.ApplyDeletions {
+		return mirror.StartRules{Follows: s.followsStart}
+	}
+	return mirror.StartRules{Follows: s.followsStart, Delay: s.settings.DeleteDelay}
+}
+
+// update takes the topics of a new image.
+func (s *source) update(views []topicView) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.mu.topics
+	s.mu.topics = make(map[string]*topic, len(views))
+	for _, v := range views {
+		t := old[v.local.Name]
+		if t != nil && t.view.Load().local.ID == v.local.ID {
+			delete(old, v.local.Name)
+		} else {
+			t = &topic{parts: map[int32]*partition{}}
+		}
+		s.mu.topics[v.local.Name] = t
+		if before := t.view.Load(); before == nil || *before != v {
+			t.view.Store(&v)
+			s.updatePartitionsLocked(t, &v)
+		}
+	}
+	for _, t := range old {
+		for _, p := range t.parts {
+			p.end()
+		}
+	}
+}
+
+// updatePartitionsLocked replaces each partition whose leadership, pause or failure has changed.
+func (s *source) updatePartitionsLocked(t *topic, v *topicView) {
+	for i, meta := range v.local.Partitions {
+		index := int32(i)
+		copies := s.set.copies(meta)
+		fetches := copies && v.fetches && v.mirrored.Partition(index).Cause == 0
+		if p := t.parts[index]; p != nil {
+			if copies && p.epoch == meta.LeaderEpoch && p.fetches == fetches && !p.local.Gone() {
+				s.recorder.touch(p)
+				continue
+			}
+			p.end()
+			delete(t.parts, index)
+		}
+		if !copies {
+			continue
+		}
+		local, err := s.set.o.Replicas.ByID(v.local.ID, index)
+		if err != nil { // the replicas are at a newer image, which comes next
+			continue
+		}
+		p := newPartition(s, t, local, meta.LeaderEpoch)
+		p.fetches, t.parts[index] = fetches, p
+		if fetches && s.unusable == nil {
+			s.router.inbox.put(p)
+		}
+	}
+}
+
+func (s *source) partitions() (all []*partition) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.mu.topics {
+		all = slices.AppendSeq(all, maps.Values(t.parts))
+	}
+	return all
+}
+
+// inbox passes partitions to a goroutine without blocking. It holds each at most once.
+type inbox struct {
+	wake chan struct{}
+	mu   struct {
+		sync.Mutex
+		parts map[*partition]struct{}
+	}
+}
+
+func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
+
+func (b *inbox) put(p *partition) {
+	b.mu.Lock()
+	if b.mu.parts == nil {
+		b.mu.parts = map[*partition]struct{}{}
+	}
+	b.mu.parts[p] = struct{}{}
+	b.mu.Unlock()
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (b *inbox) take() map[*partition]struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	parts := b.mu.parts
+	b.mu.parts = nil
+	return parts
+}
