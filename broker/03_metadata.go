@@ -102,7 +102,7 @@ func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.Metadat
 	}
 	if i := slices.Index(create, metadata.OffsetsTopic); i >= 0 { // it has defaults of its own
 		create = slices.Delete(create, i, i+1)
-		ensureGroupTopic(a.admin, a.groups)
+		EnsureGroupTopic(a.admin, a.groups)
 	}
 	if create = slices.DeleteFunc(create, metadata.IsInternal); len(create) > 0 {
 		a.admin.AutoCreate(create)

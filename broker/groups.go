@@ -100,12 +100,13 @@ func checkNameLengths(c *protocol.Call, names ...string) bool {
 
 func (h *groupAPI) ensureTopic() {
 	if h.groups.Partitions() == 0 {
-		ensureGroupTopic(h.admin, h.conf)
+		EnsureGroupTopic(h.admin, h.conf)
 	}
 }
 
-// ensureGroupTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable error meanwhile.
-func ensureGroupTopic(admin Admin, conf config.Groups) {
+// EnsureGroupTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable
+// error meanwhile.
+func EnsureGroupTopic(admin Admin, conf config.Groups) {
 	im := admin.Image()
 	if _, ok := im.Topic(coordinator.Topic); ok {
 		return

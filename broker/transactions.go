@@ -38,7 +38,7 @@ type txnAPI struct {
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
 	return &txnAPI{
 		txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify,
-		ensure: func() { ensureGroupTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, guard: o.Guard,
+		ensure: func() { EnsureGroupTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, guard: o.Guard,
 	}
 }
 

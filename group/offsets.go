@@ -21,6 +21,9 @@ type Offset struct {
 	// UnseenEpoch stands in for a LeaderEpoch that the client did not send: the group has read no record
 	// of this leader epoch or a later one. 0: not known. Kafka has no such field.
 	UnseenEpoch int32
+	// Copied says that a mirror wrote the offset, and no client of this cluster. It needs a TopicID.
+	// Kafka has no such field.
+	Copied bool
 }
 
 // CommittedOffset is an Offset with its partition.
@@ -124,7 +127,7 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 		}
 		v := &Offset{
 			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTime: s.now.Wall, ExpireTime: -1,
-			TopicID: o.TopicID, UnseenEpoch: o.UnseenEpoch,
+			TopicID: o.TopicID, UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send

@@ -14,10 +14,11 @@ const (
 	typeGroup     = 2
 )
 
-// Tagged fields of an offset. Kafka and older releases skip the second.
+// Tagged fields of an offset. Kafka and older releases skip all but the first.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100
+	tagCopied      = 101
 )
 
 // Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
@@ -138,9 +139,15 @@ func appendOffset(dst []byte, o *Offset) []byte {
 	if o.UnseenEpoch != 0 {
 		tags++
 	}
+	if o.Copied {
+		tags++
+	}
 	dst = append(append(dst, tags, tagTopicID, uint8(len(o.TopicID))), o.TopicID[:]...)
 	if o.UnseenEpoch != 0 {
 		dst = appendInt32(append(dst, tagUnseenEpoch, 4), o.UnseenEpoch)
+	}
+	if o.Copied {
+		dst = append(dst, tagCopied, 0)
 	}
 	return dst
 }

@@ -73,6 +73,8 @@ func decodeOffset(typ int16, value []byte) (*Offset, error) {
 			o.TopicID = uuid.UUID(data)
 		case tag == tagUnseenEpoch && len(data) == 4 && !o.TopicID.IsZero():
 			o.UnseenEpoch = int32(binary.BigEndian.Uint32(data))
+		case tag == tagCopied && !o.TopicID.IsZero():
+			o.Copied = true
 		}
 	})
 	if v.Err != nil {

@@ -136,6 +136,14 @@ func vectors(t testing.TB) []vector {
 			},
 		},
 		{
+			name: "offset v4 that a mirror wrote", key: "000100016700017400000001",
+			value: "00040000000000000005ffffffff010000000000000007" + "02" + "001001000000000000000000000000000000" + "6500",
+			want: &OffsetRecord{
+				"g", "t", 1,
+				&Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, Copied: true},
+			},
+		},
+		{
 			name: "group v0", rewritten: true,
 			key: "0002000167", value: "00000001630000000300017200016d" + "00000001" + "00016d" + "00026964" + "000168" + "00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: -1, Members: []MemberRecord{

@@ -89,6 +89,7 @@ type CommitOffset struct {
 	Offset      int64
 	LeaderEpoch int32 // -1: not known
 	UnseenEpoch int32 // see Offset
+	Copied      bool  // see Offset
 	Metadata    string
 }
 

@@ -1,0 +1,160 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+)
+
+// A mirror adds the source's ACLs and quotas, and removes them when the source does. It lists what
+// it has made, and touches nothing else: a rule that was here before, or a quota that somebody has
+// changed here, is the operator's. What the source does not reveal stays as it is.
+
+// SourceAccess is what the source says about its ACLs, quotas and users.
+type SourceAccess struct {
+	ACLs        []acl.Binding
+	ACLsKnown   bool // false: the source did not list them
+	Quotas      []quota.Rule
+	QuotasKnown bool
+	Users       []string // those with a SCRAM credential
+}
+
+// AccessPlan is one round of changes.
+type AccessPlan struct {
+	Change  metadata.AlterSecurity
+	Made    []metadata.Record // the mirror's list after the change
+	Differs bool              // Change or Made has to be written
+
+	ACLs, Quotas int      // those of the source that are here after the change
+	Users        []string // names that have no SCRAM credential here, sorted
+	Skipped      []string // whole sentences
+}
+
+// PlanAccess compares the source with this cluster. A new mirror is the zero Mirror.
+func PlanAccess(source SourceAccess, filter Filter, m *metadata.Mirror, here *metadata.Security) AccessPlan {
+	p := accessPlanner{mirror: m, here: here, users: map[string]bool{}}
+	for _, user := range source.Users {
+		p.users[user] = true
+	}
+	p.planACLs(source, filter)
+	p.planQuotas(source)
+	for c := range here.Users.All() {
+		delete(p.users, c.User)
+	}
+	p.Users = slices.Sorted(maps.Keys(p.users))
+	p.Differs = len(p.Change.Put)+len(p.Change.Delete) > 0 || len(p.Made) != len(m.Made)
+	return p.AccessPlan
+}
+
+type accessPlanner struct {
+	AccessPlan
+	mirror *metadata.Mirror
+	here   *metadata.Security
+	users  map[string]bool
+}
+
+func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
+	wanted, made := map[acl.Binding]bool{}, map[acl.Binding]bool{}
+	for _, b := range source.ACLs {
+		wanted[b] = filter.Match(b.Name)
+	}
+	for _, r := range p.mirror.Made {
+		a, ok := r.(metadata.ACL)
+		switch b := acl.Binding(a); {
+		case !ok:
+		case wanted[b] || !source.ACLsKnown || p.hasMoved(b):
+			p.Made, made[b] = append(p.Made, a), true
+		case p.here.ACLs.Has(b):
+			p.Change.Delete = append(p.Change.Delete, a)
+		}
+	}
+	for _, b := range source.ACLs {
+		if !wanted[b] || p.hasMoved(b) {
+			continue
+		}
+		wanted[b] = false // a source may list one twice
+		if err := b.Check(); err != nil {
+			p.Skipped = append(p.Skipped, fmt.Sprintf("The ACL %.200q is not copied: %s.", b, err))
+			continue
+		}
+		p.ACLs++
+		p.addUser(b.Principal)
+		if !p.here.ACLs.Has(b) {
+			p.add(metadata.ACL(b), made[b])
+		}
+	}
+}
+
+// hasMoved reports whether an ACL is about one topic that was cut over. Tidying up at the source
+// must not lock out the clients that have moved.
+func (p *accessPlanner) hasMoved(b acl.Binding) bool {
+	t, ok := p.mirror.Topic(b.Name)
+	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.Ended()
+}
+
+// addUser leaves out principals that have no password: everybody, nobody, and certificates.
+func (p *accessPlanner) addUser(principal string) {
+	name, ok := strings.CutPrefix(principal, "User:")
+	if ok && name != acl.Wildcard && name != "ANONYMOUS" && !strings.Contains(name, "=") {
+		p.users[name] = true
+	}
+}
+
+func (p *accessPlanner) add(r metadata.Record, listed bool) {
+	p.Change.Put, p.Change.IfAbsent = append(p.Change.Put, r), append(p.Change.IfAbsent, r)
+	if !listed {
+		p.Made = append(p.Made, r)
+	}
+}
+
+func (p *accessPlanner) planQuotas(source SourceAccess) {
+	keyOf := func(q quota.Rule) quota.Rule { return quota.Rule{Entity: q.Entity, Key: q.Key} }
+	wanted, made := map[quota.Rule]bool{}, map[quota.Rule]bool{}
+	for _, q := range source.Quotas {
+		wanted[keyOf(q)] = quota.Check(q) == nil
+	}
+	for _, r := range p.mirror.Made {
+		q, ok := r.(metadata.Quota)
+		switch now, _ := p.here.Quotas.Get(q); {
+		case !ok || now != q: // somebody has changed or removed it
+		case !source.QuotasKnown:
+			p.Made = append(p.Made, q)
+		case wanted[keyOf(quota.Rule(q))]:
+			made[keyOf(quota.Rule(q))] = true
+		default:
+			p.Change.Delete = append(p.Change.Delete, q)
+		}
+	}
+	for _, q := range source.Quotas {
+		p.planQuota(metadata.Quota(q), made[keyOf(q)])
+	}
+}
+
+func (p *accessPlanner) planQuota(q metadata.Quota, made bool) {
+	skip := func(why string) {
+		p.Skipped = append(p.Skipped, fmt.Sprintf("The quota %.100s of %.200s is not copied: %s.",
+			q.Key, quota.Describe(quota.Parts(q.Entity)), why))
+	}
+	now, exists := p.here.Quotas.Get(q)
+	switch err := quota.Check(quota.Rule(q)); {
+	case err != nil:
+		skip(err.Error())
+		return
+	case !exists:
+		p.add(q, false)
+	case made:
+		p.Made = append(p.Made, q)
+		if now != q {
+			p.Change.Put = append(p.Change.Put, q)
+		}
+	case now != q:
+		skip(fmt.Sprintf("it was set to %.15g here, and is %.15g at the source", now.Value, q.Value))
+		return
+	}
+	p.Quotas++
+}

@@ -1,0 +1,151 @@
+package mirror
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// accessRig is a cluster with one mirror.
+type accessRig struct {
+	t      *testing.T
+	im     *metadata.Image
+	filter Filter
+}
+
+func newAccessRig(t *testing.T, local ...metadata.Record) *accessRig {
+	r := &accessRig{t: t, im: metadata.Empty()}
+	r.apply(metadata.AlterMirror{Name: "m", Head: &metadata.MirrorHead{}})
+	r.apply(metadata.AlterSecurity{Put: local})
+	return r
+}
+
+func (r *accessRig) apply(c metadata.Command) {
+	r.t.Helper()
+	var err error
+	if r.im, _, err = r.im.Apply(r.im.Index()+1, c); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *accessRig) mirror() *metadata.Mirror {
+	m, _ := metadata.MirrorsOf(r.im).Get("m")
+	return m
+}
+
+// round applies a plan, and checks the cluster's rules and that a second round has nothing to do.
+func (r *accessRig) round(source SourceAccess, want ...metadata.Record) AccessPlan {
+	r.t.Helper()
+	p := PlanAccess(source, r.filter, r.mirror(), r.im.Security())
+	if p.Differs {
+		c := r.mirror().Alter()
+		c.Head, c.With = &metadata.MirrorHead{Made: p.Made}, []metadata.Command{p.Change}
+		r.apply(c)
+	}
+	var got []metadata.Record
+	for b := range r.im.Security().ACLs.All() {
+		got = append(got, metadata.ACL(b))
+	}
+	for q := range r.im.Security().Quotas.All() {
+		got = append(got, q)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		r.t.Error(diff)
+	}
+	if again := PlanAccess(source, r.filter, r.mirror(), r.im.Security()); again.Differs {
+		r.t.Errorf("a second round changes %+v", again)
+	}
+	return p
+}
+
+func mayRead(user, topic string) metadata.ACL {
+	return metadata.ACL{
+		Type: acl.Topic, Name: topic, Pattern: acl.Literal, Principal: "User:" + user, Host: "*",
+		Operation: acl.Read, Permission: acl.Allow,
+	}
+}
+
+func rateOf(user string, bytes float64) metadata.Quota {
+	who := quota.Entity{User: quota.Name{Scope: quota.Exact, Name: user}}
+	return metadata.Quota{Entity: who, Key: "producer_byte_rate", Value: bytes}
+}
+
+func sourceWith(records ...metadata.Record) SourceAccess {
+	s := SourceAccess{ACLsKnown: true, QuotasKnown: true}
+	for _, r := range records {
+		switch r := r.(type) {
+		case metadata.ACL:
+			s.ACLs = append(s.ACLs, acl.Binding(r))
+		case metadata.Quota:
+			s.Quotas = append(s.Quotas, quota.Rule(r))
+		}
+	}
+	return s
+}
+
+func TestAMirrorRevokesOnlyWhatItMade(t *testing.T) {
+	ours, both, theirs := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
+	r := newAccessRig(t, ours, both, rateOf("a", 1), rateOf("b", 2))
+	p := r.round(sourceWith(both, theirs, theirs, rateOf("a", 5), rateOf("b", 2), rateOf("c", 3)),
+		ours, both, theirs, rateOf("a", 1), rateOf("b", 2), rateOf("c", 3))
+	if p.ACLs != 2 || p.Quotas != 2 || len(p.Skipped) != 1 || !strings.Contains(p.Skipped[0], "set to 1 here") {
+		t.Errorf("%+v", p)
+	}
+	r.round(sourceWith(theirs, rateOf("c", 4)), ours, both, theirs, rateOf("a", 1), rateOf("b", 2), rateOf("c", 4))
+	r.round(sourceWith(), ours, both, rateOf("a", 1), rateOf("b", 2))
+}
+
+func TestWhatTheSourceDoesNotRevealStays(t *testing.T) {
+	r := newAccessRig(t)
+	r.round(sourceWith(mayRead("a", "t"), rateOf("a", 1)), mayRead("a", "t"), rateOf("a", 1))
+	r.round(SourceAccess{}, mayRead("a", "t"), rateOf("a", 1))
+	r.round(sourceWith())
+}
+
+func TestLocalChangesOfCopiedRules(t *testing.T) {
+	r, source := newAccessRig(t), sourceWith(mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
+	r.round(source, mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
+	r.apply(metadata.AlterSecurity{
+		Delete: []metadata.Record{mayRead("a", "t"), rateOf("b", 1)}, Put: []metadata.Record{rateOf("a", 9)},
+	})
+	r.round(source, mayRead("a", "t"), rateOf("a", 9), rateOf("b", 1))
+	r.round(sourceWith(), rateOf("a", 9))
+}
+
+func TestACLsOfAMovedTopicStay(t *testing.T) {
+	r := newAccessRig(t)
+	r.round(sourceWith(mayRead("a", "moved"), mayRead("a", "t")), mayRead("a", "moved"), mayRead("a", "t"))
+	c := r.mirror().Alter()
+	c.Put = []metadata.MirrorTopic{{Name: "moved", State: metadata.MirrorStopped}, {Name: "t"}}
+	r.apply(c)
+	r.round(sourceWith(mayRead("late", "moved")), mayRead("a", "moved"))
+}
+
+func TestFilteredAndInvalidRulesAreNotCopied(t *testing.T) {
+	foreign := mayRead("a", "shop")
+	foreign.Type = 99
+	r, source := newAccessRig(t), sourceWith(mayRead("a", "other"), mayRead("a", "shop"), foreign, rateOf("a", -1))
+	r.round(source, mayRead("a", "other"), mayRead("a", "shop"))
+	r.filter, _ = NewFilter("shop")
+	if p := r.round(source, mayRead("a", "shop")); len(p.Skipped) != 2 {
+		t.Errorf("%q", p.Skipped)
+	}
+}
+
+func TestUsersToCreate(t *testing.T) {
+	r := newAccessRig(t, metadata.CredentialKey("here", scram.SHA256))
+	source := sourceWith(mayRead("plain", "t"), mayRead("*", "t"), mayRead("CN=app", "t"), mayRead("ANONYMOUS", "t"),
+		mayRead("here", "t"))
+	source.Users = []string{"scram", "here"}
+	got := PlanAccess(source, Filter{}, r.mirror(), r.im.Security()).Users
+	if !slices.Equal(got, []string{"plain", "scram"}) {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,231 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+	"github.com/karstlog/karst/security/quota"
+)
+
+const (
+	// maxMade bounds the list that each change of a mirror's head carries through the metadata log.
+	maxMade = 100_000
+	// maxPlans is how often a round plans again after somebody else has changed the mirror or a rule.
+	maxPlans = 10
+)
+
+// CopyAccess brings the ACLs and quotas up to date once. The caller has checked the source's id.
+func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
+	if err := c.accessTurn.take(ctx); err != nil {
+		return err
+	}
+	defer c.accessTurn.release()
+	m, _, err := c.mirror()
+	if m == nil || !m.State.Fetches() {
+		return err
+	}
+	r := readAccess(ctx, source, m.Settings)
+	for range maxPlans {
+		if err = c.applyAccess(ctx, r); !controller.IsConflict(err) {
+			break
+		}
+	}
+	if err = cmp.Or(err, r.err); err != nil {
+		report := *c.access.Load()
+		report.Skipped = []private.MirrorNote{notef("ACLs and quotas may be out of date: %s.", err)}
+		c.access.Store(&report)
+	}
+	return err
+}
+
+func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
+	m, settings, err := c.mirror()
+	if m == nil || !m.State.Fetches() {
+		return err
+	}
+	plan := mirror.PlanAccess(r.SourceAccess, settings.ACLs, m, c.o.Image().Security())
+	if len(plan.Made) > maxMade {
+		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; narrow acls.include", maxMade)
+	}
+	if plan.Differs {
+		cmd, head := m.Alter(), m.MirrorHead
+		cmd.Head, head.Made = &head, plan.Made
+		if len(plan.Change.Put)+len(plan.Change.Delete) > 0 {
+			cmd.With = []metadata.Command{plan.Change}
+		}
+		err := c.o.Propose(ctx, cmd)
+		if !controller.IsConflict(err) { // a change that timed out may still commit
+			c.record(plan.Change, err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if r.err == nil {
+		c.access.Store(new(c.accessReport(r, plan)))
+	}
+	return nil
+}
+
+// record writes changes to the audit log, with the mirror as the one who made them.
+func (c *Copier) record(change metadata.AlterSecurity, err error) {
+	for i, r := range slices.Concat(change.Delete, change.Put) {
+		deleted := i < len(change.Delete)
+		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name}
+		switch r := r.(type) {
+		case metadata.ACL:
+			e.Request, e.ResourceType, e.Resource = "CreateAcls", r.Type.String(), r.Name
+			if e.Detail = acl.Binding(r).String(); deleted {
+				e.Request = "DeleteAcls"
+			}
+		case metadata.Quota:
+			e.Request, e.ResourceType, e.Resource = "AlterClientQuotas", acl.Cluster.String(), acl.ClusterName
+			who := quota.Describe(quota.Parts(r.Entity))
+			if e.Detail = fmt.Sprintf("%s: set %s=%.15g", who, r.Key, r.Value); deleted {
+				e.Detail = who + ": remove " + r.Key
+			}
+		}
+		if err != nil {
+			e.Detail += "; error: " + err.Error()
+		}
+		c.o.Audit.Log(e)
+	}
+}
+
+func (s *Service) accessReport(r accessRead, plan mirror.AccessPlan) private.MirrorExtras {
+	e := private.MirrorExtras{
+		ACLs: plan.ACLs, Quotas: plan.Quotas, UsersToCreate: slices.DeleteFunc(plan.Users, s.o.HasUser),
+		MissingRights: r.missing,
+	}
+	if plan.ACLs > 0 && !s.o.Authorizer {
+		e.Skipped = append(e.Skipped, notef("The source's ACLs are stored but not enforced, because this cluster "+
+			"has no authorizer; set authorizer.class.name before clients move."))
+	}
+	for _, text := range slices.Concat(r.skipped, plan.Skipped) {
+		e.Skipped = append(e.Skipped, notef("%s", text))
+	}
+	return e
+}
+
+// accessRead is what the source has revealed.
+type accessRead struct {
+	mirror.SourceAccess
+	missing []private.MirrorNote
+	skipped []string
+	err     error // the first failure that is no refusal
+}
+
+func readAccess(ctx context.Context, source *kgo.Client, settings map[string]string) (r accessRead) {
+	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
+	if err == nil {
+		err = kerr.ErrorForCode(versions.ErrorCode)
+	}
+	if !r.check("versions", "", err) {
+		return r
+	}
+	has := func(key kmsg.Key) bool {
+		return slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+			return k.ApiKey == key.Int16()
+		})
+	}
+	// A source that is asked for nothing logs no refusals.
+	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has(kmsg.DescribeACLs) {
+		r.ACLsKnown = r.check("ACLs", "Describe", r.readACLs(ctx, source))
+	}
+	if has(kmsg.DescribeClientQuotas) {
+		r.QuotasKnown = r.check("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
+	} else {
+		r.skipped = append(r.skipped, "Quotas are not copied, because the source cannot list them.")
+	}
+	if has(kmsg.DescribeUserSCRAMCredentials) {
+		r.check("users", "Describe", r.readUsers(ctx, source))
+	}
+	return r
+}
+
+// check files the error of one request, and reports whether there was none.
+func (r *accessRead) check(what, right string, err error) bool {
+	switch {
+	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
+	case errors.Is(err, kerr.ClusterAuthorizationFailed):
+		r.missing = append(r.missing, notef("The source's %s cannot be read: grant %s on the cluster there.", what, right))
+	case r.err == nil:
+		r.err = fmt.Errorf("read the source's %s: %w", what, err)
+	}
+	return err == nil
+}
+
+func (r *accessRead) readACLs(ctx context.Context, source *kgo.Client) error {
+	resp, err := (&kmsg.DescribeACLsRequest{
+		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+	}).RequestWith(ctx, source)
+	if err != nil {
+		return err
+	}
+	if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	for _, res := range resp.Resources {
+		for _, a := range res.ACLs {
+			r.ACLs = append(r.ACLs, acl.Binding{
+				Type: acl.ResourceType(res.ResourceType), Name: res.ResourceName,
+				Pattern: acl.PatternType(res.ResourcePatternType), Principal: a.Principal, Host: a.Host,
+				Operation: acl.Operation(a.Operation), Permission: acl.Permission(a.PermissionType),
+			})
+		}
+	}
+	return nil
+}
+
+func (r *accessRead) readQuotas(ctx context.Context, source *kgo.Client) error {
+	resp, err := kmsg.NewPtrDescribeClientQuotasRequest().RequestWith(ctx, source)
+	if err != nil {
+		return err
+	}
+	if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	for _, e := range resp.Entries {
+		var parts []quota.Part
+		for _, p := range e.Entity {
+			parts = append(parts, quota.Part{Type: p.Type, Name: p.Name})
+		}
+		entity, err := quota.NewEntity(parts)
+		if err != nil {
+			r.skipped = append(r.skipped, fmt.Sprintf("The quotas of %.200s are not copied: %s.", quota.Describe(parts), err))
+			continue
+		}
+		for _, v := range e.Values {
+			r.Quotas = append(r.Quotas, quota.Rule{Entity: entity, Key: v.Key, Value: v.Value})
+		}
+	}
+	return nil
+}
+
+func (r *accessRead) readUsers(ctx context.Context, source *kgo.Client) error {
+	resp, err := kmsg.NewPtrDescribeUserSCRAMCredentialsRequest().RequestWith(ctx, source)
+	if err != nil {
+		return err
+	}
+	if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	for _, u := range resp.Results {
+		r.Users = append(r.Users, u.User)
+	}
+	return nil
+}

@@ -1,0 +1,239 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	// A round repeats a failed write for a moment, since the first one has to create the local topic.
+	writeTries = 10
+	writePause = 100 * time.Millisecond
+	// maxCallBytes splits what one coordinator gets, far below the size of a frame.
+	maxCallBytes = 1 << 20
+)
+
+// CopyGroups copies the offsets of all groups once.
+func (c *Copier) CopyGroups(ctx context.Context, source *kgo.Client) error {
+	_, err := c.copyGroups(ctx, source, nil)
+	return err
+}
+
+// Finish is the last copy before a cut-over of some topics, whose records must all have arrived.
+// Unless it returns nothing, the cut-over has to wait and call it again.
+func (c *Copier) Finish(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
+	if len(topics) == 0 {
+		return nil, c.CopyAccess(ctx, source)
+	}
+	if err := checkCoordinators(ctx, source); err != nil {
+		return nil, err
+	}
+	// The offsets are read after the members have gone, so that they include the last commits.
+	if waiting, err := c.Active(ctx, source, topics); len(waiting) > 0 || err != nil {
+		return waiting, err
+	}
+	if waiting, err := c.copyGroups(ctx, source, topics); len(waiting) > 0 || err != nil {
+		return limited(waiting), err
+	}
+	return nil, c.CopyAccess(ctx, source)
+}
+
+// copyGroups is one round for the topics of a cut-over, or for all if last is nil. It names the
+// groups that a cut-over has to wait for.
+func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, last []string,
+) (waiting []private.MirrorNote, _ error) {
+	if err := c.groupsTurn.take(ctx); err != nil {
+		return nil, err
+	}
+	defer c.groupsTurn.release()
+	m, settings, err := c.mirror()
+	if m == nil {
+		return nil, err
+	}
+	q := groupQuery{filter: settings.Groups, topics: setOf(last), known: c.seen, stable: last != nil}
+	for t := range m.Topics() {
+		if last == nil && t.State.Fetches() {
+			q.topics[t.Name] = true
+		}
+	}
+	if len(q.topics) == 0 {
+		return nil, nil
+	}
+	r := readGroups(ctx, source, q)
+	report := r.report()
+	var due []*sourceGroup
+	for _, g := range r.groups {
+		if g.err != nil {
+			waiting = append(waiting, g.failure())
+			continue
+		}
+		// A reader that assigns itself partitions is no member. Only its commits show it.
+		if c.remember(g, q.topics) {
+			waiting = append(waiting, groupNotef(g.id, "has just committed offsets at the source"))
+		}
+		if len(g.offsets) > 0 {
+			due = append(due, g)
+		}
+	}
+	for i, result := range c.write(ctx, m.Version, due) {
+		note := groupNotef(due[i].id, "%s", result.Reason)
+		if result.Outcome == wire.PbGroupCopied_DONE {
+			c.settle(due[i])
+		} else {
+			waiting = append(waiting, note)
+		}
+		if result.Reason != "" {
+			report.Skipped = append(report.Skipped, note)
+		}
+	}
+	if last == nil {
+		maps.DeleteFunc(c.seen, func(id string, _ *sourceGroup) bool { return !q.filter.Match(id) })
+	}
+	if last == nil || len(waiting) == 0 && r.err == nil {
+		c.groups.Store(&report)
+	}
+	return waiting, r.err
+}
+
+// remember marks the offsets that have changed since they were last written, and reports whether
+// any differs from the last read. What it knows of other topics stays.
+func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
+	kept := *g
+	kept.offsets = nil
+	if old := c.seen[g.id]; old != nil {
+		kept.offsets = old.offsets
+	}
+	for tp, o := range g.offsets {
+		old, ok := kept.offsets[tp]
+		if moved = moved || !ok || old.Position != o.Position; ok {
+			g.offsets[tp] = old.Next(o.Position)
+		}
+	}
+	all := maps.Clone(g.offsets)
+	for tp, o := range kept.offsets {
+		if !topics[tp.Topic] {
+			all[tp] = o
+		}
+	}
+	kept.offsets, c.seen[g.id] = all, &kept
+	if len(all) == 0 {
+		delete(c.seen, g.id)
+	}
+	return moved
+}
+
+// settle notes that the coordinator has decided on a group's offsets.
+func (c *Copier) settle(g *sourceGroup) {
+	for tp, o := range g.offsets {
+		o.Changed = false
+		c.seen[g.id].offsets[tp] = o
+	}
+}
+
+// write gives each group to its coordinator, and returns the results in order.
+func (c *Copier) write(ctx context.Context, version uint64, groups []*sourceGroup) []*wire.PbGroupCopied {
+	results := make([]*wire.PbGroupCopied, len(groups))
+	for try := 1; ; try++ {
+		open := map[metadata.BrokerID][]int{}
+		for i, g := range groups {
+			if results[i].GetOutcome() == wire.PbGroupCopied_RETRY {
+				to := c.coordinatorOf(g.id)
+				open[to] = append(open[to], i)
+			}
+		}
+		var calls sync.WaitGroup
+		for to, at := range open {
+			calls.Go(func() {
+				asked := make([]*sourceGroup, len(at))
+				for j, i := range at {
+					asked[j] = groups[i]
+				}
+				for j, result := range c.writeTo(ctx, to, version, asked) {
+					results[at[j]] = result
+				}
+			})
+		}
+		calls.Wait()
+		if try == writeTries || !slices.ContainsFunc(results, func(r *wire.PbGroupCopied) bool {
+			return r.Outcome == wire.PbGroupCopied_RETRY
+		}) {
+			return results
+		}
+		select {
+		case <-time.After(writePause):
+		case <-ctx.Done():
+			return results
+		}
+	}
+}
+
+func (c *Copier) coordinatorOf(id string) metadata.BrokerID {
+	t, ok := c.o.Image().Topic(metadata.OffsetsTopic)
+	if !ok {
+		c.o.EnsureTopic()
+		return metadata.NoBroker
+	}
+	return t.Partitions[group.PartitionFor(id, int32(len(t.Partitions)))].Leader
+}
+
+// writeTo returns a result for each group.
+func (c *Copier) writeTo(ctx context.Context, to metadata.BrokerID, version uint64, groups []*sourceGroup,
+) (results []*wire.PbGroupCopied) {
+	for len(results) < len(groups) {
+		q, size := &wire.PbCopyOffsets{Mirror: c.name, Version: version}, 0
+		for next := len(results); next < len(groups) && size < maxCallBytes; next++ {
+			g, bytes := groups[next].toProto()
+			q.Groups, size = append(q.Groups, g), size+bytes
+		}
+		a, err := c.call(ctx, to, q)
+		if err != nil || len(a.Groups) != len(q.Groups) {
+			failed := retry(cmp.Or(err, errors.New("its coordinator did not answer for it")))
+			a = &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{failed}, len(q.Groups))}
+		}
+		results = append(results, a.Groups...)
+	}
+	return results
+}
+
+func (c *Copier) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCopyOffsets) (*wire.PbOffsetsCopied, error) {
+	switch {
+	case to == c.o.ID:
+		return c.commit(ctx, q), nil
+	case to == metadata.NoBroker || c.o.Link == nil:
+		return nil, errors.New("it has no coordinator here")
+	}
+	a, err := wire.CopyOffsets.Call(ctx, c.o.Link, to, q)
+	if err != nil {
+		return nil, fmt.Errorf("broker %d: %w", to, err)
+	}
+	return a, nil
+}
+
+// toProto also returns about how large the message is.
+func (g *sourceGroup) toProto() (_ *wire.PbSourceGroup, bytes int) {
+	out := &wire.PbSourceGroup{Id: []byte(g.id), Share: g.kind == "share"}
+	for _, tp := range slices.SortedFunc(maps.Keys(g.offsets), func(a, b group.TopicPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	}) {
+		o := g.offsets[tp]
+		out.Offsets = append(out.Offsets, &wire.PbSourceOffset{
+			Topic: tp.Topic, Partition: tp.Partition, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch,
+			Metadata: []byte(o.Metadata), Changed: o.Changed,
+		})
+		bytes += len(tp.Topic) + len(o.Metadata) + 32
+	}
+	return out, bytes + len(g.id)
+}

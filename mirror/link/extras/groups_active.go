@@ -1,0 +1,153 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Active names the groups that keep a cut-over of some topics waiting: those with members at the
+// source that read one of the topics or have offsets in it, and those that cannot be read. Groups
+// that the filters leave out do not count.
+func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
+	m, settings, err := c.mirror()
+	if m == nil {
+		return nil, err
+	}
+	q := groupQuery{filter: settings.Groups, topics: setOf(topics)}
+	r := readGroups(ctx, source, q)
+	if r.err != nil {
+		return nil, r.err
+	}
+	var waiting []private.MirrorNote
+	// A user who sees some groups was given those. One who sees none would lose all offsets unawares.
+	if r.hidden && len(r.groups) == 0 {
+		waiting = append(waiting, hiddenGroups())
+	}
+	var open []*sourceGroup
+	for _, g := range r.groups {
+		if g.err != nil {
+			waiting = append(waiting, g.failure())
+		} else if g.state != "Empty" && g.state != "Dead" {
+			open = append(open, g)
+		}
+	}
+	members, err := describeMembers(ctx, source, open)
+	if err != nil {
+		return nil, fmt.Errorf("describe the groups at the source: %w", cause(err))
+	}
+	for _, g := range open {
+		if n, ok := members[g.id].reads(g, q.topics); ok {
+			waiting = append(waiting, n)
+		}
+	}
+	return limited(waiting), nil
+}
+
+// membership is how many members a group has, and the topics that they ask for.
+type membership struct {
+	count  int
+	topics []string
+}
+
+type memberships map[string]membership // by group
+
+func (m membership) reads(g *sourceGroup, topics map[string]bool) (private.MirrorNote, bool) {
+	read := slices.DeleteFunc(slices.Clone(m.topics), func(t string) bool { return !topics[t] })
+	for tp := range g.offsets { // during a rebalance, members show no topics
+		read = append(read, tp.Topic)
+	}
+	if m.count == 0 || len(read) == 0 {
+		return private.MirrorNote{}, false
+	}
+	n := groupNotef(g.id, "reads %s and still has members at the source (%d)", slices.Min(read), m.count)
+	n.Topic = slices.Min(read)
+	return n, true
+}
+
+// describeMembers uses the request of each type, since DescribeGroups shows only classic groups.
+// A group that has changed its type since the list is an error, and the next list has it right.
+func describeMembers(ctx context.Context, source *kgo.Client, groups []*sourceGroup) (memberships, error) {
+	byKind, found := map[string][]*sourceGroup{}, memberships{}
+	for _, g := range groups {
+		byKind[g.kind] = append(byKind[g.kind], g)
+	}
+	for kind, groups := range byKind {
+		// A group of a type that is not known here fails as a classic one.
+		describe := describeClassic
+		switch kind {
+		case "consumer":
+			describe = describeConsumer
+		case "share":
+			describe = describeShare
+		case "streams":
+			describe = describeStreams
+		}
+		if err := describe(ctx, source, groups, found); err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+func describeClassic(ctx context.Context, source *kgo.Client, groups []*sourceGroup, found memberships) error {
+	described, err := kadm.NewClient(source).DescribeGroups(ctx, idsOf(groups)...)
+	for id, d := range described {
+		found[id], err = membership{len(d.Members), d.JoinTopics()}, cmp.Or(err, d.Err)
+	}
+	return err
+}
+
+func describeConsumer(ctx context.Context, source *kgo.Client, groups []*sourceGroup, found memberships) error {
+	described, err := kadm.NewClient(source).DescribeConsumerGroups(ctx, idsOf(groups)...)
+	for id, d := range described {
+		topics := d.AssignedPartitions().Topics() // of a subscription by pattern
+		for _, m := range d.Members {
+			topics = append(topics, m.SubscribedTopics...)
+		}
+		found[id], err = membership{len(d.Members), topics}, cmp.Or(err, d.Err)
+	}
+	return err
+}
+
+func describeShare(ctx context.Context, source *kgo.Client, groups []*sourceGroup, found memberships) error {
+	described, err := kadm.NewClient(source).DescribeShareGroups(ctx, idsOf(groups)...)
+	for id, d := range described {
+		var topics []string
+		for _, m := range d.Members {
+			topics = append(topics, m.SubscribedTopicNames...)
+		}
+		found[id], err = membership{len(d.Members), topics}, cmp.Or(err, d.Err)
+	}
+	return err
+}
+
+func describeStreams(ctx context.Context, source *kgo.Client, groups []*sourceGroup, found memberships) error {
+	for _, g := range groups { // franz-go does not route this request
+		req := &kmsg.StreamsGroupDescribeRequest{Groups: []string{g.id}}
+		resp, err := req.RequestWith(ctx, source.Broker(int(g.broker)))
+		if err != nil || len(resp.Groups) == 0 {
+			return cmp.Or(err, errNoAnswer)
+		}
+		d := resp.Groups[0]
+		if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
+			return err
+		}
+		m := membership{count: len(d.Members)}
+		if d.Topology != nil {
+			for _, s := range d.Topology.Subtopologies {
+				m.topics = append(m.topics, s.SourceTopics...)
+			}
+		}
+		found[g.id] = m
+	}
+	return nil
+}

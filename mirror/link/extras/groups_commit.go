@@ -1,0 +1,277 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol"
+)
+
+// This file is the coordinator's side. It compares the source's offsets with its groups, asks the
+// leaders for their high watermarks, and commits. It judges by its own image whether a topic is
+// still being copied, so a call that arrives after a cut-over writes nothing.
+
+// maxCommits is how many groups wait for their writes at a time.
+const maxCommits = 64
+
+// API is the row for the cluster port.
+func (s *Service) API() protocol.API {
+	return wire.CopyOffsets.Route(func(c *protocol.Call, q *wire.PbCopyOffsets) {
+		wire.CopyOffsets.Reply(c, s.commit(c.Ctx(), q))
+	})
+}
+
+// groupCopy is one group of a call.
+type groupCopy struct {
+	id     string
+	share  bool
+	due    []offsetCopy // those that may have to be written
+	remark string       // about an offset that differs from the source's and stays
+	err    error
+}
+
+type offsetCopy struct {
+	group.TopicPartition
+	source mirror.SourceOffset
+	local  mirror.LocalOffset
+}
+
+// errInUse is no failure: the group has moved here.
+var errInUse = errors.New("has members here, so its offsets are not copied")
+
+func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
+	if m, ok := metadata.MirrorsOf(s.o.Image()).Get(q.Mirror); !ok || m.Version < q.Version {
+		behind := retry(errors.New("its coordinator does not have the mirror's last change"))
+		return &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{behind}, len(q.Groups))}
+	}
+	copies := make([]*groupCopy, len(q.Groups))
+	for i, g := range q.Groups {
+		copies[i] = s.compare(ctx, q.Mirror, g)
+	}
+	logs := s.measure(ctx, copies)
+	a := &wire.PbOffsetsCopied{Groups: make([]*wire.PbGroupCopied, len(copies))}
+	var writes sync.WaitGroup
+	slots := make(turn, maxCommits)
+	for i, g := range copies {
+		if g.err != nil || len(g.due) == 0 {
+			a.Groups[i] = g.result()
+			continue
+		}
+		slots <- struct{}{}
+		writes.Go(func() {
+			defer slots.release()
+			g.err = s.store(ctx, q.Mirror, g, logs)
+			a.Groups[i] = g.result()
+		})
+	}
+	writes.Wait()
+	return a
+}
+
+// target returns the local topic of an offset, or nil if the offset is not to be copied. A failed
+// partition no longer has the source's records, so the source's offsets mean nothing in it.
+func target(im *metadata.Image, name string, tp group.TopicPartition) *metadata.Topic {
+	t, ok := im.Topic(tp.Topic)
+	if !ok || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
+		return nil
+	}
+	m, mt, ok := metadata.MirrorsOf(im).Of(t)
+	if !ok || m.Name != name || !mt.State.Fetches() {
+		return nil
+	}
+	if mt.Partition(tp.Partition).Cause != 0 {
+		return nil
+	}
+	return t
+}
+
+func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
+	g, im := &groupCopy{id: string(source.Id), share: source.Share}, s.o.Image()
+	var local map[group.TopicPartition]mirror.LocalOffset
+	if local, g.err = s.localOffsets(ctx, im, g); g.err != nil {
+		return g
+	}
+	for _, o := range source.Offsets {
+		c := offsetCopy{TopicPartition: group.TopicPartition{Topic: o.Topic, Partition: o.Partition}}
+		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
+		c.source.Changed, c.local = o.Changed, local[c.TopicPartition]
+		switch {
+		case target(im, name, c.TopicPartition) == nil:
+		case mirror.MayWrite(c.source, c.local):
+			g.due = append(g.due, c)
+		case c.local.Offset > c.source.Offset && g.remark == "":
+			g.remark = fmt.Sprintf("has read further here and stays at offset %d of %s-%d; the source has %d",
+				c.local.Offset, c.Topic, c.Partition, c.source.Offset)
+		}
+	}
+	return g
+}
+
+var errOtherType = errors.New("a share group and another kind of group have this name")
+
+func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *groupCopy,
+) (map[group.TopicPartition]mirror.LocalOffset, error) {
+	var offsets []group.CommittedOffset
+	var shared []share.Position
+	var refusal error
+	err := s.o.Groups.View(g.id, func(local *group.Group) {
+		switch {
+		case local.State() != group.Dead && (local.Type() == group.Share) != g.share:
+			refusal = errOtherType
+		case local.Members() > 0:
+			refusal = errInUse
+		}
+		offsets, shared = local.Offsets(), coordinator.SharePartitions(local)
+	})
+	if err = cmp.Or(err, refusal); err != nil {
+		return nil, err
+	}
+	found := map[group.TopicPartition]mirror.LocalOffset{}
+	for _, o := range offsets {
+		t, _ := im.Topic(o.Topic)
+		at := s.o.Groups.Resume(o.Partition, &o.Offset)
+		found[o.TopicPartition] = mirror.LocalOffset{
+			Position: mirror.Position{Offset: at, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
+			Exists:   coordinator.Current(t, &o.Offset), Copied: o.Copied,
+			Aging: s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2,
+		}
+	}
+	if len(shared) == 0 {
+		return found, nil
+	}
+	starts, err := s.o.Groups.ShareLags(ctx, g.id, shared)
+	for _, l := range starts {
+		found[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = mirror.LocalOffset{
+			Position: mirror.Position{Offset: l.Offset, LeaderEpoch: -1}, Exists: true,
+		}
+	}
+	return found, err
+}
+
+type ranges map[group.TopicPartition]mirror.OffsetRange
+
+// measure asks the leaders about each partition once. It leaves out those that did not answer.
+func (s *Service) measure(ctx context.Context, copies []*groupCopy) ranges {
+	var asked []coordinator.Lag
+	seen := map[group.TopicPartition]bool{}
+	for _, g := range copies {
+		for _, c := range g.due {
+			if !seen[c.TopicPartition] { // at a place beyond the end, the leader reads no record
+				at := coordinator.Place{Topic: c.Topic, Partition: c.Partition, Offset: math.MaxInt64}
+				asked, seen[c.TopicPartition] = append(asked, coordinator.Lag{Place: at}), true
+			}
+		}
+	}
+	s.o.Groups.MeasureAll(ctx, asked)
+	logs := ranges{}
+	for _, l := range asked {
+		if l.Known && l.Start != nil {
+			tp := group.TopicPartition{Topic: l.Topic, Partition: l.Partition}
+			logs[tp] = mirror.OffsetRange{Start: *l.Start, HighWatermark: l.End}
+		}
+	}
+	return logs
+}
+
+// store writes the offsets whose partitions have answered, and fails if one has not.
+func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
+	im := s.o.Image()
+	var offsets []group.CommitOffset
+	for _, c := range g.due {
+		t := target(im, name, c.TopicPartition)
+		if t == nil {
+			continue
+		}
+		log, known := logs[c.TopicPartition]
+		if !known {
+			missing = fmt.Errorf("the leader of %s-%d did not answer", c.Topic, c.Partition)
+			continue
+		}
+		log.LeaderEpoch = int32(t.Partitions[c.Partition].LeaderEpoch)
+		if p, write := mirror.DecideOffset(c.source, c.local, log); write {
+			offsets = append(offsets, group.CommitOffset{
+				Topic: c.Topic, TopicID: t.ID, Partition: c.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch,
+				Metadata: p.Metadata, Copied: true,
+			})
+		}
+	}
+	switch {
+	case len(offsets) == 0:
+		return missing
+	case g.share:
+		return cmp.Or(s.resetShare(ctx, g.id, offsets), missing)
+	}
+	return cmp.Or(s.commitOffsets(ctx, g.id, offsets), missing)
+}
+
+// commitOffsets commits as a tool does, which the group refuses once it has a member.
+func (s *Service) commitOffsets(ctx context.Context, id string, offsets []group.CommitOffset) error {
+	done := make(chan error, 1)
+	s.o.Groups.Call(id, &group.Commit{Generation: -1, Retention: -1, Offsets: offsets}, func(a group.Answer, err error) {
+		if answer, ok := a.(*group.CommitAnswer); ok && err == nil {
+			err = cmp.Or(answer.Errs...)
+		}
+		done <- err
+	})
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *Service) resetShare(ctx context.Context, id string, offsets []group.CommitOffset) error {
+	if !s.o.Image().Security().InUse(metadata.ShareGroups) {
+		if err := s.o.Propose(ctx, metadata.UseFeature{Feature: metadata.ShareGroups}); err != nil {
+			return err
+		}
+	}
+	var positions []share.Position
+	for _, o := range offsets {
+		at := share.TopicPartition{Topic: o.TopicID, Partition: o.Partition}
+		positions = append(positions, share.Position{Name: o.Topic, TopicPartition: at, Offset: o.Offset})
+	}
+	return s.o.Share.Reset(ctx, id, positions)
+}
+
+// result has a reason that goes on after the group's name.
+func (g *groupCopy) result() *wire.PbGroupCopied {
+	is := func(errs ...error) bool {
+		return slices.ContainsFunc(errs, func(err error) bool { return errors.Is(g.err, err) })
+	}
+	switch {
+	case g.err == nil:
+		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: g.remark}
+	case is(errInUse, group.ErrUnknownMember, group.ErrNonEmpty):
+		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: errInUse.Error()}
+	case is(group.ErrMetadataTooLarge):
+		return refused("raise offset.metadata.max.bytes", g.err)
+	case is(errOtherType, group.ErrNotFound):
+		return refused("delete it here", g.err)
+	case is(group.ErrInvalidGroupID):
+		return refused("rename it", g.err)
+	}
+	return retry(g.err)
+}
+
+func refused(advice string, err error) *wire.PbGroupCopied {
+	reason := fmt.Sprintf("is not copied: %s; %s, or add it to groups.exclude", err, advice)
+	return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: strings.ToValidUTF8(reason, "?")}
+}
+
+func retry(err error) *wire.PbGroupCopied {
+	return &wire.PbGroupCopied{Reason: strings.ToValidUTF8("is not copied yet: "+err.Error(), "?")}
+}

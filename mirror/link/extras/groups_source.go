@@ -1,0 +1,231 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// probeGroup is a group that nobody has. A right on it is a right on all groups.
+const probeGroup = "karst-mirror-probe"
+
+// sourceGroup is one group at the source.
+type sourceGroup struct {
+	id      string
+	kind    string // "classic", "consumer", "share" or "streams"
+	state   string // "": the source did not list one
+	broker  int32  // that listed it
+	offsets map[group.TopicPartition]mirror.SourceOffset
+	err     error // why the offsets could not be read
+}
+
+type groupQuery struct {
+	filter mirror.Filter
+	topics map[string]bool
+	// known are asked for even if no broker lists them, as happens while their coordinator moves.
+	known map[string]*sourceGroup
+	// stable fails for offsets that an open transaction is about to replace.
+	stable bool
+}
+
+// groupsRead is what could be read. A group that fails holds up no other.
+type groupsRead struct {
+	groups []*sourceGroup // by id
+	hidden bool           // the source may have groups that it does not list
+	err    error          // some groups may be missing
+}
+
+func readGroups(ctx context.Context, source *kgo.Client, q groupQuery) (r groupsRead) {
+	var listed map[string]*sourceGroup
+	listed, r.err = listGroups(ctx, source)
+	for id, old := range q.known {
+		if listed[id] == nil {
+			listed[id] = &sourceGroup{id: id, kind: old.kind, broker: old.broker}
+		}
+	}
+	var shared, others []*sourceGroup
+	for _, id := range slices.Sorted(maps.Keys(listed)) {
+		g := listed[id]
+		if !q.filter.Match(id) {
+			continue
+		}
+		r.groups, g.offsets = append(r.groups, g), map[group.TopicPartition]mirror.SourceOffset{}
+		if g.kind == "share" {
+			shared = append(shared, g)
+		} else {
+			others = append(others, g)
+		}
+	}
+	q.fetchOffsets(ctx, source, others)
+	q.fetchStarts(ctx, source, shared)
+	if r.err == nil && q.filter.Match(probeGroup) {
+		r.hidden, r.err = hidesGroups(ctx, source)
+	}
+	return r
+}
+
+func listGroups(ctx context.Context, source *kgo.Client) (listed map[string]*sourceGroup, failure error) {
+	listed = map[string]*sourceGroup{}
+	for _, shard := range source.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
+		resp, ok := shard.Resp.(*kmsg.ListGroupsResponse)
+		err := shard.Err
+		if ok {
+			err = cmp.Or(err, kerr.ErrorForCode(resp.ErrorCode))
+			for _, g := range resp.Groups {
+				kind := strings.ToLower(cmp.Or(g.GroupType, "classic"))
+				listed[g.Group] = &sourceGroup{id: g.Group, kind: kind, state: g.GroupState, broker: shard.Meta.NodeID}
+			}
+		}
+		// Early releases list groups only for a user who may describe the cluster; see hidesGroups.
+		if err != nil && failure == nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+			failure = fmt.Errorf("list the groups at the source: %w", err)
+		}
+	}
+	return listed, failure
+}
+
+// hidesGroups asks whether the user may describe every group, because a broker leaves the others
+// out of its list without a word. Any broker checks the right before it looks for the coordinator.
+func hidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
+	err := errors.New("no broker is known")
+	for _, b := range source.DiscoveredBrokers() {
+		var resp *kmsg.DescribeGroupsResponse
+		if resp, err = (&kmsg.DescribeGroupsRequest{Groups: []string{probeGroup}}).RequestWith(ctx, b); err == nil {
+			return len(resp.Groups) > 0 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code, nil
+		}
+	}
+	return false, fmt.Errorf("check the right to describe groups at the source: %w", err)
+}
+
+// checkCoordinators fails while a partition of the source's offsets has no leader: no broker lists
+// its groups then. A user who may not describe that topic cannot tell.
+func checkCoordinators(ctx context.Context, source *kgo.Client) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(metadata.OffsetsTopic)}}
+	resp, err := req.RequestWith(ctx, source)
+	if err != nil {
+		return fmt.Errorf("look for the coordinators at the source: %w", err)
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.Leader < 0 {
+				return fmt.Errorf("%s-%d has no leader at the source, so its groups are unknown",
+					metadata.OffsetsTopic, p.Partition)
+			}
+		}
+	}
+	return nil
+}
+
+var errNoAnswer = errors.New("the source's answer does not mention it")
+
+func (q groupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups []*sourceGroup) {
+	if q.stable {
+		ctx = kadm.RequireStable(ctx)
+	}
+	fetched := kadm.NewClient(source).FetchManyOffsets(ctx, idsOf(groups)...)
+	for _, g := range groups {
+		f, ok := fetched[g.id]
+		if !ok {
+			f.Err = errNoAnswer
+		}
+		g.fail(f.Err)
+		f.Fetched.Each(func(o kadm.OffsetResponse) {
+			q.add(g, o.Topic, o.Partition, mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
+				o.Err)
+		})
+	}
+}
+
+// fetchStarts asks for one group at a time, since kadm drops a whole response over one refusal.
+func (q groupQuery) fetchStarts(ctx context.Context, source *kgo.Client, groups []*sourceGroup) {
+	for _, g := range groups {
+		described, err := kadm.NewClient(source).DescribeShareGroupOffsets(ctx, g.id)
+		g.fail(cmp.Or(cause(err), described[g.id].Err))
+		for _, partitions := range described[g.id].Offsets {
+			for _, o := range partitions {
+				q.add(g, o.Topic, o.Partition, mirror.Position{Offset: o.StartOffset, LeaderEpoch: -1}, o.Err)
+			}
+		}
+	}
+}
+
+// cause returns the first error of a request that went to several brokers.
+func cause(err error) error {
+	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shards.Errs) > 0 {
+		return shards.Errs[0].Err
+	}
+	return err
+}
+
+func (q groupQuery) add(g *sourceGroup, topic string, partition int32, p mirror.Position, err error) {
+	switch {
+	case !q.topics[topic]:
+	case err != nil:
+		g.fail(err)
+	case p.Offset >= 0:
+		g.offsets[group.TopicPartition{Topic: topic, Partition: partition}] = mirror.SourceOffset{Position: p}
+	}
+}
+
+// fail keeps the first error. A group that was deleted meanwhile simply has no offsets.
+func (g *sourceGroup) fail(err error) {
+	if g.err == nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		g.err = err
+	}
+}
+
+func (g *sourceGroup) denied() bool { return errors.Is(g.err, kerr.GroupAuthorizationFailed) }
+
+func (g *sourceGroup) failure() private.MirrorNote {
+	if g.denied() {
+		return groupNotef(g.id, "is not copied: grant Describe on it at the source, or add it to groups.exclude")
+	}
+	return groupNotef(g.id, "could not be read at the source: %s", g.err)
+}
+
+func idsOf(groups []*sourceGroup) (ids []string) {
+	for _, g := range groups {
+		ids = append(ids, g.id)
+	}
+	return ids
+}
+
+func (r groupsRead) report() (e private.MirrorExtras) {
+	if r.hidden {
+		e.MissingRights = append(e.MissingRights, hiddenGroups())
+	}
+	if r.err != nil {
+		e.Skipped = append(e.Skipped, notef("Some groups may be missing: %s.", r.err))
+	}
+	for _, g := range r.groups {
+		switch {
+		case g.denied():
+			e.MissingRights = append(e.MissingRights, g.failure())
+		case g.err != nil:
+			e.Skipped = append(e.Skipped, g.failure())
+		case len(g.offsets) > 0:
+			e.Groups++
+		}
+	}
+	return e
+}
+
+func hiddenGroups() private.MirrorNote {
+	return notef("Groups that the mirror's user may not describe are not copied: grant Describe on the group * " +
+		"at the source, name the groups in groups.include, or set groups.exclude=.* to copy none.")
+}

@@ -1,0 +1,26 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror/link/extras"
+)
+
+// newMirrorExtras builds this broker's part in copying offsets, ACLs and quotas. It needs the
+// groups.
+func newMirrorExtras(n *Node) *extras.Service {
+	c := n.o.Config
+	o := extras.Options{
+		ID: n.id, Image: n.quorum.Image, Wall: n.o.Wall,
+		Propose: func(ctx context.Context, cmd metadata.Command) error { return n.quorum.Propose(ctx, cmd) },
+		Groups:  n.groups, Share: n.share.Admin, Retention: c.Groups.Retention,
+		EnsureTopic: func() { broker.EnsureGroupTopic(n.cluster, c.Groups) },
+		Audit:       n.audit, Authorizer: c.Authorization.Enabled, HasUser: n.logins.HasUser,
+	}
+	if n.member != nil {
+		o.Link = n.member.Link()
+	}
+	return extras.New(o)
+}
