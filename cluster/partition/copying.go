@@ -13,7 +13,7 @@ import (
 //
 //  1. A leader copies only after each member of the ISR has matched its log. Until then the
 //     leader's log ends where it began, so what a member has beyond that diverges as usual.
-//  2. A replica outside the ISR and the ELR drops its uncommitted records before it follows.
+//  2. A replica outside the ISR and the ELR is told to drop its uncommitted records first.
 //  3. A follower that still gets a batch across its end truncates to that batch's base.
 
 // TakesCopies reports whether the leader may append copied batches, as far as its replicas decide.
@@ -28,9 +28,15 @@ func (l *Leader) TakesCopies(now time.Time) bool {
 // would copy the lost records or write the lost markers again.
 func (l *Leader) MayClearCopy(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
 
-// dropsCopiedTail is rule 2. After a copy has ended, the gap in the epochs shows a copied tail.
-func (f Follower) dropsCopiedTail(log LogState) bool {
-	return !log.Eligible && (log.Copying || f.Epoch-log.LastEpoch >= metadata.EpochGap)
+// DoubtsTail reports whether rule 2 applies to a fetch, which must then go through Serve even if its
+// offset and epoch match. After a copy has ended, the gap in the epochs shows a copied tail.
+func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
+	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap
+	if !l.view.Copying && !ended || q.From <= x.HighWatermark {
+		return false
+	}
+	f := l.follower(x.Broker)
+	return f != nil && f.end < 0 && !l.view.Eligible(x.Broker)
 }
 
 // crosses is rule 3. An empty log instead begins again at the batch, inside which the leader's starts.

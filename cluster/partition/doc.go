@@ -29,6 +29,8 @@ type View struct {
 	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They have everything below the high watermark, so it
 	// must not move while there are any.
 	ELR []metadata.BrokerID
+	// Copying says that the log takes its batches from another cluster; see copying.go.
+	Copying bool
 }
 
 // Eligible reports whether a replica is in the ISR or the ELR: it has all committed records and may lead.

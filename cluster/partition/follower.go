@@ -13,7 +13,6 @@ type LogState struct {
 	Undecided bool  // it has a transaction that is open, or whose marker is not committed
 	Compacted int64 // below it, compaction has dropped records in favour of later ones
 	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
-	Copying   bool  // the partition takes its batches from another cluster
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -62,9 +61,6 @@ func (f Follower) Begin(log LogState, tail *Tail) Action {
 		return Action{Kind: Truncate, To: keep}
 	}
 	tail.led = false
-	if keep := max(log.HighWatermark, log.Compacted, log.Start); f.dropsCopiedTail(log) && log.End > keep {
-		return Action{Kind: Truncate, To: keep}
-	}
 	if log.LastEpoch < 0 && log.End > log.HighWatermark {
 		return Action{Kind: Truncate, To: log.HighWatermark}
 	}

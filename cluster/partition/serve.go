@@ -24,7 +24,12 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
 		return wait, l.effects(false, now)
 	}
-	a := log.findDivergence(q, l.view.Eligible(x.Broker))
+	var a FetchResponse
+	if l.DoubtsTail(x, q) {
+		a = FetchResponse{To: q, Diverging: &EpochEnd{Epoch: q.LastEpoch, End: x.HighWatermark}}
+	} else {
+		a = log.findDivergence(q, l.view.Eligible(x.Broker))
+	}
 	if (a.Failure != None || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, now) {
 		return wait, l.effects(true, now)
 	}

@@ -25,6 +25,10 @@ type CopyState struct {
 	Epoch                     metadata.LeaderEpoch // of this leadership
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // of the last batch; -1 for none
+	// Synced is the end of what all in-sync replicas have on their disks; -1 if that is unknown. In
+	// CopyDraining they sync at once. Nothing is copied again after EndCopy, so a copy that must be
+	// complete ends only once Synced has reached the source's end.
+	Synced int64
 	// Compacted is the offset below which a rewind empties the log, because compaction has dropped
 	// records in favour of later ones.
 	Compacted int64
@@ -43,7 +47,10 @@ func (c Copier) State() (CopyState, error) {
 	}
 	s := CopyState{
 		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
-		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Blocked: c.blocked(r),
+		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.blocked(r),
+	}
+	if at, err := ProgressOf(p); err == nil {
+		s.Synced = at.Synced
 	}
 	if p.Settings().Log.Compact {
 		s.Compacted = p.log.Removals().Compacted()
@@ -90,7 +97,7 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 		p.topic.bytesIn.Add(int64(bytes))
 		p.topic.recordsIn.Add(int64(records))
 		p.appended.Add(int64(bytes))
-		if p.Settings().Log.Fsync {
+		if syncsAtOnce(p) {
 			p.env.requestSync(p.log)
 		}
 		p.advance(-1, 0, nil)
@@ -170,11 +177,16 @@ func (r *role) copyRefusal(topic string) error {
 	switch c := r.meta.Copying; {
 	case c == nil || !r.leads:
 		return nil
-	case c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding:
+	case nearsEnd(c):
 		return &CopyEndsError{Topic: topic, Owner: c.Owner}
 	default:
 		return &metadata.CopyingError{Topic: topic, Copy: *c}
 	}
+}
+
+// nearsEnd reports whether a partition is about to be opened for producers. c may be nil.
+func nearsEnd(c *metadata.Copy) bool {
+	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }
 
 // logConfigIn returns a log's settings while its partition has the copy state c, which may be nil.

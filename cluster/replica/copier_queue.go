@@ -126,9 +126,9 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 	return nil
 }
 
-// syncsAtOnce reports whether the leader waits for a follower's syncs.
+// syncsAtOnce reports whether somebody waits for the syncs of a replica.
 func syncsAtOnce(p *Partition) bool {
-	return p.Settings().Log.Fsync || p.role.Load().meta.Copying.Ending()
+	return p.Settings().Log.Fsync || nearsEnd(p.role.Load().meta.Copying)
 }
 
 // closeCopy appends the markers that end a copy, and reports whether the partition may be opened.

@@ -16,7 +16,6 @@ func (p *Partition) logState() partition.LogState {
 		Eligible:  eligible(&p.role.Load().meta, p.env.self),
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
-		Copying: p.role.Load().meta.Copying.Foreign(),
 	}
 }
 

@@ -15,6 +15,7 @@ func (p *Partition) viewOf(m metadata.Partition, peers []partition.Peer) partiti
 	return partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
 		Peers: peers, MinInsync: int(p.Settings().Topic.Replication.MinInsyncReplicas), ELR: m.ELR,
+		Copying: m.Copying.Foreign(),
 	}
 }
 
@@ -152,7 +153,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	}
 	var effects partition.Effects
 	now := p.env.mono()
-	if !proven || q.From < start {
+	if !proven || q.From < start || p.mu.lead.DoubtsTail(f, q.FetchRequest) {
 		c.answer, effects = p.mu.lead.Serve(f, q.FetchRequest, partition.LeaderLog{
 			Start: start, End: end, EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
 		}, now)

@@ -74,11 +74,14 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	s.prepareCopy(p, m)
 	p.Become(m, peers(im, m.Replicas)...)
 	r := p.role.Load()
-	if r.err == nil && r.meta.Copying.Ending() {
-		if r.leads {
-			s.env.copies.end(p)
-		} else if p.log.SyncedEnd() < p.log.End() {
+	if r.err == nil && nearsEnd(r.meta.Copying) {
+		if p.log.SyncedEnd() < p.log.End() {
 			s.env.requestSync(p.log)
+		} else if !r.leads {
+			s.fetchers.synced(p) // an earlier sync was not urgent
+		}
+		if r.leads && r.meta.Copying.Ending() {
+			s.env.copies.end(p)
 		}
 	}
 	if p.isBroken() {
