@@ -273,7 +273,8 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 	return r.EpochEnd, false, nil
 }
 
-func isFiller(b batch.Batch) bool { return b.RecordCount() == 0 && b.ProducerID() < 0 }
+// isFiller tells a batch.Empty from a batch that compaction has emptied, which keeps its timestamp.
+func isFiller(b batch.Batch) bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
 const replacedFrom = "the source has lost or replaced the records from offset %d on"
 
