@@ -63,7 +63,10 @@ type Follower struct {
 	born int64
 	// vacant is a log start of the source that was seen while the local log was empty.
 	vacant int64
-	source sourceEnds
+	// After an absence of that length, a gap below exposedBelow may have held a tombstone.
+	absence      time.Duration
+	exposedBelow int64
+	source       sourceEnds
 }
 
 // search is the state of a check that takes several rounds (KIP-279).

@@ -66,10 +66,13 @@ func (f *Follower) deliver(now time.Time, a *arrival, log LogState, local LocalL
 	if len(a.out) == 0 {
 		return Step{}
 	}
-	if a.gaps && log.Compacted && log.Start < log.End && now.Sub(f.source.completeAt) > log.DeleteRetention {
+	if log.Compacted && log.Start < log.End && now.Sub(f.source.completeAt) > log.DeleteRetention {
 		if away := now.Sub(local.LastAppend()); away > log.DeleteRetention {
-			return tombstonesMissed(away, log)
+			f.absence, f.exposedBelow = away, f.source.end // this append renews LastAppend
 		}
+	}
+	if a.gaps && log.End < f.exposedBelow {
+		return tombstonesMissed(f.absence, log)
 	}
 	f.source.newest = max(f.source.newest, a.newest)
 	return Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.resume-max(log.End, f.born))}
@@ -77,7 +80,7 @@ func (f *Follower) deliver(now time.Time, a *arrival, log LogState, local LocalL
 
 func tombstonesMissed(away time.Duration, log LogState) Step {
 	return Step{Failure: &Failure{Reason: TombstonesMissed, At: log.Start, Anew: true, Text: fmt.Sprintf(
-		"the source has compacted records after offset %d, and the last one was copied %s ago: "+
+		"the source has compacted records after offset %d, and nothing was copied for %s: "+
 			"that is longer than delete.retention.ms, so deleted keys may still be here",
 		log.End, away.Round(time.Millisecond))}}
 }

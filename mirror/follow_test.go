@@ -311,6 +311,27 @@ func TestFollowerFailsWhenTombstonesMayBeMissed(t *testing.T) {
 	}
 }
 
+func TestFollowerRemembersAnAbsenceUntilItHasCaughtUp(t *testing.T) {
+	for _, caughtUp := range []bool{false, true} {
+		c := newFollowing(t)
+		c.local.compacted = true
+		c.source.write(0, 1, "a")
+		c.catchUp()
+		c.now = c.now.Add(2 * time.Hour)
+		if c.source.write(0, 1, "b"); caughtUp {
+			c.catchUp()
+		}
+		c.source.end++ // compacted away
+		c.crowded = true
+		c.step()
+		if c.source.write(0, 1, "c"); caughtUp {
+			c.catchUp()
+		} else {
+			c.wantFailure(TombstonesMissed, 0)
+		}
+	}
+}
+
 func TestFollowerCoversACompactedEndOnlyWithProof(t *testing.T) {
 	c := newFollowing(t)
 	c.source.write(0, 1, "a")
