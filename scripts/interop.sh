@@ -55,20 +55,20 @@ cp test/interop/clients/*.js test/interop/clients/package.json "$BUILD/node/"
 [ -e "$BUILD/node/node_modules/playwright-core" ] || (cd "$BUILD/node" && npm install --silent --no-audit --no-fund)
 export NODE_CLIENTS=$BUILD/node
 
-[ "$BUILD/jars/.complete" -nt test/interop/clients/pom.xml ] ||
-  { mvn -q -B -f test/interop/clients/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$BUILD/jars" && touch "$BUILD/jars/.complete"; }
-export KAFKA_JARS=$BUILD/jars
-export ZOOKEEPER_KAFKA_JARS=$BUILD/zookeeper-jars
-[ "$ZOOKEEPER_KAFKA_JARS/.complete" -nt test/interop/clients/zookeeper/pom.xml ] ||
-  { mvn -q -B -f test/interop/clients/zookeeper/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$ZOOKEEPER_KAFKA_JARS" &&
-    touch "$ZOOKEEPER_KAFKA_JARS/.complete"; }
-export OLD_KAFKA_JARS=$BUILD/old-jars
-for version in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do
-  [ -e "$OLD_KAFKA_JARS/$version/.complete" ] ||
-    { mvn -q -B -f test/interop/clients/old/pom.xml -Dkafka="$version" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$OLD_KAFKA_JARS/$version" &&
-      touch "$OLD_KAFKA_JARS/$version/.complete"; }
-done
+# jars DIR POM [RELEASE] downloads the libraries that a file in test/interop/clients names.
+jars() {
+  [ "$1/.complete" -nt "test/interop/clients/$2" ] && return
+  MAVEN_OPTS="${MAVEN_OPTS:-} -XX:+UseSerialGC -XX:TieredStopAtLevel=1" mvn -q -B -f "test/interop/clients/$2" \
+    ${3:+-Dkafka="$3"} dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
+  touch "$1/.complete"
+}
+export KAFKA_JARS=$BUILD/jars ZOOKEEPER_KAFKA_JARS=$BUILD/zookeeper-jars OLD_KAFKA_JARS=$BUILD/old-jars
+jars "$KAFKA_JARS" pom.xml
+for release in 2.8.2 3.9.1; do jars "$ZOOKEEPER_KAFKA_JARS/$release" zookeeper/pom.xml $release; done
+for release in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do jars "$OLD_KAFKA_JARS/$release" old/pom.xml $release; done
 
+# Optimizing SQLite's C code takes far longer than the test that uses it.
+export CGO_CFLAGS='-O0 -g0'
 if [ "${1:-}" = --prepare ]; then
   CGO_ENABLED=1 go vet -C test/interop .
   CGO_ENABLED=1 go test -C test/interop -c -o /dev/null .

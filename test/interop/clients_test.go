@@ -16,6 +16,8 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
 	kafkago "github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const count = 10_000
@@ -346,15 +348,16 @@ func TestApacheConsoleTools(t *testing.T) {
 	topic := topicName(t)
 	jars := tool(t, "KAFKA_JARS")
 	java := func(stdin, class string, args ...string) string {
-		return run(t, strings.NewReader(stdin), "java", append([]string{
-			"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", jars + "/*", class,
-			"--bootstrap-server", s.addr, "--topic", topic,
-		}, args...)...)
+		tool := javaArgs(jars, class, "--bootstrap-server", s.addr, "--topic", topic)
+		return run(t, strings.NewReader(stdin), "java", append(tool, args...)...)
 	}
 	java(table(), "org.apache.kafka.tools.ConsoleProducer", "--reader-property", "parse.key=true", "--reader-property", "parse.headers=true")
 	var records []got
-	for p := range 4 {
-		out := java("", "org.apache.kafka.tools.consumer.ConsoleConsumer", "--partition", strconv.Itoa(p), "--offset", "earliest", "--timeout-ms", "4000",
+	admin := orPanic(kadm.NewOptClient(kgo.SeedBrokers(s.addr)))
+	defer admin.Close()
+	for p, end := range orPanic(admin.ListEndOffsets(t.Context(), topic))[topic] {
+		out := java("", "org.apache.kafka.tools.consumer.ConsoleConsumer", "--partition", fmt.Sprint(p),
+			"--offset", "earliest", "--max-messages", fmt.Sprint(end.Offset),
 			"--formatter-property", "print.key=true", "--formatter-property", "print.headers=true")
 		records = append(records, parseTable(t, out)...)
 	}
@@ -381,8 +384,8 @@ func TestApacheReadsOurFiles(t *testing.T) {
 		}
 		files = append(files, found...)
 	}
-	out := run(t, nil, "java", "-Xmx512m", "-cp", tool(t, "KAFKA_JARS")+"/*", "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration",
-		"--files", strings.Join(files, ","))
+	out := run(t, nil, "java", javaArgs(tool(t, "KAFKA_JARS"), "org.apache.kafka.tools.DumpLogSegments",
+		"--deep-iteration", "--files", strings.Join(files, ","))...)
 	for _, bad := range []string{"isvalid: false", "Found timestamp mismatch", "Index not found", "non-consecutive", "out of order", "Mismatch"} {
 		if strings.Contains(out, bad) {
 			t.Errorf("the dump says %q", bad)

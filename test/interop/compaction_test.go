@@ -71,8 +71,8 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 			named = append(named, f)
 		}
 	}
-	dump := run(t, nil, "java", "-Xmx512m", "-cp", tool(t, "KAFKA_JARS")+"/*", "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration",
-		"--files", strings.Join(named, ","))
+	dump := run(t, nil, "java", javaArgs(tool(t, "KAFKA_JARS"), "org.apache.kafka.tools.DumpLogSegments",
+		"--deep-iteration", "--files", strings.Join(named, ","))...)
 	for _, bad := range []string{"isvalid: false", "Found timestamp mismatch", "Index not found", "out of order", "Mismatch"} {
 		if strings.Contains(dump, bad) {
 			t.Errorf("the dump says %q", bad)
@@ -91,10 +91,8 @@ func apacheConsumesCompacted(t *testing.T, data, topic string, last map[string]s
 	defer s.stop(t)
 	all := lines(run(t, nil, tool(t, "KCAT"), "-C", "-b", s.addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%k\t%s\n"))
 	java := func(class string, args ...string) string {
-		return run(t, nil, "java", append([]string{
-			"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS") + "/*",
-			"org.apache.kafka.tools." + class, "--topic", topic, "--bootstrap-server", s.addr, "--max-messages", strconv.Itoa(len(all)),
-		}, args...)...)
+		return run(t, nil, "java", append(javaArgs(tool(t, "KAFKA_JARS"), "org.apache.kafka.tools."+class,
+			"--topic", topic, "--bootstrap-server", s.addr, "--max-messages", strconv.Itoa(len(all))), args...)...)
 	}
 	seen, next, n := map[string]string{}, int64(0), 0
 	for _, line := range lines(java("VerifiableConsumer", "--group-id", "compacted", "--verbose", "--reset-policy", "earliest")) {
@@ -137,10 +135,8 @@ func TestOldJavaClients(t *testing.T) {
 			s := serve(t)
 			topic := topicName(t)
 			java := func(class string, args ...string) string {
-				return run(t, nil, "java", append([]string{
-					"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(tool(t, "OLD_KAFKA_JARS"), version, "*"),
-					"org.apache.kafka.tools." + class, "--topic", topic, "--broker-list", s.addr,
-				}, args...)...)
+				return run(t, nil, "java", append(javaArgs(filepath.Join(tool(t, "OLD_KAFKA_JARS"), version),
+					"org.apache.kafka.tools."+class, "--topic", topic, "--broker-list", s.addr), args...)...)
 			}
 			sent := java("VerifiableProducer", "--max-messages", "1000", "--acks", "-1")
 			if n := strings.Count(sent, `"producer_send_success"`); n != 1000 {
@@ -164,9 +160,9 @@ func readUntilTold(t *testing.T, s *server, version, topic string, n int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-		"-cp", filepath.Join(tool(t, "OLD_KAFKA_JARS"), version, "*"), "org.apache.kafka.tools.VerifiableConsumer",
-		"--topic", topic, "--broker-list", s.addr, "--group-id", "g", "--verbose", "--reset-policy", "earliest")
+	cmd := exec.CommandContext(ctx, "java", javaArgs(filepath.Join(tool(t, "OLD_KAFKA_JARS"), version),
+		"org.apache.kafka.tools.VerifiableConsumer", "--topic", topic, "--broker-list", s.addr, "--group-id", "g",
+		"--verbose", "--reset-policy", "earliest")...)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

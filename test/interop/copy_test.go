@@ -37,10 +37,10 @@ func TestConfluentKafkaGoCopiesExactlyOnce(t *testing.T) {
 func TestJavaCopiesExactlyOnce(t *testing.T) {
 	jars := tool(t, "KAFKA_JARS")
 	copyUnderKills(t, func(bootstrap, id string) *exec.Cmd {
-		return exec.Command("java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", jars+"/*",
+		return exec.Command("java", javaArgs(jars,
 			"org.apache.kafka.tools.TransactionalMessageCopier", "--broker-list", bootstrap, "--input-topic", "in", "--input-partition", "-1",
 			"--output-topic", "out", "--consumer-group", "copy", "--transactional-id", id, "--transaction-size", "20", "--transaction-timeout", "5000",
-			"--enable-random-aborts", "--group-mode", "--use-group-metadata")
+			"--enable-random-aborts", "--group-mode", "--use-group-metadata")...)
 	})
 }
 
@@ -162,7 +162,7 @@ func copies(t *testing.T, c *cluster) (byPartition map[string][]int, n int) {
 func awaitCopies(t *testing.T, c *cluster, g *copying, n int) {
 	t.Helper()
 	have := 0
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(300 * time.Millisecond) {
 		if _, have = copies(t, c); have >= n {
 			return
 		}

@@ -20,9 +20,9 @@ import (
 // A Kafka in use is stopped and imported with its own server.properties. Its clients go on. Then Kafka
 // takes the directory back, and Karst imports it a second time. The steps are those of docs/migration.md.
 func TestMigrationFromKafkaAndBack(t *testing.T) {
-	for name, zooKeeper := range map[string]bool{"KRaft": false, "ZooKeeper": true} {
+	for name, release := range map[string]string{"KRaft": kafka4, "ZooKeeper": kafka3} {
 		t.Run(name, func(t *testing.T) {
-			m := &migration{realKafka: newRealKafka(t, zooKeeper), zooKeeper: zooKeeper, want: map[string]string{}}
+			m := &migration{realKafka: newRealKafka(t, release), want: map[string]string{}}
 			for _, step := range []func(){m.useKafka, m.importIt, m.goOn, m.cleanUp, m.goBack, m.importAgain} {
 				if step(); t.Failed() {
 					return
@@ -34,32 +34,10 @@ func TestMigrationFromKafkaAndBack(t *testing.T) {
 
 type migration struct {
 	*realKafka
-	zooKeeper bool
-	karst     *server
+	karst *server
 	// These clients of the user alice live from Kafka's time into Karst's.
 	producer, consumer, continued *kgo.Client
 	want                          map[string]string // the committed values of each topic
-}
-
-func (m *migration) must(err error) {
-	m.t.Helper()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-}
-
-func (m *migration) within() context.Context {
-	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
-	m.t.Cleanup(cancel)
-	return ctx
-}
-
-func (m *migration) client(addr string, opts ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(addr), kgo.MetadataMinAge(100*time.Millisecond),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(200*time.Millisecond), kgo.RetryTimeout(time.Minute))...)
-	m.must(err)
-	m.t.Cleanup(cl.Close)
-	return cl
 }
 
 func (m *migration) admin() *kadm.Client { return kadm.NewClient(m.client(m.plain)) }
@@ -252,7 +230,7 @@ func (m *migration) karstArgs() []string {
 
 func (m *migration) startKarst(args ...string) {
 	m.karst = serveOn(m.t, m.plain, append(m.karstArgs(), args...)...)
-	if m.zooKeeper && len(args) == 0 {
+	if m.zooKeeper != "" && len(args) == 0 {
 		m.createAlice()
 	}
 }
@@ -260,11 +238,11 @@ func (m *migration) startKarst(args ...string) {
 func (m *migration) importIt() {
 	out, err := exec.Command(kctl(m.t), "storage", "import", "--dry-run", "--config", m.config, m.dir).CombinedOutput()
 	said := string(out)
-	if err != nil || !strings.Contains(said, "as Kafka decided: decided") || strings.Contains(said, "is unknown") != m.zooKeeper {
+	if err != nil || !strings.Contains(said, "as Kafka decided: decided") || strings.Contains(said, "is unknown") != (m.zooKeeper != "") {
 		m.t.Fatalf("%v: %s", err, said)
 	}
 	m.startKarst()
-	if !m.zooKeeper {
+	if m.zooKeeper == "" {
 		return
 	}
 	if found := m.doctor(); !strings.Contains(found, "ledger") {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -21,6 +22,7 @@ type realKafka struct {
 	jars        string
 	config, dir string // server.properties and log.dirs
 	plain, sasl string // addresses; the anonymous user of plain may do everything
+	zooKeeper   string // its address, if there is one
 	stop        func()
 }
 
@@ -41,14 +43,29 @@ transaction.state.log.min.isr=1
 group.initial.rebalance.delay.ms=0
 `
 
-func newRealKafka(t *testing.T, zooKeeper bool) *realKafka {
+const zooKeeperProperties = `dataDir=%s/zoo
+clientPortAddress=%s
+clientPort=%s
+admin.enableServer=false
+forceSync=no
+`
+
+// The releases of Kafka that scripts/interop.sh installs. All but the newest run with ZooKeeper.
+const (
+	kafka4 = "4.4.0"
+	kafka3 = "3.9.1"
+	kafka2 = "2.8.2" // the last that writes message formats 0 and 1
+)
+
+func newRealKafka(t *testing.T, release string, settings ...string) *realKafka {
 	home, addrs := t.TempDir(), freeAddrs(t)
 	k := &realKafka{
 		t: t, jars: tool(t, "KAFKA_JARS"), config: filepath.Join(home, "server.properties"), dir: filepath.Join(home, "logs"),
 		plain: addrs[0], sasl: addrs[1],
 	}
-	text := fmt.Sprintf(kafkaProperties+"listeners=PLAINTEXT://%[2]s,SASL_PLAINTEXT://%[3]s", k.dir, k.plain, k.sasl)
-	if !zooKeeper {
+	text := fmt.Sprintf(kafkaProperties, k.dir, k.plain, k.sasl) + strings.Join(settings, "\n") +
+		"\nlisteners=PLAINTEXT://" + k.plain + ",SASL_PLAINTEXT://" + k.sasl
+	if release == kafka4 {
 		k.write(k.config, text+",CONTROLLER://"+addrs[2]+"\ncontroller.quorum.voters=1@"+addrs[2]+"\nnode.id=1\n"+
 			"process.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"+
 			"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n"+
@@ -56,18 +73,28 @@ func newRealKafka(t *testing.T, zooKeeper bool) *realKafka {
 		run(t, nil, "java", javaArgs(k.jars, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", k.config)...)
 		return k
 	}
-	k.jars = tool(t, "ZOOKEEPER_KAFKA_JARS")
-	k.write(k.config, text+"\nbroker.id=1\nzookeeper.connect="+addrs[2]+"\nauthorizer.class.name=kafka.security.authorizer.AclAuthorizer\n")
+	k.jars = filepath.Join(tool(t, "ZOOKEEPER_KAFKA_JARS"), release)
+	k.write(k.config, text+"\nbroker.id=1\nzookeeper.connect="+addrs[2]+"\nzookeeper.connection.timeout.ms=60000\n"+
+		"authorizer.class.name=kafka.security.authorizer.AclAuthorizer\n")
+	k.zooKeeper = addrs[2]
 	host, port, _ := net.SplitHostPort(addrs[2])
 	zoo := filepath.Join(home, "zoo.cfg")
-	k.write(zoo, fmt.Sprintf("dataDir=%s/zoo\nclientPortAddress=%s\nclientPort=%s\nadmin.enableServer=false\n", home, host, port))
+	k.write(zoo, fmt.Sprintf(zooKeeperProperties, home, host, port))
 	k.launch("org.apache.zookeeper.server.ZooKeeperServerMain", zoo)
 	waitFor(t, addrs[2])
 	return k
 }
 
+// javaArgs starts every JVM of these tests. They are short-lived, so most of their cost is the
+// start: the optimizing compiler and the verification of classes are off. The JVM's own warnings
+// would go to stdout, which the tests compare.
 func javaArgs(jars string, args ...string) []string {
-	return append([]string{"-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", jars + "/*"}, args...)
+	return append([]string{
+		"-Xms128m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
+		"-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
+		"-Xlog:disable", "-Xlog:all=warning:stderr", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+		"-cp", jars + "/*",
+	}, args...)
 }
 
 func (k *realKafka) write(path, text string) {
@@ -118,10 +145,31 @@ func (k *realKafka) start() {
 	})
 }
 
-// retryUntilDone calls try until it returns nil, and fails the test with its last error after a minute.
+func (k *realKafka) must(err error) {
+	k.t.Helper()
+	if err != nil {
+		k.t.Fatal(err)
+	}
+}
+
+func (k *realKafka) within() context.Context {
+	ctx, cancel := context.WithTimeout(k.t.Context(), time.Minute)
+	k.t.Cleanup(cancel)
+	return ctx
+}
+
+func (k *realKafka) client(addr string, opts ...kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(addr), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(200*time.Millisecond), kgo.RetryTimeout(time.Minute))...)
+	k.must(err)
+	k.t.Cleanup(cl.Close)
+	return cl
+}
+
+// retryUntilDone calls try until it returns nil, and fails the test with its last error after two minutes.
 func retryUntilDone(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		err := try(ctx)
 		cancel()

@@ -54,7 +54,7 @@ func TestLogins(t *testing.T) {
 		try   func(*testing.T, []attempt) []string
 		lacks string // methods that the client does not support
 	}{
-		{"java", inProcess("java", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS")+"/*", "clients/Logins.java"), ""},
+		{"java", inProcess(append([]string{"java"}, javaArgs(tool(t, "KAFKA_JARS"), "clients/Logins.java")...)...), ""},
 		{"kcat", oneByOne(kcatLogin), byDelegationToken + " OAUTHBEARER"},
 		{"confluent-kafka-python", inProcess(append(python, "confluent")...), byDelegationToken},
 		{"kafka-python", inProcess(append(python, "kafka-python")...), byDelegationToken},

@@ -83,12 +83,16 @@ func TestRunbookBesideKafkasTools(t *testing.T) {
 			}
 		}
 	}
+	// The first JVM saves the classes that it has loaded, which halves the start of the others.
+	archive := filepath.Join(dir, "classes.jsa")
+	classes := "-XX:ArchiveClassesAtExit=" + archive
 	call := func(who, command, stdin string) (out string, failed bool) {
 		words := strings.Fields(strings.NewReplacer("TOPIC", "topic-"+who, "GROUP", "group-"+who, "FILES", filepath.Join(dir, who)).Replace(command))
 		args := append([]string{"--bootstrap-server", s.addr}, words[1:]...)
 		cmd := exec.Command(kctl(t), append([]string{words[0]}, args...)...)
 		if who == "theirs" {
-			cmd = exec.Command("java", append([]string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", jars + "/*", toolClass[words[0]]}, args...)...)
+			cmd = exec.Command("java", append(javaArgs(jars, classes, toolClass[words[0]]), args...)...)
+			classes = "-XX:SharedArchiveFile=" + archive
 		}
 		var stdout bytes.Buffer
 		cmd.Stdin, cmd.Stdout = strings.NewReader(stdin), &stdout

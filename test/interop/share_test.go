@@ -10,9 +10,7 @@ import (
 func TestJavaShareConsumer(t *testing.T) {
 	s := serve(t, "--set", "share.coordinator.state.topic.num.partitions=1")
 	java := func(class string, args ...string) string {
-		return run(t, nil, "java", append([]string{
-			"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS") + "/*", "org.apache.kafka.tools." + class,
-		}, args...)...)
+		return run(t, nil, "java", append(javaArgs(tool(t, "KAFKA_JARS"), "org.apache.kafka.tools."+class), args...)...)
 	}
 	admin := func(stdin, line string) string {
 		return run(t, strings.NewReader(stdin), kctl(t), append(strings.Fields(line), "-b", s.addr)...)

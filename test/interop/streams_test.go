@@ -15,9 +15,7 @@ import (
 // TestKafkaStreams runs clients/StreamsCheck.java on three brokers and kills the group's coordinator in the middle.
 func TestKafkaStreams(t *testing.T) {
 	c := serveCluster(t, "group.streams.min.heartbeat.interval.ms=100", "offsets.topic.num.partitions=1")
-	java := func(args ...string) []string {
-		return append([]string{"-Xmx400m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS") + "/*"}, args...)
-	}
+	java := func(args ...string) []string { return javaArgs(tool(t, "KAFKA_JARS"), args...) }
 	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
 	defer cancel()
 	app := exec.CommandContext(ctx, "java", java("clients/StreamsCheck.java", c.bootstrap(), t.TempDir())...)
