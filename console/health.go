@@ -84,6 +84,8 @@ func subjectLink(f health.Finding) any {
 	switch _, err := fmt.Sscanf(f.Subject, "broker %d", &id); {
 	case err == nil:
 		return link(f.Subject, fmt.Sprint("/broker?id=", id))
+	case f.Mirror != "":
+		return mirrorLink(f.Subject, f.Mirror)
 	case f.Topic != "":
 		return link(f.Subject, named("/topic", f.Topic))
 	case f.ID == "no-controller":
@@ -145,6 +147,7 @@ func used(d private.Directory) page.Percent {
 func overviewPage(v *visit) error {
 	view := v.view
 	snapshot := &health.Snapshot{Cluster: clusterOf(view), Taken: time.Now()}
+	addMirrors(v, snapshot)
 	showFindings(v, health.Examine(snapshot, health.Checks()))
 	v.Tile("Brokers", fmt.Sprintf("%d of %d", len(reporting(v)), len(view.Brokers)))
 	v.Tile("Partitions", view.Health.Partitions)

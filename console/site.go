@@ -94,6 +94,7 @@ func routes() []route {
 		{"/quorum", "Quorum", true, quorumPage},
 		{"/storage", "Storage", true, storagePage},
 		{"/moves", "Moves", true, movesPage},
+		{"/mirrors", "Mirrors", true, mirrorsPage},
 		{"/config", "Config", true, configPage},
 		{"/doctor", "Doctor", true, doctorPage},
 		{"/users", "Security", true, securityTab("Users", usersPage)},

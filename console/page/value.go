@@ -14,12 +14,13 @@ import (
 
 // Quantities with a unit. Like all integers in a page, they are unknown if negative.
 type (
-	Bytes   int64
-	Rate    int64 // bytes per second
-	Millis  int64
-	Micros  int64
-	Percent int64
-	ID      int64 // written without separators, such as an offset
+	Bytes    int64
+	Rate     int64 // bytes per second
+	Millis   int64
+	Micros   int64
+	Percent  int64 // of something that should not fill up
+	Progress int64 // in percent
+	ID       int64 // written without separators, such as an offset
 )
 
 // Link is a value that leads to a page.
@@ -135,7 +136,7 @@ func withUnit(value any, n int64) string {
 	switch value.(type) {
 	case ID:
 		return digits
-	case Percent:
+	case Percent, Progress:
 		return digits + "%"
 	case Rate:
 		return withUnit(Bytes(n), n) + "/s"

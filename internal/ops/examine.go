@@ -23,7 +23,7 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 		needs |= k.Needs
 	}
 	s := &health.Snapshot{Cluster: cluster, Taken: time.Now()}
-	if needs != 0 {
+	if needs&^health.Mirrors != 0 {
 		if err := c.gatherTopics(ctx, s); err != nil {
 			return nil, err
 		}
@@ -40,6 +40,9 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	}
 	if needs&health.Transactions != 0 {
 		c.gatherHanging(ctx, s)
+	}
+	if needs&health.Mirrors != 0 && cluster.Mirrors > 0 {
+		c.gatherMirrors(ctx, s)
 	}
 	return s, nil
 }
@@ -231,4 +234,14 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 			})
 		}
 	}
+}
+
+func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
+	defer cancel()
+	status, err := private.DescribeMirrors.Call(ctx, c.ask(s), private.MirrorsRequest{})
+	if err = cmp.Or(err, status.Err()); err != nil {
+		s.Gaps = append(s.Gaps, health.Gap{What: "mirrors", Why: err.Error()})
+	}
+	s.MirrorStatus = status.Mirrors
 }

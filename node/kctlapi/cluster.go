@@ -33,7 +33,7 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 		Commit: stats.CommitIndex, Applied: im.Index(), ContactMs: stats.LastContact.Milliseconds(),
 	}
 	c.Servers = h.servers(ctx, leader)
-	c.Partitions = h.countPartitions(im)
+	c.Partitions, c.Mirrors = h.countPartitions(im), metadata.MirrorsOf(im).Len()
 	for _, b := range im.Brokers() {
 		c.Brokers = append(c.Brokers, h.describeBroker(im, b, call.Conn().Listener, c.Servers))
 	}

@@ -41,6 +41,7 @@ type Cluster struct {
 	Brokers    []Broker   `json:"brokers"`
 	Servers    []Server   `json:"raft_servers"`
 	Partitions Partitions `json:"partitions"`
+	Mirrors    int        `json:"mirrors,omitempty"` // DescribeMirrors tells more
 }
 
 // Broker is a registered broker.

@@ -81,8 +81,9 @@ func TestPrometheus(t *testing.T) {
 	for _, p := range board.Panels {
 		queries = append(queries, strings.NewReplacer("$job", "karst", "$__rate_interval", "5m").Replace(p.Targets[0].Expr))
 	}
+	unused := regexp.MustCompile(`_tls_|_logins_|_mirror_`) // security is off, and there is no mirror
 	for _, name := range regexp.MustCompile(`[ (](karst_\w+)`).FindAllSubmatch(run("metrics", "rules"), -1) {
-		if name := string(name[1]); !strings.Contains(name, "_tls_") && !strings.Contains(name, "_logins_") { // security is off
+		if name := string(name[1]); !unused.MatchString(name) {
 			queries = append(queries, name)
 		}
 	}

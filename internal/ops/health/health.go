@@ -34,6 +34,7 @@ type Finding struct {
 	// value. Brokers report both to whoever may describe the cluster; the console hides more.
 	Topic   string
 	Setting bool
+	Mirror  string // the mirror that it is about, if any
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
 
@@ -87,7 +88,7 @@ func Checks() []Check {
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
 		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
-	}, securityChecks(), []Check{
+	}, MirrorChecks(), securityChecks(), []Check{
 		{NotChecked, "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})
 }

@@ -16,8 +16,9 @@ const (
 	Logs                           // Logs and Silent
 	Disks                          // Disks; Karst's brokers report them in the Cluster anyway
 	Transactions                   // Hanging
+	Mirrors                        // MirrorStatus
 
-	Everything = Topics | Logs | Disks | Transactions
+	Everything = Topics | Logs | Disks | Transactions | Mirrors
 )
 
 // Snapshot is what was gathered about a cluster. A part that was not gathered causes no finding.
@@ -31,6 +32,8 @@ type Snapshot struct {
 	Disks   []Disk           // of Apache Kafka
 	Hanging []private.OpenTxn
 	Gaps    []Gap
+
+	MirrorStatus []private.Mirror
 	// Later is a second look after a pause, or nil. It rules out what passes by itself.
 	Later *Snapshot
 }

@@ -103,3 +103,40 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "More than one login per second fails; see the audit log"}
+      # The controller reports mirrors. "without (instance)" keeps an alert alive when it moves.
+      - alert: KarstMirrorFailed
+        expr: max without (instance) (karst_mirror_failed_partitions) > 0
+        labels: {severity: critical}
+        annotations: {summary: "Mirror {{ $labels.mirror }} no longer copies {{ $labels.topic }}; run kctl doctor"}
+      - alert: KarstMirrorSourceDown
+        expr: max without (instance) (karst_mirror_source_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Mirror {{ $labels.mirror }} cannot read its source"}
+      - alert: KarstMirrorBehind
+        expr: max without (instance) (karst_mirror_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"}
+      - alert: KarstMirrorLagUnknown
+        expr: max without (instance) (karst_mirror_lag_unknown_topics) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Mirror {{ $labels.mirror }} is paused or gets no answer for some topics; run kctl doctor"}
+      - alert: KarstMirrorMissedRecords
+        expr: delta((max without (instance) (karst_mirror_missed_records))[1h:1m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "The source of {{ $labels.mirror }} deleted records of {{ $labels.topic }} before they were copied"}
+      - alert: KarstMirrorDeletionPending
+        expr: max without (instance) (karst_mirror_pending_settings) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A new setting at the source of {{ $labels.mirror }} will delete records of {{ $labels.topic }}"}
+      - alert: KarstMirrorRightsMissing
+        expr: max without (instance) (karst_mirror_missing_rights) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Mirror {{ $labels.mirror }} lacks rights at its source; run kctl doctor"}
+      - alert: KarstMirrorLateWrites
+        expr: max without (instance) (karst_mirror_late_records) > 0
+        labels: {severity: critical}
+        annotations: {summary: "Producers wrote to {{ $labels.topic }} at the source after the cut-over of {{ $labels.mirror }}"}

@@ -1,0 +1,170 @@
+package console
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+var mirrorTones = map[string]page.Tone{
+	private.Mirroring: page.Good, private.Paused: page.Warn, private.Stopping: page.Warn, private.Failed: page.Bad,
+}
+
+func mirrorState(state string) page.Badge { return badge(cmp.Or(mirrorTones[state], page.Info), state) }
+
+func mirrorLink(text, name string) page.Link {
+	return link(text, "/mirrors?mirror="+url.QueryEscape(name))
+}
+
+// mirrorStatus asks for what `kctl mirror status` shows. A cluster without mirrors is not asked.
+func mirrorStatus(v *visit, q private.MirrorsRequest) ([]private.Mirror, error) {
+	all := metadata.MirrorsOf(v.Image())
+	if _, ok := all.Get(q.Name); all.Len() == 0 || q.Name != "" && !ok {
+		return nil, nil
+	}
+	ctx, cancel := v.briefly()
+	defer cancel()
+	status, err := private.DescribeMirrors.Call(ctx, v.client.SeedBrokers()[0], q)
+	return status.Mirrors, cmp.Or(err, status.Err())
+}
+
+// addMirrors completes the overview's snapshot.
+func addMirrors(v *visit, s *health.Snapshot) {
+	var err error
+	s.MirrorStatus, err = mirrorStatus(v, private.MirrorsRequest{})
+	v.partial(err)
+}
+
+func mirrorsPage(v *visit) error {
+	name := v.param("mirror")
+	mirrors, err := mirrorStatus(v, private.MirrorsRequest{Name: name, Partitions: name != ""})
+	switch {
+	case err != nil:
+		return err
+	case name != "" && len(mirrors) == 0:
+		return refuse(http.StatusNotFound, "There is no mirror %.200q.", name)
+	case name != "":
+		showMirror(v, mirrors[0])
+		return nil
+	case len(mirrors) == 0:
+		v.Note(page.Info, "A mirror is a live copy of another cluster, with equal offsets. The command below "+
+			"shows how to create one.")
+		v.Command = "kctl mirror create --help"
+	default:
+		v.Command = "kctl mirror list"
+	}
+	var rows [][]any
+	for _, m := range mirrors {
+		rows = append(rows, slices.Concat(
+			[]any{mirrorLink(m.Name, m.Name), mirrorState(m.State), m.Settings["bootstrap.servers"], len(m.Topics)},
+			progressCells(m.MirrorLag)))
+	}
+	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns, rows)
+	showMirrorFindings(v, mirrors)
+	return nil
+}
+
+const progressColumns = "Copied, Lag, Time lag, Rate, Time left"
+
+func progressCells(l private.MirrorLag) []any {
+	copied := page.Percent(100)
+	if l.LagRecords < 0 {
+		copied = -1
+	} else if l.LagRecords > 0 {
+		copied = page.Percent(min(99, 100*float64(l.Records)/float64(l.Records+l.LagRecords)))
+	}
+	return []any{
+		page.Progress(copied), l.LagRecords, page.Millis(l.LagMs), page.Rate(l.BytesPerSecond), page.Millis(l.LeftMs),
+	}
+}
+
+func showMirrorFindings(v *visit, mirrors []private.Mirror) {
+	var rows [][]any
+	for _, f := range health.Examine(&health.Snapshot{MirrorStatus: mirrors}, health.MirrorChecks()) {
+		if f.Severity == health.Info && v.param("mirror") != "" {
+			continue // that page has the whole lists
+		}
+		f = censored(v, f)
+		rows = append(rows, []any{badge(tones[f.Severity], string(f.Severity)), f.ID, subjectLink(f), f.Evidence, f.Fix})
+	}
+	tableIfAny(v, "Findings", "Severity, Finding, Subject, Evidence, Fix", rows)
+}
+
+// tableIfAny leaves an empty table out of the page, but not out of an export.
+func tableIfAny(v *visit, title, columns string, rows [][]any) {
+	if len(rows) > 0 || v.Format() != "" {
+		v.Table(title, columns, rows)
+	}
+}
+
+func showMirror(v *visit, m private.Mirror) {
+	v.Title, v.Command = m.Name, "kctl mirror status "+m.Name
+	progress := progressCells(m.MirrorLag)
+	v.Tile("State", mirrorState(m.State))
+	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
+		v.Tile(label, progress[i])
+	}
+	v.Tile("Groups", m.Groups)
+	v.Tile("ACLs", m.ACLs)
+	v.Tile("Quotas", m.Quotas)
+	showMirrorFindings(v, []private.Mirror{m})
+	tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
+	showMirrorTopics(v, m)
+	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingRights))
+	tableIfAny(v, "Not copied", "Reason", noteRows(v, m.Skipped))
+	var users, settings [][]any
+	for _, name := range m.UsersToCreate {
+		users = append(users, []any{name})
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Settings)) {
+		settings = append(settings, []any{name, m.Settings[name]})
+	}
+	tableIfAny(v, "Users to create", "User", users)
+	v.Table("Settings", "Setting, Value", settings)
+}
+
+func showMirrorTopics(v *visit, m private.Mirror) {
+	var topics, partitions, pending [][]any
+	for _, t := range m.Topics {
+		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
+			continue
+		}
+		topics = append(topics, slices.Concat(
+			[]any{topicLink(t.Name), mirrorState(t.State), t.PartitionCount}, progressCells(t.MirrorLag)))
+		for _, p := range t.Partitions {
+			partitions = append(partitions, []any{
+				t.Name, page.ID(p.Partition), mirrorState(p.State), brokerLink(p.Leader), page.ID(p.HighWatermark),
+				page.ID(p.SourceEnd), p.LagRecords, page.Millis(p.LagMs), p.Error,
+			})
+		}
+		for _, p := range t.Pending {
+			due := time.UnixMilli(p.DueAtMs)
+			if p.Setting == "" {
+				pending = append(pending, []any{t.Name, page.ID(p.Partition), "log start", page.ID(p.Start), due})
+			} else if v.may(acl.DescribeConfigs, acl.Topic, t.Name) {
+				pending = append(pending, []any{t.Name, nil, p.Setting, p.Value, due})
+			}
+		}
+	}
+	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
+	v.Table("Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
+	tableIfAny(v, "Pending deletions", "Topic, Partition, Change, Value, Due", pending)
+}
+
+func noteRows(v *visit, notes []private.MirrorNote) (rows [][]any) {
+	for _, n := range notes {
+		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
+			rows = append(rows, []any{n.Text})
+		}
+	}
+	return rows
+}

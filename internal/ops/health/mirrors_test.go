@@ -1,0 +1,103 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// mirrored adds a mirror that has caught up, and changes it and its one topic.
+func mirrored(change func(*private.Mirror, *private.MirrorTopic)) fault {
+	return func(s *Snapshot) {
+		s.MirrorStatus = []private.Mirror{{
+			Name: "old", State: private.Mirroring, PolledMs: 3000,
+			Topics: []private.MirrorTopic{{Name: "t", State: private.Mirroring, PartitionCount: 3}},
+		}}
+		change(&s.MirrorStatus[0], &s.MirrorStatus[0].Topics[0])
+	}
+}
+
+func mirroredPartition(p private.MirrorPartition) fault {
+	return mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
+		t.State, t.Partitions = p.State, []private.MirrorPartition{p}
+	})
+}
+
+var mirrorFaults = []example{
+	{
+		"mirror-failed", "critical mirror old, t: partitions 2 are FAILED and stay readable: why; `kctl mirror recover old`",
+		false, mirroredPartition(private.MirrorPartition{Partition: 2, State: private.Failed, Error: "why"}),
+	},
+	{"mirror-late-writes", "critical mirror old, t: 7 records", false, mirrored(
+		func(m *private.Mirror, t *private.MirrorTopic) {
+			m.State, t.State, t.LateRecords = private.Stopped, private.Stopped, 7
+		})},
+	{"mirror-source-down", "warning mirror old: refused; it last answered 3s ago", false, mirrored(
+		func(m *private.Mirror, t *private.MirrorTopic) { m.SourceError, t.LagRecords = "refused", -1 })},
+	{
+		"mirror-stalled", "partitions 0 do not get records: denied", false,
+		mirroredPartition(private.MirrorPartition{State: private.Mirroring, Error: "denied"}),
+	},
+	{"mirror-stalled", "the lag is unknown", false, mirrored(
+		func(_ *private.Mirror, t *private.MirrorTopic) { t.LagRecords = -1 })},
+	{"mirror-behind", "10m and 9 records behind, which a failover would lose; about 3m", false, mirrored(
+		func(m *private.Mirror, t *private.MirrorTopic) {
+			m.LagMs, t.LagMs, t.LagRecords, t.LeftMs = -1, 600_000, 9, 180_000
+		})},
+	{"mirror-paused", "1 of 1 topics are paused", false, mirrored(
+		func(m *private.Mirror, t *private.MirrorTopic) {
+			m.State, t.State, t.LagRecords, m.SourceError = private.Paused, private.Paused, -1, "before the pause"
+		})},
+	{
+		"mirror-missed-records", "deleted 5 records", false,
+		mirroredPartition(private.MirrorPartition{State: private.Mirroring, Missed: 5}),
+	},
+	{"mirror-deletion-pending", "retention.ms=1, which applies here from 1970-01-02", false, mirrored(
+		func(_ *private.Mirror, t *private.MirrorTopic) {
+			t.Pending = []private.MirrorPending{{Start: 9}, {Setting: "retention.ms", Value: "1", DueAtMs: 86_400_000}}
+		})},
+	{"mirror-rights-missing", "warning mirror old: Grant it (and 1 more)", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) {
+			m.MissingRights = []private.MirrorNote{{Text: "Grant it."}, {Text: "And that."}}
+		})},
+	{"mirror-incomplete", "info mirror old, t: Skipped", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) {
+			m.Skipped = []private.MirrorNote{{Topic: "t", Text: "Skipped."}}
+		})},
+	{"mirror-incomplete", "2 users", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) { m.UsersToCreate = []string{"a", "b"} })},
+}
+
+func TestAFaultOfAMirrorMakesOneFinding(t *testing.T) {
+	for _, c := range mirrorFaults {
+		s := sound()
+		if c.cause(s); len(texts(s, "")) != 1 {
+			t.Errorf("%s: %q", c.id, texts(s, ""))
+		}
+	}
+}
+
+func TestASoundMirrorHasNoFinding(t *testing.T) {
+	for name, cause := range map[string]fault{
+		"ordinary retention": mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
+			t.LagMs, t.Pending = 900, []private.MirrorPending{{Start: 9}}
+		}),
+		"a source that was switched off after the move": mirrored(func(m *private.Mirror, t *private.MirrorTopic) {
+			m.State, t.State, m.SourceError = private.Stopped, private.Stopped, "refused"
+			m.MissingRights = []private.MirrorNote{{Text: "Grant it."}}
+		}),
+		"a change of leader": func(s *Snapshot) {
+			mirroredPartition(private.MirrorPartition{State: private.Mirroring, Error: "not the leader"})(s)
+			if s.SecondLook(Checks()) == 0 {
+				t.Error("no second look at a stalled partition")
+			}
+			s.Later = sound()
+			mirrored(func(*private.Mirror, *private.MirrorTopic) {})(s.Later)
+		},
+	} {
+		s := sound()
+		if cause(s); len(texts(s, "")) > 0 {
+			t.Errorf("%s: %q", name, texts(s, ""))
+		}
+	}
+}

@@ -1,0 +1,107 @@
+// Package gauges shows the status of mirrors as Prometheus metrics.
+//
+// The values are those of `kctl mirror status`. Gathering them asks every broker, so only one
+// broker reports them. An unknown value has no series: a lag of 0 would be read as "caught up".
+package gauges
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// scrapeWait is how long a scrape waits for the other brokers.
+const scrapeWait = 3 * time.Second
+
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("karst_mirror_"+name, help, append([]string{"mirror"}, labels...), nil)
+}
+
+var (
+	state    = desc("state", "Always 1; the label state is the mirror's state.", "state")
+	sourceUp = desc("source_up", "1 if the last poll of the source succeeded.")
+	rate     = desc("bytes_per_second", "Rate at which a mirror copies.")
+	left     = desc("left_seconds", "Time until a mirror has caught up at its present rate.")
+	unknown  = desc("lag_unknown_topics", "Topics that are being copied and whose lag is unknown.")
+	rights   = desc("missing_rights", "Rights that a mirror's user lacks at the source.")
+
+	lag     = desc("lag_records", "Offsets that the source has and the copy lacks.", "topic")
+	timeLag = desc("lag_seconds", "For how long the source may have had records that the copy lacks.", "topic")
+	failed  = desc("failed_partitions", "Partitions that wait for kctl mirror recover.", "topic")
+	missed  = desc("missed_records", "Offsets that the source deleted before they were copied.", "topic")
+	pending = desc("pending_settings", "Settings of the source that will delete records after the delay.", "topic")
+	late    = desc("late_records", "Offsets written at the source after the cut-over.", "topic")
+)
+
+// Collector is a function that returns the mirrors to report: none, on all brokers but one.
+type Collector func(context.Context) []private.Mirror
+
+// Describe implements prometheus.Collector.
+func (Collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		state, sourceUp, rate, left, unknown, rights, lag, timeLag, failed, missed, pending, late,
+	} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (status Collector) Collect(out chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeWait)
+	defer cancel()
+	for _, m := range status(ctx) {
+		g := gauge(func(d *prometheus.Desc, value float64, labels ...string) {
+			if value >= 0 {
+				out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, append([]string{m.Name}, labels...)...)
+			}
+		})
+		g.mirror(m)
+		for _, t := range m.Topics {
+			g.topic(t)
+		}
+	}
+}
+
+// gauge reports a value of one mirror, unless it is negative.
+type gauge func(d *prometheus.Desc, value float64, labels ...string)
+
+func (g gauge) mirror(m private.Mirror) {
+	g(state, 1, m.State)
+	g(unknown, count(m.Topics, func(t private.MirrorTopic) bool { return !t.Ended() && t.LagRecords < 0 }))
+	if !m.Copies() {
+		return
+	}
+	g(rate, m.BytesPerSecond)
+	g(left, float64(m.LeftMs)/1000)
+	g(rights, float64(len(m.MissingRights)))
+	switch {
+	case m.SourceError != "":
+		g(sourceUp, 0)
+	case m.PolledMs >= 0:
+		g(sourceUp, 1)
+	}
+}
+
+func (g gauge) topic(t private.MirrorTopic) {
+	if t.Ended() {
+		g(late, float64(t.LateRecords), t.Name)
+		return
+	}
+	g(lag, float64(t.LagRecords), t.Name)
+	g(timeLag, float64(t.LagMs)/1000, t.Name)
+	g(missed, float64(t.Missed()), t.Name)
+	g(failed, count(t.Partitions, func(p private.MirrorPartition) bool { return p.State == private.Failed }), t.Name)
+	g(pending, count(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" }), t.Name)
+}
+
+func count[T any](all []T, is func(T) bool) (n float64) {
+	for _, one := range all {
+		if is(one) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,101 @@
+package gauges
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
+
+var mirrors = []private.Mirror{
+	{Name: "down", State: private.Failed, SourceError: "refused", MirrorLag: unknownLag, Topics: []private.MirrorTopic{{
+		Name: "a", State: private.Failed, MirrorLag: unknownLag,
+		Partitions: []private.MirrorPartition{{State: private.Failed}, {State: private.Mirroring, Missed: 4}},
+		Pending:    []private.MirrorPending{{Setting: "retention.ms"}, {Start: 7}},
+	}}},
+	{
+		Name: "live", State: private.Mirroring, MirrorLag: private.MirrorLag{BytesPerSecond: 100, LeftMs: 500},
+		MirrorExtras: private.MirrorExtras{MissingRights: make([]private.MirrorNote, 2)},
+		Topics: []private.MirrorTopic{
+			{Name: "b", State: private.Mirroring, MirrorLag: private.MirrorLag{LagRecords: 9, LagMs: 1500}},
+		},
+	},
+	{Name: "moved", State: private.Stopped, SourceError: "switched off", Topics: []private.MirrorTopic{
+		{Name: "c", State: private.Stopped, LateRecords: 3},
+	}},
+}
+
+func scrape(t *testing.T) (series map[string]string) {
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(Collector(func(context.Context) []private.Mirror { return mirrors }))
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	series = map[string]string{}
+	for _, f := range families {
+		var values []string
+		for _, m := range f.Metric {
+			var labels []string
+			for _, l := range m.Label {
+				labels = append(labels, l.GetValue())
+			}
+			values = append(values, fmt.Sprint(strings.Join(labels, "/"), "=", m.Gauge.GetValue()))
+		}
+		series[f.GetName()] = strings.Join(values, " ")
+	}
+	return series
+}
+
+func TestUnknownValuesHaveNoSeries(t *testing.T) {
+	if diff := cmp.Diff(map[string]string{
+		"karst_mirror_state":              "down/FAILED=1 live/MIRRORING=1 moved/STOPPED=1",
+		"karst_mirror_source_up":          "down=0 live=1",
+		"karst_mirror_bytes_per_second":   "down=0 live=100",
+		"karst_mirror_left_seconds":       "live=0.5",
+		"karst_mirror_lag_unknown_topics": "down=1 live=0 moved=0",
+		"karst_mirror_missing_rights":     "down=0 live=2",
+		"karst_mirror_lag_records":        "live/b=9",
+		"karst_mirror_lag_seconds":        "live/b=1.5",
+		"karst_mirror_failed_partitions":  "down/a=1 live/b=0",
+		"karst_mirror_missed_records":     "down/a=4 live/b=0",
+		"karst_mirror_pending_settings":   "down/a=1 live/b=0",
+		"karst_mirror_late_records":       "moved/c=3",
+	}, scrape(t)); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestDocsAndAlertsNameTheseMetrics(t *testing.T) {
+	read := func(path string) string {
+		text, err := os.ReadFile("../../../" + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	series, docs := scrape(t), read("docs/metrics.md")
+	for name := range series {
+		if !strings.Contains(docs, "`"+name+"`") {
+			t.Errorf("docs/metrics.md does not list %s", name)
+		}
+	}
+	used := regexp.MustCompile(`karst_mirror_\w+`).FindAllString(read("cmd/kctl/internal/metricscmd/rules.yaml"), -1)
+	if len(used) == 0 {
+		t.Error("no alert is about mirrors")
+	}
+	for _, name := range used {
+		if series[name] == "" {
+			t.Errorf("an alert uses %s, which does not exist", name)
+		}
+	}
+}

@@ -1,0 +1,23 @@
+package private
+
+import "slices"
+
+// Copies reports whether the mirror reads its source now.
+func (m Mirror) Copies() bool {
+	return m.State == Mirroring || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
+		return m.State != Paused && t.State != Paused && !t.Ended()
+	})
+}
+
+// Ended reports whether the topic's copy is over.
+func (t MirrorTopic) Ended() bool {
+	return t.EndedAtMs != 0 || t.State == Stopped || t.State == Returning || t.State == Returned
+}
+
+// Missed counts the offsets that the source deleted before they were copied.
+func (t MirrorTopic) Missed() (n int64) {
+	for _, p := range t.Partitions {
+		n += p.Missed
+	}
+	return n
+}
