@@ -59,6 +59,7 @@ func (w *World) imageAt(index int) *metadata.Image {
 				if err == nil {
 					w.checkDelta(im, next, d, c)
 					w.noteDecision(c)
+					w.noteCopies(d)
 				}
 				im = next
 			}
@@ -170,6 +171,10 @@ func (w *World) checkLeader(r *replica) {
 	}
 	if r.view.LeaderEpoch > t.epoch {
 		t.current, t.epoch = r, r.view.LeaderEpoch
+	}
+	if c := w.copies[r.part]; c != nil {
+		c.checkLeader(r)
+		return
 	}
 	if same := commonPrefix(remnant{r.base, r.recs}, t.recs); same >= t.firm && same < int64(len(t.recs)) {
 		if same < t.onDisk {
@@ -298,6 +303,9 @@ func (w *World) afterLoss(n *node, wiped bool) {
 		t := w.truthOf(p)
 		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.kept.doubts) {
 			continue // committed records were synced
+		}
+		if c := w.copies[p]; c != nil {
+			c.committed = nil
 		}
 		if wiped {
 			t.onDisk = 0

@@ -316,13 +316,14 @@ func (n *node) serve(p part, m *metadata.Partition) {
 		}
 		r.fsync = isFsync(n.image, p.name)
 	}
+	r.takeCopyState(m)
 	r.become(n.viewOf(p, m))
 }
 
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	v := partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		MinInsync: minInsync(n.image, p.name), ELR: m.ELR,
+		MinInsync: minInsync(n.image, p.name), ELR: m.ELR, Copying: m.Copying.Foreign(),
 	}
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {

@@ -48,6 +48,10 @@ const (
 	Desert       Fault = "desert"        // see injector.desert
 	Rewind       Fault = "rewind"        // see injector.rewind
 	Relay        Fault = "relay"         // see injector.relay
+
+	SourceTrim     Fault = "source-trim"     // the source deletes records
+	SourceTruncate Fault = "source-truncate" // an unclean election there
+	SourceOutage   Fault = "source-outage"   // it is not copied for longer than delete.retention.ms
 )
 
 func allFaults() []Fault {
@@ -101,6 +105,8 @@ func (w injector) inflict(f Fault) {
 		n.syncLate(w.between(500*time.Millisecond, 3*time.Second))
 	case Desert, Rewind, Relay:
 		w.plot(f)
+	case SourceTrim, SourceTruncate, SourceOutage:
+		w.disturbSource(f)
 	case Usurp:
 		w.usurp(n)
 	case Away:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -124,6 +125,9 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 
 // handleResponse executes the follower's action for a response.
 func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
+	if b, _, err := batch.Next(p); err == nil {
+		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
+	}
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
 	if action.Kind == partition.Recopy {
 		r.recopy()

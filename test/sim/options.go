@@ -32,6 +32,8 @@ type Options struct {
 	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
 	TxnRules        txn.Rules
 	DeleteRetention time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
+
+	Source *SourceOptions // nil: the topics are local
 }
 
 // TopicOptions describe a topic.
@@ -45,6 +47,7 @@ type TopicOptions struct {
 const (
 	TransactionSeeds = 1_000_000
 	CompactionSeeds  = 2_000_000
+	SourceSeeds      = 4_000_000
 )
 
 // Draw makes the options of a seed.
@@ -71,6 +74,9 @@ func Draw(seed uint64) Options {
 	}
 	if seed/CompactionSeeds%2 == 1 {
 		o = o.WithCompaction()
+	}
+	if seed/SourceSeeds%2 == 1 {
+		o = o.WithSource()
 	}
 	return o
 }
@@ -118,6 +124,22 @@ func (o Options) WithCompaction() Options {
 	o.Chaos, o.Consumers = min(o.Chaos, 6*time.Second), 1
 	for range 1 + len(o.Faults)/2 {
 		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, Relay, Rewind, KillLeader, Usurp}[rng.IntN(6)])
+	}
+	return o
+}
+
+// WithSource makes the topics copies. The source takes the place of the clients, and of the faults
+// that need them or that a copy refuses.
+func (o Options) WithSource() Options {
+	rng := rand.New(rand.NewPCG(o.Seed, 5))
+	o.Source = &SourceOptions{Failover: rng.IntN(3) == 0, Transactions: o.TxnProducers > 0, FollowStart: rng.IntN(2) == 0}
+	o.Source.Recut = !o.Source.Transactions && o.DeleteRetention == 0 && rng.IntN(2) == 0
+	o.Producers, o.Consumers, o.TxnProducers, o.Chaos = 0, 0, 0, min(o.Chaos, 5*time.Second)
+	o.Faults = slices.DeleteFunc(slices.Clone(o.Faults), func(f Fault) bool {
+		return slices.Contains([]Fault{Trim, Recreate, Damage, NoWrites, Wipe, Desert, Rewind, Relay}, f)
+	})
+	for range 1 + len(o.Faults)/2 {
+		o.Faults = append(o.Faults, []Fault{SourceTrim, SourceTruncate, SourceOutage, KillLeader}[rng.IntN(4)])
 	}
 	return o
 }

@@ -155,6 +155,9 @@ func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
 
 // remember records the batches with which the log now ends.
 func (r *replica) remember(p []byte) error {
+	if r.n.w.o.Source != nil { // copyTruth reads the log itself
+		return nil
+	}
 	err := eachBatch(p, func(b batch.Batch) error {
 		return eachRecord(b, func(offset int64, x rec) error {
 			r.fillGap(offset)

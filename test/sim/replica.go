@@ -34,6 +34,8 @@ type replica struct {
 	parked   []*parkedFetch
 	fsync    bool // only what is synced counts for the high watermark
 	syncing  bool
+	copying  *metadata.Copy
+	rewind   metadata.Rewind // the last one that was carried out
 
 	fetchedAt time.Time // when a follower last sent a fetch that counted
 }
@@ -172,6 +174,7 @@ func (r *replica) lead() {
 	})
 	r.leader = l
 	r.onTrial = true
+	r.startCopier()
 	r.act(effects)
 }
 
@@ -194,7 +197,11 @@ func (r *replica) act(e partition.Effects) {
 func (r *replica) setHighWatermark(hw int64) {
 	before := r.log.HighWatermark()
 	r.log.SetHighWatermark(hw)
-	if after := r.log.HighWatermark(); after > before {
+	switch after, c := r.log.HighWatermark(), r.n.w.copies[r.part]; {
+	case after <= before:
+	case c != nil:
+		c.checkCommitted(r, before, after)
+	default:
 		r.n.w.checkCommitted(r, after)
 	}
 }

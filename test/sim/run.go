@@ -25,23 +25,21 @@ type Result struct {
 	Rewrites   int64         // of lost markers
 	Passes     int64         // of compaction
 	Recopies   int64         // of followers that had missed tombstones or markers
+	Rewinds    int64         // of copies whose source had lost records
 }
 
 // Run runs one simulation. It writes a trace to say, which may be nil.
 func Run(o Options, say io.Writer) Result {
 	w := newWorld(o, say)
 	w.begin()
-	w.run(o.Chaos)
-	if w.failure == nil {
-		w.heal()
-		w.settleDown()
-	}
-	if w.failure == nil {
-		w.judge()
+	if o.Source == nil {
+		w.runClients(o.Chaos)
+	} else if w.failure == nil {
+		w.runCopies()
 	}
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
-		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies,
+		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
 	}
 	for _, t := range w.truths {
 		r.Recoveries += int64(t.losses)
@@ -49,11 +47,23 @@ func Run(o Options, say io.Writer) Result {
 	return r
 }
 
+func (w *World) runClients(until time.Duration) {
+	w.run(until)
+	if w.failure == nil {
+		w.heal()
+		w.settleDown()
+	}
+	if w.failure == nil {
+		w.judge()
+	}
+}
+
 func newWorld(o Options, say io.Writer) *World {
 	w := &World{
 		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), say: say, trace: o.Seed, truths: map[part]*truth{}, excused: map[int64]bool{},
 		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.Empty()},
 		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
+		copies: map[part]*copyTruth{},
 	}
 	w.net, w.chaos = newNetwork(w), injector{w}
 	w.raft = &raft{w: w, lostSince: -1}
@@ -74,6 +84,10 @@ func (w *World) begin() {
 	w.watchResynced()
 	w.watchStaleLeaders()
 	w.await(10*time.Second, "registered brokers", func() bool { return len(w.newest().Brokers()) == len(w.nodes) })
+	if n := w.nodes[0]; w.o.Source != nil {
+		w.command(metadata.AllocateProducerIDs{Broker: n.id, Incarnation: n.incarnation, Count: sourceProducers})
+		w.await(10*time.Second, "producer ids", func() bool { return w.newest().NextProducerID() > 0 })
+	}
 	for i, t := range w.o.Topics {
 		w.createTopic("t"+strconv.Itoa(i), t)
 	}
@@ -123,6 +137,9 @@ func (w *World) createTopic(name string, o TopicOptions) {
 		configs["karst.durability"] = "fsync"
 	}
 	c := metadata.CreateTopic{ID: w.newID(), Name: name, Partitions: partitions, Configs: configs}
+	if w.o.Source != nil {
+		c.Copy = &metadata.Copy{Phase: metadata.CopyRunning}
+	}
 	w.command(c)
 }
 

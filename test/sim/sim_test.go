@@ -23,8 +23,8 @@ var (
 // regressions are seeds that found something once, in the product or in the simulator.
 var regressions = []uint64{8, 14, 31, 42, 60, 73, 91, 272, 314, 1959}
 
-// TestSimulation runs many seeds, and a part as many with transactions, compaction, and both. A failure
-// names its seed: go test ./test/sim -run TestSimulation -seed=N tells all.
+// TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
+// and a source. A failure names its seed: go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
 		r := Run(Draw(*one), os.Stdout)
@@ -46,6 +46,11 @@ func TestSimulation(t *testing.T) {
 			if *first < TransactionSeeds { // a higher one has chosen its features
 				all = append(all, features+*first+uint64(i))
 			}
+		}
+	}
+	for i := range uint64(n / 5) {
+		if *first < TransactionSeeds {
+			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i)
 		}
 	}
 	began := time.Now()
@@ -98,6 +103,7 @@ func (r *Result) add(o Result) {
 	r.Passes += o.Passes
 	r.Rewrites += o.Rewrites
 	r.Recopies += o.Recopies
+	r.Rewinds += o.Rewinds
 	r.Recoveries += o.Recoveries
 	r.Simulated += o.Simulated
 }

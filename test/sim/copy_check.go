@@ -1,0 +1,283 @@
+package sim
+
+import (
+	"bytes"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/check"
+)
+
+// A copy has gaps and can be rewound, so it has an oracle of its own:
+//
+//  1. A committed record stays until the operator rewinds, or a power cut takes it while it can
+//     still be copied again.
+//  2. A partition fails only if its source has lost records.
+//  3. A copy that ends after it has caught up gives the source's table, also after a power cut.
+//  4. No transaction stays open, and all replicas end equal.
+//  5. Local producers with the source's ids have each record stored, in an epoch of their own.
+
+// copyTruth is that oracle for one partition, and the state that a mirror keeps in the metadata.
+type copyTruth struct {
+	source    *source
+	committed map[int64]rec // nil once a power cut may have taken some
+	copiedAt  map[position]time.Time
+	rewind    metadata.Rewind   // the newest
+	failure   *mirror.Failure   // until the operator has rewound
+	drained   *partition.Leader // has all that the stopped source has
+}
+
+// position is the end of a batch.
+type position struct {
+	epoch int32
+	end   int64
+}
+
+func (t *copyTruth) noteAppend(p []byte) {
+	_ = eachBatch(p, func(b batch.Batch) error { // the log has verified them
+		t.copiedAt[position{b.LeaderEpoch(), b.NextOffset()}] = t.source.now()
+		return nil
+	})
+}
+
+// fail records a failure, and lets an operator recover it a while later.
+func (t *copyTruth) fail(r *replica, f *mirror.Failure) {
+	w := r.n.w
+	if m := w.partitionOf(r.part); m.LeaderEpoch != r.view.LeaderEpoch {
+		return // a deposed leader cannot record it
+	}
+	if !t.source.lost {
+		w.fail("%s fails although its source has lost nothing: %s", r, f.Text)
+	}
+	w.logf("%s fails: %+v", r, *f)
+	t.failure = f
+	c := metadata.CopyChange{Step: metadata.RewindCopy, To: f.At}
+	if f.Anew {
+		c.To = 0
+	} else if p, _ := r.read(f.At, math.MaxInt64, 1); len(p) > 0 { // the whole batch goes
+		c.To = min(c.To, batch.Batch(p).BaseOffset())
+	}
+	var again func()
+	again = func() {
+		if m := w.partitionOf(r.part); t.failure == f && m.Copying.TakesBatches() {
+			c.LeaderEpoch = m.LeaderEpoch
+			w.command(alterCopy(r.part, c))
+			w.after(300*time.Millisecond, again)
+		}
+	}
+	w.after(w.between(0, 500*time.Millisecond), again)
+}
+
+func (w *World) partitionOf(p part) *metadata.Partition {
+	t, _ := w.newest().TopicByID(p.topic)
+	return &t.Partitions[p.index]
+}
+
+// noteCopies follows the reference image.
+func (w *World) noteCopies(d metadata.Delta) {
+	for _, c := range d.Topics {
+		if c.After == nil || w.o.Source == nil {
+			continue
+		}
+		for i, m := range c.After.Partitions {
+			p := part{c.ID, c.Name, int32(i)}
+			t := w.copies[p]
+			switch {
+			case t == nil:
+				t = &copyTruth{source: newSource(w, p), committed: map[int64]rec{}, copiedAt: map[position]time.Time{}}
+				w.copies[p] = t
+				w.after(0, t.source.run)
+			case m.Rewind != t.rewind:
+				w.rewinds++
+				t.failure, t.drained = nil, nil
+				maps.DeleteFunc(t.committed, func(offset int64, _ rec) bool { return offset >= m.Rewind.To })
+			case m.Copying == nil && c.Before.Partitions[i].Copying != nil && w.chance(0.5):
+				w.after(0, func() { w.chaos.inflict(PowerCutMany) })
+			}
+			t.rewind = m.Rewind
+		}
+	}
+}
+
+// eachStored visits the records and markers of a log in [from, before).
+func (r *replica) eachStored(from, before int64, do func(offset int64, x rec)) {
+	from = max(from, r.log.Start())
+	p, err := r.read(from, before, math.MaxInt32)
+	if err == nil {
+		err = eachBatch(p, func(b batch.Batch) error {
+			return eachRecord(b, func(offset int64, x rec) error {
+				if offset >= from && offset < before {
+					do(offset, x)
+				}
+				return nil
+			})
+		})
+	}
+	if err != nil {
+		r.n.w.fail("%s: read at %d: %v", r, from, err)
+	}
+}
+
+// current reports whether a replica's records can be held against the committed ones.
+func (t *copyTruth) current(r *replica) bool {
+	r.n.w.newest() // notes the rewinds
+	return t.committed != nil && r.rewind == t.rewind
+}
+
+func (t *copyTruth) checkCommitted(r *replica, from, hw int64) {
+	if !t.current(r) {
+		return
+	}
+	r.eachStored(from, hw, func(offset int64, x rec) {
+		if known, ok := t.committed[offset]; ok && known != x {
+			r.n.w.fail("%s: committed offset %d holds %v, elsewhere %v", r, offset, x, known)
+		}
+		t.committed[offset] = x
+	})
+}
+
+func (t *copyTruth) checkLeader(r *replica) {
+	if !t.current(r) || r.log.Config().Compact {
+		return
+	}
+	has := map[int64]rec{}
+	r.eachStored(0, math.MaxInt64, func(offset int64, x rec) { has[offset] = x })
+	for _, offset := range sortedKeys(t.committed) {
+		if offset >= r.log.Start() && has[offset] != t.committed[offset] {
+			r.n.w.fail("%s leads epoch %d without committed offset %d", r, r.view.LeaderEpoch, offset)
+		}
+	}
+}
+
+// runCopies is Run for a world with a source.
+func (w *World) runCopies() {
+	if w.o.Source.Failover {
+		w.after(w.between(0, w.o.Chaos-w.now), w.endCopies)
+	}
+	w.run(w.o.Chaos)
+	w.heal()
+	w.after(3*time.Second, w.operate)
+	if !w.o.Source.Failover {
+		for _, p := range w.parts {
+			w.copies[p].source.stopped = true
+		}
+		w.awaitAll("copies that have caught up", func(p part) bool {
+			t, r := w.copies[p], w.leaderOf(p)
+			return r != nil && t.failure == nil && t.drained == r.leader &&
+				r.leader.SyncedEnd(r.log.SyncedEnd()) == r.log.End()
+		})
+		w.endCopies()
+	}
+	w.awaitAll("the end of the copies", func(p part) bool { return w.partitionOf(p).Copying == nil })
+	w.run(w.now + 50*time.Millisecond) // a power cut may follow
+	w.checkCopies(!w.o.Source.Failover)
+	for id := range int64(sourceProducers) {
+		if id == sourceProducers/2 && w.failure == nil {
+			w.chaos.inflict(KillLeader)
+		}
+		for _, p := range w.parts {
+			w.produceLocally(p, id)
+		}
+	}
+	w.checkCopies(false)
+}
+
+func (w *World) endCopies() {
+	for _, p := range w.parts {
+		var again func()
+		again = func() {
+			if w.partitionOf(p).Copying.TakesBatches() {
+				source := metadata.LeaderEpoch(w.copies[p].source.epoch)
+				w.command(alterCopy(p, metadata.CopyChange{Step: metadata.EndCopy, SourceEpoch: source}))
+				w.after(300*time.Millisecond, again)
+			}
+		}
+		again()
+	}
+}
+
+func (w *World) awaitAll(what string, ok func(part) bool) {
+	w.await(60*time.Second, what, func() bool {
+		return !slices.ContainsFunc(w.parts, func(p part) bool { return !ok(p) })
+	})
+}
+
+// leaderOf returns the replica that leads in the newest epoch, or nil.
+func (w *World) leaderOf(p part) *replica {
+	m := w.partitionOf(p)
+	if n := w.nodeByID(m.Leader); n != nil {
+		if r := n.replicas[p]; r != nil && r.leader != nil && r.view.LeaderEpoch == m.LeaderEpoch {
+			return r
+		}
+	}
+	return nil
+}
+
+// produceLocally writes the first batch of a local producer whose id the source has used too.
+func (w *World) produceLocally(p part, id int64) {
+	w.values++
+	value, stored, waiting := w.values, false, (*partition.Leader)(nil)
+	w.await(60*time.Second, "a stored record of a local producer", func() bool {
+		r := w.leaderOf(p)
+		if stored || r == nil || r.copying != nil || waiting == r.leader {
+			return stored
+		}
+		waiting = r.leader
+		o := batch.BuilderOptions{HasProducer: true, ProducerID: id}
+		r.append(build(o, []check.Write{{Value: value}}, r.log.Config().Compact), -1, func(offset int64, err error) {
+			if waiting = nil; err != nil {
+				w.logf("%s refuses producer %d: %v", r, id, err)
+				return
+			}
+			r.eachStored(offset, offset+1, func(_ int64, x rec) {
+				if stored = x.value == value; stored && x.epoch <= w.copies[p].source.epoch {
+					w.fail("%s writes in epoch %d, which its source has reached too", r, x.epoch)
+				}
+			})
+			if !stored {
+				w.fail("%s acknowledged a record of producer %d at %d, and has not stored it", r, id, offset)
+			}
+		})
+		return false
+	})
+}
+
+// checkCopies compares the replicas with each other, or with their source.
+func (w *World) checkCopies(withSource bool) {
+	w.await(60*time.Second, "replicas that have caught up", func() bool { return w.inSync() && w.caughtUp() })
+	if w.failure != nil {
+		w.describe()
+		return
+	}
+	if err := w.openTransaction(); err != nil {
+		w.fail("%v", err)
+	}
+	for _, p := range w.parts {
+		t, from, keyed := w.copies[p], int64(0), w.topicOf(p).Compact
+		var replicas []*replica
+		for _, id := range w.partitionOf(p).Replicas {
+			r := w.nodeByID(id).replicas[p]
+			replicas, from = append(replicas, r), max(from, r.log.Start())
+		}
+		want, _ := replicas[0].readCommitted(from, keyed) // the loop reports an error
+		if withSource {
+			from, want = t.source.log.Start(), t.source.finalTable()
+		}
+		first, _ := replicas[0].read(from, math.MaxInt64, math.MaxInt32)
+		for _, r := range replicas {
+			if got, err := r.readCommitted(from, keyed); err != nil || !maps.Equal(got, want) {
+				w.fail("%s has a table of %d keys from %d on, and should have another of %d: %v", r, len(got), from, len(want), err)
+			}
+			// After a loss, a leader may have copied committed offsets again in other batches.
+			if got, _ := r.read(from, math.MaxInt64, math.MaxInt32); !keyed && t.committed != nil && !bytes.Equal(got, first) {
+				w.fail("%s has other batches than %s", r, replicas[0])
+			}
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package sim
+
+import (
+	"testing"
+	"time"
+)
+
+// copies makes worlds of one copied partition in which a few faults happen often.
+func copies(seed uint64, source SourceOptions, faults ...Fault) Options {
+	o := Draw(seed).Only(faults...)
+	o.Topics[0].Partitions, o.Chaos, o.FaultEvery = 1, 3*time.Second, 250*time.Millisecond
+	o.Producers, o.Consumers, o.Source = 0, 0, &source
+	return o
+}
+
+// TestCopiesEnd: after a cut-over or a failover no transaction is open, local producers lose
+// nothing, and a power cut right after the end takes nothing back.
+func TestCopiesEnd(t *testing.T) {
+	scenario(t, 20, func(seed uint64) Options {
+		source := SourceOptions{Transactions: true, Failover: seed%2 == 0}
+		return copies(seed, source, KillLeader, Isolate, PowerCut, LateSync)
+	})
+}
+
+// TestCopiesAreCutAlike: leaders get the same offsets in other batches, or not at all, and the
+// replicas still end with the same bytes.
+func TestCopiesAreCutAlike(t *testing.T) {
+	scenario(t, 20, func(seed uint64) Options {
+		return copies(seed, SourceOptions{Recut: true, FollowStart: seed%2 == 0}, KillLeader, Isolate, Slow, SourceTrim)
+	})
+}
+
+// TestSourceLosesRecords: the copy fails and keeps them. After the rewind all replicas follow the
+// source again, also those that were away.
+func TestSourceLosesRecords(t *testing.T) {
+	sum := scenario(t, 20, func(seed uint64) Options {
+		return copies(seed, SourceOptions{Transactions: true}, SourceTruncate, SourceTruncate, Away, KillLeader)
+	})
+	if sum.Rewinds == 0 {
+		t.Error("no copy was rewound")
+	}
+}
+
+// TestSourceRemovesTombstones: a copy that has missed tombstones or markers begins anew.
+func TestSourceRemovesTombstones(t *testing.T) {
+	sum := scenario(t, 10, func(seed uint64) Options {
+		o := copies(seed, SourceOptions{Transactions: seed%2 == 0}, SourceOutage, Away, KillLeader)
+		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FaultEvery = true, time.Millisecond, 1024, time.Second/2
+		return o
+	})
+	if sum.Rewinds == 0 {
+		t.Error("no copy began anew")
+	}
+}

@@ -1,0 +1,246 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/test/check"
+)
+
+// SourceOptions make all topics of a world copies of another cluster, which is one real log for each
+// partition. It always writes and elects; the faults SourceTrim, SourceTruncate and SourceOutage do
+// the rest.
+type SourceOptions struct {
+	// Failover ends the copy amid the faults. Otherwise it ends after them, once it has caught up.
+	Failover     bool
+	Transactions bool
+	// Recut cuts the same records into other batches in each response, as the conversion of old
+	// message formats does.
+	Recut       bool
+	FollowStart bool
+}
+
+const (
+	// sourceProducers is how many producer ids the source uses. The local cluster has given them out too.
+	sourceProducers = 4
+	// sourceRetention is the source's delete.retention.ms. Only an outage lasts that long.
+	sourceRetention = time.Hour
+)
+
+// source is one partition of the other cluster.
+type source struct {
+	w       *World
+	part    part
+	reader  *replica // has only the log
+	log     *commitlog.Log
+	epoch   int32
+	away    time.Duration // how far outages have put its clock, and that of its copy, ahead
+	stopped bool
+	lost    bool // it has truncated records, or had an outage
+}
+
+func newSource(w *World, p part) *source {
+	s := &source{w: w, part: p, epoch: []int32{0, 7, 500}[w.rng.IntN(3)]}
+	c := w.logConfig(p)
+	c.DeleteRetention = sourceRetention
+	var err error
+	s.log, err = commitlog.Open(commitlog.Options{
+		FS: vfs.NewMem(w.rng.Uint64()), Dir: "/source", Topic: p.name, Config: c, Wall: s.now,
+	})
+	if err != nil {
+		panic(err) // an empty disk without faults
+	}
+	s.reader = &replica{log: s.log, part: p}
+	s.must(s.log.TruncateFully(0, []int64{0, 0, 1000, 5 << 30}[w.rng.IntN(4)]))
+	s.must(s.log.SetEpoch(s.epoch))
+	return s
+}
+
+func (s *source) now() time.Time { return epoch0.Add(s.w.now + s.away) }
+
+func (s *source) must(err error) {
+	if err != nil {
+		s.w.fail("source of %s-%d: %v", s.part.name, s.part.index, err)
+	}
+}
+
+// run writes until the source is stopped.
+func (s *source) run() {
+	if s.stopped {
+		return
+	}
+	s.write()
+	switch {
+	case s.w.chance(0.02):
+		s.elect()
+	case s.w.chance(0.03):
+		s.compact()
+	}
+	s.w.after(s.w.between(0, 40*time.Millisecond), s.run)
+}
+
+// write appends a batch or a marker of one of the producers. Odd ids are transactional.
+func (s *source) write() {
+	w, o := s.w, s.w.o.Source
+	id := int64(w.rng.IntN(sourceProducers))
+	b := batch.BuilderOptions{HasProducer: true, ProducerID: id, Transactional: o.Transactions && id%2 == 1}
+	for _, p := range s.log.Producers() {
+		if p.ID != id {
+			continue
+		}
+		if p.TxnFirst >= 0 && w.chance(0.3) {
+			s.endTxn(id, w.chance(0.6))
+			return
+		}
+		b.BaseSequence = p.LastSequence + 1
+	}
+	writes := make([]check.Write, 1+w.rng.IntN(3))
+	if o.Recut {
+		b, writes = batch.BuilderOptions{}, writes[:1]
+	}
+	for i := range writes {
+		w.values++
+		writes[i].Value = w.values
+	}
+	s.append(build(b, writes, s.log.Config().Compact), false)
+}
+
+func (s *source) endTxn(id int64, commit bool) {
+	s.append(batch.EndTxnMarker(batch.Marker{ProducerID: id, Commit: commit, Timestamp: epoch0.UnixMilli()}), true)
+}
+
+func (s *source) append(b batch.Batch, marker bool) {
+	a, err := s.log.Append(b, commitlog.AppendOptions{Epoch: s.epoch, Now: s.now(), Marker: marker})
+	s.must(err)
+	s.log.SetHighWatermark(a.End)
+}
+
+// elect sometimes passes the lead that the copy's epoch has.
+func (s *source) elect() {
+	s.epoch += []int32{1, 1, 2, 99, 100, 150}[s.w.rng.IntN(6)]
+	s.must(s.log.SetEpoch(s.epoch))
+}
+
+func (s *source) compact() {
+	if s.log.Config().Compact {
+		_, err := s.log.Compactor().Run(context.Background(), commitlog.CompactOptions{Now: s.now(), MaxBytes: 1 << 20})
+		s.must(errors.Join(s.log.Sync(), err))
+	}
+}
+
+// trim deletes records, also some that were not copied yet. Keys of a compacted topic would stay in
+// the copy, as they should.
+func (s *source) trim() {
+	if start, end := s.log.Start(), s.log.End(); !s.log.Config().Compact {
+		s.must(s.log.AdvanceStart(max(start, end-s.w.rng.Int64N(20))))
+	}
+}
+
+// truncate is an unclean election.
+func (s *source) truncate() {
+	to := max(s.log.Start(), s.log.Removals().Compacted(), s.log.End()-s.w.rng.Int64N(30))
+	s.elect()
+	s.must(s.log.TruncateTo(s.epoch, to))
+	s.lost = true
+}
+
+// outage lets more than delete.retention.ms pass at once, in which the source writes and compacts.
+func (s *source) outage() {
+	for range 100 {
+		s.write()
+	}
+	for range 3 {
+		s.must(s.log.Sync())
+		s.compact()
+		s.away += 2 * sourceRetention
+		for range 20 { // a pass needs a new segment
+			s.write()
+		}
+	}
+	s.lost = true
+}
+
+// check answers OffsetForLeaderEpoch and ListOffsets as a broker does.
+func (s *source) check(q mirror.Request) mirror.CheckResponse {
+	r := mirror.CheckResponse{To: q, Epoch: -1, EpochEnd: -1, Start: s.log.Start(), End: s.log.End()}
+	if q.Epoch < 0 {
+		return r
+	}
+	e := s.log.EndOf(q.Epoch)
+	if r.Epoch, r.EpochEnd = e.Epoch, e.End; e.Epoch < 0 { // older than all its records
+		r.Epoch, r.EpochEnd = q.Epoch, r.Start
+	}
+	return r
+}
+
+func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
+	r := mirror.FetchResponse{To: q, Start: s.log.Start(), End: s.log.End(), Alone: true}
+	if r.OutOfRange = q.From < r.Start || q.From > r.End; r.OutOfRange {
+		return r
+	}
+	limit := s.w.o.FetchBytes
+	if s.log.Config().Compact { // a copy that appends without a gap counts as having kept up
+		limit = math.MaxInt32
+	}
+	p, err := s.reader.read(q.From, r.End, limit)
+	if s.must(err); s.w.o.Source.Recut {
+		p = s.recut(p)
+	}
+	r.Records = p
+	return r
+}
+
+// recut joins neighbouring batches of one epoch at random.
+func (s *source) recut(p []byte) (out []byte) {
+	var o batch.BuilderOptions
+	var run []check.Write
+	flush := func() {
+		if len(run) > 0 {
+			out, run = append(out, build(o, run, false)...), nil
+		}
+	}
+	s.must(eachBatch(p, func(b batch.Batch) error {
+		if len(run) == 0 || b.LeaderEpoch() != o.LeaderEpoch || s.w.chance(0.3) {
+			flush()
+			o = batch.BuilderOptions{BaseOffset: b.BaseOffset(), LeaderEpoch: b.LeaderEpoch()}
+		}
+		return eachRecord(b, func(_ int64, x rec) error {
+			run = append(run, check.Write{Value: x.value})
+			return nil
+		})
+	}))
+	flush()
+	return out
+}
+
+// finalTable aborts what is open, as the end of a copy does, and returns what a consumer reads.
+func (s *source) finalTable() table {
+	for _, p := range s.log.Producers() {
+		if p.TxnFirst >= 0 {
+			s.endTxn(p.ID, false)
+		}
+	}
+	t, err := s.reader.readCommitted(s.log.Start(), s.log.Config().Compact)
+	s.must(err)
+	return t
+}
+
+// disturbSource inflicts a fault of the other cluster.
+func (w injector) disturbSource(f Fault) {
+	s := w.copies[w.parts[w.rng.IntN(len(w.parts))]].source
+	switch {
+	case s.stopped:
+	case f == SourceTrim:
+		s.trim()
+	case f == SourceTruncate:
+		s.truncate()
+	case f == SourceOutage:
+		s.outage()
+	}
+}
