@@ -1,0 +1,219 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+var copying = metadata.Copy{Phase: metadata.CopyRunning, Owner: "a test"}
+
+// copySite is a broker that has given out producer ids, and copies the topic "c".
+type copySite struct {
+	*site
+	t        *testing.T
+	id       uuid.UUID
+	commands int // that its leaders have proposed
+}
+
+func newCopySite(t *testing.T, partitions int, replicas ...metadata.BrokerID) *copySite {
+	s := &copySite{site: newSite(t, vfs.NewMem(1)), t: t, id: newID()}
+	s.register()
+	self, _ := s.im.Broker(1)
+	s.apply(metadata.AllocateProducerIDs{Broker: 1, Incarnation: self.Incarnation, Count: 1000},
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}}, s.create(partitions, replicas))
+	return s
+}
+
+func (s *copySite) create(partitions int, replicas []metadata.BrokerID) metadata.Command {
+	all := slices.Repeat([][]metadata.BrokerID{replicas}, partitions)
+	return metadata.CreateTopic{ID: s.id, Name: "c", Partitions: all, Copy: &copying}
+}
+
+func (s *copySite) step(c metadata.CopyChange) {
+	c.TopicID, c.Partition = s.id, metadata.AllPartitions
+	s.apply(metadata.AlterCopies{Changes: []metadata.CopyChange{c}})
+}
+
+// round runs the leaders' queue once.
+func (s *copySite) round() (left bool) {
+	s.env.copies.alter = func(_ context.Context, c metadata.AlterCopies) error {
+		s.commands++
+		s.apply(c)
+		return nil
+	}
+	return s.env.copies.round(s.t.Context(), s.env.confirmer.log)
+}
+
+func (s *copySite) state(partition int32) CopyState {
+	s.t.Helper()
+	state, err := CopierOf(s.get("c", partition)).State()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return state
+}
+
+func (s *copySite) copy(partition int32, b batch.Batch) error {
+	return CopierOf(s.get("c", partition)).AppendCopied(s.state(partition).Epoch, b)
+}
+
+func (s *copySite) mustCopy(partition int32, b batch.Batch) {
+	s.t.Helper()
+	if err := s.copy(partition, b); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func is[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
+
+func TestCopyRefusesLocalChanges(t *testing.T) {
+	s := newCopySite(t, 1, 1)
+	s.mustCopy(0, keyed(t, 1000, "k", "v", 7))
+	p := s.get("c", 0)
+	_, produced := p.Append(records(t, 1, 1), AppendOptions{})
+	_, deleted := p.DeleteRecords(-1)
+	if !is[*metadata.CopyingError](produced) || !is[*metadata.CopyingError](deleted) {
+		t.Errorf("produce: %v; delete: %v", produced, deleted)
+	}
+	marker, err := p.AppendMarker(batch.EndTxnMarker(batch.Marker{ProducerID: 7, Commit: true}), MarkerOptions{Epoch: -1})
+	if guard, _ := p.TxnGuard(7); err != nil || !marker.Committed || guard.First >= 0 || s.state(0).End != 1001 {
+		t.Errorf("a local marker: %+v, %v, guard %+v", marker, err, guard)
+	}
+	s.step(metadata.CopyChange{Step: metadata.UpdateCopy, Copy: metadata.Copy{Phase: metadata.CopyDraining, Hold: true}})
+	if _, err := p.Append(records(t, 1, 1), AppendOptions{}); !is[*CopyEndsError](err) || !p.log.Config().Hold {
+		t.Errorf("draining: %v, %+v", err, p.log.Config())
+	}
+	if err := CopierOf(p).AdvanceStart(5000); err != nil || s.state(0).Start != 1001 {
+		t.Errorf("the log starts at %d: %v", s.state(0).Start, err)
+	}
+}
+
+func TestReadOnlyPartitionStillEndsItsTransactions(t *testing.T) {
+	s := newCopySite(t, 1, 1)
+	s.id = s.topic("local", 1, nil)
+	p := s.get("local", 0)
+	if _, err := p.Append(keyed(t, 0, "k", "v", 7), AppendOptions{Now: testTime}); err != nil {
+		t.Fatal(err)
+	}
+	s.step(metadata.CopyChange{Step: metadata.BeginCopy, Copy: metadata.Copy{Phase: metadata.CopyReadOnly}})
+	_, err := p.AppendMarker(batch.EndTxnMarker(batch.Marker{ProducerID: 7, Commit: true}), MarkerOptions{Epoch: -1})
+	if err != nil || p.log.StableOffset() != 2 || !is[*metadata.CopyingError](CopierOf(p).Refusal()) {
+		t.Errorf("stable up to %d: %v; producers get %v", p.log.StableOffset(), err, CopierOf(p).Refusal())
+	}
+}
+
+func TestCopiesRaiseTheirEpochsTogether(t *testing.T) {
+	s := newCopySite(t, 3, 1)
+	b := keyed(t, 0, "k", "v", 0)
+	b.SetLeaderEpoch(500)
+	for i := range int32(3) {
+		if err := s.copy(i, b); !is[*commitlog.CopyEpochError](err) {
+			t.Fatal(err)
+		}
+	}
+	if s.round() || s.commands != 1 || s.state(2).Epoch != 600 {
+		t.Fatalf("epoch %d after %d commands", s.state(2).Epoch, s.commands)
+	}
+	if err := CopierOf(s.get("c", 0)).AppendCopied(100, b); !is[*NotLeaderError](err) {
+		t.Errorf("in the old epoch: %v", err)
+	}
+	s.mustCopy(0, b)
+	if last, err := CopierOf(s.get("c", 0)).Last(); err != nil || !slices.Equal(last, b) {
+		t.Errorf("the stored batch differs: %v", err)
+	}
+}
+
+func TestCopiesEndTogetherOnceTheyAreSynced(t *testing.T) {
+	s := newCopySite(t, 3, 1)
+	s.mustCopy(0, keyed(t, 0, "k", "v", 0))
+	s.mustCopy(1, keyed(t, 0, "k", "v", 5000)) // open
+	s.mustCopy(2, keyed(t, 0, "k", "v", 7))    // open, with an id that may be a local one
+	s.env.requestSync = func(*commitlog.Log) {}
+	s.step(metadata.CopyChange{Step: metadata.EndCopy})
+	if err := s.copy(0, keyed(t, 1, "k", "v", 0)); !is[*NotCopyingError](err) {
+		t.Errorf("after the end: %v", err)
+	}
+	for range 2 {
+		if !s.round() || s.commands != 0 {
+			t.Fatal("a copy has ended before its log was synced")
+		}
+	}
+	for i := range int32(3) {
+		if l := s.get("c", i).log; l.Sync() != nil || l.StableOffset() != int64(1+i) {
+			t.Errorf("partition %d is stable up to %d of %d", i, l.StableOffset(), l.End())
+		}
+	}
+	if s.round() || s.commands != 1 {
+		t.Fatalf("not ended by %d commands", s.commands)
+	}
+	if a, err := s.get("c", 2).Append(keyed(t, 0, "k", "local", 7), AppendOptions{Now: testTime}); err != nil || a.Duplicate {
+		t.Errorf("a local producer with the same id: %+v, %v", a, err)
+	}
+}
+
+func TestCopyPausesForItsFollowers(t *testing.T) {
+	s := newCopySite(t, 1, 1, 2)
+	p, b := s.get("c", 0), keyed(t, 0, "k", "v", 0)
+	if err := s.copy(0, b); !is[*CopyBacklogError](err) {
+		t.Errorf("before the follower's first fetch: %v", err)
+	}
+	follower, _ := s.im.Broker(2)
+	c := &cursor{p: p, session: &FollowerSession{follower: Follower{Broker: 2, Epoch: BrokerEpoch(follower.Incarnation)}}}
+	fetch := func(from int64) {
+		q := fetchPosition{}
+		q.From, q.LastEpoch, q.Epoch = from, metadata.LeaderEpoch(p.log.LastEpoch()), s.state(0).Epoch
+		if err := p.handleFetch(c, q); err != nil {
+			t.Fatal(err)
+		}
+		p.leave(c)
+	}
+	fetch(0)
+	s.mustCopy(0, b)
+	p.appended.Add(maxUncommittedCopy) // as if the batch were that large
+	if err := s.state(0).Blocked; !is[*CopyBacklogError](err) {
+		t.Errorf("with a backlog: %v", err)
+	}
+	if fetch(1); s.state(0).Blocked != nil {
+		t.Errorf("after the follower's fetch: %v", s.state(0).Blocked)
+	}
+	s.apply(metadata.SetConfigs{
+		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "c"}, Set: map[string]string{"min.insync.replicas": "2"},
+	})
+	s.step(metadata.CopyChange{Step: metadata.RewindCopy, LeaderEpoch: s.state(0).Epoch})
+	if got := s.state(0); got.End != 0 || !is[*NotEnoughReplicasError](got.Blocked) {
+		t.Errorf("alone after a rewind: %+v", got)
+	}
+}
+
+// TestTopicThatReturnsUnderItsIDIsEmpty: the broker sees neither the deletion nor the creation, but
+// one change from the old topic to the new one.
+func TestTopicThatReturnsUnderItsIDIsEmpty(t *testing.T) {
+	for _, down := range []bool{false, true} {
+		s := newCopySite(t, 1, 1)
+		s.mustCopy(0, keyed(t, 0, "k", "old", 0))
+		next := s.im
+		for _, c := range []metadata.Command{metadata.DeleteTopic{ID: s.id}, s.create(1, []metadata.BrokerID{1})} {
+			next, _, _ = next.Apply(next.Index()+1, c) // the state below shows a refusal
+		}
+		if delta := metadata.Diff(s.im, next); down {
+			s.im = next
+			s.restart()
+		} else if err := s.Apply(t.Context(), next, delta); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.state(0); got.End != 0 || got.Blocked != nil {
+			t.Errorf("down %v: %+v", down, got)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package commitlog
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// copyingEpoch is the leader epoch of the copying logs in these tests.
+const copyingEpoch = 100
+
+func mustCopy(t *testing.T, l *Log, specs ...fixture.Spec) {
+	t.Helper()
+	err := l.SetEpoch(max(copyingEpoch, l.epochs.Load().newest()))
+	for _, s := range specs {
+		_, _, copyErr := l.AppendCopied(l.epochs.Load().newest(), s.Build())
+		err = errors.Join(err, copyErr)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.SetHighWatermark(l.End())
+}
+
+func TestCopiedEpochsStayBelowTheLeaders(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	mustCopy(t, l, fixture.Spec{Leader: -1}, fixture.Spec{At: 1, Leader: 7}, fixture.Spec{At: 2, Leader: -1})
+	if got := []int32{l.EpochAt(0), l.EpochAt(1), l.EpochAt(2)}; !slices.Equal(got, []int32{0, 7, 7}) {
+		t.Errorf("batches without an epoch got %v", got)
+	}
+	if got := l.EndOf(7); got != (EpochEnd{7, 3}) {
+		t.Errorf("the last copied epoch ends at %+v", got)
+	}
+	both := slices.Concat(fixture.Spec{At: 3, Leader: 7}.Build(), fixture.Spec{At: 4, Leader: copyingEpoch}.Build())
+	if _, _, err := l.AppendCopied(copyingEpoch, both); !errors.As(err, new(*CopyEpochError)) || l.End() != 3 {
+		t.Errorf("a batch of the leader's own epoch: %v, and the log ends at %d", err, l.End())
+	}
+}
+
+func TestCopyKeepsGapsAndLargeBatches(t *testing.T) {
+	for _, first := range []int64{1000, 5 << 30} {
+		disk := fixture.NewDisk(1)
+		l := openTest(t, disk)
+		mustCopy(t, l, fixture.Spec{At: first, Size: 2 * int(small().SegmentBytes)})
+		if err := l.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		l.Abandon()
+		disk.PowerCut()
+		l = openTest(t, disk, func(o *Options) { o.Tracked = true })
+		if l.Start() != 0 || l.End() != first+1 || l.LastAppend().IsZero() {
+			t.Errorf("a gap up to %d: the log runs from %d to %d, written %v", first, l.Start(), l.End(), l.LastAppend())
+		}
+	}
+}
+
+// TestClosedCopyForgetsItsProducersForGood replays the log without snapshots, after the marker has
+// outlived delete.retention.ms. The producer's batch is still there.
+func TestClosedCopyForgetsItsProducersForGood(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk, with(compacting))
+	first := fixture.KVBatch{PID: 3, Records: []fixture.KV{{Key: "a", Value: "copied"}}}
+	putBatch(t, l, first)
+	putBatch(t, l, fixture.KVBatch{PID: 9, Txn: true, Records: []fixture.KV{{Key: "b", Value: "open"}}})
+	if got := producer.ClosingMarkers(l.Producers(), 3, 0); len(got) != 1 {
+		t.Errorf("%d markers, although no id can collide", len(got))
+	}
+	for _, b := range producer.ClosingMarkers(l.Producers(), 4, 0) {
+		if _, err := l.Append(b, markerIn(0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := l.Aborted(0, l.End()); !slices.Equal(got, []files.AbortedTxn{{ProducerID: 9, First: 1, Last: 2}}) {
+		t.Errorf("aborted: %v", got)
+	}
+	for day := range 4 {
+		putAll(t, l, fixture.KV{Key: "c", Value: "later"})
+		cleanLogAt(t, l, fixture.T0.Add(time.Duration(day)*24*time.Hour))
+	}
+	l.Abandon()
+	deleteFiles(t, disk, files.SuffixSnapshot)
+	l = openTest(t, disk, with(compacting))
+	if len(l.Producers()) > 0 || putBatch(t, l, first).Duplicate {
+		t.Errorf("the log remembers %+v", l.Producers())
+	}
+}
+
+func TestHeldCopyLosesNeitherRecordsNorCollidingIDs(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) {
+		c.Delete, c.RetentionAge, c.RetentionBytes, c.Hold, c.KeepProducersBelow = true, time.Hour, 1, true, 2
+	}))
+	for id := range int64(2) {
+		putBatch(t, l, fixture.KVBatch{PID: 1 + id, Records: []fixture.KV{{Key: "k", Value: "v"}}})
+	}
+	late, size := fixture.T0.Add(1000*time.Hour), l.Size()
+	cleanLogAt(t, l, late)
+	if err := l.ApplyRetention(late); err != nil || l.Size() != size || l.Start() != 0 {
+		t.Errorf("%d of %d bytes are left from %d on: %v", l.Size(), size, l.Start(), err)
+	}
+	if got := l.Producers(); len(got) != 1 || got[0].ID != 1 {
+		t.Errorf("producers after their expiry: %+v", got)
+	}
+}
+
+func TestRewindHappensOnce(t *testing.T) {
+	created := Rewind{Epoch: copyingEpoch}
+	for name, c := range map[string]struct {
+		rewind    Rewind
+		compacted bool
+		end       int64
+	}{
+		"truncates":                   {Rewind{101, copyingEpoch, 2}, false, 2},
+		"begins anew":                 {Rewind{101, copyingEpoch, 0}, false, 0},
+		"has missed the one before":   {Rewind{102, 101, 2}, false, 0},
+		"has dropped replaced values": {Rewind{101, copyingEpoch, 2}, true, 0},
+	} {
+		disk := fixture.NewDisk(1)
+		l := openTest(t, disk, with(compacting))
+		_, err := l.Rewind(copyingEpoch, created)
+		putAll(t, l, slices.Repeat([]fixture.KV{{Key: "k", Value: "v"}}, 4)...)
+		if c.compacted {
+			cleanLogAt(t, l, fixture.T0)
+		}
+		err = errors.Join(err, l.SetEpoch(c.rewind.Epoch))
+		if before, rewindErr := l.Rewind(c.rewind.Epoch, c.rewind); errors.Join(err, rewindErr) != nil || before != 4 || l.End() != c.end {
+			t.Fatalf("%s: from %d to %d: %v, %v", name, before, l.End(), err, rewindErr)
+		}
+		mustCopy(t, l, fixture.Spec{At: c.end, N: 5})
+		l = openTest(t, disk, cleanly(mustClose(t, l)))
+		if _, err := l.Rewind(c.rewind.Epoch, c.rewind); err != nil || l.End() != c.end+5 || l.segments.loaded() {
+			t.Errorf("%s: after a restart the log ends at %d, loaded %v: %v", name, l.End(), l.segments.loaded(), err)
+		}
+	}
+}
+
+func TestRewindSparesLocalRecordsIfItsMarkIsLost(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	mustAppend(t, l, fixture.Spec{Leader: 10_100})
+	if _, err := l.Rewind(10_100, Rewind{Epoch: copyingEpoch}); err != nil || l.End() != 1 {
+		t.Errorf("the log ends at %d: %v", l.End(), err)
+	}
+}
