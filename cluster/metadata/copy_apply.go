@@ -159,7 +159,8 @@ func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) 
 	return p, nil
 }
 
-// sameKind reports whether a partition can change from one state to the other within a leader epoch.
+// sameKind reports whether a partition can change from one state to the other within a leader
+// epoch.
 func sameKind(a, b *Copy) bool {
 	return a.TakesBatches() && b.TakesBatches() || a.Phase == CopyReadOnly && b.Phase == CopyReadOnly
 }

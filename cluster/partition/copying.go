@@ -23,13 +23,13 @@ func (l *Leader) TakesCopies(now time.Time) bool {
 		!slices.ContainsFunc(l.followers, unmatched)
 }
 
-// MayClearCopy reports whether a leader that has appended its closing markers may open the partition.
-// All in-sync replicas must have synced the log: the metadata would survive a power cut, and nobody
-// would copy the lost records or write the lost markers again.
+// MayClearCopy reports whether a leader that has appended its closing markers may open the
+// partition. All in-sync replicas must have synced the log: the metadata would survive a power cut,
+// and nobody would copy the lost records or write the lost markers again.
 func (l *Leader) MayClearCopy(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
 
-// DoubtsTail reports whether rule 2 applies to a fetch, which must then go through Serve even if its
-// offset and epoch match. After a copy has ended, the gap in the epochs shows a copied tail.
+// DoubtsTail reports whether rule 2 applies to a fetch, which must then go through Serve even if
+// its offset and epoch match. After a copy has ended, the gap in the epochs shows a copied tail.
 func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
 	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap
 	if !l.view.Copying && !ended || q.From <= x.HighWatermark {
@@ -39,7 +39,8 @@ func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
 	return f != nil && f.end < 0 && !l.view.Eligible(x.Broker)
 }
 
-// crosses is rule 3. An empty log instead begins again at the batch, inside which the leader's starts.
+// crosses is rule 3. An empty log instead begins again at the batch, inside which the leader's
+// starts.
 func (a FetchResponse) crosses(log LogState) bool {
 	return a.FirstBase < log.End && log.End < a.FirstEnd && log.Start < log.End
 }

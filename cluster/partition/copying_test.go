@@ -48,7 +48,8 @@ func TestReturningReplicaDropsUncommittedCopies(t *testing.T) {
 		"a local history": {copyingLeader(100, false), 3, false},
 	} {
 		x := Fetch{Member: copyMember(c.broker), End: 25, HighWatermark: 15}
-		a, _ := c.leader.Serve(x, FetchRequest{From: 25, LastEpoch: 5, Epoch: c.leader.view.LeaderEpoch}, log, time.Unix(1, 0))
+		q := FetchRequest{From: 25, LastEpoch: 5, Epoch: c.leader.view.LeaderEpoch}
+		a, _ := c.leader.Serve(x, q, log, time.Unix(1, 0))
 		if (a.Diverging != nil) != c.drops || c.drops && a.Diverging.End != 15 {
 			t.Errorf("%s: %+v, %+v", name, a, a.Diverging)
 		}
@@ -67,7 +68,8 @@ func TestFollowerTruncatesToABatchAcrossItsEnd(t *testing.T) {
 		"empty":               {LogState{Start: 25, End: 25, HighWatermark: 25}, Action{Kind: Append}},
 		"at the batch":        {LogState{End: 20}, Action{Kind: Append}},
 	} {
-		if got := f.HandleResponse(FetchResponse{To: f.NextFetch(c.log), FirstBase: 20, FirstEnd: 30}, c.log, nil); got != c.want {
+		a := FetchResponse{To: f.NextFetch(c.log), FirstBase: 20, FirstEnd: 30}
+		if got := f.HandleResponse(a, c.log, nil); got != c.want {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

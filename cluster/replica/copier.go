@@ -14,7 +14,8 @@ import (
 const maxUncommittedCopy = 32 << 20
 
 // Copier is a partition as its source sees it, while it leads and is copying (metadata.Copy). The
-// log's end is the progress, so a caller keeps nothing but the leader epoch in which it has read it.
+// log's end is the progress, so a caller keeps nothing but the leader epoch in which it has read
+// it.
 type Copier struct{ p *Partition }
 
 // CopierOf returns that view of a partition.
@@ -111,9 +112,9 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	return p.appendFailed(err)
 }
 
-// RaiseAbove reports whether the partition's leader epoch is above one of the source. If not, it has
-// it raised soon, which begins a new leadership. Call it for each epoch that the source reports:
-// clients that come from there ignore metadata with a lower one.
+// RaiseAbove reports whether the partition's leader epoch is above one of the source. If not, it
+// has it raised soon, which begins a new leadership. Call it for each epoch that the source
+// reports: clients that come from there ignore metadata with a lower one.
 func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 	r := c.p.role.Load()
 	if r.meta.LeaderEpoch > source {

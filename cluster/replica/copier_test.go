@@ -157,7 +157,8 @@ func TestCopiesEndTogetherOnceTheyAreSynced(t *testing.T) {
 	if s.round() || s.commands != 1 {
 		t.Fatalf("not ended by %d commands", s.commands)
 	}
-	if a, err := s.get("c", 2).Append(keyed(t, 0, "k", "local", 7), AppendOptions{Now: testTime}); err != nil || a.Duplicate {
+	local := keyed(t, 0, "k", "local", 7)
+	if a, err := s.get("c", 2).Append(local, AppendOptions{Now: testTime}); err != nil || a.Duplicate {
 		t.Errorf("a local producer with the same id: %+v, %v", a, err)
 	}
 }
@@ -188,7 +189,8 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 		t.Errorf("after the follower's fetch: %v", s.state(0).Blocked)
 	}
 	s.apply(metadata.SetConfigs{
-		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "c"}, Set: map[string]string{"min.insync.replicas": "2"},
+		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "c"},
+		Set:      map[string]string{"min.insync.replicas": "2"},
 	})
 	s.step(metadata.CopyChange{Step: metadata.RewindCopy, LeaderEpoch: s.state(0).Epoch})
 	if got := s.state(0); got.End != 0 || !is[*NotEnoughReplicasError](got.Blocked) {

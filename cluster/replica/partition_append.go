@@ -39,8 +39,8 @@ type Appended struct {
 // Append writes one admitted batch as leader. It does not wait for followers: acks=all goes on with Await unless Committed is true.
 // A leader that was deposed meanwhile is refused by the log, which knows a newer epoch.
 //
-// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Copier.Refusal, and
-// those of commitlog.Log.Append.
+// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Copier.Refusal,
+// and those of commitlog.Log.Append.
 func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
 }

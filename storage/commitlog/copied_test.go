@@ -127,7 +127,8 @@ func TestRewindHappensOnce(t *testing.T) {
 			cleanLogAt(t, l, fixture.T0)
 		}
 		err = errors.Join(err, l.SetEpoch(c.rewind.Epoch))
-		if before, rewindErr := l.Rewind(c.rewind.Epoch, c.rewind); errors.Join(err, rewindErr) != nil || before != 4 || l.End() != c.end {
+		before, rewindErr := l.Rewind(c.rewind.Epoch, c.rewind)
+		if errors.Join(err, rewindErr) != nil || before != 4 || l.End() != c.end {
 			t.Fatalf("%s: from %d to %d: %v, %v", name, before, l.End(), err, rewindErr)
 		}
 		mustCopy(t, l, fixture.Spec{At: c.end, N: 5})

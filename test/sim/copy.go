@@ -137,10 +137,14 @@ func alterCopy(p part, c metadata.CopyChange) metadata.Command {
 // State and the three methods below make a copier a mirror.LocalLog.
 func (c *copier) State() mirror.LogState {
 	l := c.r.log
-	return mirror.LogState{
+	s := mirror.LogState{
 		Start: l.Start(), End: l.End(), HighWatermark: l.HighWatermark(), LastEpoch: l.LastEpoch(),
 		Compacted: l.Config().Compact, DeleteRetention: sourceRetention,
 	}
+	if s.Compacted {
+		s.CompactedBelow = l.Removals().Compacted()
+	}
+	return s
 }
 
 func (c *copier) EndOf(epoch int32) (int32, int64, error) {
@@ -154,7 +158,8 @@ func (c *copier) Last() (batch.Batch, error) {
 	return b, errors.Join(err, cutErr)
 }
 
-// LastAppend is when a leader copied the log's last batch. The disks in memory have no simulated clock.
+// LastAppend is when a leader copied the log's last batch. The disks in memory have no simulated
+// clock.
 func (c *copier) LastAppend() time.Time {
 	return c.of.copiedAt[position{c.r.log.LastEpoch(), c.r.log.End()}]
 }

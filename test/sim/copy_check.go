@@ -155,8 +155,10 @@ func (t *copyTruth) checkLeader(r *replica) {
 	}
 }
 
-// runCopies is Run for a world with a source.
-func (w *World) runCopies() {
+// copyRun is the course of a world with a source.
+type copyRun struct{ *World }
+
+func (w copyRun) runCopies() {
 	if w.o.Source.Failover {
 		w.after(w.between(0, w.o.Chaos-w.now), w.endCopies)
 	}
@@ -188,7 +190,7 @@ func (w *World) runCopies() {
 	w.checkCopies(false)
 }
 
-func (w *World) endCopies() {
+func (w copyRun) endCopies() {
 	for _, p := range w.parts {
 		var again func()
 		again = func() {
@@ -202,14 +204,14 @@ func (w *World) endCopies() {
 	}
 }
 
-func (w *World) awaitAll(what string, ok func(part) bool) {
+func (w copyRun) awaitAll(what string, ok func(part) bool) {
 	w.await(60*time.Second, what, func() bool {
 		return !slices.ContainsFunc(w.parts, func(p part) bool { return !ok(p) })
 	})
 }
 
 // leaderOf returns the replica that leads in the newest epoch, or nil.
-func (w *World) leaderOf(p part) *replica {
+func (w copyRun) leaderOf(p part) *replica {
 	m := w.partitionOf(p)
 	if n := w.nodeByID(m.Leader); n != nil {
 		if r := n.replicas[p]; r != nil && r.leader != nil && r.view.LeaderEpoch == m.LeaderEpoch {
@@ -220,7 +222,7 @@ func (w *World) leaderOf(p part) *replica {
 }
 
 // produceLocally writes the first batch of a local producer whose id the source has used too.
-func (w *World) produceLocally(p part, id int64) {
+func (w copyRun) produceLocally(p part, id int64) {
 	w.values++
 	value, stored, waiting := w.values, false, (*partition.Leader)(nil)
 	w.await(60*time.Second, "a stored record of a local producer", func() bool {
@@ -249,7 +251,7 @@ func (w *World) produceLocally(p part, id int64) {
 }
 
 // checkCopies compares the replicas with each other, or with their source.
-func (w *World) checkCopies(withSource bool) {
+func (w copyRun) checkCopies(withSource bool) {
 	w.await(60*time.Second, "replicas that have caught up", func() bool { return w.inSync() && w.caughtUp() })
 	if w.failure != nil {
 		w.describe()
@@ -272,10 +274,11 @@ func (w *World) checkCopies(withSource bool) {
 		first, _ := replicas[0].read(from, math.MaxInt64, math.MaxInt32)
 		for _, r := range replicas {
 			if got, err := r.readCommitted(from, keyed); err != nil || !maps.Equal(got, want) {
-				w.fail("%s has a table of %d keys from %d on, and should have another of %d: %v", r, len(got), from, len(want), err)
+				w.fail("%s has a wrong table of %d keys from %d on, want %d: %v", r, len(got), from, len(want), err)
 			}
 			// After a loss, a leader may have copied committed offsets again in other batches.
-			if got, _ := r.read(from, math.MaxInt64, math.MaxInt32); !keyed && t.committed != nil && !bytes.Equal(got, first) {
+			got, _ := r.read(from, math.MaxInt64, math.MaxInt32)
+			if !keyed && t.committed != nil && !bytes.Equal(got, first) {
 				w.fail("%s has other batches than %s", r, replicas[0])
 			}
 		}

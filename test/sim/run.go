@@ -35,7 +35,7 @@ func Run(o Options, say io.Writer) Result {
 	if o.Source == nil {
 		w.runClients(o.Chaos)
 	} else if w.failure == nil {
-		w.runCopies()
+		copyRun{w}.runCopies()
 	}
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,

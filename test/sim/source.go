@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
-// SourceOptions make all topics of a world copies of another cluster, which is one real log for each
-// partition. It always writes and elects; the faults SourceTrim, SourceTruncate and SourceOutage do
-// the rest.
+// SourceOptions make all topics of a world copies of another cluster, which is one real log for
+// each partition. It always writes and elects; the faults SourceTrim, SourceTruncate and
+// SourceOutage do the rest.
 type SourceOptions struct {
 	// Failover ends the copy amid the faults. Otherwise it ends after them, once it has caught up.
 	Failover     bool
@@ -27,7 +27,8 @@ type SourceOptions struct {
 }
 
 const (
-	// sourceProducers is how many producer ids the source uses. The local cluster has given them out too.
+	// sourceProducers is how many producer ids the source uses. The local cluster has given them out
+	// too.
 	sourceProducers = 4
 	// sourceRetention is the source's delete.retention.ms. Only an outage lasts that long.
 	sourceRetention = time.Hour
@@ -185,7 +186,7 @@ func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
 		return r
 	}
 	limit := s.w.o.FetchBytes
-	if s.log.Config().Compact { // a copy that appends without a gap counts as having kept up
+	if s.log.Config().Compact { // only the leader that resumes knows of an outage, so it gets the gaps
 		limit = math.MaxInt32
 	}
 	p, err := s.reader.read(q.From, r.End, limit)

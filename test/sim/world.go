@@ -4,8 +4,8 @@
 // and in the end the network heals and progress is required.
 //
 // Some worlds also run transactions (package txn) and the real compactor. In the end each replica
-// must give the same table at read_committed; table.go says what a fault may take from it. In others
-// the topics are copies of a source (source.go), and copy_check.go has the invariants.
+// must give the same table at read_committed; table.go says what a fault may take from it.
+// In others the topics are copies of a source (source.go); copy_check.go has their invariants.
 //
 // Nothing here knows the real time or starts a goroutine, so a seed replays bit for bit.
 package sim
