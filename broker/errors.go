@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/group/streams"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
@@ -367,6 +368,9 @@ var errorTable = []errorRow{
 	typed[*controller.AssignmentError](codeInvalidAssignment),
 	typed[*controller.ConfigError](codeInvalidConfig),
 	typed[*controller.RequestError](codeInvalidRequest),
+	typed[*mirror.UnknownError](codeResourceNotFound),
+	typed[*mirror.ExistsError](codeDuplicateResource),
+	typed[*mirror.RefusedError](codePolicyViolation),
 	typed[*metadata.LevelError](codeInvalidRequest),
 	typed[*controller.NoReassignmentError](codeNoReassignment),
 	typed[*controller.PreferredLeaderError](codePreferredLeader),

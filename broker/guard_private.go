@@ -29,7 +29,7 @@ func (g *Guard) PrivateAPIs(apis []protocol.API) []protocol.API {
 // checkPrivate audits the request's JSON as the detail of a change.
 func (g *Guard) checkPrivate(c *protocol.Call, op acl.Operation) error {
 	const maxDetail = 512
-	body := c.Body()
+	body := private.Audited(c.Key(), c.Body())
 	if len(body) <= maxDetail && private.IsStatusPoll(c.Key(), body) {
 		op = acl.Describe
 	}

@@ -126,6 +126,9 @@ var rights = map[int16]apiRights{
 	10030: {"KarstCheckAcl", rightSet{acl.Cluster: acl.Describe}},
 	10044: {"KarstGroupLags", rightSet{acl.Cluster: acl.Describe}},
 	10050: {"KarstRevoke", rightSet{acl.Cluster: acl.Alter}},
+	10060: {"KarstDescribeMirrors", rightSet{acl.Cluster: acl.Describe}},
+	10061: {"KarstCreateMirror", rightSet{acl.Cluster: acl.Alter}},
+	10062: {"KarstChangeMirror", rightSet{acl.Cluster: acl.Alter}},
 }
 
 // mustHaveRights returns the rights of an API that is being registered.

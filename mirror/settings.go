@@ -62,7 +62,8 @@ func ParseSettings(values map[string]string) (Settings, error) {
 
 func checkOtherName(name string) error {
 	names := append(slices.Sorted(maps.Keys(filterDefaults)), "bootstrap.servers", "security.protocol")
-	if slices.Contains(names, name) || strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.") {
+	if slices.Contains(names, name) || strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.") ||
+		name == "enable.ssl.certificate.verification" {
 		return nil
 	}
 	nearest := slices.MinFunc(names, func(a, b string) int {

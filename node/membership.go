@@ -135,7 +135,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 	parts.start("comparison of compacted logs", tables.Run, nil)
 	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
 	apis = append(apis, n.cluster.Security().API(), n.cluster.Security().RevocationAPI(n.server.EndRevoked))
-	apis = append(apis, peerapi.TableAPI(tables))
+	apis = append(apis, peerapi.TableAPI(tables), n.mirrors.API(), n.mirrors.extras.API())
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)

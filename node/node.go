@@ -79,6 +79,7 @@ type Node struct {
 	groups      *coordinator.Coordinator
 	share       *broker.Share
 	txns        *txncoordinator.Coordinator
+	mirrors     mirrors
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
 	model       *readmodel.Model
@@ -252,6 +253,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
 	budget := newBudget(c, n.registry)
+	n.mirrors = newMirrors(n, budget)
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: checkLoginChange(n),
@@ -266,7 +268,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
 		Security:      func() *private.Security { return exposure(n) },
-		Outdated:      c.Outdated, Guard: n.guard,
+		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service,
 	})
 	n.model = newModel(n, kctl, pushes)
 	kctlAPIs := append(kctl.APIs(), kctl.GroupLags(n.model.Lags))
@@ -287,6 +289,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	}
 	parts.start("cluster", n.cluster.Run, nil)
 	parts.start("requests of kctl", kctl.Run, nil)
+	parts.start("changes of mirrors", kctl.MirrorWorkers.Run, nil)
 	if n.member != nil {
 		return n.serveBrokers(parts)
 	}
@@ -294,6 +297,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 }
 
 func (n *Node) serve(_ context.Context, parts *stages) error {
+	n.mirrors.start(parts)
 	parts.start("read model", n.model.Run, nil)
 	parts.start("clients", n.server.Run, nil)
 	startRelay(n, parts)

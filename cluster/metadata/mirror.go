@@ -103,6 +103,7 @@ type BackMark struct {
 	ProducerID       int64
 	Sequence         int32
 	Source, From, To int64
+	ProducerEpoch    int32
 }
 
 // MirrorPartition is what the copy of one partition must remember through restarts and elections.

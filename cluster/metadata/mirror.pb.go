@@ -400,6 +400,7 @@ type PbBackMark struct {
 	Partition     int32                  `protobuf:"varint,4,opt,name=partition" json:"partition,omitempty"`
 	ProducerId    int64                  `protobuf:"varint,5,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
 	Sequence      int32                  `protobuf:"varint,6,opt,name=sequence" json:"sequence,omitempty"`
+	ProducerEpoch int32                  `protobuf:"varint,7,opt,name=producer_epoch,json=producerEpoch" json:"producer_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -472,6 +473,13 @@ func (x *PbBackMark) GetProducerId() int64 {
 func (x *PbBackMark) GetSequence() int32 {
 	if x != nil {
 		return x.Sequence
+	}
+	return 0
+}
+
+func (x *PbBackMark) GetProducerEpoch() int32 {
+	if x != nil {
+		return x.ProducerEpoch
 	}
 	return 0
 }
@@ -729,7 +737,7 @@ const file_mirror_proto_rawDesc = "" +
 	"\fended_millis\x18\f \x01(\x03R\vendedMillis\x12\x12\n" +
 	"\x04ends\x18\r \x03(\x03R\x04ends\x129\n" +
 	"\n" +
-	"back_marks\x18\x0e \x03(\v2\x1a.karst.metadata.PbBackMarkR\tbackMarks\"\xa3\x01\n" +
+	"back_marks\x18\x0e \x03(\v2\x1a.karst.metadata.PbBackMarkR\tbackMarks\"\xca\x01\n" +
 	"\n" +
 	"PbBackMark\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x03R\x06source\x12\x12\n" +
@@ -738,7 +746,8 @@ const file_mirror_proto_rawDesc = "" +
 	"\tpartition\x18\x04 \x01(\x05R\tpartition\x12\x1f\n" +
 	"\vproducer_id\x18\x05 \x01(\x03R\n" +
 	"producerId\x12\x1a\n" +
-	"\bsequence\x18\x06 \x01(\x05R\bsequence\"\xf2\x01\n" +
+	"\bsequence\x18\x06 \x01(\x05R\bsequence\x12%\n" +
+	"\x0eproducer_epoch\x18\a \x01(\x05R\rproducerEpoch\"\xf2\x01\n" +
 	"\x11PbMirrorPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\x05R\x05cause\x12\x0e\n" +

@@ -88,7 +88,7 @@ func (t *MirrorTopic) toProto() *PbMirrorTopic {
 	for _, m := range t.Marks {
 		p.BackMarks = append(p.BackMarks, &PbBackMark{
 			Partition: m.Partition, ProducerId: m.ProducerID, Sequence: m.Sequence,
-			Source: m.Source, From: m.From, To: m.To,
+			Source: m.Source, From: m.From, To: m.To, ProducerEpoch: m.ProducerEpoch,
 		})
 	}
 	for _, s := range t.Pending {
@@ -111,8 +111,9 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), first(err, knows(x))
 	}
 	for _, m := range p.GetBackMarks() {
-		t.Marks = append(t.Marks,
-			BackMark{m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo()})
+		t.Marks = append(t.Marks, BackMark{
+			m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo(), m.GetProducerEpoch(),
+		})
 		err = first(err, knows(m))
 	}
 	for _, s := range p.GetPending() {

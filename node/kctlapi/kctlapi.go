@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/mirror/link/control"
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -35,6 +36,7 @@ type Options struct {
 	Groups  *coordinator.Coordinator
 	Certs   *certs.Watcher
 	Guard   *broker.Guard
+	Mirrors *control.Service
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 	Security      func() *private.Security // nil: not reported
@@ -45,16 +47,19 @@ type Options struct {
 // Handlers serves kctl on the client listeners.
 type Handlers struct {
 	*private.Workers
-	o Options
+	MirrorWorkers *private.Workers
+	o             Options
 }
 
 // New starts nothing; the caller runs the workers.
-func New(o Options) *Handlers { return &Handlers{Workers: private.NewWorkers(), o: o} }
+func New(o Options) *Handlers {
+	return &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
+}
 
 // APIs returns the rows for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
 	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
-	return []protocol.API{
+	return append([]protocol.API{
 		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
 		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.DescribeNode()) }),
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
@@ -64,7 +69,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DescribeLogs.QueueCall(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Revoke.Route(h.revoke),
-	}
+	}, h.mirrorAPIs()...)
 }
 
 // GroupLags returns the row that answers with the lags which measure finds. It comes apart from

@@ -1,0 +1,343 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Each request of a user is one decision on the image and one command. It may be repeated: a topic
+// that is already where the request wants it is left alone.
+
+// Target is the part of a mirror that a request names.
+type Target struct {
+	Image  *metadata.Image
+	Mirror *metadata.Mirror
+	Topics []*metadata.MirrorTopic
+	Whole  bool // no topics were named
+}
+
+// Action is what a request changes, and what its user is told.
+type Action struct {
+	Change metadata.AlterMirror
+	Answer private.MirrorChanged
+}
+
+// TargetOf finds a mirror and the topics that patterns match. A pattern that matches nothing is an
+// error, since a misspelt topic would else be left behind.
+func TargetOf(im *metadata.Image, name string, patterns []string) (Target, error) {
+	m, ok := metadata.MirrorsOf(im).Get(name)
+	if !ok {
+		return Target{}, &UnknownError{Name: name}
+	}
+	all := slices.Collect(m.Topics())
+	t := Target{Image: im, Mirror: m, Topics: all, Whole: len(patterns) == 0}
+	for _, list := range patterns {
+		if len(SplitPatterns(list)) == 0 {
+			return Target{}, badRequest("the list of topics is empty")
+		}
+		for _, p := range SplitPatterns(list) {
+			one, err := NewFilter(p)
+			if err != nil {
+				return Target{}, badRequest("%v", err)
+			}
+			if !slices.ContainsFunc(all, func(mt *metadata.MirrorTopic) bool { return one.Match(mt.Name) }) {
+				return Target{}, badRequest("the mirror %s has no topic that matches %q", name, p)
+			}
+		}
+	}
+	named, err := NewFilter(patterns...)
+	if err != nil {
+		return Target{}, badRequest("%v", err)
+	}
+	t.Topics = t.those(func(mt *metadata.MirrorTopic) bool { return named.Match(mt.Name) })
+	return t, nil
+}
+
+func (t Target) those(keep func(*metadata.MirrorTopic) bool) []*metadata.MirrorTopic {
+	return slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !keep(mt) })
+}
+
+func (t Target) inState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
+	return t.those(func(mt *metadata.MirrorTopic) bool { return slices.Contains(states, mt.State) })
+}
+
+func (t Target) unended() []*metadata.MirrorTopic {
+	return t.those(func(mt *metadata.MirrorTopic) bool { return !mt.State.Ended() })
+}
+
+func (t Target) deleted(mt *metadata.MirrorTopic) bool {
+	_, exists := t.Image.TopicByID(mt.ID)
+	return !exists
+}
+
+// Names lists the names of topics.
+func Names(topics []*metadata.MirrorTopic) []string {
+	names := make([]string, len(topics))
+	for i, t := range topics {
+		names[i] = t.Name
+	}
+	return names
+}
+
+// enter puts topics into a state in which nothing of an earlier cut-over or stop is left but the
+// record of a freeze, which the controller lifts.
+func (t Target) enter(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
+	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { reset(mt, state) })
+	return Action{Change: c, Answer: private.MirrorChanged{Topics: Names(topics)}}
+}
+
+func reset(mt *metadata.MirrorTopic, state metadata.MirrorState) {
+	mt.State, mt.DeadlineMillis, mt.Freeze, mt.ApplyDeletions = state, 0, false, false
+	mt.EndedMillis, mt.Ends, mt.Marks = 0, nil, nil
+}
+
+func (a *Action) note(topic, format string, args ...any) {
+	a.Answer.Notes = append(a.Answer.Notes, private.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
+}
+
+func (t Target) refuseDuringCutover() error {
+	if stopping := t.inState(metadata.MirrorStopping); len(stopping) > 0 {
+		return refused("a cut-over of the topic %s is under way; wait for it, or cancel it", stopping[0].Name)
+	}
+	return nil
+}
+
+// Pause stops the copying. The topics stay read-only.
+func (t Target) Pause() (Action, error) {
+	if err := t.refuseDuringCutover(); err != nil {
+		return Action{}, err
+	}
+	if len(t.unended()) == 0 && (!t.Whole || t.Mirror.State.Ended()) {
+		return Action{}, refused("the copy has ended, so there is nothing to pause")
+	}
+	a := t.enter(t.inState(metadata.MirrorMirroring), metadata.MirrorPaused)
+	if t.Whole {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorPaused)
+	}
+	return a, nil
+}
+
+// Resume goes on after Pause. It also copies a stopped topic again that was deleted here, as after a
+// rehearsal. It never touches a stopped topic that exists: that one is in use.
+func (t Target) Resume() (Action, error) {
+	a := t.enter(t.those(func(mt *metadata.MirrorTopic) bool {
+		return mt.State == metadata.MirrorPaused || mt.State.Ended() && t.deleted(mt)
+	}), metadata.MirrorMirroring)
+	open := t.those(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.deleted(mt) })
+	if len(open) == len(t.Topics) && (!t.Whole || t.Mirror.State.Ended()) {
+		return Action{}, refused("the copy has ended; to copy a topic again, delete it here and resume the mirror")
+	}
+	for _, mt := range open {
+		a.note(mt.Name, "topic %s stays stopped; to copy it again, delete it here first", mt.Name)
+	}
+	if t.Mirror.State != metadata.MirrorStopping {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
+	}
+	return a, nil
+}
+
+// Alter stores new settings, whose secrets are sealed. A topic that they no longer select is paused,
+// and one that they select again goes on.
+func (t Target) Alter(values map[string]string) (Action, error) {
+	after, err := ParseSettings(values)
+	if err != nil {
+		return Action{}, badRequest("%v", err)
+	}
+	if err := t.refuseDuringCutover(); err != nil {
+		return Action{}, err
+	}
+	before, _ := ParseSettings(t.Mirror.Settings) // they were checked
+	changed := t.those(func(mt *metadata.MirrorTopic) bool {
+		return !mt.State.Ended() && before.Selects(mt.Name) != after.Selects(mt.Name)
+	})
+	a := Action{Answer: private.MirrorChanged{Topics: Names(changed)}}
+	a.Change = Edit(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
+		if mt.State = t.Mirror.State; !after.Selects(mt.Name) {
+			mt.State = metadata.MirrorPaused
+			a.note(mt.Name, "topic %s is no longer selected, so it is paused; delete it or fail it over", mt.Name)
+		}
+	})
+	head := t.Mirror.MirrorHead
+	head.Settings, a.Change.Head = values, &head
+	return a, nil
+}
+
+// Cutover begins to wait for the source to stand still. The controller does the rest.
+func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
+	topics := t.those(func(mt *metadata.MirrorTopic) bool {
+		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.deleted(mt)
+	})
+	for _, mt := range topics {
+		if mt.State == metadata.MirrorPaused {
+			return Action{}, refused("topic %s is paused; run `kctl mirror resume %s` first", mt.Name, t.Mirror.Name)
+		}
+		for _, p := range mt.Partitions {
+			if p.Cause != 0 && !t.deleted(mt) {
+				return Action{}, refused("partition %s-%d has failed: %s; see `kctl mirror recover %s`",
+					mt.Name, p.Partition, p.Reason, t.Mirror.Name)
+			}
+		}
+	}
+	if len(t.Topics) == 0 {
+		return Action{}, refused("the mirror %s has no topics", t.Mirror.Name)
+	}
+	a := Action{Answer: private.MirrorChanged{Topics: Names(slices.Concat(topics, t.inState(metadata.MirrorStopped)))}}
+	slices.Sort(a.Answer.Topics)
+	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
+		mt.Freeze = mt.Freeze || freeze
+	})
+	if t.Whole && len(topics) > 0 {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopping)
+	} else if t.Whole {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
+	}
+	return a, nil
+}
+
+// Cancel ends the wait of a cut-over, and the topics are mirrored as before.
+func (t Target) Cancel() Action {
+	a := t.enter(t.inState(metadata.MirrorStopping), metadata.MirrorMirroring)
+	if t.Mirror.State == metadata.MirrorStopping && len(a.Answer.Topics) > 0 {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
+	}
+	return a
+}
+
+// Failover ends the copy at once. Pending deletions are dropped: they may be why the user fails over.
+func (t Target) Failover(now time.Time) Action {
+	a := Action{Change: t.end(t.unended(), now, nil)}
+	a.Answer.Topics = Names(t.those(func(mt *metadata.MirrorTopic) bool { return mt.State <= metadata.MirrorStopped }))
+	if t.Whole || t.Mirror.State == metadata.MirrorStopping && !t.leavesStopping() {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
+	}
+	return a
+}
+
+// leavesStopping reports whether a cut-over has topics that the target does not.
+func (t Target) leavesStopping() bool {
+	all := Target{Topics: slices.Collect(t.Mirror.Topics())}
+	return len(all.inState(metadata.MirrorStopping)) > len(t.inState(metadata.MirrorStopping))
+}
+
+// end stops topics. ends is nil for a failover.
+func (t Target) end(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
+	var steps []metadata.CopyChange
+	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+		reset(mt, metadata.MirrorStopped)
+		mt.EndedMillis, mt.Partitions, mt.Pending = now.UnixMilli(), nil, nil
+		step := metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy}
+		for _, end := range ends[mt.Name] {
+			mt.Ends = append(mt.Ends, end.HighWatermark)
+			step.SourceEpoch = max(step.SourceEpoch, metadata.LeaderEpoch(end.Epoch))
+		}
+		if t.owns(mt) {
+			steps = append(steps, step)
+		}
+	})
+	return withCopies(c, steps)
+}
+
+func (t Target) owns(mt *metadata.MirrorTopic) bool {
+	topic, exists := t.Image.TopicByID(mt.ID)
+	return exists && ownedBy(topic, t.Mirror.Name)
+}
+
+// Delete forgets a mirror that copies nothing any more. The topics, ACLs and quotas stay.
+func (t Target) Delete() (Action, error) {
+	if !t.Whole {
+		return Action{}, badRequest("a mirror is deleted as a whole")
+	}
+	a := Action{Change: t.Mirror.Alter(), Answer: private.MirrorChanged{Topics: Names(t.Topics)}}
+	var reopen []metadata.CopyChange
+	for _, mt := range t.Topics {
+		switch {
+		case !mt.State.Ended() && t.owns(mt):
+			return Action{}, refused("the mirror still has the topic %s; end the copy with "+
+				"`kctl mirror cutover %s` or `kctl mirror failover %[2]s` first", mt.Name, t.Mirror.Name)
+		case mt.State > metadata.MirrorStopped && t.owns(mt):
+			reopen = append(reopen,
+				metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy})
+			a.note(mt.Name, "topic %s takes writes again", mt.Name)
+		}
+		if mt.Frozen && mt.ThawTo == "" {
+			a.note(mt.Name, "topic %s stays frozen at the source until you delete its %s", mt.Name, MaxMessageBytes)
+		} else if mt.Frozen {
+			a.note(mt.Name, "topic %s stays frozen at the source until you set %s=%s", mt.Name, MaxMessageBytes, mt.ThawTo)
+		}
+	}
+	a.Change.Delete = true
+	a.Change = withCopies(a.Change, reopen)
+	return a, nil
+}
+
+// Recover gives up the records of failed partitions that the source does not have. It refuses unless
+// it can say what is lost, and the source has something to copy in their place.
+func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, error) {
+	var a Action
+	var rewinds []metadata.CopyChange
+	var failed error
+	topics := t.those(func(mt *metadata.MirrorTopic) bool {
+		return !t.deleted(mt) && slices.ContainsFunc(mt.Partitions, hasFailed)
+	})
+	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+		local, _ := t.Image.TopicByID(mt.ID)
+		i := slices.IndexFunc(source, func(s SourceTopic) bool { return s.Name == mt.Name })
+		if i < 0 || len(source[i].Epochs) < len(local.Partitions) {
+			failed = refused("the source has no topic %s with %d partitions or more; keep the copy with "+
+				"`kctl mirror failover %s --topics %[1]s`, or delete it here", mt.Name, len(local.Partitions), t.Mirror.Name)
+			return
+		}
+		for n := range local.Partitions {
+			loss, lost, err := lossOf(mt, int32(n), source[i].Replaces(mt), progress)
+			if err != nil {
+				failed = err
+			}
+			if !lost {
+				continue
+			}
+			a.Answer.Losses = append(a.Answer.Losses, loss)
+			rewind := metadata.CopyChange{
+				TopicID: mt.ID, Partition: int32(n), Step: metadata.RewindCopy, LeaderEpoch: local.Partitions[n].LeaderEpoch,
+			}
+			if !loss.Anew {
+				rewind.To = loss.From
+			}
+			rewinds = append(rewinds, rewind)
+			mt.SetPartition(metadata.MirrorPartition{Partition: int32(n), Missed: mt.Partition(int32(n)).Missed})
+		}
+		mt.SourceID = source[i].ID
+	})
+	a.Change, a.Answer.Topics = withCopies(a.Change, rewinds), Names(topics)
+	return a, failed
+}
+
+func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
+
+// lossOf says what a recovery removes from a partition. All partitions of a replaced topic begin anew.
+func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, progress Progresses,
+) (loss private.MirrorLoss, lost bool, err error) {
+	record := t.Partition(partition)
+	if !hasFailed(record) && !replaced {
+		return loss, false, nil
+	}
+	p, reported := progress[PartitionName{t.Name, partition}]
+	if !reported {
+		return loss, false, refused("the leader of %s-%d does not answer, so the loss is unknown", t.Name, partition)
+	}
+	loss = private.MirrorLoss{
+		Topic: t.Name, Partition: partition, LagRecords: -1, From: min(record.At, p.End), To: p.End, Reason: record.Reason,
+		Anew: record.Anew || replaced || record.Cause == metadata.MirrorMissedDelete || record.At <= p.Start,
+	}
+	if loss.Anew {
+		loss.From = p.Start
+	}
+	if replaced {
+		loss.Reason = "the source's topic has another id"
+	}
+	return loss, true, nil
+}

@@ -1,0 +1,303 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The controller polls the source and proposes only what differs: new topics, new partitions and
+// changed settings. It never removes anything. A topic that is gone at the source, or has another id
+// there, is left to its leaders, which mark it as failed.
+
+// SourceTopic is a topic as the source describes it.
+type SourceTopic struct {
+	Name     string
+	ID       uuid.UUID // zero if the source has no topic ids
+	Epochs   []int32   // the leader epoch of each partition; -1: unknown
+	Settings map[string]SourceSetting
+	// Problem says why its partitions or settings are unknown. Such a topic is not created, because
+	// it would get this cluster's retention.
+	Problem string
+}
+
+// Poll is one look at the source, with what is needed to act on it.
+type Poll struct {
+	View     controller.View
+	Mirror   *metadata.Mirror
+	Settings Settings
+	Source   []SourceTopic // sorted by name
+	Now      time.Time
+	Delay    time.Duration // karst.mirror.delete.delay.ms
+	Draw     func() controller.Draw
+	// Adopt lets a local topic with the source's id become a copy. Only a user's request sets it:
+	// two mirrors in opposite directions would else make each other's live topics read-only.
+	Adopt bool
+}
+
+// Differences is the outcome of a Poll.
+type Differences struct {
+	Change metadata.AlterMirror
+	// More says that Change is full. Decide again when it has been applied.
+	More bool
+	// Refused are the selected topics that cannot be copied, with the reason as Text.
+	Refused []private.MirrorNote
+	Skipped []private.MirrorNote // settings
+	Adopted []string
+}
+
+// Owner is the name that a mirror's partitions give to producers.
+func Owner(mirror string) string { return fmt.Sprintf("mirror %q", mirror) }
+
+// ownedBy reports whether a topic is a mirror's copy. Its id alone does not tell: after a deletion,
+// another mirror may have brought a topic with the same id.
+func ownedBy(t *metadata.Topic, mirror string) bool {
+	c := metadata.CopyOf(t)
+	return c != nil && c.Owner == Owner(mirror)
+}
+
+// Selects reports whether a mirror is to have a topic of the source.
+func (s Settings) Selects(topic string) bool {
+	return s.Topics.Match(topic) && !metadata.IsInternal(topic)
+}
+
+// Differences returns the change that makes the mirror's topics like the source's.
+func (p Poll) Differences() Differences {
+	d := differ{Poll: p, Differences: Differences{Change: p.Mirror.Alter()}, room: controller.MaxPartitionsPerRequest}
+	for i := range p.Source {
+		s := &p.Source[i]
+		old, known := p.Mirror.Topic(s.Name)
+		if known && old.State.Ended() {
+			continue
+		}
+		if known {
+			if t, exists := p.View.Image.TopicByID(old.ID); exists && ownedBy(t, p.Mirror.Name) {
+				d.follow(s, *old, t)
+				continue
+			}
+		}
+		if p.Settings.Selects(s.Name) && (!known || old.State.Fetches()) && p.Mirror.State.Fetches() {
+			if err := d.add(s, old); err != nil {
+				d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: err.Error()})
+			}
+		}
+	}
+	return d.Differences
+}
+
+type differ struct {
+	Poll
+	Differences
+	room int // partitions that the change may still create
+}
+
+// add creates or adopts a topic. deleted is its record if the local topic was deleted, else nil.
+func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
+	mt := metadata.MirrorTopic{Name: s.Name, SourceID: s.ID, State: d.Mirror.State}
+	if deleted != nil {
+		mt.Frozen, mt.ThawTo = deleted.Frozen, deleted.ThawTo
+	}
+	if mt.State == metadata.MirrorStopping { // it joins the cut-over of the whole mirror
+		for other := range d.Mirror.Topics() {
+			if other.DeadlineMillis > mt.DeadlineMillis {
+				mt.DeadlineMillis, mt.Freeze = other.DeadlineMillis, other.Freeze
+			}
+		}
+	}
+	if s.Problem != "" {
+		return errors.New(s.Problem)
+	}
+	if t, exists := d.View.Image.Topic(s.Name); exists {
+		return d.adopt(s, mt, t)
+	}
+	if other, taken := d.View.Image.TopicByID(s.ID); taken {
+		return fmt.Errorf("its id belongs to the topic %s here", other.Name)
+	}
+	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, d.View.Layers())
+	topic := controller.NewTopic{
+		Name: s.Name, ReplicationFactor: controller.Default,
+		Partitions: int32(min(len(s.Epochs), controller.MaxPartitionsPerRequest)),
+	}
+	for name, value := range want {
+		topic.Configs = append(topic.Configs, controller.ConfigValue{Name: name, Value: &value})
+	}
+	create, err := d.View.CreateTopic(topic, d.Draw())
+	if err != nil {
+		return err
+	}
+	d.skip(s.Name, skipped)
+	if !d.takeRoom(len(create.Partitions)) {
+		return nil
+	}
+	d.More = d.More || len(create.Partitions) < len(s.Epochs)
+	if !s.ID.IsZero() {
+		create.ID = s.ID
+	}
+	mt.ID = create.ID
+	create.Copy, create.LeaderEpoch = new(copyState(d.Mirror.Name, &mt, 0)), s.epoch()+metadata.EpochLead
+	d.Change.With, d.Change.Put = append(d.Change.With, create), append(d.Change.Put, mt)
+	return nil
+}
+
+// adopt makes a local topic the copy of the topic that was once copied from it.
+func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
+	switch now := metadata.CopyOf(t); {
+	case now.Foreign():
+		return fmt.Errorf("%s copies a topic of this name", now.Owner)
+	case t.ID != s.ID:
+		return fmt.Errorf("another topic of this name exists here; delete it, or add it to %s", TopicsExclude)
+	case len(t.Partitions) > len(s.Epochs):
+		return fmt.Errorf("it has %d partitions here and only %d at the source", len(t.Partitions), len(s.Epochs))
+	case !d.Adopt:
+		return fmt.Errorf("it exists here with the same id; `kctl mirror resume %s` makes it a read-only copy",
+			d.Mirror.Name)
+	}
+	mt.ID = t.ID
+	d.Change.With = append(d.Change.With, metadata.AlterCopies{Changes: []metadata.CopyChange{{
+		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.BeginCopy,
+		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: s.epoch(),
+	}}})
+	d.Adopted, d.Change.Put = append(d.Adopted, t.Name), append(d.Change.Put, mt)
+	d.follow(s, mt, t)
+	return nil
+}
+
+// follow brings the partitions and settings of a copy up to date.
+func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) {
+	if !mt.State.Fetches() || s.Replaces(&mt) {
+		return
+	}
+	if s.Problem != "" {
+		d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: s.Problem})
+		return
+	}
+	if err := d.addPartitions(s, &mt, t); err != nil {
+		d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: err.Error()})
+	}
+	local, resource := d.View.Layers(), metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}
+	local.Topic = d.View.Image.Configs(resource)
+	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
+	d.skip(s.Name, skipped)
+	set, pending := dueSettings(want, local, mt.Pending, d.Now, d.Delay)
+	if len(set) > 0 {
+		d.Change.With = append(d.Change.With, metadata.SetConfigs{Resource: resource, Set: set})
+	}
+	if !slices.Equal(pending, mt.Pending) {
+		mt.Pending = pending
+		d.Change.Put = append(d.Change.Put, mt)
+	}
+}
+
+func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *metadata.Topic) error {
+	missing := len(s.Epochs) - len(t.Partitions)
+	added := min(missing, controller.MaxPartitionsPerRequest)
+	if missing <= 0 || !d.takeRoom(added) {
+		return nil
+	}
+	more := controller.MorePartitions{Name: t.Name, Count: int32(len(t.Partitions) + added)}
+	create, err := d.View.CreatePartitions(more, d.Draw())
+	if err != nil {
+		return fmt.Errorf("its new partitions cannot be created: %w", err)
+	}
+	create.Copy = new(copyState(d.Mirror.Name, mt, int32(len(t.Partitions))))
+	d.Change.With, d.More = append(d.Change.With, create), d.More || added < missing
+	return nil
+}
+
+func (d *differ) takeRoom(partitions int) bool {
+	if partitions > d.room {
+		d.More = true
+		return false
+	}
+	d.room -= partitions
+	return true
+}
+
+func (d *differ) skip(topic string, reasons []string) {
+	for _, reason := range reasons {
+		d.Skipped = append(d.Skipped, private.MirrorNote{Topic: topic, Text: "topic " + topic + ": " + reason})
+	}
+}
+
+// Replaces reports whether s is another topic than the one that t has copied.
+func (s *SourceTopic) Replaces(t *metadata.MirrorTopic) bool {
+	return !s.ID.IsZero() && !t.SourceID.IsZero() && s.ID != t.SourceID
+}
+
+// epoch is the highest leader epoch that can be copied. The leaders report a higher one.
+func (s *SourceTopic) epoch() (highest metadata.LeaderEpoch) {
+	for _, e := range s.Epochs {
+		highest = max(highest, min(metadata.LeaderEpoch(e), metadata.MaxSourceEpoch))
+	}
+	return highest
+}
+
+// copyState is the role that follows from a topic's record. A failed partition may have the last
+// copy of its records, so retention and compaction leave it alone.
+func copyState(mirror string, t *metadata.MirrorTopic, partition int32) metadata.Copy {
+	c := metadata.Copy{Phase: metadata.CopyRunning, Owner: Owner(mirror), Hold: t.Partition(partition).Cause != 0}
+	if t.State == metadata.MirrorStopping {
+		c.Phase = metadata.CopyDraining
+	}
+	return c
+}
+
+// roleChanges returns what gives each partition of a topic the role that its record calls for.
+func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.CopyChange) {
+	t, exists := im.TopicByID(mt.ID)
+	if !exists || mt.State.Ended() {
+		return nil
+	}
+	for i := range t.Partitions {
+		have, want := t.Partitions[i].Copying, copyState(mirror, mt, int32(i))
+		if have.TakesBatches() && have.Owner == want.Owner && (have.Phase != want.Phase || have.Hold != want.Hold) {
+			changes = append(changes,
+				metadata.CopyChange{TopicID: t.ID, Partition: int32(i), Step: metadata.UpdateCopy, Copy: want})
+		}
+	}
+	return changes
+}
+
+// Roles returns the change that holds the records of partitions that have failed.
+func Roles(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirror {
+	var roles []metadata.CopyChange
+	for t := range m.Topics() {
+		roles = append(roles, roleChanges(im, m.Name, t)...)
+	}
+	return withCopies(m.Alter(), roles)
+}
+
+// Edit returns the change that edits copies of some records, and gives their partitions the roles
+// that follow from them.
+func Edit(im *metadata.Image, m *metadata.Mirror, topics []*metadata.MirrorTopic, edit func(*metadata.MirrorTopic),
+) metadata.AlterMirror {
+	c := m.Alter()
+	var roles []metadata.CopyChange
+	for _, old := range topics {
+		t := *old
+		edit(&t)
+		c.Put, roles = append(c.Put, t), append(roles, roleChanges(im, m.Name, &t)...)
+	}
+	return withCopies(c, roles)
+}
+
+func withCopies(c metadata.AlterMirror, changes []metadata.CopyChange) metadata.AlterMirror {
+	if len(changes) > 0 {
+		c.With = append(c.With, metadata.AlterCopies{Changes: changes})
+	}
+	return c
+}
+
+func withState(c metadata.AlterMirror, m *metadata.Mirror, state metadata.MirrorState) metadata.AlterMirror {
+	if m.State != state {
+		head := m.MirrorHead
+		head.State, c.Head = state, &head
+	}
+	return c
+}

@@ -1,0 +1,34 @@
+package mirror
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/controller"
+)
+
+// UnknownError means that no mirror has this name.
+type UnknownError struct{ Name string }
+
+func (e *UnknownError) Error() string {
+	return fmt.Sprintf("there is no mirror %q; `kctl mirror list` shows the mirrors", e.Name)
+}
+
+// ExistsError refuses to create a mirror again.
+type ExistsError struct{ Name string }
+
+func (e *ExistsError) Error() string {
+	return fmt.Sprintf("the mirror %s exists already; `kctl mirror status %[1]s` shows it", e.Name)
+}
+
+// RefusedError refuses a well-formed request because of the state of the mirror or its source.
+type RefusedError struct{ Reason string }
+
+func (e *RefusedError) Error() string { return e.Reason }
+
+func refused(format string, args ...any) error {
+	return &RefusedError{Reason: fmt.Sprintf(format, args...)}
+}
+
+func badRequest(format string, args ...any) error {
+	return &controller.RequestError{Reason: fmt.Sprintf(format, args...)}
+}

@@ -1,0 +1,164 @@
+// Package control runs mirrors apart from their records. On the controller it polls each source and
+// carries out cut-overs. On every broker it serves the requests of users, and gathers the status from
+// the leaders. Package mirror makes the decisions.
+package control
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/extras"
+)
+
+// Options names the parts that a Service uses.
+type Options struct {
+	Self     metadata.BrokerID
+	Config   config.Mirror
+	Quorum   *quorum.Quorum
+	Cluster  *cluster.Cluster
+	Replicas *replica.Set
+	Peers    wire.Caller
+	Extras   *extras.Service
+	// Progress reports the partitions of a mirror that this broker leads.
+	Progress func(mirror string) []mirror.Progress
+	Wall     func() time.Time
+	Logger   *slog.Logger
+}
+
+// Service is one broker's part. Without a mirror it only waits for images.
+type Service struct {
+	o  Options
+	mu struct {
+		sync.Mutex
+		pollers map[string]*poller // by the mirror's name; only Run changes it
+	}
+}
+
+// New starts nothing; Run does.
+func New(o Options) *Service {
+	s := &Service{o: o}
+	s.mu.pollers = map[string]*poller{}
+	return s
+}
+
+// Run keeps one poller for each mirror while this broker is the controller.
+func (s *Service) Run(ctx context.Context) error {
+	var all sync.WaitGroup
+	defer all.Wait()
+	changed := make(chan struct{}, 1)
+	sub := s.o.Quorum.Subscribe()
+	defer sub.Close()
+	all.Go(func() {
+		for {
+			_, delta, err := sub.Next(ctx)
+			if err != nil {
+				return
+			}
+			if delta.Mirrors {
+				poke(changed)
+			}
+		}
+	})
+	for {
+		elected := s.o.Quorum.LeadershipChanged()
+		s.assign(ctx, &all)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-elected:
+		case <-changed:
+		}
+	}
+}
+
+func poke(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// assign stops the pollers that are out of date, starts the missing ones, and wakes the others.
+func (s *Service) assign(ctx context.Context, all *sync.WaitGroup) {
+	var mirrors metadata.Mirrors
+	if s.o.Quorum.IsLeader() {
+		mirrors = metadata.MirrorsOf(s.o.Quorum.Image())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, p := range s.mu.pollers {
+		if m, ok := mirrors.Get(name); !ok || m.SourceID != p.head.SourceID || !maps.Equal(m.Settings, p.head.Settings) {
+			p.stop()
+			delete(s.mu.pollers, name)
+		}
+	}
+	for m := range mirrors.All() {
+		if p, ok := s.mu.pollers[m.Name]; ok {
+			poke(p.changed)
+			poke(p.groupsChanged)
+			continue
+		}
+		ctx, stop := context.WithCancel(ctx)
+		p := newPoller(s, m, stop)
+		s.mu.pollers[m.Name] = p
+		all.Go(func() { p.run(ctx) })
+	}
+}
+
+// change decides about a mirror on the current image, and proposes the result unless it is empty.
+func (s *Service) change(ctx context.Context, name string, topics []string,
+	decide func(controller.View, mirror.Target) (metadata.AlterMirror, error),
+) error {
+	return s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
+		t, err := mirror.TargetOf(v.Image, name, topics)
+		if err != nil {
+			return nil, err
+		}
+		c, err := decide(v, t)
+		if err != nil || c.IsEmpty() {
+			return nil, err
+		}
+		return c, nil
+	})
+}
+
+// differences compares a mirror with its source.
+func (s *Service) differences(v controller.View, m *metadata.Mirror, topics []mirror.SourceTopic, adopt bool,
+) mirror.Differences {
+	settings, _ := mirror.ParseSettings(m.Settings) // they were checked before they were stored
+	return mirror.Poll{
+		View: v, Mirror: m, Settings: settings, Source: topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
+		Draw: draw, Adopt: adopt,
+	}.Differences()
+}
+
+// follow proposes the differences until none is left, and returns the last of them.
+func (s *Service) follow(ctx context.Context, name string, topics []mirror.SourceTopic, adopt bool,
+) (d mirror.Differences, err error) {
+	for d.More = true; d.More && err == nil; {
+		err = s.change(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+			d = s.differences(v, t.Mirror, topics, adopt)
+			return d.Change, nil
+		})
+	}
+	return d, err
+}
+
+func draw() controller.Draw {
+	id, _ := uuid.New(rand.Reader) // it does not fail
+	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
+}

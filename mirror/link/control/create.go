@@ -1,0 +1,211 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// A request has private.Timeout. These parts of it leave time for the metadata log.
+const (
+	sourceTimeout = 5 * time.Second
+	surveyTimeout = 3 * time.Second
+)
+
+func badRequest(format string, args ...any) error {
+	return &controller.RequestError{Reason: fmt.Sprintf(format, args...)}
+}
+
+func refused(format string, args ...any) error {
+	return &mirror.RefusedError{Reason: fmt.Sprintf(format, args...)}
+}
+
+// Create looks at the source and, unless it is a dry run, creates the mirror with its topics. It
+// creates nothing if one selected topic cannot be copied. The plan is filled in as far as it got.
+func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (private.MirrorPlan, error) {
+	plan := private.MirrorPlan{Topics: []private.PlannedTopic{}}
+	m, err := s.newMirror(q)
+	if err != nil {
+		return plan, err
+	}
+	source, found, err := s.describeSource(ctx, m, true)
+	if err != nil {
+		return plan, err
+	}
+	defer source.client.Close()
+	m.SourceID, plan.SourceID = found.clusterID, found.clusterID
+	if m.SourceID == s.o.Quorum.Image().ClusterID().String() {
+		return plan, badRequest("%s is this cluster itself; a mirror is created on the cluster that gets the copy",
+			source.address)
+	}
+	s.survey(ctx, source, m, found, &plan)
+	var d mirror.Differences
+	proposed := false
+	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
+		if other, exists := metadata.MirrorsOf(v.Image).Get(m.Name); exists {
+			if proposed && maps.Equal(other.Settings, m.Settings) { // only the answer was lost
+				return nil, nil
+			}
+			return nil, &mirror.ExistsError{Name: m.Name}
+		}
+		d = s.differences(v, m, found.topics, true)
+		if err := refusal(explained(d.Refused)); err != nil || q.DryRun {
+			return nil, err
+		}
+		d.Change.Head, proposed = &m.MirrorHead, true
+		return d.Change, nil
+	})
+	addDifferences(&plan, d)
+	return plan, err
+}
+
+// newMirror checks what can be checked without the source, and seals the secrets.
+func (s *Service) newMirror(q private.CreateMirrorRequest) (*metadata.Mirror, error) {
+	if metadata.CheckTopicName(q.Name) != nil {
+		return nil, badRequest("the name of a mirror has 1 to 249 letters, digits, dots, underscores or hyphens")
+	}
+	im := s.o.Quorum.Image()
+	if err := im.CheckLevel(metadata.AlterMirror{}, s.o.Cluster.Support); err != nil {
+		return nil, refused("%v", err)
+	}
+	if _, exists := metadata.MirrorsOf(im).Get(q.Name); exists {
+		return nil, &mirror.ExistsError{Name: q.Name}
+	}
+	settings, err := s.seal(nil, q.Settings)
+	return &metadata.Mirror{Name: q.Name, MirrorHead: metadata.MirrorHead{Settings: settings}}, err
+}
+
+// maxSettingsBytes is room for long lists of topics and chains of certificates.
+const maxSettingsBytes = 1 << 20
+
+func (s *Service) seal(stored, changes map[string]string) (map[string]string, error) {
+	sealed, err := dial.Seal(s.o.Config.Key, stored, changes)
+	if err == nil {
+		_, err = mirror.ParseSettings(sealed)
+	}
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	size := 0
+	for name, value := range sealed {
+		size += len(name) + len(value)
+	}
+	if size > maxSettingsBytes {
+		return nil, badRequest("the settings of a mirror must not exceed 1 MiB")
+	}
+	return sealed, nil
+}
+
+// describeSource connects to a mirror's source for one request. Without an error, the caller closes
+// the client. With rights, a topic that the mirror's user may not read has a Problem.
+func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, rights bool) (*source, listing, error) {
+	source, err := connect(s.o.Config.Key, m.MirrorHead)
+	if err != nil {
+		return nil, listing{}, badRequest("%v", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	found, err := source.describe(ctx, m, rights)
+	if err != nil {
+		source.client.Close()
+		return nil, found, refused("%v", err)
+	}
+	for _, name := range found.unreadable {
+		if t, _ := found.topic(name); t.Problem == lacksDescribeConfigs {
+			t.Problem = lacksBoth
+		} else {
+			t.Problem = lacksRead
+		}
+	}
+	return source, found, nil
+}
+
+// survey adds how much there is to copy, and which rights are missing.
+func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror, found listing,
+	plan *private.MirrorPlan,
+) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
+	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
+	sizes := source.sizes(ctx)
+	var names []string
+	var rights []private.MirrorNote
+	for _, t := range found.topics {
+		planned := private.PlannedTopic{Name: t.Name, Partitions: len(t.Epochs), Records: -1, Bytes: -1}
+		start, hasStart := total(starts, t)
+		if end, hasEnd := total(ends, t); hasStart && hasEnd {
+			planned.Records = end - start
+		}
+		if size, ok := total(sizes, t); ok {
+			planned.Bytes = size
+		}
+		if slices.Contains([]string{lacksRead, lacksDescribeConfigs, lacksBoth}, t.Problem) {
+			rights = append(rights, private.MirrorNote{Topic: t.Name, Text: "topic " + t.Name + ": " + t.Problem})
+		}
+		plan.Topics, names = append(plan.Topics, planned), append(names, t.Name)
+	}
+	extras, err := s.o.Extras.Survey(ctx, source.client, m.Settings, names)
+	if plan.MirrorExtras = extras; err != nil {
+		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: "groups, ACLs and quotas were not counted: " + err.Error()})
+	}
+	plan.MissingRights = append(rights, plan.MissingRights...)
+	plan.Skipped = append(plan.Skipped, unmatched(m.Settings[mirror.TopicsInclude], names)...)
+}
+
+// total adds up a figure of a topic's partitions; ok is false if one is missing.
+func total(figures map[mirror.PartitionName]int64, t mirror.SourceTopic) (sum int64, ok bool) {
+	for i := range t.Epochs {
+		n, ok := figures[mirror.PartitionName{Topic: t.Name, Partition: int32(i)}]
+		if !ok {
+			return 0, false
+		}
+		sum += n
+	}
+	return sum, true
+}
+
+// unmatched names the patterns that select nothing. The source hides a topic from a user without
+// Describe, so a missing right looks the same as a misspelt name.
+func unmatched(include string, topics []string) (notes []private.MirrorNote) {
+	for _, p := range mirror.SplitPatterns(cmp.Or(include, ".*")) {
+		if f, _ := mirror.NewFilter(p); !slices.ContainsFunc(topics, f.Match) { // the pattern was checked
+			notes = append(notes, private.MirrorNote{Text: fmt.Sprintf(
+				"%q selects no topic: the source has none, it is excluded, or the mirror's user lacks Describe on it", p)})
+		}
+	}
+	return notes
+}
+
+func addDifferences(plan *private.MirrorPlan, d mirror.Differences) {
+	reasons := map[string]string{}
+	for _, r := range d.Refused {
+		reasons[r.Topic] = r.Text
+	}
+	for i := range plan.Topics {
+		t := &plan.Topics[i]
+		_, t.Adopted = slices.BinarySearch(d.Adopted, t.Name)
+		t.Refused = reasons[t.Name]
+	}
+	plan.Skipped = slices.Concat(d.Skipped, plan.Skipped)
+}
+
+// refusal makes an error of the first of some sentences; nil if there are none.
+func refusal(notes []private.MirrorNote) error {
+	switch len(notes) {
+	case 0:
+		return nil
+	case 1:
+		return refused("%s", notes[0].Text)
+	}
+	return refused("%s (and %d more topics)", notes[0].Text, len(notes)-1)
+}

@@ -1,0 +1,273 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// pollTimeout bounds one round of requests to a source.
+const pollTimeout = 30 * time.Second
+
+// poller is the controller's work for one mirror with one set of settings. One goroutine follows the
+// topics and carries out cut-overs, so that a freeze and its thaw cannot cross. Another copies group
+// offsets, ACLs and quotas, which can take long at a large source.
+type poller struct {
+	s      *Service
+	name   string
+	head   metadata.MirrorHead // as it was at the start; only SourceID and Settings still hold
+	log    *slog.Logger
+	copier *extras.Copier
+	source *source
+	stop   func()
+	// changed and groupsChanged wake the two goroutines when the mirror has changed.
+	changed, groupsChanged chan struct{}
+
+	mu struct {
+		sync.Mutex
+		polledAt         time.Time
+		sourceError      string
+		extrasError      string
+		refused, skipped []private.MirrorNote
+		waiting          []private.MirrorNote
+		late             map[string]int64
+	}
+}
+
+func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
+	p := &poller{
+		s: s, name: m.Name, head: m.MirrorHead, log: s.o.Logger.With("mirror", m.Name), copier: s.o.Extras.Copier(m.Name),
+		stop: stop, changed: make(chan struct{}, 1), groupsChanged: make(chan struct{}, 1),
+	}
+	p.mu.late = map[string]int64{}
+	return p
+}
+
+func (p *poller) run(ctx context.Context) {
+	var err error
+	if p.source, err = connect(p.s.o.Config.Key, p.head); err != nil {
+		p.polled(err)
+		p.runWithoutSource(ctx, err)
+		return
+	}
+	defer p.source.client.Close()
+	var groups sync.WaitGroup
+	defer groups.Wait()
+	groups.Go(func() { p.runExtras(ctx) })
+	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}}
+	var due time.Time
+	for ctx.Err() == nil {
+		m, exists := p.current()
+		if !exists {
+			return
+		}
+		p.holdFailed(ctx, m)
+		waits := cutovers.advance(ctx)
+		if !time.Now().Before(due) {
+			p.refresh(ctx, m)
+			due = time.Now().Add(p.s.o.Config.Refresh)
+		}
+		switch {
+		case waits:
+			tick.Sleep(ctx.Done(), cutoverPause)
+		case m.State.Fetches() || len(mirror.Watched(m, p.s.o.Wall()))+len(mirror.ToThaw(m)) > 0:
+			tick.SleepOr(ctx.Done(), p.changed, time.Until(due))
+		default:
+			await(ctx, p.changed)
+			due = time.Time{}
+		}
+	}
+}
+
+// runWithoutSource is for a controller that cannot open the mirror's secrets. A cut-over must still
+// end at its deadline.
+func (p *poller) runWithoutSource(ctx context.Context, reason error) {
+	for m, exists := p.current(); exists && ctx.Err() == nil; m, exists = p.current() {
+		p.holdFailed(ctx, m)
+		for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
+			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
+			if expired(t) {
+				p.giveUp(ctx, t, false)
+			}
+		}
+		tick.SleepOr(ctx.Done(), p.changed, time.Second)
+	}
+}
+
+func await(ctx context.Context, c <-chan struct{}) {
+	select {
+	case <-ctx.Done():
+	case <-c:
+	}
+}
+
+func (p *poller) current() (*metadata.Mirror, bool) {
+	return metadata.MirrorsOf(p.s.o.Quorum.Image()).Get(p.name)
+}
+
+// holdFailed stops retention and compaction on the partitions that have failed.
+func (p *poller) holdFailed(ctx context.Context, m *metadata.Mirror) {
+	if mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
+		return
+	}
+	err := p.s.change(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		return mirror.Roles(v.Image, t.Mirror), nil
+	})
+	if err != nil && ctx.Err() == nil {
+		p.log.Warn("cannot stop the retention of failed partitions yet", "err", err)
+	}
+}
+
+// refresh follows the source's topics, and watches those that were cut over.
+func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
+	limit := time.Now().Add(pollTimeout)
+	for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) { // a silent source must not delay their end
+		limit = slices.MinFunc([]time.Time{limit, deadline(t).Add(time.Second)}, time.Time.Compare)
+	}
+	ctx, cancel := context.WithDeadline(ctx, limit)
+	defer cancel()
+	if m.State.Fetches() {
+		_, _ = p.poll(ctx, m) // it has recorded the error
+	}
+	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
+		p.watch(ctx, m, watched)
+	}
+}
+
+// poll applies the differences between the source and the mirror.
+func (p *poller) poll(ctx context.Context, m *metadata.Mirror) (listing, error) {
+	l, err := p.source.describe(ctx, m, false)
+	var d mirror.Differences
+	if err == nil {
+		d, err = p.s.follow(ctx, p.name, l.topics, false)
+	}
+	if err == nil {
+		p.mu.Lock()
+		p.mu.refused, p.mu.skipped = explained(d.Refused), d.Skipped
+		p.mu.Unlock()
+	}
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		p.polled(err)
+	}
+	return l, err
+}
+
+// explained makes sentences of the reasons why topics are refused.
+func explained(refused []private.MirrorNote) (notes []private.MirrorNote) {
+	for _, r := range refused {
+		r.Text = fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
+		notes = append(notes, r)
+	}
+	return notes
+}
+
+// polled records the outcome of a poll, and logs when it differs from the last.
+func (p *poller) polled(err error) {
+	p.mu.Lock()
+	failed := p.mu.sourceError != ""
+	if p.mu.sourceError = errorText(err); err == nil {
+		p.mu.polledAt = time.Now()
+	}
+	p.mu.Unlock()
+	if err != nil && !failed {
+		p.log.Warn("cannot follow the source's topics", "err", err)
+	} else if err == nil && failed {
+		p.log.Info("following the source's topics again")
+	}
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+// watch looks for records that the source has taken after the cut-over. An unreachable source is no
+// error here: it is meant to be shut down.
+func (p *poller) watch(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
+	l, err := p.source.list(ctx, m, false)
+	if err != nil {
+		return
+	}
+	ends := p.source.ends(ctx, l.originals(topics))
+	if now, exists := p.current(); !exists || now.Version != m.Version { // the writes may be those of `back`
+		return
+	}
+	for _, t := range topics {
+		late := mirror.LateRecords(t, ends[t.Name])
+		p.mu.Lock()
+		before := p.mu.late[t.Name]
+		p.mu.late[t.Name] = max(before, late)
+		p.mu.Unlock()
+		if late > 0 && before == 0 {
+			p.log.Warn("the source has taken records after the cut-over, and they are not here", "topic", t.Name)
+		}
+	}
+}
+
+// runExtras copies group offsets twice in each refresh interval, and ACLs and quotas once.
+func (p *poller) runExtras(ctx context.Context) {
+	var accessErr error
+	for round := 0; ctx.Err() == nil; round++ {
+		if m, exists := p.current(); !exists || !m.State.Fetches() {
+			await(ctx, p.groupsChanged)
+			round = -1
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, pollTimeout)
+		err := p.source.checkID(limited)
+		if err == nil {
+			if round%2 == 0 {
+				accessErr = p.copier.CopyAccess(limited, p.source.client)
+			}
+			err = errors.Join(accessErr, p.copier.CopyGroups(limited, p.source.client))
+		}
+		cancel()
+		p.mu.Lock()
+		p.mu.extrasError = errorText(err)
+		p.mu.Unlock()
+		tick.Sleep(ctx.Done(), p.s.o.Config.Refresh/2)
+	}
+}
+
+func (p *poller) setWaiting(notes []private.MirrorNote) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.waiting = notes
+}
+
+// findings returns what the poller has seen, as far as it still concerns the mirror.
+func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
+	f := &mirror.Findings{PolledMs: -1, Extras: p.copier.Report()}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.mu.polledAt.IsZero() {
+		f.PolledMs = time.Since(p.mu.polledAt).Milliseconds()
+	}
+	f.Extras.Skipped = slices.Concat(p.mu.refused, p.mu.skipped, f.Extras.Skipped)
+	if m.State.Fetches() {
+		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
+		if p.mu.extrasError != "" && p.mu.sourceError == "" {
+			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.extrasError})
+		}
+	}
+	maps.DeleteFunc(p.mu.late, func(name string, _ int64) bool {
+		t, ok := m.Topic(name)
+		return !ok || t.State != metadata.MirrorStopped
+	})
+	f.Late = maps.Clone(p.mu.late)
+	return f
+}

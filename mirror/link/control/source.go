@@ -1,0 +1,201 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/security/dial"
+)
+
+const (
+	// topicsPerRequest keeps a response with the settings of topics at about a megabyte.
+	topicsPerRequest = 500
+	retryPause       = 100 * time.Millisecond
+	// newTopicTries is how often settings are asked for that a broker of the source does not know yet.
+	newTopicTries = 20
+)
+
+// source is a client of a mirror's source.
+type source struct {
+	client   *kgo.Client
+	address  string
+	id       string // the pinned cluster id; "" while a mirror is being created
+	settings mirror.Settings
+}
+
+// connect does no I/O. The caller closes the client.
+func connect(key string, head metadata.MirrorHead) (*source, error) {
+	settings, err := mirror.ParseSettings(head.Settings)
+	if err != nil {
+		return nil, err
+	}
+	plain, err := dial.Open(key, head.Settings)
+	if err != nil {
+		return nil, err
+	}
+	opts, err := plain.Options()
+	if err != nil {
+		return nil, err
+	}
+	client, err := kgo.NewClient(append(opts,
+		kgo.ClientID("karst-mirror"), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
+		kgo.MetadataMinAge(retryPause), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
+	)...)
+	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
+}
+
+// listing is the source's answer to Metadata.
+type listing struct {
+	clusterID  string
+	topics     []mirror.SourceTopic // sorted by name, without their settings
+	unreadable []string             // topics on which the mirror's user lacks Read
+}
+
+func (l *listing) topic(name string) (*mirror.SourceTopic, bool) {
+	i, ok := slices.BinarySearchFunc(l.topics, name, func(t mirror.SourceTopic, name string) int {
+		return strings.Compare(t.Name, name)
+	})
+	if !ok {
+		return nil, false
+	}
+	return &l.topics[i], true
+}
+
+// list asks for the topics that m has or selects. With rights it also asks what the user may do,
+// which Kafka tells from 2.3 on.
+func (s *source) list(ctx context.Context, m *metadata.Mirror, rights bool) (l listing, err error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.IncludeTopicAuthorizedOperations = rights
+	resp, err := s.metadata(ctx, req)
+	if err != nil {
+		return l, err
+	}
+	l.clusterID = *resp.ClusterID
+	for _, t := range resp.Topics {
+		if t.Topic == nil {
+			continue
+		}
+		if _, has := m.Topic(*t.Topic); !has && !s.settings.Selects(*t.Topic) {
+			continue
+		}
+		l.topics = append(l.topics, topicOf(&t))
+		const describe, read = 1 << kmsg.ACLOperationDescribe, 1 << kmsg.ACLOperationRead
+		if rights && t.AuthorizedOperations&(describe|read) == describe {
+			l.unreadable = append(l.unreadable, *t.Topic)
+		}
+	}
+	slices.SortFunc(l.topics, func(a, b mirror.SourceTopic) int { return strings.Compare(a.Name, b.Name) })
+	return l, nil
+}
+
+// metadata refuses the answer of another cluster than the source. The answer has a cluster id.
+func (s *source) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
+	resp, err := req.RequestWith(ctx, s.client)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("cannot reach the source at %s: %w", s.address, err)
+	case resp.ClusterID == nil || *resp.ClusterID == "":
+		return nil, fmt.Errorf("%s has no cluster id; a source must be Kafka 2.1 or later", s.address)
+	case s.id != "" && *resp.ClusterID != s.id:
+		return nil, fmt.Errorf("%s belongs to the cluster %s, and the mirror's source is %s",
+			s.address, *resp.ClusterID, s.id)
+	}
+	return resp, nil
+}
+
+// checkID returns an error unless the address still leads to the source.
+func (s *source) checkID(ctx context.Context) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	_, err := s.metadata(ctx, req)
+	return err
+}
+
+func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
+	topic := mirror.SourceTopic{Name: *t.Topic, ID: t.TopicID, Epochs: make([]int32, len(t.Partitions))}
+	for _, p := range t.Partitions {
+		if p.Partition >= 0 && int(p.Partition) < len(topic.Epochs) {
+			topic.Epochs[p.Partition] = p.LeaderEpoch
+		}
+	}
+	if len(t.Partitions) == 0 {
+		topic.Problem = fmt.Sprintf("the source shows no partitions (error code %d)", t.ErrorCode)
+	}
+	return topic
+}
+
+// describe is list with the settings of the topics.
+func (s *source) describe(ctx context.Context, m *metadata.Mirror, rights bool) (listing, error) {
+	l, err := s.list(ctx, m, rights)
+	for part := range slices.Chunk(l.topics, topicsPerRequest) {
+		again := true
+		for try := 0; again && err == nil && try < newTopicTries; try++ {
+			if try > 0 {
+				tick.Sleep(ctx.Done(), retryPause)
+			}
+			again, err = s.readSettings(ctx, part)
+		}
+	}
+	return l, err
+}
+
+// The problems of a topic that are missing rights.
+const (
+	lacksDescribeConfigs = "the mirror's user needs DescribeConfigs on it at the source"
+	lacksRead            = "the mirror's user needs Read on it at the source"
+	lacksBoth            = "the mirror's user needs Read and DescribeConfigs on it at the source"
+)
+
+// readSettings fills in the settings that topics lack. again says that asking again may help.
+func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic) (again bool, err error) {
+	req, asked := kmsg.NewPtrDescribeConfigsRequest(), map[string]*mirror.SourceTopic{}
+	for i := range topics {
+		if t := &topics[i]; t.Settings == nil && len(t.Epochs) > 0 {
+			r := kmsg.NewDescribeConfigsRequestResource()
+			r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeTopic, t.Name
+			req.Resources, asked[t.Name] = append(req.Resources, r), t
+			t.Problem = "the source does not tell its settings"
+		}
+	}
+	if len(asked) == 0 {
+		return false, nil
+	}
+	resp, err := req.RequestWith(ctx, s.client)
+	if err != nil {
+		return false, fmt.Errorf("read the settings of topics at %s: %w", s.address, err)
+	}
+	for _, r := range resp.Resources {
+		t, ok := asked[r.ResourceName]
+		switch err := kerr.ErrorForCode(r.ErrorCode); {
+		case !ok:
+		case errors.Is(err, kerr.TopicAuthorizationFailed):
+			t.Problem = lacksDescribeConfigs
+		case err != nil:
+			t.Problem, again = t.Problem+": "+err.Error(), again || kerr.IsRetriable(err)
+		default:
+			t.Problem, t.Settings = "", settingsOf(r.Configs)
+		}
+	}
+	return again, nil
+}
+
+func settingsOf(configs []kmsg.DescribeConfigsResponseResourceConfig) map[string]mirror.SourceSetting {
+	settings := make(map[string]mirror.SourceSetting, len(configs))
+	for _, c := range configs {
+		if c.Value != nil {
+			settings[c.Name] = mirror.SourceSetting{Value: *c.Value, Own: c.Source == kmsg.ConfigSourceDynamicTopicConfig}
+		}
+	}
+	return settings
+}

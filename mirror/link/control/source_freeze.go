@@ -1,0 +1,135 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+)
+
+// limit is a topic of the source and the max.message.bytes that it is to have; "" removes its own.
+type limit struct {
+	topic *mirror.SourceTopic
+	value string
+}
+
+func isFrozen(t *mirror.SourceTopic) bool {
+	return t.Settings[mirror.MaxMessageBytes].Value == mirror.FrozenBytes
+}
+
+// toFreeze lists those of the topics that the source shows as not frozen.
+func (l *listing) toFreeze(topics []*metadata.MirrorTopic) (limits []limit) {
+	for _, t := range l.originals(topics) {
+		if !isFrozen(&t) {
+			limits = append(limits, limit{&t, mirror.FrozenBytes})
+		}
+	}
+	return limits
+}
+
+// thaw gives topics their old limits back. It does not rely on what the source shows, because a
+// freeze may still be on its way to the broker that answered.
+func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
+	l, err := s.describe(ctx, m, false)
+	if err != nil {
+		return err
+	}
+	var limits []limit
+	for _, mt := range topics {
+		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
+			limits = append(limits, limit{t, mt.ThawTo})
+		}
+	}
+	return s.setLimits(ctx, limits, false)
+}
+
+// setLimits changes max.message.bytes at the source, or only asks whether it could.
+func (s *source) setLimits(ctx context.Context, limits []limit, validateOnly bool) error {
+	if len(limits) == 0 {
+		return nil
+	}
+	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, s.client)
+	if err != nil {
+		return fmt.Errorf("cannot reach the source at %s: %w", s.address, err)
+	}
+	set := s.replaceSettings
+	if slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return k.ApiKey == kmsg.IncrementalAlterConfigs.Int16()
+	}) {
+		set = s.alterSettings
+	}
+	for part := range slices.Chunk(limits, topicsPerRequest) {
+		if err := set(ctx, part, validateOnly); err != nil {
+			return fmt.Errorf("cannot change %s at the source: %w", mirror.MaxMessageBytes, err)
+		}
+	}
+	return nil
+}
+
+func (s *source) alterSettings(ctx context.Context, limits []limit, validateOnly bool) error {
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.ValidateOnly = validateOnly
+	for _, l := range limits {
+		c := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: mirror.MaxMessageBytes, Value: &l.value}
+		if l.value == "" {
+			c.Op, c.Value = kmsg.IncrementalAlterConfigOpDelete, nil
+		}
+		req.Resources = append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: l.topic.Name,
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{c},
+		})
+	}
+	resp, err := req.RequestWith(ctx, s.client)
+	for i := 0; err == nil && i < len(resp.Resources); i++ {
+		err = alterError(resp.Resources[i].ResourceName, resp.Resources[i].ErrorCode)
+	}
+	return err
+}
+
+// replaceSettings is for Kafka before 2.3, where a change replaces all of a topic's own settings.
+func (s *source) replaceSettings(ctx context.Context, limits []limit, validateOnly bool) error {
+	req := kmsg.NewPtrAlterConfigsRequest()
+	req.ValidateOnly = validateOnly
+	for _, l := range limits {
+		if l.topic.Settings == nil {
+			return fmt.Errorf("topic %s: %s", l.topic.Name, l.topic.Problem)
+		}
+		settings := maps.Clone(l.topic.Settings)
+		settings[mirror.MaxMessageBytes] = mirror.SourceSetting{Value: l.value, Own: l.value != ""}
+		r := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: l.topic.Name}
+		for name, setting := range settings {
+			if setting.Own {
+				r.Configs = append(r.Configs, kmsg.AlterConfigsRequestResourceConfig{Name: name, Value: &setting.Value})
+			}
+		}
+		req.Resources = append(req.Resources, r)
+	}
+	resp, err := req.RequestWith(ctx, s.client)
+	for i := 0; err == nil && i < len(resp.Resources); i++ {
+		err = alterError(resp.Resources[i].ResourceName, resp.Resources[i].ErrorCode)
+	}
+	return err
+}
+
+type alterDeniedError struct{ topic string }
+
+func (e *alterDeniedError) Error() string {
+	return "the mirror's user needs AlterConfigs on the topic " + e.topic
+}
+
+func alterError(topic string, code int16) error {
+	switch err := kerr.ErrorForCode(code); {
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return &alterDeniedError{topic}
+	case err != nil:
+		return fmt.Errorf("topic %s: %w", topic, err)
+	}
+	return nil
+}

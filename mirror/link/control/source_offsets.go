@@ -1,0 +1,126 @@
+package control
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+)
+
+// The timestamps and isolation levels of ListOffsets.
+const (
+	latest, earliest               = -1, -2
+	readUncommitted, readCommitted = 0, 1
+)
+
+// originals returns the source's topics of which topics are copies.
+func (l *listing) originals(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
+	for _, mt := range topics {
+		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
+			found = append(found, *t)
+		}
+	}
+	return found
+}
+
+// offsets leaves out the partitions for which the source gives an error.
+func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, timestamp int64, isolation int8,
+) map[mirror.PartitionName]int64 {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.IsolationLevel = isolation
+	for _, t := range topics {
+		asked := kmsg.ListOffsetsRequestTopic{Topic: t.Name}
+		for i := range t.Epochs {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition, p.Timestamp = int32(i), timestamp
+			asked.Partitions = append(asked.Partitions, p)
+		}
+		req.Topics = append(req.Topics, asked)
+	}
+	found := map[mirror.PartitionName]int64{}
+	if len(topics) == 0 {
+		return found
+	}
+	for _, shard := range s.client.RequestSharded(ctx, req) {
+		resp, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
+		for i := 0; ok && shard.Err == nil && i < len(resp.Topics); i++ {
+			for _, p := range resp.Topics[i].Partitions {
+				if p.ErrorCode == 0 && p.Offset >= 0 {
+					found[mirror.PartitionName{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p.Offset
+				}
+			}
+		}
+	}
+	return found
+}
+
+// logEnds asks where the present leader epochs end. That is the only way for a consumer to see records
+// above the high watermark, which producers with acks=1 have been told are written.
+func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[mirror.PartitionName]int64 {
+	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
+	req.ReplicaID = -1
+	for _, t := range topics {
+		asked := kmsg.OffsetForLeaderEpochRequestTopic{Topic: t.Name}
+		for i, epoch := range t.Epochs {
+			p := kmsg.NewOffsetForLeaderEpochRequestTopicPartition()
+			p.Partition, p.LeaderEpoch = int32(i), epoch
+			asked.Partitions = append(asked.Partitions, p)
+		}
+		req.Topics = append(req.Topics, asked)
+	}
+	found := map[mirror.PartitionName]int64{}
+	if len(topics) == 0 {
+		return found
+	}
+	for _, shard := range s.client.RequestSharded(ctx, req) {
+		resp, ok := shard.Resp.(*kmsg.OffsetForLeaderEpochResponse)
+		for i := 0; ok && shard.Err == nil && i < len(resp.Topics); i++ {
+			for _, p := range resp.Topics[i].Partitions {
+				if p.ErrorCode == 0 {
+					found[mirror.PartitionName{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p.EndOffset
+				}
+			}
+		}
+	}
+	return found
+}
+
+// ends reads the lowest of the three ends first, so that a write between the requests shows as one
+// that is under way.
+func (s *source) ends(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
+	stable := s.offsets(ctx, topics, latest, readCommitted)
+	high := s.offsets(ctx, topics, latest, readUncommitted)
+	written := s.logEnds(ctx, topics)
+	ends := make(map[string][]mirror.SourceEnd, len(topics))
+	for _, t := range topics {
+		for i, epoch := range t.Epochs {
+			at := mirror.PartitionName{Topic: t.Name, Partition: int32(i)}
+			_, hasStable := stable[at]
+			_, hasHigh := high[at]
+			ends[t.Name] = append(ends[t.Name], mirror.SourceEnd{
+				Known: hasStable && hasHigh, Stable: stable[at], HighWatermark: high[at], End: written[at], Epoch: epoch,
+			})
+		}
+	}
+	return ends
+}
+
+// sizes returns the bytes of each partition's largest replica. It needs Describe on the cluster, and
+// does not count tiered records.
+func (s *source) sizes(ctx context.Context) map[mirror.PartitionName]int64 {
+	found := map[mirror.PartitionName]int64{}
+	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
+		resp, ok := shard.Resp.(*kmsg.DescribeLogDirsResponse)
+		for i := 0; ok && shard.Err == nil && i < len(resp.Dirs); i++ {
+			for _, t := range resp.Dirs[i].Topics {
+				for _, p := range t.Partitions {
+					at := mirror.PartitionName{Topic: t.Topic, Partition: p.Partition}
+					found[at] = max(found[at], p.Size)
+				}
+			}
+		}
+	}
+	return found
+}

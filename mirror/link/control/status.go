@@ -1,0 +1,184 @@
+package control
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// reportTimeout bounds the wait for one broker's report.
+const reportTimeout = 3 * time.Second
+
+// Status returns the status of mirrors, without their Address. It works without a controller. A name
+// that no mirror has gives an empty list.
+func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.Mirrors {
+	im := s.o.Quorum.Image()
+	answer := private.Mirrors{Mirrors: []private.Mirror{}}
+	for m := range metadata.MirrorsOf(im).All() {
+		if q.Name != "" && q.Name != m.Name {
+			continue
+		}
+		gathered, unreached := s.gather(ctx, im, m, q.Partitions)
+		status := mirror.Status(im, m, gathered, mirror.StatusOptions{Delay: s.o.Config.DeleteDelay, Partitions: q.Partitions})
+		status.Settings = dial.Settings(m.Settings).Redacted()
+		answer.Mirrors, answer.Unreached = append(answer.Mirrors, status), append(answer.Unreached, unreached...)
+	}
+	slices.Sort(answer.Unreached)
+	answer.Unreached = slices.Compact(answer.Unreached)
+	return answer
+}
+
+// gather asks all brokers that are not fenced. It takes a partition's report only from its leader.
+func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
+) (g mirror.Gathered, unreached []int32) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	q, brokers := &wire.PbMirrorQuery{Name: m.Name, OpenTxns: openTxns}, im.Brokers()
+	answers := make([]*wire.PbMirrorAnswer, len(brokers))
+	var calls sync.WaitGroup
+	for i, b := range brokers {
+		if b.ID == s.o.Self {
+			answers[i] = s.report(q)
+		} else if !b.Fenced {
+			calls.Go(func() { answers[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // nil: unreached
+		}
+	}
+	calls.Wait()
+	g = mirror.Gathered{
+		Progress: mirror.Progresses{}, Synced: map[mirror.PartitionName]int64{},
+		OpenTxns: map[mirror.PartitionName][]private.OpenTxn{},
+	}
+	for i, a := range answers {
+		if a == nil && !brokers[i].Fenced {
+			unreached = append(unreached, int32(brokers[i].ID))
+		}
+		if a.GetFindings() != nil {
+			g.Findings = findingsFromProto(a.GetFindings())
+		}
+		for _, p := range a.GetPartitions() {
+			t, exists := im.Topic(p.GetTopic())
+			if n := p.GetPartition(); exists && n >= 0 && int(n) < len(t.Partitions) && t.Partitions[n].Leader == brokers[i].ID {
+				addProgress(&g, p)
+			}
+		}
+	}
+	return g, unreached
+}
+
+// API is the row for the cluster port that answers gather.
+func (s *Service) API() protocol.API {
+	return wire.MirrorReport.Route(func(c *protocol.Call, q *wire.PbMirrorQuery) {
+		wire.MirrorReport.Reply(c, s.report(q))
+	})
+}
+
+// report says what this broker knows.
+func (s *Service) report(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
+	a := &wire.PbMirrorAnswer{}
+	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.GetName())
+	if !exists {
+		return a
+	}
+	for _, p := range s.o.Progress(m.Name) {
+		part := &wire.PbMirrorProgress{
+			Topic: p.Topic, Partition: p.Partition, Start: p.Start, End: p.End, HighWatermark: p.HighWatermark,
+			Known: p.Known, Verified: p.Verified, SourceEnd: p.SourceEnd, LagRecords: p.LagRecords, LagNanos: int64(p.Lag),
+			BytesPerSecond: p.BytesPerSecond, RecordsPerSecond: p.RecordsPerSecond, Missed: p.Missed,
+			PendingStart: p.PendingStart, Problem: p.Problem, Synced: -1,
+		}
+		if t, ok := m.Topic(p.Topic); ok && (q.GetOpenTxns() || t.State == metadata.MirrorStopping) {
+			s.addDetails(part, t, q.GetOpenTxns())
+		}
+		a.Partitions = append(a.Partitions, part)
+	}
+	s.mu.Lock()
+	p, polls := s.mu.pollers[m.Name]
+	s.mu.Unlock()
+	if polls {
+		a.Findings = findingsToProto(p.findings(m))
+	}
+	return a
+}
+
+func (s *Service) addDetails(to *wire.PbMirrorProgress, t *metadata.MirrorTopic, withTxns bool) {
+	p, err := s.o.Replicas.ByID(t.ID, to.GetPartition())
+	if err != nil {
+		return
+	}
+	if state, err := replica.CopierOf(p).State(); err == nil {
+		to.Synced = state.Synced
+	}
+	if withTxns {
+		to.OpenTxns = openTxnsOf(p)
+	}
+}
+
+func openTxnsOf(p *replica.Partition) (open []*wire.PbMirrorTxn) {
+	if ends, err := p.Ends(-1); err != nil || ends.Stable >= ends.HighWatermark {
+		return nil // Producers would load the log and wait for its writer
+	}
+	producers, _ := p.Producers() // none if the leadership has just moved
+	for _, s := range producers {
+		if s.TxnFirst >= 0 {
+			open = append(open, &wire.PbMirrorTxn{ProducerId: s.ID, Epoch: int32(s.Epoch), Start: s.TxnFirst})
+		}
+	}
+	return open
+}
+
+func addProgress(g *mirror.Gathered, p *wire.PbMirrorProgress) {
+	at := mirror.PartitionName{Topic: p.GetTopic(), Partition: p.GetPartition()}
+	g.Synced[at] = p.GetSynced()
+	g.Progress[at] = mirror.Progress{
+		Topic: at.Topic, Partition: at.Partition, Start: p.GetStart(), End: p.GetEnd(), HighWatermark: p.GetHighWatermark(),
+		Known: p.GetKnown(), Verified: p.GetVerified(), SourceEnd: p.GetSourceEnd(), LagRecords: p.GetLagRecords(),
+		Lag: time.Duration(p.GetLagNanos()), BytesPerSecond: p.GetBytesPerSecond(), Missed: p.GetMissed(),
+		RecordsPerSecond: p.GetRecordsPerSecond(), PendingStart: p.GetPendingStart(), Problem: p.GetProblem(),
+	}
+	for _, t := range p.GetOpenTxns() {
+		g.OpenTxns[at] = append(g.OpenTxns[at], private.OpenTxn{
+			Topic: at.Topic, Partition: at.Partition, ProducerID: t.GetProducerId(), Epoch: int16(t.GetEpoch()),
+			Start: t.GetStart(),
+		})
+	}
+}
+
+func findingsToProto(f *mirror.Findings) *wire.PbMirrorFindings {
+	notes := func(list []private.MirrorNote) (out []*wire.PbMirrorNote) {
+		for _, n := range list {
+			out = append(out, &wire.PbMirrorNote{Topic: n.Topic, Group: n.Group, Text: n.Text})
+		}
+		return out
+	}
+	e := f.Extras
+	return &wire.PbMirrorFindings{
+		SourceError: f.SourceError, PolledMs: f.PolledMs, Waiting: notes(f.Waiting), Late: f.Late,
+		Groups: int64(e.Groups), Acls: int64(e.ACLs), Quotas: int64(e.Quotas), UsersToCreate: e.UsersToCreate,
+		Skipped: notes(e.Skipped), MissingRights: notes(e.MissingRights),
+	}
+}
+
+func findingsFromProto(f *wire.PbMirrorFindings) *mirror.Findings {
+	notes := func(list []*wire.PbMirrorNote) (out []private.MirrorNote) {
+		for _, n := range list {
+			out = append(out, private.MirrorNote{Topic: n.GetTopic(), Group: n.GetGroup(), Text: n.GetText()})
+		}
+		return out
+	}
+	return &mirror.Findings{
+		SourceError: f.GetSourceError(), PolledMs: f.GetPolledMs(), Waiting: notes(f.GetWaiting()), Late: f.GetLate(),
+		Extras: private.MirrorExtras{
+			Groups: int(f.GetGroups()), ACLs: int(f.GetAcls()), Quotas: int(f.GetQuotas()),
+			UsersToCreate: f.GetUsersToCreate(), Skipped: notes(f.GetSkipped()), MissingRights: notes(f.GetMissingRights()),
+		},
+	}
+}

@@ -1,0 +1,204 @@
+package mirror
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Gathered is what the brokers know of a mirror beyond the image.
+type Gathered struct {
+	Progress Progresses
+	// Synced is the end of what all in-sync replicas have on their disks, during a cut-over; else -1.
+	Synced   map[PartitionName]int64
+	OpenTxns map[PartitionName][]private.OpenTxn // only if they were asked for
+	// Findings is nil if the controller did not answer, or has not begun to poll.
+	Findings *Findings
+}
+
+// Findings are what the controller has seen at the source.
+type Findings struct {
+	SourceError string
+	PolledMs    int64 // the age of the last poll that succeeded; -1: none
+	Extras      private.MirrorExtras
+	Waiting     []private.MirrorNote
+	Late        map[string]int64 // by topic
+}
+
+// StatusOptions say how Status shows a mirror.
+type StatusOptions struct {
+	Delay      time.Duration // karst.mirror.delete.delay.ms
+	Partitions bool          // list every partition, not only those with an error
+}
+
+var stateNames = [...]string{
+	metadata.MirrorMirroring: private.Mirroring, metadata.MirrorPaused: private.Paused,
+	metadata.MirrorStopping: private.Stopping, metadata.MirrorStopped: private.Stopped,
+	metadata.MirrorReturning: private.Returning, metadata.MirrorReturned: private.Returned,
+}
+
+// Status joins the image with the brokers' reports. The caller adds the settings and the address.
+func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions) private.Mirror {
+	s := private.Mirror{
+		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []private.MirrorTopic{},
+	}
+	found := cmp.Or(g.Findings, &Findings{PolledMs: -1})
+	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
+	s.MirrorExtras = found.Extras
+	states := map[string]int{}
+	for mt := range m.Topics() {
+		t := topicStatus(im, m, mt, g, o)
+		t.LateRecords = found.Late[mt.Name]
+		s.Topics = append(s.Topics, t)
+		addLag(&s.MirrorLag, t.MirrorLag)
+		states[t.State]++
+	}
+	for _, state := range []string{private.Returning, private.Stopping, private.Failed} {
+		if states[state] > 0 {
+			s.State = state
+		}
+	}
+	if n := states[private.Returned]; n > 0 && n == len(s.Topics) {
+		s.State = private.Returned
+	}
+	return s
+}
+
+func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g Gathered, o StatusOptions,
+) private.MirrorTopic {
+	t := private.MirrorTopic{
+		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingOf(mt, o.Delay),
+		Frozen: mt.Frozen, ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends,
+	}
+	if !mt.SourceID.IsZero() {
+		t.SourceID = mt.SourceID.String()
+	}
+	local, exists := im.TopicByID(mt.ID)
+	if t.Deleted = !exists; t.Deleted {
+		if mt.State.Fetches() {
+			t.MirrorLag = unknownLag
+		}
+		return t
+	}
+	t.PartitionCount = len(local.Partitions)
+	for i := range local.Partitions {
+		p := partitionStatus(mt, PartitionName{mt.Name, int32(i)}, g)
+		p.Leader = int32(local.Partitions[i].Leader)
+		if now := local.Partitions[i].Copying; mt.State.Ended() && now.Ending() && now.Owner == Owner(m.Name) {
+			p.State = private.Stopping
+		}
+		if p.State != stateNames[mt.State] {
+			t.State = p.State
+		}
+		addLag(&t.MirrorLag, p.MirrorLag)
+		if o.Partitions || p.Error != "" || p.Missed > 0 {
+			t.Partitions = append(t.Partitions, p)
+		}
+	}
+	return t
+}
+
+var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
+
+func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) private.MirrorPartition {
+	record := mt.Partition(at.Partition)
+	s := private.MirrorPartition{
+		Partition: at.Partition, State: stateNames[mt.State], Start: -1, HighWatermark: -1, SourceEnd: -1,
+		Missed: record.Missed, OpenTxns: len(g.OpenTxns[at]),
+	}
+	if mt.State.Ended() {
+		if int(at.Partition) < len(mt.Ends) {
+			s.SourceEnd = mt.Ends[at.Partition]
+		}
+		return s
+	}
+	s.MirrorLag = unknownLag
+	if p, reported := g.Progress[at]; reported {
+		s.Start, s.HighWatermark, s.Error, s.Missed = p.Start, p.HighWatermark, p.Problem, max(s.Missed, p.Missed)
+		if p.Known && mt.State.Fetches() && !hasFailed(record) { // else nobody asks the source
+			s.SourceEnd, s.MirrorLag = p.SourceEnd, lagOf(p)
+		}
+		s.Records = p.HighWatermark - p.Start
+	}
+	if hasFailed(record) {
+		s.State, s.Error = private.Failed, record.Reason
+	}
+	return s
+}
+
+func lagOf(p Progress) private.MirrorLag {
+	lag := private.MirrorLag{
+		LagRecords: p.LagRecords, LagMs: p.Lag.Milliseconds(),
+		RecordsPerSecond: p.RecordsPerSecond, BytesPerSecond: p.BytesPerSecond,
+	}
+	if p.Lag < 0 {
+		lag.LagMs = -1
+	}
+	lag.LeftMs = timeLeft(lag)
+	return lag
+}
+
+// addLag adds a part to a sum, which is unknown if one part is.
+func addLag(sum *private.MirrorLag, part private.MirrorLag) {
+	if sum.LagRecords < 0 || part.LagRecords < 0 {
+		sum.LagRecords = -1
+	} else {
+		sum.LagRecords += part.LagRecords
+	}
+	if sum.LagMs < 0 || part.LagMs < 0 {
+		sum.LagMs = -1
+	} else {
+		sum.LagMs = max(sum.LagMs, part.LagMs)
+	}
+	sum.Records += part.Records
+	sum.RecordsPerSecond += part.RecordsPerSecond
+	sum.BytesPerSecond += part.BytesPerSecond
+	sum.LeftMs = timeLeft(*sum)
+}
+
+// timeLeft is how long the present lag takes at the present rate.
+func timeLeft(lag private.MirrorLag) int64 {
+	switch {
+	case lag.LagRecords == 0:
+		return 0
+	case lag.LagRecords < 0 || lag.RecordsPerSecond < 1:
+		return -1
+	}
+	return int64(1000 * float64(lag.LagRecords) / lag.RecordsPerSecond)
+}
+
+func pendingOf(mt *metadata.MirrorTopic, delay time.Duration) (pending []private.MirrorPending) {
+	for _, p := range mt.Pending {
+		pending = append(pending, private.MirrorPending{
+			Setting: p.Name, Value: p.Value, Partition: -1, DueAtMs: p.SeenMillis + delay.Milliseconds(),
+		})
+	}
+	for _, p := range mt.Partitions {
+		if p.PendingStart > 0 && !hasFailed(p) {
+			pending = append(pending, private.MirrorPending{
+				Partition: p.Partition, Start: p.PendingStart, DueAtMs: p.PendingSinceMillis + delay.Milliseconds(),
+			})
+		}
+	}
+	return pending
+}
+
+// FailoverLosses lists the last known lag and the open transactions of each partition that copies.
+func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
+	for _, mt := range t.unended() {
+		local, exists := t.Image.TopicByID(mt.ID)
+		for i := 0; exists && i < len(local.Partitions); i++ {
+			at := PartitionName{mt.Name, int32(i)}
+			loss := private.MirrorLoss{Topic: mt.Name, Partition: at.Partition, LagRecords: -1}
+			if p := g.Progress[at]; p.Known {
+				loss.LagRecords = p.LagRecords
+			}
+			loss.Aborted = slices.Clone(g.OpenTxns[at])
+			losses = append(losses, loss)
+		}
+	}
+	return losses
+}

@@ -1,0 +1,93 @@
+package kctlapi
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// catchUpTimeout bounds how long the status of one mirror waits for the newest metadata. Then it
+// shows what this broker has.
+const catchUpTimeout = time.Second
+
+// mirrorAPIs returns the rows for mirrors. Changes have workers of their own, because they wait for
+// a source that may be silent.
+func (h *Handlers) mirrorAPIs() []protocol.API {
+	busy := broker.PrivateFailure(private.ErrBusy)
+	return []protocol.API{
+		private.DescribeMirrors.QueueCall(h.Workers, private.Mirrors{Failure: busy}, h.describeMirrors),
+		private.CreateMirror.Queue(h.MirrorWorkers, private.MirrorPlan{Failure: busy}, h.createMirror),
+		private.ChangeMirror.Queue(h.MirrorWorkers, private.MirrorChanged{Failure: busy}, h.changeMirror),
+	}
+}
+
+func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q private.MirrorsRequest) private.Mirrors {
+	if _, known := h.o.Quorum.Leader(); known && q.Name != "" {
+		limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
+		_ = h.o.Quorum.Barrier(limited) // an older status is better than none
+		cancel()
+	}
+	answer := h.o.Mirrors.Status(ctx, q)
+	if q.Name != "" && len(answer.Mirrors) == 0 {
+		answer.Failure = broker.PrivateFailure(&mirror.UnknownError{Name: q.Name})
+	}
+	for i := range answer.Mirrors {
+		answer.Mirrors[i].Address = bootstrapList(h.o.Quorum.Image(), c.Conn().Listener)
+		hideMirror(&answer.Mirrors[i], h.o.Guard.Caller(c))
+	}
+	return answer
+}
+
+// bootstrapList names up to three brokers by their addresses on a listener.
+func bootstrapList(im *metadata.Image, listener string) string {
+	var list []string
+	for _, b := range im.Brokers() {
+		i := slices.IndexFunc(b.Endpoints, func(e metadata.Endpoint) bool { return e.Name == listener })
+		if i >= 0 && !b.Fenced && len(list) < 3 {
+			list = append(list, net.JoinHostPort(b.Endpoints[i].Host, strconv.Itoa(int(b.Endpoints[i].Port))))
+		}
+	}
+	return strings.Join(list, ",")
+}
+
+// createMirror and changeMirror hide no names: Alter on the cluster can grant any right.
+func (h *Handlers) createMirror(ctx context.Context, q private.CreateMirrorRequest) private.MirrorPlan {
+	plan, err := h.o.Mirrors.Create(ctx, q)
+	plan.Failure = broker.PrivateFailure(err)
+	return plan
+}
+
+func (h *Handlers) changeMirror(ctx context.Context, q private.ChangeMirrorRequest) private.MirrorChanged {
+	answer, err := h.o.Mirrors.Change(ctx, q)
+	answer.Failure = broker.PrivateFailure(err)
+	return answer
+}
+
+// hideMirror removes the names that the caller's ACLs hide. The entries and their states stay, as in
+// hideLogs.
+func hideMirror(m *private.Mirror, who caller) {
+	for i, t := range m.Topics {
+		if !who.Sees(acl.Topic, t.Name) {
+			m.Topics[i] = private.MirrorTopic{
+				Name: private.Hidden, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
+			}
+		}
+	}
+	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingRights} {
+		for i, n := range notes {
+			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) {
+				notes[i] = private.MirrorNote{Text: "something about a topic or group that you may not describe"}
+			}
+		}
+	}
+}

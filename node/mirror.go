@@ -1,0 +1,44 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/mirror/link/control"
+	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/mirror/link/fetcher"
+	"github.com/karstlog/karst/node/peerapi"
+)
+
+// mirrors are a broker's parts for mirrors.
+type mirrors struct {
+	*control.Service
+	fetchers *fetcher.Set
+	extras   *extras.Service
+}
+
+// newMirrors needs the partitions and the groups.
+func newMirrors(n *Node, budget *memory.Budget) mirrors {
+	peers := &peerapi.Pool{Level: metadata.MirrorLevel, InForce: n.cluster.Level}
+	if n.member != nil {
+		peers.Link = n.member.Link()
+	}
+	m := mirrors{extras: newMirrorExtras(n)}
+	m.fetchers = fetcher.New(fetcher.Options{
+		Self: n.id, Replicas: n.set, Memory: budget.Mirror, Logger: n.log,
+		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
+		Propose:   func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
+	})
+	m.Service = control.New(control.Options{
+		Self: n.id, Config: n.o.Config.Mirror, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers,
+		Extras: m.extras, Progress: m.fetchers.Progress, Wall: n.o.Wall, Logger: n.log,
+	})
+	return m
+}
+
+func (m mirrors) start(parts *stages) {
+	parts.start("fetchers of mirrors", m.fetchers.Run, nil)
+	parts.start("mirrors", m.Run, nil)
+}

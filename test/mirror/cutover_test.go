@@ -1,0 +1,193 @@
+package mirror_test
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var timed = flag.Bool("timed", false, "cut over 1,000 partitions, and require that it takes under 5 s")
+
+// refusalOf returns the error of one write by a new producer.
+func (s *site) refusalOf(topic string) error {
+	r := &kgo.Record{Topic: topic, Value: []byte("more than fits into a frozen topic")}
+	return s.newClient(kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(s.ctx(), r).FirstErr()
+}
+
+func (s *site) wantRecords(topic string, partition int32, want ...string) {
+	s.t.Helper()
+	if got := s.read(topic, partition, len(want)); !slices.Equal(got, want) {
+		s.t.Fatalf("%s-%d has %v, want %v", topic, partition, got, want)
+	}
+}
+
+func mentions(notes []private.MirrorNote, text string) bool {
+	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool { return strings.Contains(n.Text, text) })
+}
+
+func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("orders", 1, "max.message.bytes=5000"))
+	// No poll comes by itself, so the cut-over must find the new topics and partitions.
+	here := startSite(t, 3, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"))
+	old.produce("orders", 0, "a", "b")
+	here.create("old", old)
+	here.awaitEnd("old", "orders", 0, 2)
+	if err := here.refusalOf("orders"); !errors.Is(err, kerr.PolicyViolation) {
+		t.Fatalf("a write to the copy: %v", err)
+	}
+
+	holder := old.newClient(kgo.TransactionalID("holds the cut-over up"))
+	old.must(holder.BeginTransaction())
+	old.must(holder.ProduceSync(old.ctx(), &kgo.Record{Topic: "orders", Value: []byte("c")}).FirstErr())
+	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
+	here.await("old", "the transaction", func(m private.Mirror) bool { return mentions(m.Waiting, "transaction is open") })
+	_, err := old.admin.CreateTopic(old.ctx(), 1, 1, nil, "late")
+	old.must(err)
+	_, err = old.admin.CreatePartitions(old.ctx(), 1, "orders")
+	old.must(err)
+	old.produce("late", 0, "x")
+	second := &kgo.Record{Topic: "orders", Partition: 1, Value: []byte("y")}
+	old.must(old.newClient().ProduceSync(old.ctx(), second).FirstErr())
+	old.must(holder.EndTransaction(old.ctx(), kgo.TryCommit))
+
+	m := here.awaitState("old", private.Stopped)
+	if orders := topicOf(m, "orders"); !slices.Equal(orders.Ends, []int64{4, 1}) || orders.ThawTo != "5000" {
+		t.Errorf("orders: %+v", orders)
+	}
+	here.wantRecords("orders", 0, "0:a", "1:b", "2:c")
+	here.wantRecords("orders", 1, "0:y")
+	here.wantRecords("late", 0, "0:x")
+	for _, topic := range []string{"orders", "late"} {
+		if err := old.refusalOf(topic); !errors.Is(err, kerr.MessageTooLarge) {
+			t.Errorf("a late write to %s at the source: %v", topic, err)
+		}
+		if err := here.refusalOf(topic); err != nil {
+			t.Errorf("a write to %s here: %v", topic, err)
+		}
+	}
+}
+
+func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	here.create("old", old)
+	open := old.newClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	old.must(open.BeginTransaction())
+	old.must(open.ProduceSync(old.ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
+	old.produce("orders", 0, "after")
+	here.change("old", private.MirrorCutover)
+	here.await("old", "the transaction", func(m private.Mirror) bool { return mentions(m.Waiting, "transaction is open") })
+
+	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 1}).Err())
+	if m := here.awaitState("old", private.Mirroring); !mentions(m.Waiting, "orders-0: a transaction is open") {
+		t.Fatalf("after the timeout: %+v", m.Waiting)
+	}
+	old.produce("orders", 0, "still copied")
+	here.awaitEnd("old", "orders", 0, 3)
+
+	old.brokers[0].Stop()
+	losses := here.change("old", private.MirrorFailover).Losses
+	if len(losses) != 1 || losses[0].LagRecords != 0 || len(losses[0].Aborted) != 1 || losses[0].Aborted[0].Start != 0 {
+		t.Errorf("the failover reports %+v", losses)
+	}
+	here.awaitState("old", private.Stopped)
+	here.wantRecords("orders", 0, "1:after", "2:still copied")
+	here.change("old", private.MirrorDelete)
+	here.must(here.refusalOf("orders"))
+}
+
+func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old, here := startSite(t, 1, karsttest.Topic("moves", 1), karsttest.Topic("stays", 1)), startSite(t, 1)
+	old.produce("moves", 0, "a")
+	here.create("old", old)
+	q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Topics: []string{"moves,mvoes"}}
+	if refusal := here.try(q); !strings.Contains(refusal.Reason, `no topic that matches "mvoes"`) {
+		t.Fatalf("a misspelt topic: %+v", refusal)
+	}
+	here.change("old", private.MirrorCutover, "moves")
+	here.await("old", "the stop", func(m private.Mirror) bool { return topicOf(m, "moves").State == private.Stopped })
+	old.produce("moves", 0, "late", "later")
+	old.produce("stays", 0, "b")
+	here.await("old", "late writes", func(m private.Mirror) bool { return topicOf(m, "moves").LateRecords == 2 })
+	here.awaitEnd("old", "stays", 0, 1)
+	if refusal := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorDelete}); refusal.Err() == nil {
+		t.Error("a mirror that still copies was deleted")
+	}
+}
+
+// The group keeps its members until the test lets it go, so the first cut-over cannot end.
+func TestCutoverGoesOnUnderANewController(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old, here := startSite(t, 1, karsttest.Topic("orders", 3)), startSite(t, 3)
+	old.produce("orders", 0, "a")
+	reader := old.newClient(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	old.must(reader.PollRecords(old.ctx(), 1).Err())
+	old.must(reader.CommitUncommittedOffsets(old.ctx()))
+	here.create("old", old)
+	here.change("old", private.MirrorCutover)
+	here.await("old", "the group", func(m private.Mirror) bool { return mentions(m.Waiting, "billing") })
+
+	var c private.Cluster
+	here.eventually(func() (err error) {
+		if c, err = private.DescribeCluster.Call(here.ctx(), here.client, private.Empty{}); c.Controller < 1 {
+			return fmt.Errorf("no controller: %w", err)
+		}
+		return nil
+	})
+	here.brokers[c.Controller-1].Stop()
+	reader.Close()
+	here.awaitState("old", private.Stopped)
+	here.produce("orders", 0, "b")
+	here.eventually(func() error {
+		offsets, err := here.admin.FetchOffsets(here.ctx(), "billing")
+		if o, _ := offsets.Lookup("orders", 0); o.At != 1 {
+			return fmt.Errorf("the group is at %d: %w", o.At, err)
+		}
+		return nil
+	})
+}
+
+func TestCutoverOfAThousandPartitions(t *testing.T) {
+	if !*timed {
+		t.Skip("it measures time: pass -timed")
+	}
+	old, here := startSite(t, 1), startSite(t, 3, karsttest.Setting("mirror.metadata.refresh.interval.ms", "10000"))
+	var records []*kgo.Record
+	for i := range 1000 {
+		topic := fmt.Sprint("t", i/20)
+		if i%20 == 0 {
+			_, err := kadm.NewClient(old.client).CreateTopic(old.ctx(), 20, 1, nil, topic)
+			old.must(err)
+		}
+		records = append(records, &kgo.Record{Topic: topic, Partition: int32(i % 20), Value: []byte("v")})
+	}
+	old.must(old.client.ProduceSync(old.ctx(), records...).FirstErr())
+	here.create("old", old)
+	here.await("old", "the copy", func(m private.Mirror) bool { return m.Records == 1000 && m.LagRecords == 0 })
+	began := time.Now()
+	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
+	here.awaitState("old", private.Stopped)
+	if took := time.Since(began); took > 5*time.Second {
+		t.Errorf("it took %v", took)
+	} else {
+		t.Logf("it took %v", took)
+	}
+}
