@@ -129,6 +129,7 @@ var rights = map[int16]apiRights{
 	10060: {"KarstDescribeMirrors", rightSet{acl.Cluster: acl.Describe}},
 	10061: {"KarstCreateMirror", rightSet{acl.Cluster: acl.Alter}},
 	10062: {"KarstChangeMirror", rightSet{acl.Cluster: acl.Alter}},
+	10063: {"KarstMirrorBack", rightSet{acl.Cluster: acl.Alter}},
 }
 
 // mustHaveRights returns the rights of an API that is being registered.

@@ -28,6 +28,7 @@ func (h *Handlers) mirrorAPIs() []protocol.API {
 		private.DescribeMirrors.QueueCall(h.Workers, private.Mirrors{Failure: busy}, h.describeMirrors),
 		private.CreateMirror.Queue(h.MirrorWorkers, private.MirrorPlan{Failure: busy}, h.createMirror),
 		private.ChangeMirror.Queue(h.MirrorWorkers, private.MirrorChanged{Failure: busy}, h.changeMirror),
+		private.MirrorBack.Queue(h.MirrorWorkers, private.BackState{Failure: busy}, h.mirrorBack),
 	}
 }
 
@@ -71,6 +72,12 @@ func (h *Handlers) changeMirror(ctx context.Context, q private.ChangeMirrorReque
 	answer, err := h.o.Mirrors.Change(ctx, q)
 	answer.Failure = broker.PrivateFailure(err)
 	return answer
+}
+
+func (h *Handlers) mirrorBack(ctx context.Context, q private.BackRequest) private.BackState {
+	state, err := h.o.Mirrors.Back(ctx, q)
+	state.Failure = broker.PrivateFailure(err)
+	return state
 }
 
 // hideMirror removes the names that the caller's ACLs hide. The entries and their states stay, as in

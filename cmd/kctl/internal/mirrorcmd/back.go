@@ -1,0 +1,142 @@
+package mirrorcmd
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/ops/mirrorops/back"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+func backCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "back", Usage: "undo a cut-over: send the new records and the offsets of groups to the source",
+		ArgsUsage: "NAME",
+		Description: cmdline.Describe("Stop the producers and consumers first. The topics become read-only here, the "+
+			"freeze is lifted, and the source gets the committed records since the cut-over, in order. Their offsets stay "+
+			"equal unless markers or compaction left gaps. After a kill or an error, run it again: it resumes. Another "+
+			"producer at the source stops it. At the source it needs Read, Write and DescribeConfigs on the topics, "+
+			"and Read on the groups. Brokers never show secrets, so give the login again.",
+			"kctl mirror back old --dry-run",
+			"kctl mirror back old",
+			"kctl mirror back old --topics clicks --cancel"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			topicsFlag(), cmdline.DryRunFlag(),
+			&cli.BoolFlag{Name: "cancel", Usage: "open the topics for writes here again; what was sent stays at the source"},
+		}, sourceFlags(), output.Flags(), admin.Flags()),
+		Action: output.Listing(s, backColumns(), withCopy(goBack)),
+	}
+}
+
+type backRow struct {
+	back.Row
+	status string
+}
+
+func backColumns() []output.Column[backRow] {
+	number := func(key, doc string, value func(backRow) int64) output.Column[backRow] {
+		return output.Column[backRow]{Key: key, Doc: doc, Right: true, Value: func(r backRow) any { return value(r) }}
+	}
+	return []output.Column[backRow]{
+		{Key: "topic", Doc: "its name", Value: func(r backRow) any { return r.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "its number", Value: func(r backRow) any { return r.Partition }},
+		number("from", "the offset at which the copying ended", func(r backRow) int64 { return r.Cut }),
+		number("to", "the end of the partition here", func(r backRow) int64 { return r.End }),
+		number("sent", "records that the source has got, from all runs", func(r backRow) int64 { return r.Sent }),
+		number("groups", "groups whose offset was translated", func(r backRow) int64 { return int64(r.Groups) }),
+		{
+			Key: "shift", Head: "OFFSETS", Doc: "by how much the last record's offset is lower at the source; 0: all are equal",
+			Value: func(r backRow) any { return r.Shift },
+			Text: func(r backRow) string {
+				if r.Shift > 0 {
+					return fmt.Sprintf("up to %d lower", r.Shift)
+				}
+				return map[string]string{"done": "equal"}[r.status]
+			},
+		},
+		{
+			Key: "deleted", Wide: true, Right: true, Doc: "offsets since the cut-over that were deleted here before",
+			Value: func(r backRow) any { return r.Deleted },
+		},
+		{Key: "status", Doc: "planned, done, unfinished or failed", Value: func(r backRow) any { return r.status }},
+	}
+}
+
+func goBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err error) {
+	job := back.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match, DryRun: c.Bool("dry-run")}
+	if job.Topics, err = topicsToReturn(s, b.status, c.Bool("cancel")); err != nil || len(job.Topics) == 0 {
+		return nil, err
+	}
+	if c.Bool("cancel") {
+		job.Sides = b.Sides
+		return nil, cancelBack(s, c, job)
+	}
+	closeSource, err := b.connectSource(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeSource()
+	job.Sides = b.Sides
+	result, err := job.Run(c.Context)
+	var sent, deleted int64
+	for _, r := range result {
+		row := backRow{r, cmdline.Status(job.DryRun)}
+		if r.Err != nil {
+			row.status = "failed"
+		} else if err != nil {
+			row.status = "unfinished"
+		}
+		rows, sent, deleted = append(rows, row), sent+r.Sent, deleted+r.Deleted
+	}
+	if deleted > 0 {
+		s.Warn("retention or a trim has deleted %s since the cut-over, which the source does not get; -o wide says where",
+			count(deleted, "offset"))
+	}
+	if err == nil && !job.DryRun {
+		s.Say("the source has got %s of %s; start the clients with bootstrap.servers=%s", count(sent, "record"),
+			count(len(job.Topics), "topic"), b.status.Settings[dial.Bootstrap])
+	}
+	return rows, err
+}
+
+// topicsToReturn leaves out the topics that have nothing to do, and says why.
+func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []private.MirrorTopic, err error) {
+	for _, t := range m.Topics {
+		switch {
+		case !mirrorops.HasEnded(t.State):
+			return nil, &exit.Error{
+				Status: exit.Precondition, Text: fmt.Sprintf("topic %s is %s, so there is no cut-over to undo", t.Name, t.State),
+				Advice: "--topics names those whose copy has ended",
+			}
+		case t.Deleted && t.Frozen:
+			s.Warn("topic %s was deleted here, and stays frozen at the source until you reset its max.message.bytes", t.Name)
+		case t.Deleted:
+			s.Warn("topic %s was deleted here, so nothing of it is sent", t.Name)
+		case t.State == private.Returned && !cancel:
+			s.Say("topic %s is back at the source already", t.Name)
+		default:
+			topics = append(topics, t)
+		}
+	}
+	return topics, nil
+}
+
+func cancelBack(s *ui.Session, c *cli.Context, job back.Job) error {
+	if job.DryRun {
+		s.Say("would open %s for writes", count(len(job.Topics), "topic"))
+		return nil
+	}
+	if err := job.Cancel(c.Context); err != nil {
+		return err
+	}
+	s.Say("open for writes again: %s; the source is not frozen again", count(len(job.Topics), "topic"))
+	return nil
+}

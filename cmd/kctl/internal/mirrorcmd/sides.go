@@ -1,0 +1,75 @@
+package mirrorcmd
+
+import (
+	"context"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// bothSides is a mirror for a command that is a client of the source too.
+type bothSides struct {
+	rawlog.Sides
+	status   private.Mirror // with only the topics of --topics
+	settings mirror.Settings
+	named    mirror.Filter // --topics
+}
+
+// withCopy connects to the cluster that has the copy, and runs do. The source is not connected yet.
+func withCopy[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]T, error),
+) func(*ui.Session, *cli.Context) ([]T, error) {
+	return func(s *ui.Session, c *cli.Context) ([]T, error) {
+		name, local, closeClient, err := open(s, c)
+		if err != nil {
+			return nil, err
+		}
+		defer closeClient()
+		b := &bothSides{Sides: rawlog.Sides{Local: local.Client}}
+		ctx, cancel := context.WithTimeout(c.Context, local.Timeout)
+		defer cancel()
+		if b.status, err = local.Follow(ctx, name, func(private.Mirror) (bool, error) { return true, nil }); err != nil {
+			return nil, err
+		}
+		if b.settings, err = mirror.ParseSettings(b.status.Settings); err != nil {
+			return nil, err
+		}
+		patterns, _ := topicPatterns(c) // open has checked them
+		for _, p := range patterns {
+			one, _ := mirror.NewFilter(p) // likewise
+			if !slices.ContainsFunc(b.status.Topics, func(t private.MirrorTopic) bool { return one.Match(t.Name) }) {
+				return nil, &exit.Error{
+					Status: exit.NotFound, Text: "the mirror " + name + " has no topic that matches " + p,
+					Advice: "`kctl mirror status " + name + "` lists its topics",
+				}
+			}
+		}
+		b.named, _ = mirror.NewFilter(patterns...) // likewise
+		b.status.Topics = slices.DeleteFunc(b.status.Topics, func(t private.MirrorTopic) bool {
+			return !b.named.Match(t.Name)
+		})
+		if slices.ContainsFunc(b.status.Topics, func(t private.MirrorTopic) bool { return t.Name == private.Hidden }) {
+			return nil, &exit.Error{
+				Status: exit.Denied, Text: "the mirror has topics that you may not describe", Advice: "--topics names the others",
+			}
+		}
+		return do(s, c, b)
+	}
+}
+
+// connectSource opens the source, and checks that it is the mirror's.
+func (b *bothSides) connectSource(s *ui.Session, c *cli.Context) (closeClient func(), err error) {
+	if b.Source, closeClient, err = openSource(s, c, b.status.Settings); err != nil {
+		return nil, err
+	}
+	if err := b.CheckSource(c.Context, b.status); err != nil {
+		closeClient()
+		return nil, err
+	}
+	return closeClient, nil
+}

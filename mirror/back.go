@@ -1,0 +1,128 @@
+package mirror
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// kctl sends the records back by itself. The cluster only keeps the topics still meanwhile, and
+// stores what a later run needs to resume.
+
+// Back returns the command for a step of `kctl mirror back`. It is empty if the step was
+// taken before, or if the stored mark is not the one that the request replaces.
+func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
+	cmd := t.Mirror.Alter()
+	var copies []metadata.CopyChange
+	for _, name := range q.Topics {
+		stored, local, err := backTopic(t.Image, t.Mirror, name)
+		if err != nil {
+			return cmd, err
+		}
+		next, changed, err := stepBack(*stored, local, q)
+		if err != nil {
+			return cmd, err
+		}
+		if changed {
+			cmd.Put = append(cmd.Put, next)
+		}
+		if next.State != stored.State {
+			copies = append(copies, backCopyChange(t.Mirror, next))
+		}
+	}
+	return withCopies(cmd, copies), nil
+}
+
+func backTopic(im *metadata.Image, m *metadata.Mirror, name string) (*metadata.MirrorTopic, *metadata.Topic, error) {
+	stored, ok := m.Topic(name)
+	if !ok {
+		return nil, nil, badRequest("the mirror %s has no topic %s", m.Name, name)
+	}
+	local, ok := im.Topic(name)
+	if !ok || local.ID != stored.ID {
+		return nil, nil, refused("topic %s was deleted here", name)
+	}
+	if !stored.State.Ended() || slices.ContainsFunc(local.Partitions, func(p metadata.Partition) bool {
+		return p.Copying.Foreign()
+	}) {
+		return nil, nil, refused("topic %s is still being copied", name)
+	}
+	return stored, local, nil
+}
+
+func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackRequest,
+) (_ metadata.MirrorTopic, changed bool, _ error) {
+	before := t
+	switch {
+	case q.Step == private.BackRead:
+	case q.Step == private.BackBegin:
+		t.State = max(t.State, metadata.MirrorReturning)
+	case q.Step == private.BackCancel:
+		t.State = metadata.MirrorStopped
+	case q.Step == private.BackStore && q.Prev == q.Next: // only asks
+	case t.State == metadata.MirrorStopped:
+		return t, false, refused("topic %s takes writes: the way back was cancelled, or has not begun", t.Name)
+	case q.Step == private.BackThaw:
+		t.Frozen, t.ThawTo = false, ""
+	case q.Step == private.BackDone:
+		t.State = metadata.MirrorReturned
+	case q.Step != private.BackStore:
+		return t, false, badRequest("the way back has no step %q", q.Step)
+	case len(q.Topics) != 1 || q.Next.Partition < 0 || int(q.Next.Partition) >= len(local.Partitions):
+		return t, false, badRequest("a mark is for one partition that exists")
+	case markOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorReturning:
+		at, found := findMark(&t, q.Next.Partition)
+		if t.Marks = slices.Clone(t.Marks); !found {
+			t.Marks = slices.Insert(t.Marks, at, metadata.BackMark{})
+		}
+		t.Marks[at] = metadata.BackMark(q.Next)
+		return t, true, nil
+	}
+	return t, t.State != before.State || t.Frozen != before.Frozen, nil
+}
+
+// backCopyChange gives the partitions the role that belongs to the topic's state. Retention and
+// compaction wait until the source has the records.
+func backCopyChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.CopyChange {
+	change := metadata.CopyChange{TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy}
+	if t.State != metadata.MirrorStopped {
+		change.Step, change.Copy = metadata.BeginCopy, metadata.Copy{
+			Phase: metadata.CopyReadOnly, Owner: Owner(m.Name), Hold: t.State == metadata.MirrorReturning,
+		}
+	}
+	return change
+}
+
+// BackState is the answer to a step that has been taken.
+func (t Target) BackState(q private.BackRequest) (state private.BackState, err error) {
+	for _, name := range q.Topics {
+		stored, local, err := backTopic(t.Image, t.Mirror, name)
+		if err != nil {
+			return private.BackState{}, err
+		}
+		var topic private.BackTopic
+		for i, p := range local.Partitions {
+			if q.Step != private.BackStore || int32(i) == q.Next.Partition {
+				topic.Partitions = append(topic.Partitions,
+					private.BackPartition{LeaderEpoch: int32(p.LeaderEpoch), Mark: markOf(stored, int32(i))})
+			}
+		}
+		state.Topics = append(state.Topics, topic)
+	}
+	return state, nil
+}
+
+func markOf(t *metadata.MirrorTopic, partition int32) private.BackMark {
+	if at, found := findMark(t, partition); found {
+		return private.BackMark(t.Marks[at])
+	}
+	return private.BackMark{Partition: partition}
+}
+
+func findMark(t *metadata.MirrorTopic, partition int32) (int, bool) {
+	return slices.BinarySearchFunc(t.Marks, partition, func(m metadata.BackMark, p int32) int {
+		return cmp.Compare(m.Partition, p)
+	})
+}

@@ -1,0 +1,57 @@
+package control
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Back serves a step of `kctl mirror back`. The freeze is lifted before that is recorded, so a step
+// that fails in between is repeated.
+func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.BackState, error) {
+	if q.Step == private.BackThaw {
+		if err := s.thawForBack(ctx, q); err != nil {
+			return private.BackState{}, err
+		}
+	}
+	err := s.change(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		return t.Back(q)
+	})
+	if err != nil {
+		return private.BackState{}, err
+	}
+	if q.Step != private.BackRead && q.Step != private.BackStore {
+		s.o.Logger.Info("a mirror's way back took a step", "mirror", q.Name, "step", q.Step, "topics", len(q.Topics))
+	}
+	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, nil)
+	if err != nil {
+		return private.BackState{}, err
+	}
+	return t.BackState(q)
+}
+
+func (s *Service) thawForBack(ctx context.Context, q private.BackRequest) error {
+	var m *metadata.Mirror
+	var frozen []*metadata.MirrorTopic
+	err := s.change(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		c, err := t.Back(q) // it changes just the frozen topics
+		m, frozen = t.Mirror, nil
+		for _, changed := range c.Put {
+			stored, _ := m.Topic(changed.Name)
+			frozen = append(frozen, stored)
+		}
+		return metadata.AlterMirror{}, err
+	})
+	if err != nil || len(frozen) == 0 {
+		return err
+	}
+	source, err := connect(s.o.Config.Key, m.MirrorHead)
+	if err != nil {
+		return badRequest("%v", err)
+	}
+	defer source.client.Close()
+	return source.thaw(ctx, m, frozen)
+}
