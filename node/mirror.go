@@ -9,7 +9,9 @@ import (
 	"github.com/karstlog/karst/mirror/link/control"
 	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/mirror/link/fetcher"
+	"github.com/karstlog/karst/mirror/link/gauges"
 	"github.com/karstlog/karst/node/peerapi"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // mirrors are a broker's parts for mirrors.
@@ -35,6 +37,12 @@ func newMirrors(n *Node, budget *memory.Budget) mirrors {
 		Self: n.id, Config: n.o.Config.Mirror, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers,
 		Extras: m.extras, Progress: m.fetchers.Progress, Wall: n.o.Wall, Logger: n.log,
 	})
+	n.registry.MustRegister(gauges.Collector(func(ctx context.Context) []private.Mirror {
+		if n.phase.Load() != nil || !n.quorum.IsLeader() {
+			return nil
+		}
+		return m.Status(ctx, private.MirrorsRequest{}).Mirrors
+	}))
 	return m
 }
 

@@ -54,6 +54,7 @@ type cell struct {
 	Kind, Text, Href string
 	Tone             Tone
 	Percent          Percent
+	Progress         Progress
 }
 
 // plain returns a value for sorting and export: nil, int64, float64, bool or string.
@@ -119,7 +120,8 @@ func cellOf(value any) cell {
 		return cell{Kind: "num", Text: "unknown"}
 	case int64:
 		percent, _ := value.(Percent)
-		return cell{Kind: "num", Text: withUnit(value, v), Percent: percent}
+		progress, _ := value.(Progress)
+		return cell{Kind: "num", Text: withUnit(value, v), Percent: percent, Progress: progress}
 	case float64:
 		return cell{Kind: "num", Text: strconv.FormatFloat(math.Round(v*1e4)/1e4, 'f', -1, 64)}
 	default:

@@ -79,7 +79,7 @@ func troubled(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 
 func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 	ids, why := troubled(t, true)
-	if len(ids) == 0 {
+	if len(ids) == 0 && t.State != private.Failed { // a hidden topic has only its state
 		return Finding{}
 	}
 	return Finding{

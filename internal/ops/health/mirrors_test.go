@@ -28,6 +28,10 @@ var mirrorFaults = []example{
 		"mirror-failed", "critical mirror old, t: partitions 2 are FAILED and stay readable: why; `kctl mirror recover old`",
 		false, mirroredPartition(private.MirrorPartition{Partition: 2, State: private.Failed, Error: "why"}),
 	},
+	{"mirror-failed", "in a topic that you may not describe", false, mirrored(
+		func(_ *private.Mirror, t *private.MirrorTopic) {
+			*t = private.MirrorTopic{Name: private.Hidden, State: private.Failed}
+		})},
 	{"mirror-late-writes", "critical mirror old, t: 7 records", false, mirrored(
 		func(m *private.Mirror, t *private.MirrorTopic) {
 			m.State, t.State, t.LateRecords = private.Stopped, private.Stopped, 7

@@ -14,7 +14,7 @@ const pages = [
   "/", "/brokers", "/broker?id=1", "/topics", "/topic?name=orders", "/topic/messages?name=orders",
   "/topic/record?name=orders&partition=0&offset=1&as=json", "/topic/producers?name=orders", "/topic/settings?name=orders", "/groups",
   "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum",
-  "/storage", "/moves", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens",
+  "/storage", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens",
 ];
 const kafka = new Kafka({ brokers: [broker], clientId: hostile[1], logLevel: logLevel.NOTHING, retry: { retries: 12 } });
 const admin = kafka.admin();
@@ -101,6 +101,14 @@ async function hostileText(page) {
   }
 }
 
+async function mirror(page) {
+  await shows(page, "/mirrors", "MIRRORING", "100%", "mirror-deletion-pending");
+  await page.getByRole("link", { name: "old", exact: true }).click();
+  await page.waitForURL(/mirror=old/);
+  await shows(page, "/mirrors?mirror=old", "legacy", "retention.ms", "Users to create", hostile[0]);
+  await inspect(page, "mirror");
+}
+
 async function liveTail(page) {
   await page.goto("/topic/messages?name=payments");
   await page.getByRole("button", { name: "Live tail" }).press("Space");
@@ -142,6 +150,7 @@ async function main() {
   const page = await logIn(browser, { javaScriptEnabled: true });
   const plain = await logIn(browser, { javaScriptEnabled: false });
   await shows(page, "/topic?name=orders", "billing");
+  await mirror(page);
   for (const path of pages) {
     for (const response of await Promise.all([page.goto(path), plain.goto(path)])) assert.equal(response.status(), 200, path);
     const headings = (p) => p.locator("h1, dt").allInnerTexts();

@@ -1,0 +1,297 @@
+package mirror_test
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var tenValues = strings.Split("0123456789", "")
+
+// commitAt commits for partition 0, as a tool does.
+func (s *site) commitAt(group, topic string, at int64) {
+	s.t.Helper()
+	var offsets kadm.Offsets
+	offsets.Add(kadm.Offset{Topic: topic, At: at, LeaderEpoch: 0, Metadata: fmt.Sprint("at ", at)})
+	ctx := s.ctx()
+	s.eventually(func() error { return s.admin.CommitAllOffsets(ctx, group, offsets) })
+}
+
+// positionOf returns a group's offset in partition 0; its At is -1 if there is none.
+func (s *site) positionOf(group, topic string) (o kadm.Offset) {
+	s.t.Helper()
+	ctx := s.ctx()
+	s.eventually(func() error {
+		all, err := s.admin.FetchOffsets(ctx, group)
+		found, ok := all.Lookup(topic, 0)
+		if o = found.Offset; !ok {
+			o.At = -1
+		}
+		return cmp.Or(err, found.Err)
+	})
+	return o
+}
+
+func (s *site) awaitPosition(group, topic string, want int64) (o kadm.Offset) {
+	s.t.Helper()
+	s.eventually(func() error {
+		if o = s.positionOf(group, topic); o.At != want {
+			return fmt.Errorf("group %s is at %d, want %d", group, o.At, want)
+		}
+		return nil
+	})
+	return o
+}
+
+func (s *site) wantPosition(group, topic string, want int64) {
+	s.t.Helper()
+	if got := s.positionOf(group, topic).At; got != want {
+		s.t.Fatalf("group %s is at %d, want %d", group, got, want)
+	}
+}
+
+// awaitGroupRound returns once a whole round has seen what happened at the source before. The round
+// that copies the first commit may have read other groups earlier, and the last one may still
+// write.
+func (s *site) awaitGroupRound(from *site, topic string) {
+	s.t.Helper()
+	for at := int64(1); at <= 3; at++ {
+		from.commitAt("witness", topic, at)
+		s.awaitPosition("witness", topic, at)
+	}
+}
+
+// member joins a group and reads n records, whose values it returns. It commits only when told to.
+func (s *site) member(group, topic string, n int, opts ...kgo.Opt) (c *kgo.Client, values string) {
+	s.t.Helper()
+	c = s.newClient(append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())...)
+	return c, s.pollValues(c, n)
+}
+
+func (s *site) pollValues(c *kgo.Client, n int) (values string) {
+	s.t.Helper()
+	for ctx := s.ctx(); len(values) < n; s.must(ctx.Err()) {
+		c.PollRecords(ctx, n-len(values)).EachRecord(func(r *kgo.Record) { values += string(r.Value) })
+	}
+	return values
+}
+
+func (s *site) awaitNoMembers(group string) {
+	s.t.Helper()
+	ctx := s.ctx()
+	s.eventually(func() error {
+		listed, err := s.admin.ListGroups(ctx)
+		if state := listed[group].State; err != nil || state != "Empty" {
+			return fmt.Errorf("group %s is %q: %v", group, state, err)
+		}
+		return nil
+	})
+}
+
+func notesName(notes []private.MirrorNote, group, text string) bool {
+	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool {
+		return n.Group == group && strings.Contains(n.Text, text)
+	})
+}
+
+func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("t", 1), karsttest.Topic("other", 1), karsttest.Topic("private", 1))
+	here := startSite(t, 3, karsttest.Setting("offsets.topic.num.partitions", "3"),
+		karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
+	old.produce("t", 0, tenValues...)
+	old.produce("other", 0, tenValues...)
+	for _, group := range []string{"a", "b", "c", "moved", "test-1"} { // on every coordinator
+		old.commitAt(group, "t", 4)
+	}
+	old.commitAt("a", "private", 0)
+	old.commitAt("ahead", "t", 12)
+	here.create("old", old, "topics.exclude=private", "groups.exclude=test-.*")
+	for _, group := range []string{"a", "b", "c", "moved"} {
+		if o := here.awaitPosition(group, "t", 4); o.Metadata != "at 4" || o.LeaderEpoch != 0 {
+			t.Errorf("group %s has %+v", group, o)
+		}
+	}
+
+	here.awaitPosition("ahead", "t", 10)
+	old.produce("t", 0, "x", "y", "z")
+	here.awaitPosition("ahead", "t", 12)
+
+	// A paused mirror sees nothing, and new settings make it forget what it has seen.
+	here.change("old", private.MirrorPause)
+	old.commitAt("a", "t", 1)
+	here.must(here.try(private.ChangeMirrorRequest{
+		Name: "old", Action: private.MirrorAlter, Settings: settings("groups.exclude=test-.*,nobody"),
+	}).Err())
+	here.change("old", private.MirrorResume)
+	here.awaitPosition("a", "t", 1)
+
+	reader, values := here.member("moved", "t", 4)
+	if values != "4567" {
+		t.Fatalf("the group goes on with %q", values)
+	}
+	here.eventually(func() error { return reader.CommitUncommittedOffsets(here.ctx()) })
+	old.commitAt("moved", "t", 2)
+	here.awaitGroupRound(old, "other")
+	here.wantPosition("moved", "t", 8)
+	reader.Close()
+	here.awaitNoMembers("moved")
+	here.awaitGroupRound(old, "other")
+	here.wantPosition("moved", "t", 8)
+	here.await("old", "a note", func(m private.Mirror) bool { return notesName(m.Skipped, "moved", "stays at offset 8") })
+
+	old.commitAt("b", "t", 6) // the last copy must bring it
+	here.change("old", private.MirrorCutover, "t")
+	here.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "t").State == private.Stopped })
+	here.wantPosition("b", "t", 6)
+	here.wantPosition("moved", "t", 8)
+	old.commitAt("b", "t", 9)
+	here.awaitGroupRound(old, "other")
+	here.wantPosition("b", "t", 6)
+	here.wantPosition("test-1", "t", -1)
+	here.wantPosition("a", "private", -1)
+}
+
+// untilAccepted sends a request to the site's only broker, since franz-go does not route them all.
+func (s *site) untilAccepted(req kmsg.Request, code func(kmsg.Response) int16) {
+	s.t.Helper()
+	ctx := s.ctx()
+	s.eventually(func() error {
+		resp, err := s.client.SeedBrokers()[0].Request(ctx, req)
+		if err != nil {
+			return err
+		}
+		return kerr.ErrorForCode(code(resp))
+	})
+}
+
+// streamsBeat joins the streams group "streams" with epoch 0, and leaves it with -1.
+func (s *site) streamsBeat(epoch int32) {
+	s.t.Helper()
+	req := kmsg.NewPtrStreamsGroupHeartbeatRequest()
+	req.Group, req.MemberID, req.MemberEpoch = "streams", "member", epoch
+	if epoch == 0 {
+		req.ProcessID, req.RebalanceTimeoutMillis = new("process"), 600_000
+		req.ActiveTasks, req.StandbyTasks, req.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
+		req.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
+			Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{
+				{SubtopologyID: "0", SourceTopics: []string{"t"}},
+			},
+		}
+	}
+	s.untilAccepted(req, func(r kmsg.Response) int16 { return r.(*kmsg.StreamsGroupHeartbeatResponse).ErrorCode })
+}
+
+func (s *site) startShareGroupAt(group, topic string, at int64) {
+	s.t.Helper()
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+		{Topic: topic, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: at}}},
+	}}
+	s.untilAccepted(req, func(r kmsg.Response) int16 { return r.(*kmsg.AlterShareGroupOffsetsResponse).ErrorCode })
+}
+
+// consumerBeat joins the group "consumer" of the new protocol with epoch 0, and leaves it with -1.
+func (s *site) consumerBeat(epoch int32) {
+	s.t.Helper()
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group, req.MemberID, req.MemberEpoch = "consumer", "member", epoch
+	if epoch == 0 {
+		req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 600_000, []string{"t"}
+		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	}
+	s.untilAccepted(req, func(r kmsg.Response) int16 { return r.(*kmsg.ConsumerGroupHeartbeatResponse).ErrorCode })
+}
+
+// shareBeat joins the share group "share" with epoch 0, and leaves it with -1.
+func (s *site) shareBeat(epoch int32) {
+	s.t.Helper()
+	req := kmsg.NewPtrShareGroupHeartbeatRequest()
+	req.GroupID, req.MemberID, req.MemberEpoch = "share", "member", epoch
+	if epoch == 0 {
+		req.SubscribedTopicNames = []string{"t"}
+	}
+	s.untilAccepted(req, func(r kmsg.Response) int16 { return r.(*kmsg.ShareGroupHeartbeatResponse).ErrorCode })
+}
+
+func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	small := karsttest.Setting("share.coordinator.state.topic.num.partitions", "1")
+	prompt := karsttest.Setting("group.initial.rebalance.delay.ms", "0")
+	// The members below send no heartbeats.
+	patient := []karsttest.Option{small, prompt}
+	for _, kind := range []string{"consumer", "share", "streams"} {
+		patient = append(patient, karsttest.Setting("group."+kind+".session.timeout.ms", "60000"))
+	}
+	old := startSite(t, 1, append(patient, karsttest.Topic("t", 1), karsttest.Topic("other", 1))...)
+	here := startSite(t, 1, small, prompt, karsttest.Setting("group.share.min.heartbeat.interval.ms", "100"),
+		karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
+	old.produce("t", 0, tenValues...)
+	old.produce("other", 0, "x")
+	classic, _ := old.member("classic", "t", 3)
+	old.member("elsewhere", "other", 1)
+	old.member("excluded", "t", 1)
+	old.startShareGroupAt("share", "t", 7)
+	for _, beat := range []func(int32){old.consumerBeat, old.streamsBeat, old.shareBeat} {
+		beat(0)
+	}
+	here.create("old", old, "topics.include=t", "groups.exclude=excluded")
+	here.change("old", private.MirrorCutover)
+	m := here.await("old", "four groups", func(m private.Mirror) bool {
+		return !slices.ContainsFunc([]string{"classic", "consumer", "streams", "share"}, func(group string) bool {
+			return !notesName(m.Waiting, group, "still has members")
+		})
+	})
+	if notesName(m.Waiting, "elsewhere", "") || notesName(m.Waiting, "excluded", "") {
+		t.Errorf("it waits for %v", m.Waiting)
+	}
+
+	old.consumerBeat(-1)
+	old.commitAt("consumer", "t", 5)
+	old.streamsBeat(-1)
+	old.commitAt("streams", "t", 6)
+	old.shareBeat(-1)
+	old.startShareGroupAt("share", "t", 8)
+	old.eventually(func() error { return classic.CommitUncommittedOffsets(old.ctx()) })
+	classic.Close()
+	here.awaitState("old", private.Stopped)
+
+	here.wantPosition("consumer", "t", 5)
+	here.wantPosition("streams", "t", 6)
+	here.produce("t", 0, "n")
+	if _, values := here.member("classic", "t", 8); values != "3456789n" {
+		t.Errorf("the classic group goes on with %q", values)
+	}
+	if values := here.pollValues(here.newClient(kgo.ShareGroup("share"), kgo.ConsumeTopics("t")), 3); values != "89n" {
+		t.Errorf("the share group goes on with %q", values)
+	}
+}
+
+func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("t", 1))
+	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
+	old.produce("t", 0, "a")
+	old.commitAt("wordy", "t", 1)
+	here.create("old", old)
+	here.change("old", private.MirrorCutover)
+	here.await("old", "the refusal", func(m private.Mirror) bool {
+		return notesName(m.Waiting, "wordy", "raise offset.metadata.max.bytes")
+	})
+	_, err := old.admin.DeleteGroup(old.ctx(), "wordy")
+	old.must(err)
+	here.awaitState("old", private.Stopped)
+}

@@ -1,0 +1,287 @@
+package mirror_test
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/security/dial"
+)
+
+const (
+	mirrorKey      = "a key of thirty-two characters or more"
+	mirrorPassword = "correct-horse-battery-staple"
+	authorizer     = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+)
+
+// guardedSource has TLS with client certificates, SASL and ACLs. Its client is a super user.
+type guardedSource struct {
+	*site
+	login dial.Settings // of the user "mirror", who has no rights yet
+}
+
+func startGuardedSource(t *testing.T) guardedSource {
+	ca := certstest.NewCA("ca")
+	server, client := ca.Issue("broker"), ca.Issue("client")
+	var opts []karsttest.Option
+	for name, value := range settings(
+		"listener.security.protocol.map=PLAINTEXT:SASL_SSL", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
+		"listener.name.plaintext.plain.sasl.jaas.config="+
+			`org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root";`,
+		"ssl.keystore.key="+server.KeyPEM, "ssl.keystore.certificate.chain="+server.CertPEM,
+		"ssl.truststore.certificates="+ca.CertPEM, "listener.name.plaintext.ssl.client.auth=required",
+		"authorizer.class.name="+authorizer, "super.users=User:root", "offsets.topic.num.partitions=1",
+	) {
+		opts = append(opts, karsttest.Setting(name, value))
+	}
+	s := guardedSource{site: &site{t: t, brokers: []*karsttest.Broker{karsttest.Start(t, opts...)}}}
+	s.login = dial.Settings{
+		dial.Bootstrap: s.address(), dial.Protocol: "SASL_SSL", dial.Mechanism: "PLAIN", dial.Username: "root",
+		dial.Password: "root", dial.Trusted: ca.CertPEM, dial.Chain: client.CertPEM, dial.Key: client.KeyPEM,
+	}
+	s.client = s.newClient(certstest.Must(s.login.Options())...)
+	s.admin = kadm.NewClient(s.client)
+	s.login[dial.Mechanism], s.login[dial.Username], s.login[dial.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
+	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: mirrorPassword}
+	s.eventually(func() error {
+		altered, err := s.admin.AlterUserSCRAMs(s.ctx(), nil, []kadm.UpsertSCRAM{user})
+		return cmp.Or(err, altered.Error())
+	})
+	certstest.Must(s.admin.CreateTopic(s.ctx(), 1, 1, nil, "t"))
+	s.produce("t", 0, "a", "b")
+	s.commitAt("app", "t", 1)
+	s.grant(allowing("mirror", kadm.OpRead, kadm.OpDescribeConfigs).Topics("t"))
+	return s
+}
+
+func (s guardedSource) loginPairs() (pairs []string) {
+	for name, value := range s.login {
+		pairs = append(pairs, name+"="+value)
+	}
+	return pairs
+}
+
+func allowing(user string, ops ...kadm.ACLOperation) *kadm.ACLBuilder {
+	return kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(ops...).
+		ResourcePatternType(kadm.ACLPatternLiteral)
+}
+
+func (s *site) grant(b *kadm.ACLBuilder) {
+	s.t.Helper()
+	for _, r := range certstest.Must(s.admin.CreateACLs(s.ctx(), b)) {
+		s.must(r.Err)
+	}
+}
+
+func (s *site) revoke(b *kadm.ACLBuilder) {
+	s.t.Helper()
+	for _, r := range certstest.Must(s.admin.DeleteACLs(s.ctx(), b)) {
+		s.must(r.Err)
+	}
+}
+
+func (s *site) setQuota(op kadm.AlterClientQuotaOp) {
+	s.t.Helper()
+	op.Key = "producer_byte_rate"
+	entry := kadm.AlterClientQuotaEntry{
+		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: new("alice")}}, Ops: []kadm.AlterClientQuotaOp{op},
+	}
+	s.must(certstest.Must(s.admin.AlterClientQuotas(s.ctx(), []kadm.AlterClientQuotaEntry{entry}))[0].Err)
+}
+
+// awaitAccess waits until exactly these users may read t and these quotas are set.
+func (s *site) awaitAccess(want ...string) {
+	s.t.Helper()
+	readers := kadm.NewACLs().Allow().AllowHosts().Operations(kadm.OpRead).Topics("t").
+		ResourcePatternType(kadm.ACLPatternLiteral)
+	ctx := s.ctx()
+	s.eventually(func() error {
+		var got []string
+		for _, a := range certstest.Must(s.admin.DescribeACLs(ctx, readers))[0].Described {
+			got = append(got, strings.TrimPrefix(a.Principal, "User:"))
+		}
+		slices.Sort(got)
+		for _, q := range certstest.Must(s.admin.DescribeClientQuotas(ctx, false, nil)) {
+			got = append(got, fmt.Sprint(q.Values[0].Value))
+		}
+		if !slices.Equal(got, want) {
+			return fmt.Errorf("readers and quotas are %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+func TestMirrorOfAGuardedSource(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old, audit := startGuardedSource(t), filepath.Join(t.TempDir(), "audit.log")
+	here := startSite(t, 1, karsttest.Setting("karst.mirror.key", mirrorKey), karsttest.Setting("karst.audit.log", audit),
+		karsttest.Setting("authorizer.class.name", authorizer), karsttest.Setting("super.users", "User:ANONYMOUS"))
+	old.grant(allowing("alice", kadm.OpRead).Topics("t"))
+	old.grant(allowing("bob", kadm.OpRead).Topics("t"))
+	old.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
+	here.grant(allowing("bob", kadm.OpRead).Topics("t"))
+
+	// With rights on the topic alone the records come, and the rest is named as missing.
+	missing := fmt.Sprint(here.create("old", old.site, old.loginPairs()...).MissingRights)
+	for _, want := range []string{"Describe on the group *", "ACLs cannot be read", "quotas cannot be read"} {
+		if !strings.Contains(missing, want) {
+			t.Errorf("the missing rights lack %q: %s", want, missing)
+		}
+	}
+	if got := here.read("t", 0, 2); !slices.Equal(got, []string{"0:a", "1:b"}) {
+		t.Fatal(got)
+	}
+	here.change("old", private.MirrorCutover)
+	here.await("old", "the right on groups", func(m private.Mirror) bool {
+		return notesName(m.Waiting, "", "Describe on the group *")
+	})
+	here.change("old", private.MirrorCancel)
+
+	onCluster := allowing("mirror", kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters()
+	old.grant(onCluster)
+	here.await("old", "the group", func(m private.Mirror) bool {
+		return notesName(m.MissingRights, "app", "grant Describe")
+	})
+	old.grant(allowing("mirror", kadm.OpDescribe).Groups("*"))
+	here.awaitPosition("app", "t", 1)
+	here.awaitAccess("alice", "bob", "mirror", "1000")
+	here.await("old", "the counts", func(m private.Mirror) bool {
+		return len(m.MissingRights) == 0 && m.Groups == 1 && m.ACLs == 7 && m.Quotas == 1 &&
+			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"})
+	})
+
+	old.revoke(onCluster) // a source that reveals nothing revokes nothing
+	here.await("old", "the refusals", func(m private.Mirror) bool { return len(m.MissingRights) == 3 })
+	here.awaitAccess("alice", "bob", "mirror", "1000")
+	old.revoke(allowing("bob", kadm.OpRead).Topics("t"))
+	old.revoke(allowing("alice", kadm.OpRead).Topics("t"))
+	old.setQuota(kadm.AlterClientQuotaOp{Remove: true})
+	old.grant(onCluster)
+	here.awaitAccess("bob", "mirror")
+	here.eventually(func() error {
+		text, err := os.ReadFile(audit)
+		for line := range strings.Lines(string(text)) {
+			if strings.Contains(line, `"Mirror:old"`) && strings.Contains(line, "DeleteAcls") &&
+				strings.Contains(line, "User:alice") {
+				return nil
+			}
+		}
+		return fmt.Errorf("the audit log lacks the revocation: %v\n%s", err, text)
+	})
+
+	here.change("old", private.MirrorCutover)
+	here.awaitState("old", private.Stopped)
+	here.awaitAccess("bob", "mirror")
+}
+
+// keptLog keeps what a broker logs.
+type keptLog struct {
+	testing.TB
+	mu   sync.Mutex
+	text []byte
+}
+
+func (l *keptLog) Log(args ...any) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text = fmt.Appendln(l.text, args...)
+}
+
+func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old, dir, log := startGuardedSource(t), t.TempDir(), &keptLog{TB: t}
+	shown := map[string][]byte{}
+	show := func(answer any) { shown[fmt.Sprint("answer ", len(shown))] = certstest.Must(json.Marshal(answer)) }
+	start := func(key string) *site {
+		b := karsttest.Start(log, karsttest.OnDisk(dir), karsttest.Logs(), karsttest.Setting("karst.mirror.key", key),
+			karsttest.Setting("karst.audit.log", filepath.Join(dir, "audit.log")),
+			karsttest.Setting("offsets.topic.num.partitions", "1"),
+			karsttest.Setting("mirror.metadata.refresh.interval.ms", "200"))
+		s := &site{t: t, brokers: []*karsttest.Broker{b}}
+		s.client = s.newClient()
+		return s
+	}
+	refused := func(answer any, f private.Failure, want string) {
+		t.Helper()
+		if show(answer); !strings.Contains(f.Reason, want) {
+			t.Fatalf("got %q, want a refusal with %q", f.Reason, want)
+		}
+	}
+
+	here := start("")
+	var plan private.MirrorPlan
+	here.eventually(func() error {
+		plan = here.tryCreate("old", old.site, false, old.loginPairs()...)
+		if strings.Contains(plan.Reason, "cluster level") {
+			return plan.Err()
+		}
+		return nil
+	})
+	refused(plan, plan.Failure, "openssl rand -base64 32")
+	here.brokers[0].Stop()
+
+	here = start(mirrorKey)
+	show(here.create("old", old.site, old.loginPairs()...))
+	plan = here.tryCreate("wrong", old.site, false, append(old.loginPairs(), "sasl.username=stranger")...)
+	refused(plan, plan.Failure, "SASL_AUTHENTICATION_FAILED")
+	plan = here.tryCreate("jaas", old.site, false, `sasl.jaas.config=M required password="`+mirrorPassword+`";`)
+	refused(plan, plan.Failure, "reads no files")
+	show(here.awaitEnd("old", "t", 0, 2))
+	for _, change := range []string{"bootstrap.servers=" + here.address(), "security.protocol=SASL_PLAINTEXT"} {
+		answer := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: settings(change)})
+		refused(answer, answer.Failure, "give sasl.password and ssl.keystore.key again")
+	}
+	here.brokers[0].Stop()
+
+	// With another key the mirror says why it waits, and goes on once it has the secrets again.
+	here = start(strings.ToUpper(mirrorKey))
+	show(here.await("old", "the key", func(m private.Mirror) bool {
+		return strings.Contains(m.SourceError, "karst.mirror.key")
+	}))
+	old.produce("t", 0, "c")
+	again := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: old.login})
+	here.must(again.Err())
+	show(again)
+	show(here.awaitEnd("old", "t", 0, 3))
+	here.brokers[0].Stop()
+
+	shown["the log"] = log.text
+	here.must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // as a backup has them
+		if err == nil && d.Type().IsRegular() {
+			shown[path], err = os.ReadFile(path)
+		}
+		return err
+	}))
+	if !slices.ContainsFunc(slices.Collect(maps.Values(shown)), func(b []byte) bool {
+		return bytes.Contains(b, []byte("sealed:1:"))
+	}) || len(log.text) == 0 {
+		t.Fatal("the search does not reach the metadata log and the broker's log")
+	}
+	keyLine := strings.Split(old.login[dial.Key], "\n")[1]
+	encoded := base64.StdEncoding.EncodeToString([]byte(mirrorPassword))[:36] // without the padded end
+	for where, text := range shown {
+		for _, secret := range []string{mirrorPassword, encoded, keyLine, mirrorKey} {
+			if bytes.Contains(text, []byte(secret)) {
+				t.Errorf("%s holds %q", where, secret)
+			}
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package mirror_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// awaitPages waits until the answers of all brokers to a GET, joined, have some texts.
+func (s *site) awaitPages(path string, texts ...string) (all string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		all = ""
+		for _, b := range s.brokers {
+			resp, err := http.Get("http://" + b.Broker().HTTPAddr() + path)
+			if err != nil {
+				return err
+			}
+			body, _ := io.ReadAll(resp.Body) // a part lacks the texts
+			_ = resp.Body.Close()
+			all += string(body)
+		}
+		if i := slices.IndexFunc(texts, func(text string) bool { return !strings.Contains(all, text) }); i >= 0 {
+			return fmt.Errorf("%s lacks %s:\n%.3000s", path, texts[i], all)
+		}
+		return nil
+	})
+	return all
+}
+
+// The console's doctor runs the operations of `kctl doctor` and `kctl cluster health`.
+func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("kept", 1), karsttest.Topic("lost", 1))
+	here := startSite(t, 1, karsttest.Setting("karst.console", "true"),
+		karsttest.Setting("karst.http.addr", "127.0.0.1:0"))
+	if text := here.awaitPages("/metrics", "karst_ready 1"); strings.Contains(text, "karst_mirror_") {
+		t.Error("a cluster without mirrors has their metrics")
+	}
+	old.produce("lost", 0, "a")
+	here.create("old", old)
+	here.awaitEnd("old", "lost", 0, 1)
+	here.awaitPages("/metrics", `karst_mirror_lag_records{mirror="old",topic="lost"} 0`,
+		`karst_mirror_source_up{mirror="old"} 1`)
+	here.awaitPages("/mirrors?format=json", `"findings":[]`, `"state":"MIRRORING"`, `"copied":100`, `"lag":0`)
+
+	_, err := old.admin.DeleteTopic(old.ctx(), "lost")
+	old.must(err)
+	here.awaitState("old", private.Failed)
+	text := here.awaitPages("/metrics", `karst_mirror_failed_partitions{mirror="old",topic="lost"} 1`)
+	if strings.Contains(text, `karst_mirror_lag_records{mirror="old",topic="lost"}`) {
+		t.Error("an unknown lag has a value")
+	}
+	for _, path := range []string{"/", "/doctor", "/mirrors", "/mirrors?mirror=old"} {
+		here.awaitPages(path, "mirror-failed", "kctl mirror recover old")
+	}
+	here.awaitPages("/mirrors?mirror=old&format=json&table=topics", `"lag":null`)
+	here.awaitPages("/mirrors?mirror=other", "There is no mirror")
+}
