@@ -23,7 +23,12 @@ func TestConsumersOutliveBeingDroppedFromTheirGroup(t *testing.T) {
 			}
 			return ""
 		}
-		w.until("it has joined", func() bool { return member() != "" })
+		// Dropped any earlier, it would learn of that from its commit, and say something else.
+		w.until("it has committed its start", func() bool {
+			offsets, _ := w.adm.FetchOffsets(t.Context(), "g")
+			o, ok := offsets.Lookup("t", 0)
+			return ok && o.Err == nil && o.At == 0
+		})
 		leave := kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: member()}}}
 		_, err := leave.RequestWith(t.Context(), w.cl)
 		w.check(err)
