@@ -18,3 +18,17 @@ func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
 		t.Errorf("id %d, %v", id, err)
 	}
 }
+
+// An import that was killed has moved the counter part of the way, and the next start takes a block
+// from there.
+func TestASecondSkipDropsTheBlockOfTheFirst(t *testing.T) {
+	r := registered(t, "", Options{})
+	for _, next := range []int64{ProducerIDDistance / 2, ProducerIDDistance} {
+		if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {
+			t.Fatal(err)
+		}
+		if id, err := r.ProducerID(t.Context()); err != nil || id < next {
+			t.Errorf("after skipping to %d: id %d, %v", next, id, err)
+		}
+	}
+}
