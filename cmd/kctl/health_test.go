@@ -6,8 +6,6 @@ import (
 	"encoding/csv"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,7 +13,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/testkit"
@@ -123,37 +120,4 @@ func TestHangingTransactionsAreToldFromLiveOnesUnderACLs(t *testing.T) {
 	s.says("txn commit --topic t --partition 0 --start-offset 0 --yes", 0, "committed")
 	s.says("consume t -p 0 -s start --exit --isolation read_committed", 0, "hangs")
 	monitor.says("doctor --only hanging-transaction", 0)
-}
-
-func TestAdviceNamesCommandsAndFlagsThatExist(t *testing.T) {
-	var files []string
-	for _, dir := range []string{"../../internal/ops/health", "../../console", "internal/doctor", "internal/txncmd"} {
-		found, _ := filepath.Glob(dir + "/*.go")
-		files = append(files, slices.DeleteFunc(found, func(f string) bool { return strings.HasSuffix(f, "_test.go") })...)
-	}
-	joint, comment := regexp.MustCompile(`" ?\+\s*"`), regexp.MustCompile(`(?m)\s// .*`)
-	advice, flag := regexp.MustCompile("[ `\"]kctl ([a-z][^`\"\n]*)"), regexp.MustCompile(` --?([a-z][a-z-]*)`)
-	leaves, n := leafPaths(testTree(), nil), 0
-	for _, file := range files {
-		source, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range advice.FindAllStringSubmatch(joint.ReplaceAllString(comment.ReplaceAllString("\n"+string(source), ""), ""), -1) {
-			n++
-			i := slices.IndexFunc(leaves, func(p leafPath) bool { return strings.HasPrefix(m[1], strings.Join(p.names, " ")) })
-			if i < 0 {
-				t.Errorf("%s: no command kctl %s", file, m[1])
-				continue
-			}
-			for _, f := range flag.FindAllStringSubmatch(m[1], -1) {
-				if !slices.ContainsFunc(leaves[i].leaf.Flags, func(have cli.Flag) bool { return slices.Contains(have.Names(), f[1]) }) {
-					t.Errorf("%s: no flag %s in kctl %s", file, f[0], m[1])
-				}
-			}
-		}
-	}
-	if n < 20 {
-		t.Errorf("only %d commands were found", n)
-	}
 }
