@@ -13,6 +13,9 @@ SHARED_FLAGS = -trimpath -gcflags=all=-dwarf=false
 export GOFLAGS := $(filter-out $(SHARED_FLAGS),$(shell go env GOFLAGS)) $(SHARED_FLAGS)
 
 SEEDS ?= 3000
+# Property tests draw the same cases in every run, so that a commit passes or fails by its content.
+# With RAPID_SEED=0 they draw new ones.
+export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist test test-all test-slow test-brokers check lint race fuzz
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload

@@ -140,8 +140,9 @@ func TestDelegationTokenLifecycle(t *testing.T) {
 		req := &kmsg.ExpireDelegationTokenRequest{HMAC: token.HMAC, ExpiryPeriodMillis: period}
 		return ask[*kmsg.ExpireDelegationTokenResponse](w, 2, req).ErrorCode
 	}
-	want(t, "renewal by an administrator", renew(root, -1).ErrorCode, 63)
-	want(t, "deletion by a stranger", expire(cy, -1), 63)
+	if renewal, deletion := renew(root, -1).ErrorCode, expire(cy, -1); renewal != 63 || deletion != 63 {
+		t.Fatalf("renewal by an administrator: code %d; deletion by a stranger: code %d", renewal, deletion)
+	}
 	now := clock.Add(900_000)
 	if short, long := renew(ann, 5).ExpiryTimestamp, renew(bob, -1).ExpiryTimestamp; short != now+5 || long != token.MaxTimestamp {
 		t.Errorf("renewed for %d and %d ms", short-now, long-now)

@@ -71,8 +71,9 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 func run(binary string, t tests, mutant string) ([]byte, error) {
 	cmd := exec.Command(binary, "-test.failfast", "-test.run", t.pattern)
 	cmd.Dir = t.pkg
-	// A property test must not save a failure that was wanted: the next run would replay it.
-	cmd.Env = append(os.Environ(), switchVariable+"="+mutant, "RAPID_NOFAILFILE=true")
+	// A property test must not save a failure that was wanted: the next run would replay it. Nor
+	// need it shrink one.
+	cmd.Env = append(os.Environ(), switchVariable+"="+mutant, "RAPID_NOFAILFILE=true", "RAPID_SHRINKTIME=0s")
 	return cmd.CombinedOutput()
 }
 
