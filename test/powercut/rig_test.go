@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -38,6 +39,7 @@ type site struct {
 	*testing.T
 	machines []*machine
 	reads    int
+	ahead    atomic.Int64 // of the brokers' wall clocks, as a time.Duration
 }
 
 type machine struct {
@@ -127,7 +129,8 @@ func (s *site) start() {
 		}
 		m.power = vfs.NewFaulty(m.disk)
 		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
-		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: m.power, Logger: logger})
+		wall := func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
+		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: m.power, Logger: logger, Wall: wall})
 		ctx, stop := context.WithCancelCause(context.Background())
 		m.stop, m.ended = stop, make(chan struct{})
 		go func() {
@@ -157,7 +160,14 @@ func (s *site) start() {
 // cut takes the power from all machines at once.
 func (s *site) cut() { cut(s.machines) }
 
+// cut stalls the disks first, or a broker could sync its logs between its stop and the crash.
 func cut(machines []*machine) {
+	crashed := make(chan struct{})
+	for _, m := range machines {
+		if m.power != nil {
+			m.power.SetHook(func(vfs.Op) *vfs.Fault { <-crashed; return &vfs.Fault{Err: vfs.ErrCrashed} })
+		}
+	}
 	for _, m := range machines {
 		if m.unplug != nil {
 			m.unplug()
@@ -169,6 +179,7 @@ func cut(machines []*machine) {
 			m.power.Crash()
 		}
 	}
+	close(crashed)
 	for _, m := range machines {
 		if m.stop != nil {
 			<-m.ended

@@ -302,6 +302,7 @@ func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
 		s.must(err)
 		released.write("a")
 		released.end(commit)
+		s.ahead.Store(int64(20 * time.Minute)) // both are due now, and neither was while it was in use
 		testkit.Eventually(s, "only the id with an unsynced marker is left", func() bool {
 			txns, err := kadm.NewClient(kept.cl).ListTransactions(s.patience(), nil, nil)
 			return err == nil && fmt.Sprint(txns.TransactionalIDs()) == "[kept]"
@@ -309,5 +310,5 @@ func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
 		s.cycle()
 		kept.wantCommitted("[a]")
 		released.wantCommitted("[a]")
-	}, "transactional.id.expiration.ms=3000", "transaction.remove.expired.transaction.cleanup.interval.ms=100")
+	}, "transactional.id.expiration.ms=600000", "transaction.remove.expired.transaction.cleanup.interval.ms=100")
 }
