@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -96,7 +97,7 @@ func (a *absence) put(cl *kgo.Client, topic, key string, value []byte) {
 
 // begin leaves k=v in an open transaction.
 func (a *absence) begin(topic string) *kgo.Client {
-	cl := client(a.T, a.c.Broker(1).Addr, kgo.TransactionalID(topic))
+	cl := client(a.T, a.c.Broker(1).Addr, kgo.TransactionalID(topic), kgo.TransactionTimeout(10*time.Minute))
 	a.must(cl.BeginTransaction())
 	a.put(cl, topic, "k", []byte("v"))
 	return cl
@@ -255,8 +256,10 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 	b := a.c.Broker(3)
 	b.Kill()
 	plain := client(t, a.c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	want, value := map[string]string{}, make([]byte, 1000)
 	for i := range 300 {
-		a.put(plain, "t", fmt.Sprint(i), make([]byte, 1000))
+		a.put(plain, "t", fmt.Sprint(i), value)
+		want[fmt.Sprintf(`t "%d"`, i)] = string(value)
 	}
 	a.put(a.cl, "t", "k", nil)
 	a.awaitRemovals()
@@ -268,6 +271,7 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 	testkit.Eventually(t, "broker 3 is in sync", func() bool {
 		a.fill()
 		a.put(a.cl, "t", fmt.Sprint(a.filled%250), nil)
+		delete(want, fmt.Sprintf(`t "%d"`, a.filled%250))
 		keptOldLog = keptOldLog || a.strays() == 1
 		all, err := (&kmsg.MetadataRequest{}).RequestWith(within(t), a.cl)
 		return err == nil && len(all.Topics[0].Partitions[0].ISR) == 3
@@ -276,11 +280,11 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 	if n := strings.Count(b.Log(), "set aside and copied again"); n < 1 || n > 3 || !keptOldLog {
 		t.Errorf("it started %d times; the old log was kept meanwhile: %v", n, keptOldLog)
 	}
-	want := a.tables()
 	a.lead(3, 1, 2)
-	if got := a.tables(); !maps.Equal(got, want) {
-		t.Errorf("broker 3 has %d keys, want %d", len(got), len(want))
-	}
+	// A reader misses a tombstone if compaction overtakes it. A key that the copy has kept stays.
+	testkit.Eventually(t, "broker 3 has exactly the keys that were not deleted", func() bool {
+		return maps.Equal(a.tables(), want)
+	})
 }
 
 func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {

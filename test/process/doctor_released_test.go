@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -49,8 +50,13 @@ func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	c.MustKctl("topic", "create", "in", "out")
 	produce(t, client(t, b.Addr), "in", 0, 1, 20)
 	logs, before := filepath.Join(b.Data, "log"), t.TempDir()
+	copyLogs := func() {
+		testkit.Eventually(t, "the logs are copied", func() bool { // a temporary file can vanish meanwhile
+			return os.RemoveAll(before) == nil && os.CopyFS(before, os.DirFS(logs)) == nil
+		})
+	}
 	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(b.Addr), kgo.TransactionalID("tx"), kgo.ConsumerGroup("g"),
-		kgo.ConsumeTopics("in"), kgo.WithHooks(beforeEndTxn(func() { noError(t, os.CopyFS(before, os.DirFS(logs))) })))
+		kgo.ConsumeTopics("in"), kgo.WithHooks(beforeEndTxn(copyLogs)))
 	noError(t, err)
 	noError(t, session.PollFetches(within(t)).Err())
 	noError(t, session.Begin())

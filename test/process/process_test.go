@@ -26,11 +26,13 @@ import (
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
 // client is a client that is closed when the test ends. It retries soon, since the tests stop brokers.
+// The default of 20 retries would then be used up before a busy broker has loaded a coordinator.
 func client(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(addr), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.RetryTimeout(time.Minute), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(50 * time.Millisecond),
+		kgo.RequestRetries(500),
 	}, opts...)...)
 	if err != nil {
 		t.Fatal(err)

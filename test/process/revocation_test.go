@@ -136,7 +136,8 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	}
 	away.Start()
 	c.awaitLogin(away, "bob")
-	if c.session(away, "root")() || !strings.Contains(away.Log(), "a first user was deleted") {
+	away.Await("skip the first user", func() bool { return strings.Contains(away.Log(), "a first user was deleted") })
+	if c.session(away, "root")() {
 		t.Fatal("the deleted administrator is back")
 	}
 

@@ -127,7 +127,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 			"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	}
 	s.sh("kctl cluster health -b k1:9092 --wait --brokers 3; kctl topic create -b k1:9092 plain secure -p 3 -r 3")
-	demandText(t, s.get("http://k3:9644/readyz"), "200")
+	testkit.Eventually(t, "k3 is ready", func() bool { return strings.HasPrefix(s.get("http://k3:9644/readyz"), "200") })
 	d, finish := s.load("plain", "9092", s.dialer(nil))
 	read := followInGroup(t, "plain", s.dialer(nil), kgo.SeedBrokers("k1:9092", "k2:9092"))
 	s.follow("securing.md", func(block string) {

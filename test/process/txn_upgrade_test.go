@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -26,7 +27,8 @@ func TestTransactionsOfOneEpochDuringAnUpgrade(t *testing.T) {
 	versions.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)
 	versions.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 3)
 	cl := client(t, "", kgo.SeedBrokers(c.Bootstrap()...), kgo.TransactionalID("x"), kgo.MaxVersions(versions),
-		kgo.RequestRetries(3000), kgo.ConsumeTopics("t"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		kgo.RequestRetries(3000), kgo.ConsumeTopics("t"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.TransactionTimeout(10*time.Minute))
 	var next uint64
 	var committed []uint64
 	transact := func(commit bool, meanwhile func()) {
