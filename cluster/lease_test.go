@@ -103,14 +103,13 @@ func TestLeaseIsRenewedByTheController(t *testing.T) {
 	s := startSeveral(t, 3)
 	m := s.other(s.leader())
 	l, asked, applied := m.Lease(), make(chan struct{}, 1), make(chan struct{})
-	m.o.Applied = func(context.Context, uint64) error {
+	m.applies.Store(new(func() {
 		select {
 		case asked <- struct{}{}:
 		default:
 		}
 		<-applied
-		return nil
-	}
+	}))
 	paused := time.Now()
 	l.resumed.Store(l.now())
 	l.Renew(time.Now())

@@ -32,6 +32,7 @@ type member struct {
 	hangs  atomic.Pointer[chan struct{}] // who asks for log ends waits until it is closed
 
 	full, damaged atomic.Bool
+	applies       atomic.Pointer[func()] // runs while the partitions take their roles
 }
 
 type several struct {
@@ -99,6 +100,12 @@ func (s *several) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
 		Start:       Start{Incarnation: life(id, n), Known: []uuid.UUID{life(id, n-1), life(id, n)}, Proof: metadata.ProofFull},
 		CannotWrite: m.full.Load, Unservable: func(uuid.UUID, int32) bool { return m.damaged.Load() },
+		Applied: func(context.Context, uint64) error {
+			if wait := m.applies.Load(); wait != nil {
+				(*wait)()
+			}
+			return nil
+		},
 		LogEnd: func(_ uuid.UUID, p int32) (metadata.LeaderEpoch, int64, bool) {
 			if end := m.hangs.Load(); end != nil {
 				<-*end
