@@ -55,7 +55,8 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 	c.Broker(3).Stop()
 	w.until("both faults show", func() bool {
 		out, _, _ := execute(t, "", w.argv("cluster health")...)
-		return strings.Contains(out, "dir-full") && strings.Contains(out, "dead") && strings.Contains(out, "under-replicated")
+		return strings.Contains(out, "dir-full") && strings.Contains(out, "): dead") &&
+			strings.Contains(out, "under-replicated")
 	})
 
 	doctor := w.steadyFindings(w.says("doctor -o csv", exit.Unhealthy))

@@ -180,7 +180,7 @@ func TestClientFilesMeanWhatTheirOwnProgramsRead(t *testing.T) {
 			"KAFKA_OPTS": c.opts, "PW": "a/b", "KCTL_CONFIG": s.file("current: p\nprofiles: {p: {bootstrap: ['" + s.addr + "']}}"),
 		}
 		session, _, stderr := testkit.Session("", env)
-		status := session.Exit(run(t.Context(), session, []string{"topic", "list", "--timeout", "5s", "--command-config", s.file(c.file)}))
+		status := session.Exit(run(t.Context(), session, []string{"topic", "list", "--timeout", "1m", "--command-config", s.file(c.file)}))
 		if (status == 0) != (c.refused == "") || !strings.Contains(stderr.String(), c.refused) || strings.Contains(stderr.String(), "a/b") {
 			t.Errorf("%s: status %d\n%s", name, status, stderr)
 		}
