@@ -250,6 +250,9 @@ func TestPowerCutLeavesASyncedPrefix(t *testing.T) {
 	})
 }
 
+// The power cut of this seed takes the last 7 bytes of a marker, in which one bit was set.
+func TestLostSectorWithOneSetBitIsNoDamage(t *testing.T) { powerCuts(t, 3774, 1, 12) }
+
 type failer interface {
 	Fatalf(string, ...any)
 	Helper()

@@ -90,9 +90,12 @@ func (b *badTail) written() bool {
 	}
 	switch size := b.batchEnd() - b.pos; {
 	case size == int64(len(b.p)):
-		return hasBitRot(b.p)
-	case size < int64(len(b.p)) && b.zeros <= b.batchEnd() && !b.incomplete(sectorSize) && hasBitRot(b.p[:size]): // unused space follows
-		return true
+		at, ok := bitRot(b.p)
+		return ok && !b.inEmptySector(at)
+	case size < int64(len(b.p)) && b.zeros <= b.batchEnd() && !b.incomplete(sectorSize): // unused space follows
+		if at, ok := bitRot(b.p[:size]); ok && !b.inEmptySector(at) {
+			return true
+		}
 	}
 	n := int(max(batch.MinSize, min(int64(len(b.p)), b.zeros-b.pos)))
 	want, sum := batch.Batch(b.p).CRC(), crc32.Checksum(b.p[21:n], castagnoli)
@@ -100,6 +103,13 @@ func (b *badTail) written() bool {
 		sum = crc32.Update(sum, castagnoli, b.p[n:n+1])
 	}
 	return sum == want
+}
+
+// inEmptySector reports whether byte i of the batch lies in a sector of zeros. A lost sector that
+// held a single set bit, as the end of a marker often does, looks like a flipped bit.
+func (b *badTail) inEmptySector(i int) bool {
+	from := (b.pos+int64(i))/sectorSize*sectorSize - b.pos
+	return from >= 0 && files.AllZero(b.sectors[from:min(from+sectorSize, int64(len(b.sectors)))])
 }
 
 // incomplete reports whether the bad batch is the file's last and lacks its end: the file ends inside it, or zeros reach
@@ -180,30 +190,31 @@ func (b *badTail) hasHole() bool {
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// hasBitRot reports whether p would be a valid batch if its length were right, or one of its bits were not flipped.
-func hasBitRot(p []byte) bool {
+// bitRot reports whether p would be a valid batch if its length were right, or one of its bits were
+// not flipped. at is that bit's byte, or 0 if the checksum does not cover it.
+func bitRot(p []byte) (at int, ok bool) {
 	if len(p) < batch.MinSize {
-		return false
+		return 0, false
 	}
 	b := batch.Batch(p)
 	diff := b.CRC() ^ crc32.Checksum(p[21:], castagnoli)
 	if bits.OnesCount32(diff) <= 1 { // none: length or magic; one: in the checksum itself
-		return true
+		return 0, true
 	}
 	// A flipped bit shows in the checksum as the polynomial's remainder at its distance from the end. Going back from
 	// the difference bit by bit, the remainder becomes 1 where that bit is. For CRC-32C no two distances have the same.
 	const poly = crc32.Castagnoli
-	for range 8 * len(p[21:]) {
+	for n := range 8 * len(p[21:]) {
 		if diff&(1<<31) != 0 {
 			diff = (diff^poly)<<1 | 1
 		} else {
 			diff <<= 1
 		}
 		if diff == 1 {
-			return true
+			return len(p) - 1 - n/8, true
 		}
 	}
-	return false
+	return 0, false
 }
 
 const (
