@@ -93,7 +93,20 @@ func newSite(t *testing.T, n int, extra ...string) *site {
 	}
 	t.Cleanup(s.cut)
 	s.start()
+	s.awaitVoters()
 	return s
+}
+
+// awaitVoters waits for the last promotion. A quorum of two voters needs both.
+func (s *site) awaitVoters() {
+	cl := s.client()
+	req := &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
+		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+	}}
+	testkit.Eventually(s, "all brokers vote", func() bool {
+		resp, err := req.RequestWith(s.patience(), cl)
+		return err == nil && len(resp.Topics) > 0 && len(resp.Topics[0].Partitions[0].CurrentVoters) == len(s.machines)
+	})
 }
 
 // ports lie below those that the kernel hands out, so that no client takes one during a power cut.
