@@ -47,6 +47,7 @@ until "$kctl" cluster health --wait --brokers 3 --timeout 2s -b "$all" >/dev/nul
 	! fell || exit 1
 	if [ "$(date +%s)" -ge $deadline ]; then
 		echo "the cluster did not form; the brokers' logs are $dir/*.log" >&2
+		"$kctl" cluster health -b "$all" >&2 || true
 		exit 1
 	fi
 done
