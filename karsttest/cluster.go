@@ -2,18 +2,21 @@ package karsttest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst"
+	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // Cluster is a running cluster of brokers.
@@ -28,6 +31,7 @@ type Cluster struct {
 func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
+	var topics []topic
 	for i := range n {
 		o := options{config: karst.Config{InMemory: true, Listen: "127.0.0.1:0", Settings: map[string]string{}, Logger: slog.New(slog.DiscardHandler)}}
 		for _, opt := range opts {
@@ -50,18 +54,25 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 		b := &Broker{t: t, config: o.config}
 		b.start()
 		t.Cleanup(b.stopOnce)
-		c.brokers = append(c.brokers, b)
-		if i == n-1 {
-			c.await(func(m kadm.Metadata) bool { return len(m.Brokers) == n })
-			b.create(o.topics)
-			c.await(func(m kadm.Metadata) bool { return len(m.Topics) >= len(o.topics) })
-		}
+		c.brokers, topics = append(c.brokers, b), o.topics
+	}
+	if n > 0 {
+		c.await(lists(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n }))
+		c.await(hasVoters(metadata.Voters(n)))
+		c.brokers[n-1].create(topics)
+		c.await(lists(func(m *kmsg.MetadataResponse) bool {
+			failed := func(t kmsg.MetadataResponseTopic) bool { return t.ErrorCode != 0 }
+			return len(slices.DeleteFunc(m.Topics, failed)) >= len(topics)
+		}))
 	}
 	return c
 }
 
-// await waits until the metadata of every broker meets the condition.
-func (c *Cluster) await(ok func(kadm.Metadata) bool) {
+// condition asks one broker whether it knows something yet.
+type condition func(context.Context, *kgo.Broker) (bool, error)
+
+// await waits until every broker meets the condition.
+func (c *Cluster) await(met condition) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
@@ -72,8 +83,8 @@ func (c *Cluster) await(ok func(kadm.Metadata) bool) {
 		}
 		for {
 			// Query this broker directly; the client would otherwise pick any broker.
-			m, err := metadataOf(ctx, client.SeedBrokers()[0])
-			if err == nil && ok(m) {
+			ok, err := met(ctx, client.SeedBrokers()[0])
+			if ok {
 				break
 			}
 			if ctx.Err() != nil {
@@ -85,25 +96,29 @@ func (c *Cluster) await(ok func(kadm.Metadata) bool) {
 	}
 }
 
-func metadataOf(ctx context.Context, b *kgo.Broker) (kadm.Metadata, error) {
-	resp, err := b.Request(ctx, kmsg.NewPtrMetadataRequest())
-	if err != nil {
-		return kadm.Metadata{}, err
+func lists(ok func(*kmsg.MetadataResponse) bool) condition {
+	return func(ctx context.Context, b *kgo.Broker) (bool, error) {
+		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, b)
+		return err == nil && ok(resp), err
 	}
-	m := kadm.Metadata{Topics: kadm.TopicDetails{}}
-	answer, ok := resp.(*kmsg.MetadataResponse)
-	if !ok {
-		return m, fmt.Errorf("answer of type %T", resp)
-	}
-	for _, broker := range answer.Brokers {
-		m.Brokers = append(m.Brokers, kadm.BrokerDetail{NodeID: broker.NodeID})
-	}
-	for _, t := range answer.Topics {
-		if t.Topic != nil && t.ErrorCode == 0 {
-			m.Topics[*t.Topic] = kadm.TopicDetail{Topic: *t.Topic}
+}
+
+// hasVoters is met once the brokers that joined may vote. Until then, stopping the first broker
+// would take the quorum. It is also met where ACLs hide the quorum.
+func hasVoters(n int) condition {
+	return func(ctx context.Context, b *kgo.Broker) (bool, error) {
+		req := kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
+			{Topic: metadata.QuorumTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+		}}
+		resp, err := req.RequestWith(ctx, b)
+		if err != nil {
+			return false, err
 		}
+		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+			return errors.Is(err, kerr.ClusterAuthorizationFailed), err
+		}
+		return len(resp.Topics[0].Partitions[0].CurrentVoters) >= n, nil
 	}
-	return m, nil
 }
 
 // Bootstrap returns the bootstrap servers for clients.

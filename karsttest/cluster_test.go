@@ -1,6 +1,7 @@
 package karsttest_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
@@ -62,4 +64,20 @@ func TestMetricsOfClustersAreListed(t *testing.T) {
 			t.Errorf("docs/metrics.md does not list %s: %s (%s)", name, f.GetHelp(), f.GetType())
 		}
 	}
+}
+
+func TestNewClusterOutlivesItsFirstBroker(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	c := karsttest.StartCluster(t, 3)
+	c.Broker(1).Stop()
+	client, err := kgo.NewClient(kgo.SeedBrokers(c.Broker(2).Bootstrap()...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	testkit.Eventually(t, "the two others create a topic", func() bool {
+		_, err := kadm.NewClient(client).CreateTopic(t.Context(), 1, 2, nil, "t")
+		return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
+	})
 }
