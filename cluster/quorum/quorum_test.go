@@ -204,7 +204,8 @@ func TestSnapshotUnderLoad(t *testing.T) {
 			}
 		}
 	}()
-	for range 3 {
+	for n := 300; n < 303; n++ {
+		r.create(t, n, n+1) // two snapshots of one index in one millisecond would have one name
 		if err := r.node.Load().Snapshot().Error(); err != nil {
 			t.Error(err)
 		}
