@@ -16,7 +16,7 @@ import (
 
 const (
 	// firstBytes of a large frame must have arrived before memory is taken for it, and twice as many
-	// of one above mediumBytes. Any socket buffer holds that much.
+	// of one above mediumBytes, unless the kernel takes no more.
 	firstBytes = 16 << 10
 	// mediumBytes is the largest frame that may wait in the kernel. Clients send 1 MiB by default.
 	mediumBytes = 2 << 20
@@ -70,6 +70,7 @@ func (f *frames) awaitFirst(total, got int) error {
 	a.dst, a.got, a.n, a.err, a.waited = nil, got, missing, nil, false
 	err := f.raw.Read(a.peek)
 	if a.waited {
+		_ = f.raw.Control(func(fd uintptr) { setLowWater(fd, 1) }) // the next read reports a closed socket
 		f.busy()
 	}
 	if err != nil {
@@ -79,6 +80,10 @@ func (f *frames) awaitFirst(total, got int) error {
 }
 
 // tryPeek returns false to be called again when more bytes have arrived, until attempt.n are there.
+//
+// They may never come: the kernel counts a packet against the receive buffer until its last byte is
+// read, so a few unread bytes can keep the window shut. It then calls the socket readable although
+// the low-water mark is not reached.
 func (f *frames) tryPeek(fd uintptr) bool {
 	a := &f.attempt
 	closed := a.waited && peerClosed(fd) // before counting: the last bytes may come with the close
@@ -90,11 +95,12 @@ func (f *frames) tryPeek(fd uintptr) bool {
 		return true
 	}
 	if a.waited {
-		return false
+		return lowWaterReached(fd)
 	}
 	if a.err = f.beforeWait(); a.err != nil {
 		return true
 	}
+	setLowWater(fd, a.n)
 	return f.tryPeek(fd)
 }
 

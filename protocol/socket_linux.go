@@ -11,6 +11,6 @@ const (
 // makeRoomFor lets the kernel receive n bytes before they are read. Raising the low-water mark enlarges the receive buffer,
 // up to net.ipv4.tcp_rmem; unlike SO_RCVBUF, it leaves automatic tuning on. If it fails, the frame only waits longer.
 func makeRoomFor(fd uintptr, n int) {
-	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, 2*n)
-	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, 1)
+	setLowWater(fd, 2*n)
+	setLowWater(fd, 1)
 }

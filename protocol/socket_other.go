@@ -16,3 +16,7 @@ func peerClosed(uintptr) bool { return false }
 func queuedBytes(uintptr) (int, error) { return 0, errors.ErrUnsupported }
 
 func makeRoomFor(uintptr, int) {}
+
+func setLowWater(uintptr, int) {}
+
+func lowWaterReached(uintptr) bool { return true }

@@ -24,3 +24,15 @@ func peerClosed(fd uintptr) bool {
 
 // queuedBytes is how many bytes the kernel has received that are not read yet.
 func queuedBytes(fd uintptr) (int, error) { return unix.IoctlGetInt(int(fd), ioctlQueued) }
+
+// setLowWater makes the socket readable only from n bytes on. It fails only on a closed socket.
+func setLowWater(fd uintptr, n int) {
+	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, n)
+}
+
+// lowWaterReached reports whether the kernel wants the socket to be read.
+func lowWaterReached(fd uintptr) bool {
+	p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+	n, err := unix.Poll(p, 0)
+	return err != nil || n > 0
+}
