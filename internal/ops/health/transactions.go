@@ -26,7 +26,8 @@ func Hangs(t private.OpenTxn) bool {
 }
 
 // Consult returns open transactions with what the metadata knows of their producers. It leaves out
-// those of deleted topics. It walks all transactional ids only for producers that are not busy.
+// those of deleted topics, and those in a copy, which its source ends. It walks all transactional
+// ids only for producers that are not busy.
 func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn) {
 	known := map[int64]*metadata.Txn{}
 	for _, t := range open {
@@ -45,7 +46,7 @@ func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn)
 	}
 	for _, t := range open {
 		topic, ok := im.Topic(t.Topic)
-		if !ok {
+		if !ok || int(t.Partition) < len(topic.Partitions) && topic.Partitions[t.Partition].Copying.Foreign() {
 			continue
 		}
 		t.Coordinator = nil

@@ -1,0 +1,20 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestTransactionsInACopyDoNotHang(t *testing.T) {
+	for want, state := range []*metadata.Copy{{Phase: metadata.CopyRunning}, nil} {
+		im, _, err := metadata.Empty().Apply(1, metadata.CreateTopic{
+			ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}, Copy: state,
+		})
+		if got := Consult(im, []private.OpenTxn{{Topic: "t"}}); err != nil || len(got) != want {
+			t.Errorf("with the copy state %v: %v, %v", state, got, err)
+		}
+	}
+}
