@@ -169,6 +169,9 @@ func (c Copier) Last() (batch.Batch, error) {
 // LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
 func (c Copier) LastAppend() time.Time { return c.p.log.LastAppend() }
 
+// Foreign is metadata.Copy.Foreign for the partition's current state.
+func (c Copier) Foreign() bool { return c.p.role.Load().meta.Copying.Foreign() }
+
 // Refusal returns why a leader refuses producers because of its copy, or nil.
 //
 // Errors: *metadata.CopyingError, *CopyEndsError.

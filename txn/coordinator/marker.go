@@ -318,6 +318,9 @@ func repeat(err error, n int) []error {
 // it is committed or could not be; it must not block.
 func (c *Coordinator) Write(topic string, partition int32, m batch.Marker, done func(error)) {
 	p, err := c.o.Set.Get(topic, partition)
+	if err == nil && replica.CopierOf(p).Foreign() { // it would drop the marker, and the admin must know
+		err = replica.CopierOf(p).Refusal()
+	}
 	if err != nil {
 		done(err)
 		return
