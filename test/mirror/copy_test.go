@@ -155,7 +155,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	middle.change("first", private.MirrorFailover)
 	middle.awaitState("first", private.Stopped)
 	middle.produce("orders", 0, "middle")
-	last.awaitEnd("middle", "orders", 0, 3)
+	last.awaitEnd("middle", "orders", 0, 4) // with the marker that makes both copies forget the first ids
 	source, own := middle.freshMetadata("orders").Partitions[0], last.freshMetadata("orders").Partitions[0]
 	if source.LeaderEpoch < 10_000 || own.LeaderEpoch <= source.LeaderEpoch {
 		t.Errorf("the copy is at epoch %d, and its source at %d", own.LeaderEpoch, source.LeaderEpoch)
@@ -174,7 +174,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 			t.Errorf("offset %d has epoch %d, and %d at the source", r.Offset, copied[i].LeaderEpoch, r.LeaderEpoch)
 		}
 		next := last.recordsFrom("orders", kgo.NewOffset().At(r.Offset+1).WithEpoch(r.LeaderEpoch), 1)[0]
-		if next.Offset != r.Offset+1 {
+		if next.Offset != copied[i+1].Offset {
 			t.Errorf("a consumer goes on at %d after offset %d", next.Offset, r.Offset)
 		}
 	}
@@ -223,7 +223,7 @@ func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	here.change("old", private.MirrorFailover)
 	here.awaitState("old", private.Stopped)
 	here.produce("orders", 0, "local")
-	want := []string{"1:after", "2:at the offset that the marker did not take", "4:local"}
+	want := []string{"1:after", "2:at the offset that the marker did not take", "5:local"} // after two markers
 	if got := here.read("orders", 0, 3); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
