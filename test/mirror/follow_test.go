@@ -1,0 +1,381 @@
+package mirror_test
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// takeDown stops the nth broker, from 1. Its port refuses connections until start is called, and no
+// broker of another test can take it meanwhile.
+func (s *site) takeDown(n int32) (start func()) {
+	s.t.Helper()
+	b := s.brokers[n-1]
+	addr := netip.MustParseAddrPort(b.Bootstrap()[0])
+	b.Stop()
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	s.must(err)
+	release := sync.OnceFunc(func() { s.must(syscall.Close(fd)) })
+	s.t.Cleanup(release)
+	s.must(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
+	s.must(syscall.Bind(fd, &syscall.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}))
+	return func() {
+		release()
+		b.Restart()
+	}
+}
+
+// trim deletes the records of partition 0 below an offset.
+func (s *site) trim(topic string, to int64) {
+	s.t.Helper()
+	var offsets kadm.Offsets
+	offsets.AddOffset(topic, 0, to, -1)
+	s.eventually(func() error {
+		deleted, err := s.admin.DeleteRecords(s.ctx(), offsets)
+		return cmp.Or(err, deleted.Error())
+	})
+}
+
+// awaitOffsets waits until a client sees that start and that end in partition 0.
+func (s *site) awaitOffsets(topic string, start, end int64) {
+	s.t.Helper()
+	s.eventually(func() error {
+		starts, errStart := s.admin.ListStartOffsets(s.ctx(), topic)
+		ends, errEnd := s.admin.ListEndOffsets(s.ctx(), topic)
+		first, ok := starts.Lookup(topic, 0)
+		last, _ := ends.Lookup(topic, 0)
+		if err := cmp.Or(errStart, errEnd, first.Err, last.Err); err != nil || !ok || first.Offset != start ||
+			last.Offset != end {
+			return fmt.Errorf("%s has %d to %d, want %d to %d: %v", topic, first.Offset, last.Offset, start, end, err)
+		}
+		return nil
+	})
+}
+
+// awaitFirst waits for a state of a topic's partition 0.
+func (s *site) awaitFirst(topic, what string, ok func(private.MirrorPartition) bool) private.MirrorPartition {
+	s.t.Helper()
+	return topicOf(s.await("old", what, func(m private.Mirror) bool {
+		all := topicOf(m, topic).Partitions
+		return len(all) > 0 && ok(all[0])
+	}), topic).Partitions[0]
+}
+
+// awaitFailure returns when the leader of partition 0 reports it as failed.
+func (s *site) awaitFailure(topic, reason string) private.MirrorPartition {
+	s.t.Helper()
+	return s.awaitFirst(topic, "the failure: "+reason, func(p private.MirrorPartition) bool {
+		return p.State == private.Failed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
+	})
+}
+
+// recoverOne recovers the one failed partition, and returns what it loses.
+func (s *site) recoverOne() (loss private.MirrorLoss) {
+	s.t.Helper()
+	s.eventually(func() error { // it is refused while a leader is changing
+		answer, err := private.ChangeMirror.Call(s.ctx(), s.client,
+			private.ChangeMirrorRequest{Name: "old", Action: private.MirrorRecover})
+		if err = cmp.Or(err, answer.Err()); err != nil || len(answer.Losses) != 1 {
+			return fmt.Errorf("losses %+v: %v", answer.Losses, err)
+		}
+		loss = answer.Losses[0]
+		return nil
+	})
+	return loss
+}
+
+// place creates a topic with one partition for each list of brokers.
+func (s *site) place(topic string, replicas [][]int32, configs ...string) {
+	s.t.Helper()
+	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
+	for i, r := range replicas {
+		t.ReplicaAssignment = append(t.ReplicaAssignment,
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: r})
+	}
+	for name, value := range settings(configs...) {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
+	}
+	req := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
+	resp, err := req.RequestWith(s.ctx(), s.client)
+	s.must(err)
+	s.must(kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+	s.awaitKnown(topic, true)
+}
+
+// awaitKnown waits until every broker has a topic, or none.
+func (s *site) awaitKnown(topic string, known bool) {
+	s.t.Helper()
+	for _, b := range s.client.SeedBrokers() {
+		s.eventually(func() error {
+			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+			resp, err := req.RequestWith(s.ctx(), b)
+			if err == nil && known != (resp.Topics[0].ErrorCode == 0) {
+				err = fmt.Errorf("a broker answers code %d for %s", resp.Topics[0].ErrorCode, topic)
+			}
+			return err
+		})
+	}
+}
+
+func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, local := startSite(t, 1, karsttest.Topic("empty", 1)), startSite(t, 3)
+	source.produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
+	source.trim("empty", 1000)
+	local.create("old", source)
+	m := local.awaitEnd("old", "empty", 0, 1000)
+	local.awaitOffsets("empty", 1000, 1000) // without the day's delay, since no record is deleted
+	if p := topicOf(m, "empty").Partitions[0]; p.Missed != 0 || p.SourceEnd != 1000 {
+		t.Errorf("%+v", p)
+	}
+	source.produce("empty", 0, "a")
+	local.wantRecords("empty", 0, "1000:a")
+}
+
+func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := startSite(t, 1, karsttest.Topic("t", 1))
+	local := startSite(t, 3, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
+	source.produce("t", 0, "a", "b", "c", "d")
+	local.create("old", source)
+	leader := topicOf(local.awaitEnd("old", "t", 0, 4), "t").Partitions[0].Leader
+	source.trim("t", 1)
+	local.awaitOffsets("t", 1, 4)
+	local.takeDown(leader)
+	source.trim("t", 3)
+	local.awaitOffsets("t", 3, 4)
+	local.wantRecords("t", 0, "3:d")
+}
+
+func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := startSite(t, 1, karsttest.Topic("kept", 1))
+	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
+	source.produce("kept", 0, "a", "b")
+	local.create("old", source, "topic.properties.exclude=retention.*")
+	local.awaitEnd("old", "kept", 0, 2)
+	source.trim("kept", 2)
+	source.produce("kept", 0, "c")
+	local.awaitEnd("old", "kept", 0, 3)
+	local.change("old", private.MirrorCutover)
+	local.awaitState("old", private.Stopped)
+	local.wantRecords("kept", 0, "0:a", "1:b", "2:c")
+}
+
+func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, local := startSite(t, 1, karsttest.Topic("cut", 1), karsttest.Topic("t", 1)), startSite(t, 3)
+	local.create("old", source)
+	for _, topic := range []string{"cut", "t"} {
+		source.produce(topic, 0, "a", "b", "c")
+		local.awaitEnd("old", topic, 0, 3)
+		source.trim(topic, 2)
+	}
+	before := topicOf(local.await("old", "a pending start", func(m private.Mirror) bool {
+		return len(topicOf(m, "t").Pending) == 1 && topicOf(m, "t").Partitions[0].Leader > 0
+	}), "t")
+	if p := before.Pending[0]; p.Start != 2 || time.Until(time.UnixMilli(p.DueAtMs)) < 23*time.Hour {
+		t.Fatalf("%+v", p)
+	}
+	local.takeDown(before.Partitions[0].Leader)
+	source.produce("t", 0, "d")
+	if after := topicOf(local.awaitEnd("old", "t", 0, 4), "t"); !slices.Equal(after.Pending, before.Pending) {
+		t.Errorf("%+v is pending, and before the election %+v", after.Pending, before.Pending)
+	}
+	local.change("old", private.MirrorFailover, "t")
+	local.change("old", private.MirrorCutover, "cut")
+	local.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "cut").State == private.Stopped })
+	local.wantRecords("cut", 0, "2:c")
+	local.wantRecords("t", 0, "0:a", "1:b", "2:c", "3:d")
+}
+
+func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := startSite(t, 1, karsttest.Topic("t", 1))
+	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "300"))
+	source.produce("t", 0, "a", "b")
+	local.create("old", source)
+	local.awaitEnd("old", "t", 0, 2)
+	source.trim("t", 1)
+	local.awaitOffsets("t", 1, 2)
+	local.await("old", "nothing pending", func(m private.Mirror) bool { return len(topicOf(m, "t").Pending) == 0 })
+}
+
+func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	source.produce("t", 0, "a")
+	local.create("old", source)
+	local.awaitEnd("old", "t", 0, 1)
+	local.change("old", private.MirrorPause)
+	local.brokers[0].Restart() // no fetch is in flight afterwards
+	local.awaitState("old", private.Paused)
+	source.produce("t", 0, "b", "c", "d")
+	source.trim("t", 3)
+	if m := local.status("old"); m.LagRecords != -1 {
+		t.Errorf("the lag of a paused mirror is %d, want unknown", m.LagRecords)
+	}
+	local.change("old", private.MirrorResume)
+	local.awaitFirst("t", "2 missed records", func(p private.MirrorPartition) bool { return p.Missed == 2 })
+	local.wantRecords("t", 0, "0:a", "3:d")
+}
+
+func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, dir := startSite(t, 5, karsttest.OnDisk(t.TempDir())), t.TempDir()
+	local := startSite(t, 3, karsttest.OnDisk(dir))
+	source.place("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
+	source.produce("t", 0, "both")
+	startFifth := source.takeDown(5)
+	source.produce("t", 0, "doomed", "doomed")
+	local.create("old", source)
+	local.awaitEnd("old", "t", 0, 3)
+	source.takeDown(4)
+	source.produce("t", 1, "other") // a partition without a leader holds up no other
+	local.awaitEnd("old", "t", 1, 1)
+	startFifth()
+	source.produce("t", 0, "x", "y", "z")
+
+	leader := local.awaitFailure("t", "from offset 1 on").Leader
+	local.wantRecords("t", 0, "0:both", "1:doomed", "2:doomed")
+	holds := func(broker int32, has, lacks string) {
+		t.Helper()
+		local.eventually(func() error {
+			logs, _ := filepath.Glob(filepath.Join(dir, fmt.Sprint(broker), "*", "t-0", "*0.log")) // a valid pattern
+			if len(logs) != 1 {
+				return fmt.Errorf("broker %d has the segments %v", broker, logs)
+			}
+			log, err := os.ReadFile(logs[0])
+			if err != nil || !bytes.Contains(log, []byte(has)) || bytes.Contains(log, []byte(lacks)) {
+				return fmt.Errorf("broker %d has %q: %v", broker, bytes.TrimRight(log, "\x00"), err)
+			}
+			return nil
+		})
+	}
+	follower := int32(2) // not broker 1, which the others join
+	if leader == 2 {
+		follower = 3
+	}
+	holds(follower, "doomed", "after")
+	startFollower := local.takeDown(follower)
+	if loss := local.recoverOne(); loss.From != 1 || loss.To != 3 || loss.Anew {
+		t.Errorf("%+v", loss)
+	}
+	source.produce("t", 0, "after")
+	local.awaitEnd("old", "t", 0, 5)
+	local.wantRecords("t", 0, "0:both", "1:x", "2:y", "3:z", "4:after")
+	startFollower()
+	for broker := range int32(3) {
+		holds(broker+1, "after", "doomed")
+	}
+}
+
+func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := startSite(t, 1, karsttest.Topic("deleted", 1), karsttest.Topic("replaced", 1))
+	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
+	local.create("old", source)
+	for _, topic := range []string{"deleted", "replaced"} {
+		source.produce(topic, 0, "a", "b")
+		local.awaitEnd("old", topic, 0, 2)
+	}
+	_, err := source.admin.DeleteTopic(source.ctx(), "replaced")
+	source.must(err)
+	source.awaitKnown("replaced", false)
+	source.place("replaced", [][]int32{{source.onlyBroker()}})
+	source.client = source.newClient()
+	source.produce("replaced", 0, "x", "y", "z")
+	local.awaitFailure("replaced", "deleted")
+	local.wantRecords("replaced", 0, "0:a", "1:b")
+	if loss := local.recoverOne(); !loss.Anew || loss.To != 2 {
+		t.Errorf("%+v", loss)
+	}
+	local.awaitEnd("old", "replaced", 0, 3)
+	local.wantRecords("replaced", 0, "0:x", "1:y", "2:z")
+
+	_, err = source.admin.DeleteTopic(source.ctx(), "deleted")
+	source.must(err)
+	local.awaitFailure("deleted", "was deleted at the source")
+	local.wantRecords("deleted", 0, "0:a", "1:b")
+}
+
+func (s *site) onlyBroker() int32 {
+	brokers, err := s.admin.ListBrokers(s.ctx())
+	s.must(err)
+	return brokers[0].NodeID
+}
+
+func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1)
+	const batches, rate = 24, "mirror.replication.throttled.rate"
+	for range batches { // more than one large fetch
+		r := &kgo.Record{Topic: "t", Value: make([]byte, 300<<10)}
+		_, _ = rand.Read(r.Value) // it never fails
+		source.must(source.client.ProduceSync(source.ctx(), r).FirstErr())
+	}
+	alter := func(c kadm.AlterConfig) {
+		altered, err := local.admin.AlterBrokerConfigs(local.ctx(), []kadm.AlterConfig{c})
+		local.must(err)
+		local.must(altered[0].Err)
+	}
+	alter(kadm.AlterConfig{Name: rate, Value: new("100")})
+	local.create("old", source)
+	local.awaitFirst("t", "one batch", func(p private.MirrorPartition) bool {
+		return p.HighWatermark == 1 && p.LagRecords == batches-1
+	})
+	local.awaitFirst("t", "time to pass without a second batch", func(p private.MirrorPartition) bool {
+		return p.HighWatermark == 1 && p.BytesPerSecond < 250<<10
+	})
+	alter(kadm.AlterConfig{Op: kadm.DeleteConfig, Name: rate})
+	local.awaitEnd("old", "t", 0, batches)
+}
+
+func TestLagIsUnknownUntilTheSourceAnswers(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := startSite(t, 1, karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir()))
+	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	source.produce("t", 0, "a")
+	local.create("old", source)
+	local.awaitEnd("old", "t", 0, 1)
+	startSource := source.takeDown(1)
+	local.brokers[0].Restart()
+	p := local.awaitFirst("t", "an error", func(p private.MirrorPartition) bool { return p.Error != "" })
+	if p.LagRecords != -1 || p.LagMs != -1 || p.State != private.Mirroring {
+		t.Errorf("%+v", p)
+	}
+	startSource()
+	source.produce("t", 0, "b")
+	local.awaitFirst("t", "the copy to go on", func(p private.MirrorPartition) bool {
+		return p.HighWatermark == 2 && p.LagRecords == 0 && p.Error == ""
+	})
+}
