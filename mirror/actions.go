@@ -18,6 +18,8 @@ type Target struct {
 	Mirror *metadata.Mirror
 	Topics []*metadata.MirrorTopic
 	Whole  bool // no topics were named
+
+	settings Settings // set by TargetOf
 }
 
 // Action is what a request changes, and what its user is told.
@@ -35,6 +37,7 @@ func TargetOf(im *metadata.Image, name string, patterns []string) (Target, error
 	}
 	all := slices.Collect(m.Topics())
 	t := Target{Image: im, Mirror: m, Topics: all, Whole: len(patterns) == 0}
+	t.settings, _ = ParseSettings(m.Settings) // they were checked before they were stored
 	for _, list := range patterns {
 		if len(SplitPatterns(list)) == 0 {
 			return Target{}, badRequest("the list of topics is empty")
@@ -121,11 +124,11 @@ func (t Target) Pause() (Action, error) {
 	return a, nil
 }
 
-// Resume goes on after Pause. It also copies a stopped topic again that was deleted here, as after a
-// rehearsal. It never touches a stopped topic that exists: that one is in use.
+// Resume goes on after Pause. It also copies a stopped topic again that was deleted here, as after
+// a rehearsal. It never touches a stopped topic that exists: that one is in use.
 func (t Target) Resume() (Action, error) {
 	a := t.enter(t.those(func(mt *metadata.MirrorTopic) bool {
-		return mt.State == metadata.MirrorPaused || mt.State.Ended() && t.deleted(mt)
+		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.deleted(mt)) && t.settings.Selects(mt.Name)
 	}), metadata.MirrorMirroring)
 	open := t.those(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.deleted(mt) })
 	if len(open) == len(t.Topics) && (!t.Whole || t.Mirror.State.Ended()) {
@@ -140,8 +143,8 @@ func (t Target) Resume() (Action, error) {
 	return a, nil
 }
 
-// Alter stores new settings, whose secrets are sealed. A topic that they no longer select is paused,
-// and one that they select again goes on.
+// Alter stores new settings, whose secrets are sealed. A topic that they no longer select is
+// paused, and one that they select again goes on.
 func (t Target) Alter(values map[string]string) (Action, error) {
 	after, err := ParseSettings(values)
 	if err != nil {
@@ -150,9 +153,8 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	if err := t.refuseDuringCutover(); err != nil {
 		return Action{}, err
 	}
-	before, _ := ParseSettings(t.Mirror.Settings) // they were checked
 	changed := t.those(func(mt *metadata.MirrorTopic) bool {
-		return !mt.State.Ended() && before.Selects(mt.Name) != after.Selects(mt.Name)
+		return !mt.State.Ended() && t.settings.Selects(mt.Name) != after.Selects(mt.Name)
 	})
 	a := Action{Answer: private.MirrorChanged{Topics: Names(changed)}}
 	a.Change = Edit(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
@@ -172,7 +174,9 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.deleted(mt)
 	})
 	for _, mt := range topics {
-		if mt.State == metadata.MirrorPaused {
+		if mt.State == metadata.MirrorPaused && !t.settings.Selects(mt.Name) {
+			return Action{}, refused("topic %s is no longer selected; delete it here, or fail it over", mt.Name)
+		} else if mt.State == metadata.MirrorPaused {
 			return Action{}, refused("topic %s is paused; run `kctl mirror resume %s` first", mt.Name, t.Mirror.Name)
 		}
 		for _, p := range mt.Partitions {
@@ -208,7 +212,8 @@ func (t Target) Cancel() Action {
 	return a
 }
 
-// Failover ends the copy at once. Pending deletions are dropped: they may be why the user fails over.
+// Failover ends the copy at once. Pending deletions are dropped: they may be why the user fails
+// over.
 func (t Target) Failover(now time.Time) Action {
 	a := Action{Change: t.end(t.unended(), now, nil)}
 	a.Answer.Topics = Names(t.those(func(mt *metadata.MirrorTopic) bool { return mt.State <= metadata.MirrorStopped }))
@@ -275,8 +280,8 @@ func (t Target) Delete() (Action, error) {
 	return a, nil
 }
 
-// Recover gives up the records of failed partitions that the source does not have. It refuses unless
-// it can say what is lost, and the source has something to copy in their place.
+// Recover gives up the records of failed partitions that the source does not have. It refuses
+// unless it can say what is lost, and the source has something to copy in their place.
 func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, error) {
 	var a Action
 	var rewinds []metadata.CopyChange
@@ -318,7 +323,8 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 
 func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
 
-// lossOf says what a recovery removes from a partition. All partitions of a replaced topic begin anew.
+// lossOf says what a recovery removes from a partition. All partitions of a replaced topic begin
+// anew.
 func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, progress Progresses,
 ) (loss private.MirrorLoss, lost bool, err error) {
 	record := t.Partition(partition)

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// A cut-over loses nothing or refuses. It may end the copy only when the source stands still and the
-// copy has all of it. The request is in the image, and what the controller has seen is not: a new
-// controller watches the source afresh.
+// A cut-over loses nothing or refuses. It may end the copy only when the source stands still and
+// the copy has all of it. The request is in the image, and what the controller has seen is not: a
+// new controller watches the source afresh.
 
 const (
 	// StillFor is how long the source's ends must not move.
@@ -140,8 +140,8 @@ func because(p Progress) string {
 	return ": " + p.Problem
 }
 
-// Cutovers returns the cut-overs that wait. The topics of one request share their deadline, and stop
-// together or not at all. Whole says that the mirror stops with them.
+// Cutovers returns the cut-overs that wait. The topics of one request share their deadline, and
+// stop together or not at all. Whole says that the mirror stops with them.
 func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	byDeadline := map[int64][]*metadata.MirrorTopic{}
 	for t := range m.Topics() {
@@ -202,13 +202,20 @@ func ToThaw(m *metadata.Mirror) []*metadata.MirrorTopic {
 // Watched lists the topics whose source is still watched for late writes.
 func Watched(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
-		return t.State != metadata.MirrorStopped || t.Ends == nil || now.Sub(time.UnixMilli(t.EndedMillis)) > LateWatch
+		wentBack := len(t.Marks) > 0 // then the new records there are ours
+		return t.State != metadata.MirrorStopped || t.Ends == nil || wentBack ||
+			now.Sub(time.UnixMilli(t.EndedMillis)) > LateWatch
 	})
 }
 
-// LateRecords counts the offsets that the source has gained since the cut-over, in new partitions too.
-func LateRecords(t *metadata.MirrorTopic, ends []SourceEnd) (late int64) {
+// LateRecords counts the offsets that the source has gained since the cut-over, in new partitions
+// too. A source whose epochs have jumped like the local ones is now a copy of this cluster.
+func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64) {
+	local, exists := im.TopicByID(t.ID)
 	for i, end := range ends {
+		if exists && int32(local.Partitions[0].LeaderEpoch)-end.Epoch < endedEpochs {
+			return 0
+		}
 		var then int64
 		if i < len(t.Ends) {
 			then = t.Ends[i]

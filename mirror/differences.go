@@ -13,8 +13,8 @@ import (
 )
 
 // The controller polls the source and proposes only what differs: new topics, new partitions and
-// changed settings. It never removes anything. A topic that is gone at the source, or has another id
-// there, is left to its leaders, which mark it as failed.
+// changed settings. It never removes anything. A topic that is gone at the source, or has another
+// id there, is left to its leaders, which mark it as failed.
 
 // SourceTopic is a topic as the source describes it.
 type SourceTopic struct {

@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// A topic's settings are copied as they are in force, the defaults of the source's brokers included.
-// Otherwise this cluster's seven days would delete what the source keeps for ever. A value that would
-// delete more than the present one waits for the delay, so that one mistake at the source does not
-// empty the copy too.
+// A topic's settings are copied as they are in force, the defaults of the source's brokers
+// included. Otherwise this cluster's seven days would delete what the source keeps for ever. A
+// value that would delete more than the present one waits for the delay, so that one mistake at the
+// source does not empty the copy too.
 
 const (
 	// MaxMessageBytes set to FrozenBytes freezes a topic: only markers and tiny records fit. With a
@@ -34,8 +34,8 @@ const (
 	timestampBefore = "message.timestamp.before.max.ms"
 )
 
-// inForce are copied even if they come from the source's brokers. The others are copied if the topic
-// has a value of its own on either side.
+// inForce are copied even if they come from the source's brokers. The others are copied if the
+// topic has a value of its own on either side.
 var inForce = []string{
 	cleanupPolicy, retentionMs, retentionBytes, "delete.retention.ms", "min.compaction.lag.ms",
 	"max.compaction.lag.ms", "min.cleanable.dirty.ratio", "message.timestamp.type", timestampAfter,
@@ -89,8 +89,8 @@ func wantedSettings(source map[string]SourceSetting, names Filter, local config.
 	return want, append(skipped, dropConflicts(want, local)...)
 }
 
-// withTimestampLimits translates the old limit where the new ones are missing or unlimited, as Kafka
-// 3.6 to 3.9 do.
+// withTimestampLimits translates the old limit where the new ones are missing or unlimited, as
+// Kafka 3.6 to 3.9 do.
 func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetting {
 	old, ok := source[oldDifference]
 	if !ok {

@@ -96,8 +96,8 @@ type MirrorTopic struct {
 	Marks []BackMark
 }
 
-// BackMark is the batch that `kctl mirror back` has in flight for a partition: the local offsets from
-// From up to To go to the offset Source, with this producer id and sequence.
+// BackMark is the batch that `kctl mirror back` has in flight for a partition: the local offsets
+// from From up to To go to the offset Source, with this producer id and sequence.
 type BackMark struct {
 	Partition        int32
 	ProducerID       int64

@@ -80,14 +80,15 @@ func (h *Handlers) mirrorBack(ctx context.Context, q private.BackRequest) privat
 	return state
 }
 
-// hideMirror removes the names that the caller's ACLs hide. The entries and their states stay, as in
-// hideLogs.
+// hideMirror removes the names that the caller's ACLs hide. The entries and their states stay, as
+// in hideLogs.
 func hideMirror(m *private.Mirror, who caller) {
 	for i, t := range m.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
 			m.Topics[i] = private.MirrorTopic{
 				Name: private.Hidden, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
 			}
+			m.Settings[mirror.TopicsInclude] = private.Hidden // it may name the topic
 		}
 	}
 	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingRights} {

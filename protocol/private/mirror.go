@@ -207,7 +207,8 @@ type MirrorLoss struct {
 	// LagRecords is the last known lag at a failover; -1: unknown. Aborted are its open transactions.
 	LagRecords int64     `json:"lag_records"`
 	Aborted    []OpenTxn `json:"aborted,omitempty"`
-	// A recovery removes the local offsets from From up to To. With Anew it copies the partition again.
+	// A recovery removes the local offsets from From up to To. With Anew it copies the partition
+	// again.
 	From   int64  `json:"from"`
 	To     int64  `json:"to"`
 	Anew   bool   `json:"anew,omitempty"`

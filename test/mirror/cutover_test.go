@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -42,7 +41,8 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Topic("orders", 1, "max.message.bytes=5000"))
 	// No poll comes by itself, so the cut-over must find the new topics and partitions.
-	here := startSite(t, 3, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"))
+	here := startSite(t, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"),
+		karsttest.Setting("mirror.num.replica.fetchers", "2"))
 	old.produce("orders", 0, "a", "b")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
@@ -50,7 +50,7 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 		t.Fatalf("a write to the copy: %v", err)
 	}
 
-	holder := old.newClient(kgo.TransactionalID("holds the cut-over up"))
+	holder := old.newClient(kgo.TransactionalID("holds the cut-over up"), kgo.TransactionTimeout(10*time.Minute))
 	old.must(holder.BeginTransaction())
 	old.must(holder.ProduceSync(old.ctx(), &kgo.Record{Topic: "orders", Value: []byte("c")}).FirstErr())
 	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
@@ -132,6 +132,31 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	}
 }
 
+// The group's offset has too much metadata for this cluster. That stops the cut-over after its
+// freeze.
+func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("own", 1, "max.message.bytes=5000"), karsttest.Topic("plain", 1))
+	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
+	old.produce("own", 0, "a")
+	old.commitAt("wordy", "own", 1)
+	here.create("old", old)
+	q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}
+	here.must(here.try(q).Err())
+	old.awaitSetting("own", "max.message.bytes", "78")
+	old.awaitSetting("plain", "max.message.bytes", "78")
+	q.TimeoutMs = 1
+	here.must(here.try(q).Err())
+	here.await("old", "the thaw", func(m private.Mirror) bool {
+		return m.State == private.Mirroring && !topicOf(m, "own").Frozen && !topicOf(m, "plain").Frozen
+	})
+	for _, s := range []*site{old, here} {
+		s.awaitSetting("own", "max.message.bytes", "5000")
+		s.awaitSetting("plain", "max.message.bytes", "1048588")
+	}
+}
+
 // The group keeps its members until the test lets it go, so the first cut-over cannot end.
 func TestCutoverGoesOnUnderANewController(t *testing.T) {
 	testkit.Slow(t)
@@ -174,7 +199,7 @@ func TestCutoverOfAThousandPartitions(t *testing.T) {
 	for i := range 1000 {
 		topic := fmt.Sprint("t", i/20)
 		if i%20 == 0 {
-			_, err := kadm.NewClient(old.client).CreateTopic(old.ctx(), 20, 1, nil, topic)
+			_, err := old.admin.CreateTopic(old.ctx(), 20, 1, nil, topic)
 			old.must(err)
 		}
 		records = append(records, &kgo.Record{Topic: topic, Partition: int32(i % 20), Value: []byte("v")})

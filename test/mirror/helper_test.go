@@ -171,9 +171,9 @@ func (s *site) change(name string, action private.MirrorAction, topics ...string
 // await returns the first status of a mirror, with all partitions, for which ok holds.
 func (s *site) await(name, what string, ok func(private.Mirror) bool) (m private.Mirror) {
 	s.t.Helper()
-	ctx := s.ctx()
+	q := private.MirrorsRequest{Name: name, Partitions: true}
 	s.eventually(func() error {
-		a, err := private.DescribeMirrors.Call(ctx, s.client, private.MirrorsRequest{Name: name, Partitions: true})
+		a, err := private.DescribeMirrors.Call(s.ctx(), s.client, q)
 		if err != nil || a.Err() != nil {
 			return fmt.Errorf("status of %s: %v %s", name, err, a.Reason)
 		}

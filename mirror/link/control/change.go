@@ -132,8 +132,8 @@ func (s *Service) resume(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	return s.addTopics(ctx, q.Name, found, answer)
 }
 
-// cutover refuses at once what waiting cannot mend. It looks at the source first, so that it knows the
-// topics that were created there a moment ago.
+// cutover refuses at once what waiting cannot mend. It looks at the source first, so that it knows
+// the topics that were created there a moment ago.
 func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (private.MirrorChanged, error) {
 	if q.TimeoutMs < 0 || q.TimeoutMs > maxCutoverTimeout.Milliseconds() {
@@ -228,5 +228,7 @@ func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorReque
 	}
 	source.client.Close()
 	gathered, _ := s.gather(ctx, whole.Image, whole.Mirror, false)
-	return s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.Recover(found.topics, gathered.Progress) })
+	return s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+		return t.Recover(found.topics, gathered.Progress)
+	})
 }

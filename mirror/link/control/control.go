@@ -1,6 +1,6 @@
 // Package control runs mirrors apart from their records. On the controller it polls each source and
-// carries out cut-overs. On every broker it serves the requests of users, and gathers the status from
-// the leaders. Package mirror makes the decisions.
+// carries out cut-overs. On every broker it serves the requests of users, and gathers the status
+// from the leaders. Package mirror makes the decisions.
 package control
 
 import (

@@ -156,7 +156,8 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 	}
 	extras, err := s.o.Extras.Survey(ctx, source.client, m.Settings, names)
 	if plan.MirrorExtras = extras; err != nil {
-		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: "groups, ACLs and quotas were not counted: " + err.Error()})
+		text := "groups, ACLs and quotas were not counted: " + err.Error()
+		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: text})
 	}
 	plan.MissingRights = append(rights, plan.MissingRights...)
 	plan.Skipped = append(plan.Skipped, unmatched(m.Settings[mirror.TopicsInclude], names)...)

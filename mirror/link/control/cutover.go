@@ -144,7 +144,8 @@ func (s *Service) look(ctx context.Context, source *source, t mirror.Target) (lo
 	return look, l, nil
 }
 
-// lacks reports whether the source has topics or partitions that belong to a cut-over and are not here.
+// lacks reports whether the source has topics or partitions that belong to a cut-over and are not
+// here.
 func lacks(t mirror.Target, source listing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
@@ -166,7 +167,8 @@ func (c *cutovers) refusedOf(t mirror.Target) []private.MirrorNote {
 	})
 }
 
-// changeCutover decides about a cut-over on the current image, unless it has been replaced or cancelled.
+// changeCutover decides about a cut-over on the current image, unless it has been replaced or
+// cancelled.
 func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func(mirror.Target) metadata.AlterMirror,
 ) error {
 	return p.s.change(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {

@@ -21,9 +21,9 @@ import (
 // pollTimeout bounds one round of requests to a source.
 const pollTimeout = 30 * time.Second
 
-// poller is the controller's work for one mirror with one set of settings. One goroutine follows the
-// topics and carries out cut-overs, so that a freeze and its thaw cannot cross. Another copies group
-// offsets, ACLs and quotas, which can take long at a large source.
+// poller is the controller's work for one mirror with one set of settings. One goroutine follows
+// the topics and carries out cut-overs, so that a freeze and its thaw cannot cross. Another copies
+// group offsets, ACLs and quotas, which can take long at a large source.
 type poller struct {
 	s      *Service
 	name   string
@@ -207,7 +207,7 @@ func (p *poller) watch(ctx context.Context, m *metadata.Mirror, topics []*metada
 		return
 	}
 	for _, t := range topics {
-		late := mirror.LateRecords(t, ends[t.Name])
+		late := mirror.LateRecords(p.s.o.Quorum.Image(), t, ends[t.Name])
 		p.mu.Lock()
 		before := p.mu.late[t.Name]
 		p.mu.late[t.Name] = max(before, late)

@@ -56,8 +56,8 @@ func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, times
 	return found
 }
 
-// logEnds asks where the present leader epochs end. That is the only way for a consumer to see records
-// above the high watermark, which producers with acks=1 have been told are written.
+// logEnds asks where the present leader epochs end. That is the only way for a consumer to see
+// records above the high watermark, which producers with acks=1 have been told are written.
 func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[mirror.PartitionName]int64 {
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
@@ -107,8 +107,8 @@ func (s *source) ends(ctx context.Context, topics []mirror.SourceTopic) map[stri
 	return ends
 }
 
-// sizes returns the bytes of each partition's largest replica. It needs Describe on the cluster, and
-// does not count tiered records.
+// sizes returns the bytes of each partition's largest replica. It needs Describe on the cluster,
+// and does not count tiered records.
 func (s *source) sizes(ctx context.Context) map[mirror.PartitionName]int64 {
 	found := map[mirror.PartitionName]int64{}
 	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {

@@ -18,17 +18,18 @@ import (
 // reportTimeout bounds the wait for one broker's report.
 const reportTimeout = 3 * time.Second
 
-// Status returns the status of mirrors, without their Address. It works without a controller. A name
-// that no mirror has gives an empty list.
+// Status returns the status of mirrors, without their Address. It works without a controller. A
+// name that no mirror has gives an empty list.
 func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.Mirrors {
 	im := s.o.Quorum.Image()
+	options := mirror.StatusOptions{Delay: s.o.Config.DeleteDelay, Partitions: q.Partitions}
 	answer := private.Mirrors{Mirrors: []private.Mirror{}}
 	for m := range metadata.MirrorsOf(im).All() {
 		if q.Name != "" && q.Name != m.Name {
 			continue
 		}
 		gathered, unreached := s.gather(ctx, im, m, q.Partitions)
-		status := mirror.Status(im, m, gathered, mirror.StatusOptions{Delay: s.o.Config.DeleteDelay, Partitions: q.Partitions})
+		status := mirror.Status(im, m, gathered, options)
 		status.Settings = dial.Settings(m.Settings).Redacted()
 		answer.Mirrors, answer.Unreached = append(answer.Mirrors, status), append(answer.Unreached, unreached...)
 	}

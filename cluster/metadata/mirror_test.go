@@ -1,0 +1,113 @@
+package metadata
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+var mirroredID = uuid.UUID{7}
+
+// mirrorCommands create a mirror with a topic at index 1, and use every field.
+func mirrorCommands() []Command {
+	record := MirrorPartition{
+		Partition: 1, Cause: MirrorDiverged, At: 5, Anew: true, Reason: "lost",
+		PendingStart: 3, PendingSinceMillis: 4, Missed: 2,
+	}
+	topic := MirrorTopic{
+		Name: "a", ID: mirroredID, SourceID: uuid.UUID{8}, State: MirrorStopping,
+		Partitions: []MirrorPartition{{Partition: 0, Missed: 1}}, Pending: []PendingSetting{{"retention.ms", "1", 9}},
+		DeadlineMillis: 10, Freeze: true, ApplyDeletions: true, Frozen: true, ThawTo: "500", EndedMillis: 11,
+		Ends:  []int64{0, 12},
+		Marks: []BackMark{{Partition: 1, ProducerID: 2, ProducerEpoch: 7, Sequence: 3, Source: 4, From: 5, To: 6}},
+	}
+	head := &MirrorHead{
+		SourceID: "there", Settings: map[string]string{"b": "\xff", "a": "1"}, State: MirrorPaused,
+		Made: []Record{Quota{Entity: QuotaEntity{User: QuotaName{Scope: QuotaDefault}}, Key: "k", Value: 1}},
+	}
+	return []Command{
+		AlterMirror{
+			Name: "old", Head: head, Put: []MirrorTopic{topic}, Drop: []string{"gone"},
+			With: []Command{CreateTopic{ID: mirroredID, Name: "a", Partitions: [][]BrokerID{{1}, {1}}}},
+		},
+		ReportMirror{Name: "old", Reports: []MirrorReport{{TopicID: mirroredID, MirrorPartition: record}}},
+	}
+}
+
+func withMirror(t *testing.T) (*Image, *Mirror) {
+	t.Helper()
+	im := Empty()
+	for i, c := range mirrorCommands() {
+		next, d, err := im.Apply(uint64(i+1), c)
+		if err != nil || !d.Mirrors || !Diff(im, next).Mirrors || next.Checksum() == im.Checksum() {
+			t.Fatalf("%T: %v, %+v", c, err, d)
+		}
+		im = next
+	}
+	m, _ := MirrorsOf(im).Get("old")
+	return im, m
+}
+
+func TestMirrorsSurviveTheLogAndASnapshot(t *testing.T) {
+	got, err := Decode(Encode(mirrorCommands()))
+	if d := cmp.Diff(mirrorCommands(), got); d != "" || err != nil {
+		t.Error(d, err)
+	}
+	im, m := withMirror(t)
+	reread := func(im *Image) *Image {
+		var b bytes.Buffer
+		if err := im.WriteSnapshot(&b); err != nil {
+			t.Fatal(err)
+		}
+		again, err := ReadSnapshot(&b) // it verifies the checksum
+		if err != nil {
+			t.Fatal(err)
+		}
+		return again
+	}
+	read, _ := MirrorsOf(reread(im)).Get("old")
+	if d := cmp.Diff(slices.Collect(m.Topics()), slices.Collect(read.Topics())) +
+		cmp.Diff(m.MirrorHead, read.MirrorHead); d != "" || read.Version != m.Version {
+		t.Error(d, read.Version)
+	}
+	im, _, err = im.Apply(3, AlterMirror{Name: "old", Version: m.Version, Delete: true})
+	if im = reread(im); err != nil || MirrorsOf(im).Len() != 0 || !slices.Contains(im.FeaturesAbove(2), "a mirror") {
+		t.Errorf("after the deletion: %v, features %v", err, im.FeaturesAbove(2))
+	}
+}
+
+func TestMirrorsNeedLevelThree(t *testing.T) {
+	im, _, _ := Empty().Apply(1, SetLevel(2))
+	for _, c := range mirrorCommands() {
+		if err := im.CheckLevel(c, func() Support { return Support{1: 3, 2: 2} }); !errors.As(err, new(*LevelError)) {
+			t.Errorf("%T at level 2: %v", c, err)
+		}
+	}
+}
+
+func TestChangeOfAMirrorIsAllOrNothing(t *testing.T) {
+	im, m := withMirror(t)
+	create := CreateTopic{ID: uuid.UUID{9}, Name: "b", Partitions: [][]BrokerID{{1}}}
+	report := func(epoch LeaderEpoch, p MirrorPartition) Command {
+		return ReportMirror{Name: "old", Reports: []MirrorReport{{mirroredID, epoch, p}}}
+	}
+	for name, c := range map[string]Command{
+		"older version":        AlterMirror{Name: "old", Version: m.Version - 1, With: []Command{create}},
+		"created twice":        AlterMirror{Name: "old", Head: &MirrorHead{}},
+		"unknown mirror":       AlterMirror{Name: "other", With: []Command{create}},
+		"second part refused":  AlterMirror{Name: "old", Version: m.Version, With: []Command{create, create}},
+		"deletion as a part":   AlterMirror{Name: "old", Version: m.Version, With: []Command{DeleteTopic{mirroredID}}},
+		"another leader epoch": report(1, MirrorPartition{Missed: 5}),
+		"failure taken back":   report(0, MirrorPartition{Partition: 1}),
+		"unknown partition":    report(0, MirrorPartition{Partition: 2, Missed: 1}),
+	} {
+		if next, _, err := im.Apply(3, c); err == nil || next.Checksum() != im.Checksum() || next.TopicCount() != 1 {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,217 @@
+package mirror
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var a0 = PartitionName{"a", 0}
+
+// quietLook shows a source that ends at 10 and a complete copy.
+func quietLook(at time.Time) Look {
+	return Look{
+		Asked: at, Answered: at,
+		Ends: map[string][]SourceEnd{"a": {{Known: true, Stable: 10, HighWatermark: 10, End: 10, Epoch: 700}}},
+		Gathered: Gathered{
+			Progress: Progresses{a0: {End: 10, HighWatermark: 10, Known: true, Verified: true, SourceEnd: 10}},
+			Synced:   map[PartitionName]int64{a0: 10},
+		},
+	}
+}
+
+func (c *controlled) cutover(freeze bool) Target {
+	c.t.Helper()
+	c.do(c.target().Cutover(c.now.Add(time.Minute), freeze))
+	return Cutovers(c.im, c.target().Mirror)[0]
+}
+
+func (c *controlled) fail(topic string, p metadata.MirrorPartition) {
+	c.t.Helper()
+	c.apply(metadata.ReportMirror{Name: "old", Reports: []metadata.MirrorReport{{
+		TopicID: c.record(topic).ID, LeaderEpoch: c.partitions(topic)[p.Partition].LeaderEpoch, MirrorPartition: p,
+	}}})
+}
+
+func wantRefusal(t *testing.T, text string) func(Action, error) {
+	return func(_ Action, err error) {
+		t.Helper()
+		if err == nil || !strings.Contains(err.Error(), text) {
+			t.Errorf("got %v, want %q", err, text)
+		}
+	}
+}
+
+func TestCutoverWaitsForEachCondition(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1))
+	c.poll()
+	target := c.cutover(false)
+	for want, spoil := range map[string]func(*Look, *SourceEnd, *Progress){
+		"":                      func(*Look, *SourceEnd, *Progress) {},
+		"has not stood still":   func(l *Look, _ *SourceEnd, _ *Progress) { l.Asked = l.Asked.Add(-time.Millisecond) },
+		"stop its producers":    func(_ *Look, e *SourceEnd, _ *Progress) { e.Stable, e.HighWatermark = 11, 11 },
+		"transaction is open":   func(_ *Look, e *SourceEnd, _ *Progress) { e.Stable = 9 },
+		"not replicated":        func(_ *Look, e *SourceEnd, _ *Progress) { e.End = 11 },
+		"does not tell":         func(_ *Look, e *SourceEnd, _ *Progress) { e.Known = false },
+		"does not show":         func(l *Look, _ *SourceEnd, _ *Progress) { l.Ends = nil },
+		"source's 2 partitions": func(l *Look, e *SourceEnd, _ *Progress) { l.Ends["a"] = []SourceEnd{*e, {}} },
+		"does not answer":       func(l *Look, _ *SourceEnd, _ *Progress) { l.Progress = Progresses{} },
+		"copy ends at 9":        func(_ *Look, _ *SourceEnd, p *Progress) { p.HighWatermark = 9 },
+		"copy ends at 10":       func(_ *Look, _ *SourceEnd, p *Progress) { p.End = 11 },
+		"not been checked":      func(_ *Look, _ *SourceEnd, p *Progress) { p.Verified = false },
+		"not on the disks":      func(l *Look, _ *SourceEnd, _ *Progress) { l.Synced[a0] = 9 },
+	} {
+		var still Stillness
+		wantNotes(t, still.Judge(target, quietLook(c.now)).Waiting, "has not stood still")
+		look := quietLook(c.now.Add(StillFor))
+		all, p := look.Progress, look.Progress[a0]
+		spoil(&look, &look.Ends["a"][0], &p)
+		all[a0] = p
+		wantNotes(t, still.Judge(target, look).Waiting, slices.DeleteFunc([]string{want}, func(s string) bool {
+			return s == ""
+		})...)
+	}
+	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, Reason: "it diverged"})
+	wantNotes(t, new(Stillness).Judge(Cutovers(c.im, c.target().Mirror)[0], quietLook(c.now)).Waiting, "it diverged")
+	wantRefusal(t, "a-0 has failed")(c.target().Cutover(c.now, false))
+}
+
+func TestCutoverAppliesPendingSettingsAndFailoverDoesNot(t *testing.T) {
+	for _, cutover := range []bool{true, false} {
+		c := newControlled(t, sourceTopic("a", 1, "retention.ms=1000"))
+		c.poll()
+		c.source[0] = sourceTopic("a", 1, "retention.ms=1")
+		c.poll()
+		if cutover {
+			c.apply(c.cutover(false).Stop(c.now, quietLook(c.now).Ends))
+			c.wantSettings("a", "retention.ms=1")
+		} else {
+			c.do(c.target().Failover(c.now), nil)
+			c.now = c.now.Add(2 * testDelay)
+			c.poll()
+			c.wantSettings("a", "retention.ms=1000")
+		}
+		p, m := c.partitions("a")[0], c.target().Mirror
+		if !p.Copying.Ending() || m.State != metadata.MirrorStopped || cutover && p.LeaderEpoch < 700+metadata.EpochGap {
+			t.Errorf("cut-over %v: %+v, %+v", cutover, p, m)
+		}
+		if state := Status(c.im, m, Gathered{}, StatusOptions{}).State; state != private.Stopping {
+			t.Errorf("%s before the partitions are open", state)
+		}
+	}
+}
+
+func TestNewTopicsAndPartitionsJoinACutover(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1))
+	c.poll()
+	c.cutover(true)
+	c.source = []SourceTopic{sourceTopic("a", 2), sourceTopic("b", 1)}
+	c.poll()
+	all := Cutovers(c.im, c.target().Mirror)
+	if len(all) != 1 || len(all[0].Topics) != 2 || !all[0].Whole || !c.record("b").Freeze {
+		t.Fatalf("%+v", all)
+	}
+	wantPhase := func(want metadata.CopyPhase) {
+		for _, p := range slices.Concat(c.partitions("a"), c.partitions("b")) {
+			if p.Copying.Phase != want {
+				t.Errorf("phase %d, want %d", p.Copying.Phase, want)
+			}
+		}
+	}
+	wantPhase(metadata.CopyDraining)
+	wantRefusal(t, "under way")(c.target().Pause())
+	c.do(all[0].Cancel(), nil)
+	wantPhase(metadata.CopyRunning)
+}
+
+func TestFreezeRemembersTheOldLimitUntilItIsLifted(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1, "max.message.bytes=500"), sourceTopic("b", 1, "*max.message.bytes=900"))
+	c.poll()
+	c.apply(c.cutover(true).RecordFreeze(c.source))
+	c.source = []SourceTopic{sourceTopic("a", 1, "max.message.bytes=78"), sourceTopic("b", 1, "max.message.bytes=78")}
+	c.poll()
+	c.apply(c.cutover(true).RecordFreeze(c.source)) // kctl was run again
+	c.wantSettings("a", "max.message.bytes=500")
+	if a, b := c.record("a"), c.record("b"); a.ThawTo != "500" || b.ThawTo != "" || len(ToThaw(c.target().Mirror)) > 0 {
+		t.Errorf("a: %+v, b: %+v", a, b)
+	}
+	c.do(c.target("a").Failover(c.now), nil)
+	c.do(c.target().Cancel(), nil)
+	if thaw := Names(ToThaw(c.target().Mirror)); !slices.Equal(thaw, []string{"b"}) {
+		t.Errorf("to thaw: %v", thaw)
+	}
+}
+
+func TestLateWritesAreWatchedForADay(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1))
+	c.poll()
+	c.apply(c.cutover(false).Stop(c.now, quietLook(c.now).Ends))
+	m := c.target().Mirror
+	if len(Watched(m, c.now.Add(LateWatch))) != 1 || len(Watched(m, c.now.Add(LateWatch+time.Second))) != 0 {
+		t.Error("not for a day")
+	}
+	if late := LateRecords(c.im, c.record("a"), []SourceEnd{{HighWatermark: 12}, {HighWatermark: 3}}); late != 5 {
+		t.Errorf("%d late records", late)
+	}
+	copyOfUs := SourceEnd{HighWatermark: 12, Epoch: int32(c.partitions("a")[0].LeaderEpoch + metadata.EpochLead)}
+	if late := LateRecords(c.im, c.record("a"), []SourceEnd{copyOfUs}); late != 0 {
+		t.Errorf("%d late records in a mirror of this cluster", late)
+	}
+}
+
+func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 2))
+	c.poll()
+	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7})
+	c.apply(Roles(c.im, c.target().Mirror))
+	if p := c.partitions("a"); !p[0].Copying.Hold || p[1].Copying.Hold {
+		t.Fatalf("retention must spare the failed partition: %+v", p)
+	}
+	progress := Progresses{a0: {Start: 2, End: 10}, {"a", 1}: {End: 4}}
+	wantRefusal(t, "the source has no topic a")(c.target().Recover(nil, progress))
+	wantRefusal(t, "the loss is unknown")(c.target().Recover(c.source, nil))
+	losses := c.do(c.target().Recover(c.source, progress)).Losses
+	if p := c.partitions("a")[0]; len(losses) != 1 || losses[0].From != 7 || losses[0].To != 10 || p.Rewind.To != 7 ||
+		p.Copying.Hold || len(c.record("a").Partitions) > 0 {
+		t.Errorf("%+v, %+v", losses, p)
+	}
+
+	c.source[0].ID = uuid.UUID{99}
+	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorTopicGone, Anew: true})
+	losses = c.do(c.target().Recover(c.source, progress)).Losses
+	if len(losses) != 2 || !losses[1].Anew || losses[0].From != 2 || c.record("a").SourceID != c.source[0].ID {
+		t.Errorf("a replaced topic: %+v", losses)
+	}
+}
+
+func TestUnselectedTopicStaysPaused(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1), sourceTopic("b", 1))
+	c.poll()
+	c.do(c.target().Alter(map[string]string{TopicsExclude: "b"}))
+	c.do(c.target().Pause())
+	wantRefusal(t, "is paused")(c.target("a").Cutover(c.now, false))
+	if resumed := c.do(c.target().Resume()).Topics; !slices.Equal(resumed, []string{"a"}) {
+		t.Errorf("resumed %v", resumed)
+	}
+	wantRefusal(t, "no longer selected")(c.target().Cutover(c.now, false))
+	wantRefusal(t, "still has the topic a")(c.target().Delete())
+}
+
+func TestLagOfAMirrorIsUnknownIfOnePartIs(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 2))
+	c.poll()
+	g := Gathered{Progress: Progresses{a0: {Known: true, HighWatermark: 4, LagRecords: 30, RecordsPerSecond: 10}}}
+	if s := Status(c.im, c.target().Mirror, g, StatusOptions{}); s.LagRecords != -1 || s.LagMs != -1 || s.LeftMs != -1 {
+		t.Errorf("%+v", s.MirrorLag)
+	}
+	g.Progress[PartitionName{"a", 1}] = Progress{Known: true, HighWatermark: 1, LagRecords: 10, Lag: time.Second}
+	want := private.MirrorLag{LagRecords: 40, LagMs: 1000, Records: 5, RecordsPerSecond: 10, LeftMs: 4000}
+	if s := Status(c.im, c.target().Mirror, g, StatusOptions{}); s.MirrorLag != want {
+		t.Errorf("%+v", s.MirrorLag)
+	}
+}

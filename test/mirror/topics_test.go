@@ -1,0 +1,208 @@
+package mirror_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func (s *site) setOnTopic(topic, name, value string) {
+	s.t.Helper()
+	answers, err := s.admin.AlterTopicConfigs(s.ctx(), []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+	s.must(err)
+	s.must(answers[0].Err)
+}
+
+func (s *site) awaitSetting(topic, name, want string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
+		for i := 0; err == nil && i < len(described[0].Configs); i++ {
+			if c := described[0].Configs[i]; c.Key == name && c.MaybeValue() == want {
+				return nil
+			}
+		}
+		return fmt.Errorf("%s does not have %s=%s: %w", topic, name, want, err)
+	})
+}
+
+// awaitRetention returns when retention has run on every log that exists now. It shows that by two
+// local topics, one after the other, whose old records go.
+func (s *site) awaitRetention() {
+	s.t.Helper()
+	for i := range 2 {
+		topic := fmt.Sprint("local-", time.Now().UnixNano(), "-", i)
+		_, err := s.admin.CreateTopic(s.ctx(), 1, 1, nil, topic)
+		s.must(err)
+		s.produceYearOld(topic)
+		s.eventually(func() error {
+			starts, err := s.admin.ListStartOffsets(s.ctx(), topic)
+			if o, _ := starts.Lookup(topic, 0); o.Offset != 1 {
+				return fmt.Errorf("the local retention keeps a year-old record: %w", err)
+			}
+			return nil
+		})
+	}
+}
+
+func (s *site) produceYearOld(topic string) {
+	s.t.Helper()
+	r := &kgo.Record{Topic: topic, Value: []byte("old"), Timestamp: time.Now().AddDate(-1, 0, 0)}
+	s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+}
+
+func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Setting("log.retention.hours", "-1"), karsttest.Topic("ledger", 1))
+	here := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "50"))
+	old.produceYearOld("ledger")
+	here.create("old", old)
+	here.awaitEnd("old", "ledger", 0, 1)
+	here.awaitSetting("ledger", "retention.ms", "-1")
+
+	old.setOnTopic("ledger", "retention.ms", "1000") // a mistake
+	old.setOnTopic("ledger", "segment.ms", "3600000")
+	here.awaitSetting("ledger", "segment.ms", "3600000")
+	here.await("old", "the pending retention", func(m private.Mirror) bool {
+		pending := topicOf(m, "ledger").Pending
+		return len(pending) > 0 && pending[0].Setting == "retention.ms" && pending[0].Value == "1000"
+	})
+	here.awaitRetention()
+	here.wantRecords("ledger", 0, "0:old")
+
+	here.change("old", private.MirrorFailover)
+	here.awaitState("old", private.Stopped)
+	here.awaitRetention()
+	here.wantRecords("ledger", 0, "0:old")
+}
+
+func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("orders", 2), karsttest.Topic("taken", 1))
+	here := startSite(t, 1, karsttest.Topic("taken", 1))
+	old.produce("orders", 1, "a", "b", "c")
+	here.create("empty", old, "topics.include=^$")
+
+	plan := here.tryCreate("old", old, true, "topics.include=orders,odrers")
+	if plan.Err() != nil || len(plan.Topics) != 1 || plan.Topics[0].Partitions != 2 || plan.Topics[0].Records != 3 ||
+		plan.Topics[0].Bytes <= 0 || !mentions(plan.Skipped, `"odrers" selects no topic`) {
+		t.Errorf("the dry run: %+v", plan)
+	}
+	notKafka, err := net.Listen("tcp", "127.0.0.1:0")
+	here.must(err)
+	hangsUp := make(chan struct{})
+	go func() {
+		defer close(hangsUp)
+		for c, err := notKafka.Accept(); err == nil; c, err = notKafka.Accept() {
+			_ = c.Close() // that is all it does
+		}
+	}()
+	defer func() { here.must(notKafka.Close()); <-hangsUp }()
+	elsewhere := "bootstrap.servers=" + notKafka.Addr().String()
+	for want, plan := range map[string]private.MirrorPlan{
+		"topic taken cannot be copied: another topic": here.tryCreate("old", old, false),
+		"is this cluster itself":                      here.tryCreate("old", here, false),
+		"cannot reach the source":                     here.tryCreate("old", old, false, elsewhere),
+		"did you mean topics.include":                 here.tryCreate("old", old, false, "topic.include=a"),
+		"the name of a mirror":                        here.tryCreate("a/b", old, false),
+		"exists already":                              here.tryCreate("empty", old, false),
+	} {
+		if !strings.Contains(plan.Reason, want) {
+			t.Errorf("got %q, want %q", plan.Reason, want)
+		}
+	}
+	all, err := private.DescribeMirrors.Call(here.ctx(), here.client, private.MirrorsRequest{})
+	if err != nil || len(all.Mirrors) != 1 || len(all.Mirrors[0].Topics) != 0 || all.Mirrors[0].Address != here.address() {
+		t.Fatalf("after dry runs and refusals: %+v, %v", all, err)
+	}
+
+	alter := private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorAlter}
+	alter.Settings = settings("bootstrap.servers=" + here.address())
+	if refusal := here.try(alter); !strings.Contains(refusal.Reason, "and the mirror's source is") {
+		t.Errorf("the address of another cluster: %+v", refusal)
+	}
+	alter.Settings = settings("topics.include=.*")
+	if answer := here.try(alter); answer.Err() != nil || !mentions(answer.Notes, "topic taken cannot be copied") {
+		t.Errorf("more topics: %+v", answer)
+	}
+	here.awaitEnd("empty", "orders", 1, 3)
+	refusal := here.try(private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorCutover})
+	if !strings.Contains(refusal.Reason, "topic taken cannot be copied") {
+		t.Errorf("a cut-over that would leave a topic behind: %+v", refusal)
+	}
+}
+
+func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	old.produce("orders", 0, "a")
+	here.create("old", old)
+	here.awaitEnd("old", "orders", 0, 1)
+	_, err := here.admin.DeleteTopic(here.ctx(), "orders")
+	here.must(err)
+	_, err = old.admin.CreateTopic(old.ctx(), 2, 1, nil, "new")
+	old.must(err)
+	old.produce("new", 1, "x")
+	old.produce("orders", 0, "b")
+	here.awaitEnd("old", "new", 1, 1)
+	m := here.awaitEnd("old", "orders", 0, 2)
+	here.wantRecords("orders", 0, "0:a", "1:b")
+	if orders := topicOf(m, "orders"); orders.ID != orders.SourceID {
+		t.Errorf("the ids differ: %+v", orders)
+	}
+}
+
+func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	first, second := startSite(t, 1, karsttest.Topic("equal", 1), karsttest.Topic("ahead", 1)), startSite(t, 1)
+	first.client = first.newClient(kgo.DisableIdempotentWrite()) // so no marker forgets producer ids
+	first.produce("equal", 0, "a")
+	first.produce("ahead", 0, "a")
+	second.create("there", first)
+	second.awaitEnd("there", "equal", 0, 1)
+	second.awaitEnd("there", "ahead", 0, 1)
+	second.change("there", private.MirrorFailover)
+	second.awaitState("there", private.Stopped)
+	first.produce("ahead", 0, "only at the first site")
+	first.setOnTopic("equal", "max.message.bytes", "78") // as a freeze leaves it
+	second.produce("equal", 0, "b")
+	second.produce("ahead", 0, "b")
+
+	if plan := first.create("back", second); len(plan.Topics) != 2 || !plan.Topics[0].Adopted || !plan.Topics[1].Adopted {
+		t.Fatalf("the plan: %+v", plan)
+	}
+	first.await("back", "the divergence", func(m private.Mirror) bool {
+		ahead := topicOf(m, "ahead")
+		return ahead.State == private.Failed && ahead.Partitions[0].HighWatermark == 2
+	})
+	first.wantRecords("ahead", 0, "0:a", "1:only at the first site")
+	if err := first.refusalOf("ahead"); !errors.Is(err, kerr.PolicyViolation) {
+		t.Errorf("a write to the adopted topic: %v", err)
+	}
+	if lost := first.change("back", private.MirrorRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
+		t.Errorf("recover: %+v", lost)
+	}
+	second.produce("ahead", 0, "c")
+	first.awaitEnd("back", "ahead", 0, 3)
+	first.awaitEnd("back", "equal", 0, 2)
+	first.change("back", private.MirrorFailover)
+	first.awaitState("back", private.Stopped)
+	first.must(first.refusalOf("equal"))
+	first.wantRecords("ahead", 0, "0:a", "1:b", "2:c")
+	first.wantRecords("equal", 0, "0:a", "1:b")
+}
