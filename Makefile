@@ -19,7 +19,7 @@ export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist test test-all test-slow test-brokers check lint race fuzz
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
-.PHONY: consoleload ostest bench interop packagingtest generate clean
+.PHONY: compare consoleload ostest bench interop packagingtest generate clean
 
 all: build
 
@@ -74,7 +74,7 @@ check: lint test ## what a commit should pass
 
 lint: ## vet, staticcheck, errcheck, formatting, dead code
 	go vet ./...
-	go vet -tags ostest,consoleload ./test/process ./test/chaos
+	go vet -tags ostest,consoleload,compare ./test/process ./test/chaos ./test/compare
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 	$(TOOL) staticcheck ./...
 	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload ./...
@@ -133,6 +133,9 @@ memoryload: build ## 1,000 slow and greedy clients, mixed and kind by kind, with
 
 consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
 	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
+
+compare: build ## the mirror beside MirrorMaker 2, from one Kafka; needs a quiet machine and 8 GiB of disk
+	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh
 
 ostest: ## full disks, failing syncs, few descriptors, system calls; as root, with strace
 	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/process

@@ -227,6 +227,7 @@ var changedBy = map[string]string{
 	"karst.metadata.stall.ms":                        "TestStallLimitEndsTheNode",
 	"karst.flush.interval.ms":                        "TestFlushIntervalIsChangedAtRunTime",
 	"leader.replication.throttled.rate":              "TestThrottledReplicaWaitsAndTheOthersDoNot",
+	"mirror.replication.throttled.rate":              "TestThrottleHoldsTheCopyBackUntilItIsLifted",
 	"log.cleaner.backoff.ms":                         "TestCleanerIsSetAtRunTime",
 	"log.cleaner.dedupe.buffer.size":                 "TestCleanerHasRoomForSoManyKeys",
 	"log.cleaner.io.buffer.load.factor":              "TestCleanerHasRoomForSoManyKeys",

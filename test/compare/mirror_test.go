@@ -1,0 +1,163 @@
+//go:build compare && linux
+
+package compare
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+var (
+	backlogMiB = flag.Int64("backlog", 2048, "MiB of lz4 to catch up with")
+	lagFor     = flag.Duration("lag", 8*time.Second, "how long the lag is measured")
+	cutOver    = flag.Int("cutover", 1000, "partitions in the cut-over")
+	idle       = flag.Int("idle", 10_000, "idle partitions")
+	idleFor    = flag.Duration("idle-for", 20*time.Second, "how long their cost is measured")
+)
+
+const bulkPartitions, livePartitions = 12, 6
+
+// cost is what one copy of the backlog took, and the lag afterwards.
+type cost struct {
+	seconds, cpuSeconds, peakMiB float64
+	p50, p99                     time.Duration
+}
+
+func (c cost) String() string {
+	return fmt.Sprintf("%.1f s, %.1f s of CPU, %.0f MiB; lag p50 %v, p99 %v", c.seconds, c.cpuSeconds, c.peakMiB,
+		c.p50.Round(100*time.Microsecond), c.p99.Round(100*time.Microsecond))
+}
+
+// Both copy from the same Kafka into a new Karst broker. The figures favour MirrorMaker 2: its time
+// and CPU count from the first copied record, without its start, and without the broker that it
+// writes to. Karst's count from the command on, and are those of the whole broker.
+func TestMirrorBesideMirrorMaker(t *testing.T) {
+	kafka := startKafka(t)
+	source := connect(t, kafka)
+	createTopics(t, source, bulkPartitions, "bulk")
+	createTopics(t, source, livePartitions, "live-karst", "live-mm2")
+	records := fill(t, source, "bulk", bulkPartitions, *backlogMiB<<20)
+
+	var ours, theirs cost
+	t.Run("karst", func(t *testing.T) {
+		k := startKarst(t)
+		ours = catchUp(t, k.addr, k.process, records, func() {
+			k.MustKctl("mirror", "create", "old", "--from", kafka, "--topics", "bulk,live-karst")
+		})
+		ours.p50, ours.p99 = lag(t, kafka, k.addr, "live-karst", *lagFor)
+		t.Logf("%v", ours)
+	})
+	t.Run("mirrormaker", func(t *testing.T) {
+		k := startKarst(t)
+		maker, target := startMirrorMaker(t, kafka, k.addr, "bulk,live-mm2"), connect(t, k.addr)
+		await(t, "the first record", func() bool {
+			copied, _ := ends(t, target, "bulk")
+			return copied > 0
+		})
+		theirs = catchUp(t, k.addr, maker, records, func() {})
+		t.Logf("its target took %.1f s of CPU and %.0f MiB more", k.cpu(t).Seconds(), k.peakMiB(t))
+		theirs.p50, theirs.p99 = lag(t, kafka, k.addr, "live-mm2", *lagFor)
+		t.Logf("%v", theirs)
+	})
+	t.Run("cutover", func(t *testing.T) { timeCutOver(t, kafka, source) })
+	if ours.seconds == 0 || theirs.seconds == 0 {
+		return
+	}
+	t.Logf("%d MiB, %d records      Karst  MirrorMaker 2  ratio", *backlogMiB, records)
+	compare(t, "catching up, s", ours.seconds, theirs.seconds, 3)
+	compare(t, "CPU, s", ours.cpuSeconds, theirs.cpuSeconds, 5)
+	compare(t, "peak memory, MiB", ours.peakMiB, theirs.peakMiB, 10)
+	compare(t, "lag p50, ms", ours.p50.Seconds()*1000, theirs.p50.Seconds()*1000, 0)
+	compare(t, "lag p99, ms", ours.p99.Seconds()*1000, theirs.p99.Seconds()*1000, 0)
+	if ours.p99 >= 50*time.Millisecond {
+		t.Errorf("lag p99 is %v, want under 50 ms", ours.p99)
+	}
+}
+
+func compare(t *testing.T, what string, ours, theirs, wantRatio float64) {
+	t.Logf("%-24s %10.1f %14.1f %6.1f", what, ours, theirs, theirs/ours)
+	if theirs/ours < wantRatio {
+		t.Errorf("%s: the ratio is %.1f, want %.0f", what, theirs/ours, wantRatio)
+	}
+}
+
+func catchUp(t *testing.T, addr string, copier process, records int64, begin func()) cost {
+	target := connect(t, addr)
+	began, cpu := time.Now(), copier.cpu(t)
+	begin()
+	await(t, "the backlog is copied", func() bool {
+		time.Sleep(time.Since(began) / 50) // asking costs CPU too
+		copied, _ := ends(t, target, "bulk")
+		return copied >= records
+	})
+	return cost{
+		seconds: time.Since(began).Seconds(), cpuSeconds: (copier.cpu(t) - cpu).Seconds(), peakMiB: copier.peakMiB(t),
+	}
+}
+
+// spread makes topics of 100 partitions, writes a record to each partition, and returns their names.
+func spread(t *testing.T, addr string, source *kgo.Client, partitions int) (topics []string) {
+	var records []*kgo.Record
+	for i := range partitions / 100 {
+		topics = append(topics, fmt.Sprint("many-", i))
+		for p := range int32(100) {
+			records = append(records, &kgo.Record{Topic: topics[i], Partition: p, Value: []byte("v")})
+		}
+	}
+	createTopics(t, source, 100, topics...)
+	producer := connect(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	must(t, producer.ProduceSync(t.Context(), records...).FirstErr())
+	producer.Close()
+	return topics
+}
+
+// mirrorAll returns a new broker that has copied the one record of each partition.
+func mirrorAll(t *testing.T, from string, topics []string) karst {
+	k := startKarst(t)
+	k.MustKctl("mirror", "create", "old", "--from", from, "--topics", "many-.*")
+	k.MustKctl("mirror", "status", "old", "--wait", "--timeout", "5m")
+	if copied, _ := ends(t, connect(t, k.addr), topics...); copied != int64(100*len(topics)) {
+		t.Fatalf("%d records are copied", copied)
+	}
+	return k
+}
+
+func timeCutOver(t *testing.T, kafka string, source *kgo.Client) {
+	topics := spread(t, kafka, source, *cutOver)
+	k := mirrorAll(t, kafka, topics)
+	began := time.Now()
+	k.MustKctl("mirror", "cutover", "old", "--freeze")
+	took := time.Since(began)
+	t.Logf("the cut-over of %d partitions took %.1f s", *cutOver, took.Seconds())
+	record := &kgo.Record{Topic: topics[len(topics)-1], Value: []byte("new")}
+	must(t, connect(t, k.addr).ProduceSync(t.Context(), record).FirstErr())
+	if took >= 5*time.Second || record.Offset < 1 {
+		t.Errorf("want under 5 s, and the next record after the copied one, not at %d", record.Offset)
+	}
+}
+
+// The source is Karst, because Kafka takes minutes to create as many partitions. The figure is that
+// of the whole copying broker, which is also the controller that polls the source.
+func TestIdleMirror(t *testing.T) {
+	from := startKarst(t)
+	k := mirrorAll(t, from.addr, spread(t, from.addr, connect(t, from.addr), *idle))
+	share := func(span time.Duration) float64 {
+		before := k.cpu(t)
+		time.Sleep(span)
+		return 100 * (k.cpu(t) - before).Seconds() / span.Seconds()
+	}
+	for range 30 { // until the new logs are synced
+		if share(2*time.Second) < 5 {
+			break
+		}
+	}
+	percent := share(*idleFor)
+	t.Logf("%d idle partitions take %.2f %% of a core", *idle, percent)
+	if percent >= 2 {
+		t.Error("want under 2 %")
+	}
+}
