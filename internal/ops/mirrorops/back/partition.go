@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -285,7 +286,7 @@ func (p *Partition) Shift() int64 { return p.at.local - p.at.source }
 func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
 	to = map[int64]int64{}
 	var within []int64
-	for _, o := range offsets {
+	for _, o := range slices.Sorted(slices.Values(offsets)) {
 		switch {
 		case o >= p.at.local:
 			to[o] = p.at.source
@@ -293,22 +294,23 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 			to[o] = o
 		default:
 			within = append(within, o)
-			to[o] = p.Cut
 		}
 	}
 	if len(within) == 0 {
 		return to, true, nil
 	}
-	before := map[int64]int64{}
+	next, left := p.Cut, within
 	n, err := count(ctx, p.Local, p.Cut, p.at.local, func(offset int64) {
-		for _, o := range within {
-			if offset < o {
-				before[o]++
-			}
+		for ; len(left) > 0 && left[0] <= offset; left = left[1:] {
+			to[left[0]] = next
 		}
+		next++
 	})
-	for _, o := range within {
-		if to[o] += before[o]; n != p.Sent() {
+	for _, o := range left {
+		to[o] = next
+	}
+	if n != p.Sent() {
+		for _, o := range within {
 			to[o] = max(p.Cut, o-p.Shift())
 		}
 	}

@@ -235,7 +235,7 @@ func TestGroupOffsetsAreCounted(t *testing.T) {
 	wanted := map[int64]int64{1: 1, 2: 2, 3: 3, 5: 3, 6: 4, 7: 5, 8: 5, 9: 6, 12: 9, 13: 10, 99: 10}
 	var offsets []int64
 	for o := range wanted {
-		offsets = append(offsets, o)
+		offsets = append(offsets, o, o) // two groups at the same offset
 	}
 	to, exact, err := newWorld().mustRun(t, rawlogtest.New(local)).Translate(t.Context(), offsets)
 	if err != nil || !exact || !maps.Equal(to, wanted) {
