@@ -2,6 +2,7 @@ package mirrorcmd
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -30,7 +31,12 @@ func withCopy[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]T, error)
 			return nil, err
 		}
 		defer closeClient()
-		b := &bothSides{Sides: rawlog.Sides{Local: local.Client}}
+		b, tell := &bothSides{Sides: rawlog.Sides{Local: local.Client}}, every(s)
+		b.Progress = func(done, all int) {
+			if done < all {
+				tell(fmt.Sprintf("%d of %d partitions are done", done, all))
+			}
+		}
 		ctx, cancel := context.WithTimeout(c.Context, local.Timeout)
 		defer cancel()
 		if b.status, err = local.Follow(ctx, name, func(private.Mirror) (bool, error) { return true, nil }); err != nil {

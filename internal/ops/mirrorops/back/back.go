@@ -195,7 +195,11 @@ func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error 
 	if err := j.thaw(ctx, topics); err != nil {
 		return err
 	}
-	if err := each(rows, func(i int) error { return rows[i].send(ctx, producerID) }); err != nil {
+	oneDone := j.Counter(len(rows))
+	if err := each(rows, func(i int) error {
+		defer oneDone()
+		return rows[i].send(ctx, producerID)
+	}); err != nil {
 		return err
 	}
 	failpoint.At("back-offsets", j.Mirror)

@@ -12,7 +12,23 @@ import (
 )
 
 // Sides are the two clusters of a mirror.
-type Sides struct{ Local, Source ops.Client }
+type Sides struct {
+	Local, Source ops.Client
+	// Progress is told how many partitions have been read, by one goroutine at a time.
+	Progress func(done, all int)
+}
+
+// Counter returns the function to call when one of n partitions is done.
+func (s Sides) Counter(n int) (oneDone func()) {
+	var mu sync.Mutex
+	done := 0
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		done++
+		s.Progress(done, n)
+	}
+}
 
 // Topic is a mirrored topic on both sides. They may have different numbers of partitions.
 type Topic struct {

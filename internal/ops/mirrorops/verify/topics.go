@@ -35,7 +35,9 @@ func Topics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopi
 	rows := slices.Concat(planned...)
 	patience, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+	oneDone := sides.Counter(len(rows))
 	rawlog.InParallel(workers, len(rows), func(i int) {
+		defer oneDone()
 		if r := &rows[i]; r.check != nil {
 			r.Result = r.check.Run(ctx, patience.Done())
 		}
