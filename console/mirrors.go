@@ -66,7 +66,7 @@ func mirrorsPage(v *visit) error {
 	for _, m := range mirrors {
 		rows = append(rows, slices.Concat(
 			[]any{mirrorLink(m.Name, m.Name), mirrorState(m.State), m.Settings["bootstrap.servers"], len(m.Topics)},
-			progressCells(m.MirrorLag)))
+			progressCells(m.MirrorLag, hasEnded(m))))
 	}
 	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns, rows)
 	showMirrorFindings(v, mirrors)
@@ -75,7 +75,13 @@ func mirrorsPage(v *visit) error {
 
 const progressColumns = "Copied, Lag, Time lag, Rate, Time left"
 
-func progressCells(l private.MirrorLag) []any {
+func hasEnded(m private.Mirror) bool { return !m.Copies() && m.State != private.Paused }
+
+// progressCells is empty for a copy that has ended: after a failover, "100%" would be untrue.
+func progressCells(l private.MirrorLag, ended bool) []any {
+	if ended {
+		return make([]any, 5)
+	}
 	copied := page.Percent(100)
 	if l.LagRecords < 0 {
 		copied = -1
@@ -108,7 +114,7 @@ func tableIfAny(v *visit, title, columns string, rows [][]any) {
 
 func showMirror(v *visit, m private.Mirror) {
 	v.Title, v.Command = m.Name, "kctl mirror status "+m.Name
-	progress := progressCells(m.MirrorLag)
+	progress := progressCells(m.MirrorLag, hasEnded(m))
 	v.Tile("State", mirrorState(m.State))
 	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
 		v.Tile(label, progress[i])
@@ -139,8 +145,11 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 			continue
 		}
 		topics = append(topics, slices.Concat(
-			[]any{topicLink(t.Name), mirrorState(t.State), t.PartitionCount}, progressCells(t.MirrorLag)))
+			[]any{topicLink(t.Name), mirrorState(t.State), t.PartitionCount}, progressCells(t.MirrorLag, t.Ended())))
 		for _, p := range t.Partitions {
+			if t.Ended() {
+				break
+			}
 			partitions = append(partitions, []any{
 				t.Name, page.ID(p.Partition), mirrorState(p.State), brokerLink(p.Leader), page.ID(p.HighWatermark),
 				page.ID(p.SourceEnd), p.LagRecords, page.Millis(p.LagMs), p.Error,
@@ -156,7 +165,7 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 		}
 	}
 	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
-	v.Table("Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
+	tableIfAny(v, "Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
 	tableIfAny(v, "Pending deletions", "Topic, Partition, Change, Value, Due", pending)
 }
 

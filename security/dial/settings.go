@@ -146,9 +146,6 @@ func (s Settings) checkNames() error {
 	return nil
 }
 
-// HasSecrets reports whether any setting is a secret.
-func (s Settings) HasSecrets() bool { return len(s.secrets()) > 0 }
-
 // Redacted returns a copy that may be shown.
 func (s Settings) Redacted() Settings {
 	shown := maps.Clone(s)

@@ -63,5 +63,7 @@ func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 		here.awaitPages(path, "mirror-failed", "kctl mirror recover old")
 	}
 	here.awaitPages("/mirrors?mirror=old&format=json&table=topics", `"lag":null`)
+	here.change("old", private.MirrorFailover)
+	here.awaitPages("/mirrors?format=json", `"findings":[]`, `"state":"STOPPED"`, `"copied":null`)
 	here.awaitPages("/mirrors?mirror=other", "There is no mirror")
 }

@@ -225,7 +225,7 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 	}
 	if n := len(m.UsersToCreate); n > 0 {
 		out = append(out, Finding{
-			Severity: Info, Evidence: fmt.Sprintf("%d users of the source have no password here", n),
+			Severity: Info, Evidence: fmt.Sprintf("users of the source without a password here: %d", n),
 			Fix: "`kctl mirror status " + m.Name + "` lists them; create them before their clients move",
 		})
 	}

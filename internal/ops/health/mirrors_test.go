@@ -68,7 +68,7 @@ var mirrorFaults = []example{
 		func(m *private.Mirror, _ *private.MirrorTopic) {
 			m.Skipped = []private.MirrorNote{{Topic: "t", Text: "Skipped."}}
 		})},
-	{"mirror-incomplete", "2 users", false, mirrored(
+	{"mirror-incomplete", "without a password here: 2", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) { m.UsersToCreate = []string{"a", "b"} })},
 }
 
