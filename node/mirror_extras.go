@@ -13,7 +13,7 @@ import (
 func newMirrorExtras(n *Node) *extras.Service {
 	c := n.o.Config
 	o := extras.Options{
-		ID: n.id, Image: n.quorum.Image, Wall: n.o.Wall,
+		ID: n.id, Image: n.quorum.Image, Replicas: n.set, Wall: n.o.Wall,
 		Propose: func(ctx context.Context, cmd metadata.Command) error { return n.quorum.Propose(ctx, cmd) },
 		Groups:  n.groups, Share: n.share.Admin, Retention: c.Groups.Retention,
 		EnsureTopic: func() { broker.EnsureGroupTopic(n.cluster, c.Groups) },

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group/coordinator"
 	shareadmin "github.com/karstlog/karst/group/share/admin"
@@ -36,6 +37,7 @@ type Options struct {
 	Link    wire.Caller // nil: the broker is alone
 	Wall    func() time.Time
 
+	Replicas    *replica.Set
 	Groups      *coordinator.Coordinator
 	Share       *shareadmin.Admin
 	EnsureTopic func()        // starts creating __consumer_offsets

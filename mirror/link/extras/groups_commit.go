@@ -9,8 +9,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
@@ -23,8 +25,11 @@ import (
 // leaders for their high watermarks, and commits. It judges by its own image whether a topic is
 // still being copied, so a call that arrives after a cut-over writes nothing.
 
-// maxCommits is how many groups wait for their writes at a time.
-const maxCommits = 64
+const (
+	// maxCommits is how many groups wait for their writes at a time.
+	maxCommits  = 64
+	syncTimeout = 10 * time.Second
+)
 
 // API is the row for the cluster port.
 func (s *Service) API() protocol.API {
@@ -61,23 +66,61 @@ func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOff
 		copies[i] = s.compare(ctx, q.Mirror, g)
 	}
 	logs := s.measure(ctx, copies)
-	a := &wire.PbOffsetsCopied{Groups: make([]*wire.PbGroupCopied, len(copies))}
 	var writes sync.WaitGroup
 	slots := make(turn, maxCommits)
-	for i, g := range copies {
-		if g.err != nil || len(g.due) == 0 {
-			a.Groups[i] = g.result()
-			continue
+	for _, g := range copies {
+		if g.err == nil && len(g.due) > 0 {
+			slots <- struct{}{}
+			writes.Go(func() {
+				defer slots.release()
+				g.err = s.store(ctx, q.Mirror, g, logs)
+			})
 		}
-		slots <- struct{}{}
-		writes.Go(func() {
-			defer slots.release()
-			g.err = s.store(ctx, q.Mirror, g, logs)
-			a.Groups[i] = g.result()
-		})
 	}
 	writes.Wait()
+	s.awaitSynced(ctx, copies)
+	a := &wire.PbOffsetsCopied{}
+	for _, g := range copies {
+		a.Groups = append(a.Groups, g.result())
+	}
 	return a
+}
+
+// awaitSynced fails the groups whose offsets a power cut could still take. Once the copy has ended,
+// nothing would write them again. It covers groups with nothing due, whose last write may have
+// come from a call that failed here.
+func (s *Service) awaitSynced(ctx context.Context, copies []*groupCopy) {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	byPartition := map[int32][]*groupCopy{}
+	for _, g := range copies {
+		if g.err == nil {
+			p := group.PartitionFor(g.id, max(1, s.o.Groups.Partitions()))
+			byPartition[p] = append(byPartition[p], g)
+		}
+	}
+	var syncs sync.WaitGroup
+	for partition, groups := range byPartition {
+		syncs.Go(func() {
+			err := s.syncOffsets(ctx, partition)
+			for _, g := range groups {
+				g.err = err
+			}
+		})
+	}
+	syncs.Wait()
+}
+
+func (s *Service) syncOffsets(ctx context.Context, partition int32) error {
+	part, err := s.o.Replicas.Get(metadata.OffsetsTopic, partition)
+	if err != nil {
+		return err
+	}
+	ends, err := part.ConfirmedEnds(-1)
+	if err != nil {
+		return err
+	}
+	return replica.WaitDurable(ctx, part, ends.Epoch, ends.HighWatermark)
 }
 
 // target returns the local topic of an offset, or nil if the offset is not to be copied. A failed
