@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -48,18 +48,20 @@ func (c Client) Follow(ctx context.Context, name string, done func(private.Mirro
 	}
 }
 
+// passes reports whether an error may go away. Only a refusal by a broker does not.
 func passes(err error) bool {
 	f, ok := errors.AsType[*fault.Error](err)
 	if ok {
 		return f.Kind == fault.Timeout
 	}
-	return ops.LostBroker(err) || !fault.IsDenied(err) && !isAny(err, context.Canceled)
+	return !fault.IsDenied(err)
 }
 
 // Ended is the outcome of a cut-over or a failover.
 type Ended struct {
 	private.MirrorChanged
 	Mirror private.Mirror // the last status
+	Open   []string       // the topics of the request that take writes now
 }
 
 // End starts the cut-over or failover of q, and waits until its topics take writes. progress gets
@@ -70,14 +72,23 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	// partitions.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.TimeoutMs)*time.Millisecond+max(c.Timeout, 30*time.Second))
 	defer cancel()
+	watch := ending{}
+	if watch.named, err = mirror.NewFilter(q.Topics...); err != nil {
+		return e, fault.Invalidf("%s", err)
+	}
 	if e.MirrorChanged, err = c.Change(ctx, q); err != nil {
 		return e, err
 	}
-	watch := ending{topics: e.Topics}
+	watch.topics = e.Topics
 	e.Mirror, err = c.Follow(ctx, q.Name, func(m private.Mirror) (bool, error) {
 		progress(m)
 		return watch.look(m, c.Now())
 	})
+	if e.Open = watch.open; watch.failed && q.Action == private.MirrorCutover { // it would wait in vain
+		q.Action = private.MirrorCancel
+		_, cancelErr := c.Change(ctx, q)
+		return e, fault.All(err, cancelErr)
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = &fault.Error{
 			Kind: fault.Timeout, Text: "the topics are not open for writes yet" + listed(e.Mirror.Waiting),
@@ -90,41 +101,52 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 
 // ending decides from successive statuses whether the copy of some topics has ended.
 type ending struct {
-	topics  []string
+	topics []string // those that the request has changed
+	// named also covers the topics that an earlier, interrupted request has left STOPPING, and
+	// those that have joined a cut-over since.
+	named   mirror.Filter
 	resumed time.Time // since when some topic is being copied again; zero: none is
+	open    []string  // the named topics that take writes
+	failed  bool      // a topic has failed meanwhile
 }
 
 func (e *ending) look(m private.Mirror, now time.Time) (done bool, err error) {
-	var open, waiting, copied int
-	for _, t := range Named(m, e.topics) {
-		switch t.State {
-		case private.Stopped:
-			open++
-		case private.Stopping:
-			waiting++
-		default:
-			copied++
+	states, waiting := map[string]string{}, false
+	e.open = nil
+	for _, t := range m.Topics {
+		states[t.Name] = t.State
+		if e.named.Match(t.Name) && t.State == private.Stopped && !t.Deleted {
+			e.open = append(e.open, t.Name)
 		}
+		waiting = waiting || e.named.Match(t.Name) && t.State == private.Stopping
 	}
+	i := slices.IndexFunc(e.topics, func(t string) bool {
+		return states[t] != private.Stopped && states[t] != private.Stopping
+	})
 	switch {
-	case open == len(e.topics):
-		return true, nil
-	case copied == 0 && open+waiting == len(e.topics):
+	case i < 0:
 		e.resumed = time.Time{}
+		return !waiting, nil
 	case e.resumed.IsZero():
 		e.resumed = now
-	case now.Sub(e.resumed) >= staleFor:
-		text := "the cut-over did not happen, and the mirror goes on"
-		if open > 0 {
-			text = fmt.Sprintf("only %d of %d topics are open for writes, and the mirror goes on with the others",
-				open, len(e.topics))
-		}
-		return false, &fault.Error{
-			Kind: fault.Precondition, Text: text + listed(m.Waiting),
-			Advice: "stop these clients at the source or raise --timeout, then run the command again",
-		}
+		return false, nil
+	case now.Sub(e.resumed) < staleFor:
+		return false, nil
 	}
-	return false, nil
+	if e.failed = states[e.topics[i]] == private.Failed; e.failed {
+		return false, hasFailed(m.Name, e.topics[i])
+	}
+	return false, &fault.Error{
+		Kind: fault.Precondition, Text: "the cut-over did not happen, and the mirror goes on" + listed(m.Waiting),
+		Advice: "stop what is active at the source or raise --timeout, then run the command again",
+	}
+}
+
+func hasFailed(name, topic string) error {
+	return &fault.Error{
+		Kind: fault.Precondition, Text: "the copy of " + topic + " has failed",
+		Advice: "`kctl mirror recover " + name + " --dry-run` says why, and what it costs to go on",
+	}
 }
 
 // listed continues a sentence with the first notes, each on a line of its own.
@@ -140,15 +162,6 @@ func listed(notes []private.MirrorNote) string {
 	return b.String()
 }
 
-// Named returns those of a mirror's topics that have one of the names.
-func Named(m private.Mirror, names []string) []private.MirrorTopic {
-	sorted := slices.Sorted(slices.Values(names))
-	return slices.DeleteFunc(slices.Clone(m.Topics), func(t private.MirrorTopic) bool {
-		_, found := slices.BinarySearch(sorted, t.Name)
-		return !found
-	})
-}
-
 // Exactly returns patterns that match these topics and no others.
 func Exactly(topics []string) (patterns []string) {
 	for _, t := range topics {
@@ -162,11 +175,9 @@ func Exactly(topics []string) (patterns []string) {
 func CaughtUp(m private.Mirror, maxLag int64) (bool, error) {
 	for _, t := range m.Topics {
 		switch {
+		case t.Deleted:
 		case t.State == private.Failed:
-			return false, &fault.Error{
-				Kind: fault.Precondition, Text: "the copy of " + t.Name + " has failed",
-				Advice: "`kctl mirror recover " + m.Name + " --dry-run` shows what it costs to go on",
-			}
+			return false, hasFailed(m.Name, t.Name)
 		case t.State == private.Paused:
 			return false, &fault.Error{
 				Kind: fault.Precondition, Text: "the copy of " + t.Name + " is paused",

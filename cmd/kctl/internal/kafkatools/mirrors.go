@@ -159,7 +159,7 @@ func stopMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) err
 		}
 	}
 	if err == nil {
-		a.print("Stopped mirroring %s from %s", strings.Join(ended.Topics, ","), a.value("mirror"))
+		a.print("Stopped mirroring %s from %s", strings.Join(ended.Open, ","), a.value("mirror"))
 	}
 	return err
 }

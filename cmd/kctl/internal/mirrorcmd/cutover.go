@@ -75,7 +75,7 @@ func cutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 	if !ch.q.Freeze {
 		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
 	}
-	return ch.rows(ended.Topics, "done"), nil
+	return ch.rows(ended.Open, "done"), nil
 }
 
 // end runs a cut-over or a failover until the topics take writes, and says where clients go now.
@@ -97,12 +97,10 @@ func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
 	if err != nil {
 		return ended, err
 	}
-	for _, n := range mirrorops.Omissions(ended.Mirror.MirrorExtras) {
-		if n.Kind != "skipped" || n.Group != "" { // these keep clients from going on
-			s.Warn("%s", ui.Printable(n.Text))
-		}
+	for _, line := range noteLines(mirrorops.Omissions(ended.Mirror.MirrorExtras), false) {
+		s.Warn("%s", line[1])
 	}
-	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", count(len(ended.Topics), "topic"),
+	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", count(len(ended.Open), "topic"),
 		ended.Mirror.Address)
 	return ended, nil
 }

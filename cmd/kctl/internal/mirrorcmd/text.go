@@ -80,10 +80,13 @@ func settingText(value string) string {
 	return value
 }
 
-// printNotes shows the first notes of each kind, or all.
 func printNotes(s *ui.Session, notes []mirrorops.Note, all bool) error {
+	return output.WriteLines(s.Out, noteLines(notes, all), nil)
+}
+
+// noteLines has the kind and text of the first notes of each kind, or of all.
+func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 	const most = 10
-	var lines [][]string
 	seen, left := map[string]int{}, 0
 	for _, n := range notes {
 		if seen[n.Kind]++; seen[n.Kind] > most && !all {
@@ -93,9 +96,9 @@ func printNotes(s *ui.Session, notes []mirrorops.Note, all bool) error {
 		}
 	}
 	if left > 0 {
-		lines = append(lines, []string{"more:", fmt.Sprintf("-o wide shows %d more", left)})
+		lines = append(lines, []string{"more:", fmt.Sprintf("%d more; create and status show all with -o wide", left)})
 	}
-	return output.WriteLines(s.Out, lines, nil)
+	return lines
 }
 
 func sayNotes(s *ui.Session, notes []private.MirrorNote) {
