@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/textfile"
 )
@@ -417,6 +418,7 @@ func (p *applyPlan) alterConfigs() error {
 	if len(p.changes) == 0 {
 		return nil
 	}
+	mirrorops.WarnOfOverwrites(p.ctx, p.l.Ops(), p.changes)
 	done, err := ops.AlterConfigs(p.ctx, p.l.Ops(), p.changes, p.how)
 	for _, a := range done {
 		p.accept(a.Resource.String(), "set", "unset")

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
 )
 
 func ConfigColumns() []output.Column[ops.ConfigRow] {
@@ -86,5 +87,6 @@ func Alter(s *ui.Session, c *cli.Context, changes []ops.Alteration) ([]ops.Alter
 			}
 		}
 	}
+	mirrorops.WarnOfOverwrites(ctx, l.Ops(), changes)
 	return ops.AlterConfigs(ctx, l.Ops(), changes, ops.AlterOptions{Dry: dry, NoWait: c.Bool("no-wait")})
 }

@@ -158,7 +158,7 @@ var Codes = map[int16]Code{
 	40:  {Usage, "`kctl explain config NAME` says what a setting accepts"},
 	41:  {Timeout, "the controller moved; run the command again"},
 	42:  {Usage, ""},
-	44:  {Failed, "a policy of the cluster forbids this"},
+	44:  {Failed, "a policy forbids this; `kctl topic describe TOPIC` says if a mirror keeps the topic read-only"},
 	45:  {Failed, "producers with gaps in their sequence cannot continue; start a new producer"},
 	48:  {Precondition, ""},
 	53:  {Denied, "the user lacks an ACL on the transactional id; an administrator sees why with `kctl acl check USER write txn-id:ID`"},

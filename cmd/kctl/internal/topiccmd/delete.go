@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {
@@ -86,7 +87,9 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 	err error,
 ) {
 	rows, err := topicRows(ctx, l, topics, "")
+	var names []string
 	for _, r := range rows {
+		names = append(names, r.name)
 		details := output.Object{{Key: "partitions", Value: r.partitions}}
 		loss := fmt.Sprintf("%s: %d partitions", r.name, r.partitions)
 		if r.size != nil {
@@ -96,6 +99,7 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		plan = append(plan, change{r.name, "delete", cmdline.Status(dryRun), details})
 		losses = append(losses, loss)
 	}
+	mirrorops.WarnOfNewCopies(ctx, l.Ops(), names)
 	return plan, losses, err
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
 )
 
 // topicDetail is everything about one topic. The json tags of its parts are the keys that users see.
@@ -25,6 +26,7 @@ type topicDetail struct {
 	topicRow
 	configs    []ops.ConfigRow
 	partitions []partitionDetail
+	mirror     *mirrorops.Copy
 }
 
 type partitionDetail struct {
@@ -62,6 +64,10 @@ func topicDetailColumns() []output.Column[topicDetail] {
 				"offline_replicas, start, " +
 				"stable_end (the end that read_committed sees), end, size_bytes, last_timestamp",
 			Value: func(t topicDetail) any { return t.partitions },
+		},
+		output.Column[topicDetail]{
+			Key: "mirror", Doc: "the mirror that keeps it read-only: name and state; null: none, or not allowed to see",
+			Value: func(t topicDetail) any { return t.mirror },
 		},
 	)
 }
@@ -136,9 +142,13 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		return nil, err
 	}
 	facts := loadPartitionFacts(ctx, l, topics)
+	copies := mirrorops.Copies(ctx, l.Ops())
 	var out []topicDetail
 	for i, t := range topics {
 		d := topicDetail{topicRow: rows[i]}
+		if c, ok := copies[*t.Topic]; ok {
+			d.mirror = &c
+		}
 		if d.configs, err = l.ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); err != nil {
 			d.configs = nil // not allowed to see them
 		}
@@ -222,6 +232,9 @@ func (d topicDetail) summary() string {
 	}
 	if d.internal {
 		parts = append(parts, "internal")
+	}
+	if d.mirror != nil {
+		parts = append(parts, fmt.Sprintf("read-only (mirror %s, %s)", d.mirror.Mirror, d.mirror.State))
 	}
 	if d.leaderless > 0 {
 		parts = append(parts, fmt.Sprintf("%d WITHOUT LEADER", d.leaderless))
