@@ -72,7 +72,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	// partitions.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.TimeoutMs)*time.Millisecond+max(c.Timeout, 30*time.Second))
 	defer cancel()
-	watch := ending{}
+	watch := ending{failover: q.Action == private.MirrorFailover}
 	if watch.named, err = mirror.NewFilter(q.Topics...); err != nil {
 		return e, fault.Invalidf("%s", err)
 	}
@@ -84,7 +84,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 		progress(m)
 		return watch.look(m, c.Now())
 	})
-	if e.Open = watch.open; watch.failed && q.Action == private.MirrorCutover { // it would wait in vain
+	if e.Open = watch.open; watch.failed && !watch.failover { // it would wait in vain
 		q.Action = private.MirrorCancel
 		_, cancelErr := c.Change(ctx, q)
 		return e, fault.All(err, cancelErr)
@@ -101,7 +101,8 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 
 // ending decides from successive statuses whether the copy of some topics has ended.
 type ending struct {
-	topics []string // those that the request has changed
+	failover bool
+	topics   []string // those that the request has changed
 	// named also covers the topics that an earlier, interrupted request has left STOPPING, and
 	// those that have joined a cut-over since.
 	named   mirror.Filter
@@ -118,12 +119,19 @@ func (e *ending) look(m private.Mirror, now time.Time) (done bool, err error) {
 		if e.named.Match(t.Name) && t.State == private.Stopped && !t.Deleted {
 			e.open = append(e.open, t.Name)
 		}
-		waiting = waiting || e.named.Match(t.Name) && t.State == private.Stopping
+		waiting = waiting || t.State == private.Stopping && (e.named.Match(t.Name) || t.Name == private.Hidden)
 	}
+	_, hides := states[private.Hidden]
 	i := slices.IndexFunc(e.topics, func(t string) bool {
-		return states[t] != private.Stopped && states[t] != private.Stopping
+		certain := hides && e.failover && states[t] == "" // a failover is never given up
+		return states[t] != private.Stopped && states[t] != private.Stopping && !certain
 	})
 	switch {
+	case i >= 0 && hides && states[e.topics[i]] == "":
+		return false, &fault.Error{
+			Kind: fault.Precondition, Advice: "run the command again as a user with Describe on the topics",
+			Text: "the cut-over has begun, but its outcome is unknown: you may not describe " + e.topics[i],
+		}
 	case i < 0:
 		e.resumed = time.Time{}
 		return !waiting, nil

@@ -72,6 +72,9 @@ func sendOnce(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 		return nil, err
 	}
 	sayNotes(s, changed.Notes)
+	if len(changed.Topics) == 0 {
+		s.Say("no topic changes its state")
+	}
 	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun)), nil
 }
 

@@ -39,26 +39,31 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl mirror status shows the outcome"},
 			cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorCutover, cutover)),
+		Action: output.Listing(s, topicChangeColumns(), cutover),
 	}
 }
 
-func cutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
-	if c.Bool("cancel") {
-		if c.Bool("freeze") {
-			return nil, exit.Usagef("--cancel and --freeze contradict each other")
-		}
-		ch.q.Action = private.MirrorCancel
-		return sendOnce(s, c, ch)
+// cutover takes --timeout for the brokers' wait. Connecting and each request get the usual time.
+func cutover(s *ui.Session, c *cli.Context) ([]topicChange, error) {
+	if c.Bool("cancel") && c.Bool("freeze") {
+		return nil, exit.Usagef("--cancel and --freeze contradict each other")
 	}
 	limit, err := timeout(s, c, cutoverTimeout)
-	if err != nil {
+	if err := errors.Join(err, c.Set("timeout", "30s")); err != nil {
 		return nil, err
 	}
-	ch.q.Freeze, ch.q.TimeoutMs = c.Bool("freeze"), min(max(1, limit.Milliseconds()), math.MaxInt32)
-	ch.Timeout = 30 * time.Second // --timeout is the cut-over's, not that of each request
+	if c.Bool("cancel") {
+		return changing(private.MirrorCancel, sendOnce)(s, c)
+	}
+	return changing(private.MirrorCutover, func(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+		ch.q.Freeze, ch.q.TimeoutMs = c.Bool("freeze"), min(max(1, limit.Milliseconds()), math.MaxInt32)
+		return startCutover(s, c, ch)
+	})(s, c)
+}
+
+func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 	if ch.q.DryRun {
-		return sendOnce(s, c, ch)
+		return planCutover(s, c, ch)
 	}
 	if c.Bool("no-wait") {
 		changed, err := ch.send(c)
@@ -76,6 +81,29 @@ func cutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
 	}
 	return ch.rows(ended.Open, "done"), nil
+}
+
+// planCutover shows the topics, how far their copy is, and what clients would miss afterwards.
+func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+	rows, err := sendOnce(s, c, ch)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
+	defer cancel()
+	m, err := ch.Status(ctx, ch.q.Name, false)
+	if err == nil {
+		warnOfOmissions(s, m)
+		s.Say("mirror %s: %s; whether clients still use the source is checked only by the cut-over itself",
+			m.Name, progressOf(m.State, m.MirrorLag).line())
+	}
+	return rows, err
+}
+
+func warnOfOmissions(s *ui.Session, m private.Mirror) {
+	for _, line := range noteLines(mirrorops.Omissions(m.MirrorExtras), false) {
+		s.Warn("%s", line[1])
+	}
 }
 
 // end runs a cut-over or a failover until the topics take writes, and says where clients go now.
@@ -97,9 +125,7 @@ func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
 	if err != nil {
 		return ended, err
 	}
-	for _, line := range noteLines(mirrorops.Omissions(ended.Mirror.MirrorExtras), false) {
-		s.Warn("%s", line[1])
-	}
+	warnOfOmissions(s, ended.Mirror)
 	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", count(len(ended.Open), "topic"),
 		ended.Mirror.Address)
 	return ended, nil

@@ -241,9 +241,10 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 	return err
 }
 
-// every returns a function that passes a line of progress on from time to time.
+// every returns a function that passes a line of progress on from time to time. It is silent for
+// as long as the cut-over of a quiet source takes.
 func every(s *ui.Session) func(line string) {
-	interval, next := 10*time.Second, s.Now().Add(time.Second)
+	interval, next := 10*time.Second, s.Now().Add(3*time.Second)
 	if s.ErrTTY {
 		interval = watchInterval
 	}

@@ -165,7 +165,7 @@ func progressColumns[T any](of func(T) progress) []output.Column[T] {
 		}
 	}
 	return []output.Column[T]{
-		column("records", "COPIED", "offsets that the copy holds",
+		column("records", "COPIED", "offsets that the copy holds; 0 once it has ended",
 			func(p progress) any { return p.Records }, progress.percent),
 		column("lag_records", "LAG", "offsets that are not copied yet; null: unknown",
 			func(p progress) any { return p.LagRecords },

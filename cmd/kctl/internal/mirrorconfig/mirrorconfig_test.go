@@ -1,0 +1,137 @@
+package mirrorconfig
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+// read returns the settings of a new mirror "old", and the warnings or the error.
+func read(text string) (settings map[string]string, said string) {
+	s, _, stderr := testkit.Session(text, map[string]string{"PW": "canary"})
+	g, err := ReadFile(s, "-", "old")
+	if err == nil {
+		settings, err = g.Settings(s)
+	}
+	if err != nil {
+		return nil, stderr.String() + err.Error()
+	}
+	return settings, stderr.String()
+}
+
+const twoClusters = `clusters = old, new
+old.bootstrap.servers = kafka1:9092, kafka2:9092
+new.bootstrap.servers = karst1:9092
+old->new.enabled = true
+`
+
+const sameNames = twoClusters + "replication.policy.class = " + identityPolicy + "\n"
+
+func TestFilesAsPeopleSaveThemReadAlike(t *testing.T) {
+	clean := sameNames + `old->new.topics = shop\\..*, orders
+old->new.topics.exclude = .*[\\-\\.]internal, __.*
+sync.topic.acls.enabled = false
+`
+	want := map[string]string{
+		"bootstrap.servers": "kafka1:9092,kafka2:9092", "security.protocol": "PLAINTEXT", "acls.exclude": ".*",
+		"topics.include": `shop\..*, orders`, "topics.exclude": `.*[\-\.]internal, __.*`,
+	}
+	wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(clean)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"clean": clean, "mark": "\ufeff" + clean, "UTF-16": wide, "no last break": strings.TrimSpace(clean),
+		"CRLF": strings.ReplaceAll(clean, "\n", "\r\n"), "CR": strings.ReplaceAll(clean, "\n", "\r"),
+		"blanks": strings.ReplaceAll(clean, "\n", " \t\n  "), "colons": strings.ReplaceAll(clean, " = ", ": "),
+		"continued": strings.ReplaceAll(clean, ", ", ", \\\n    "),
+	} {
+		if got, said := read(text); !maps.Equal(got, want) || said != "" {
+			t.Errorf("%s: %s%s", name, said, cmp.Diff(want, got))
+		}
+	}
+}
+
+func TestFilesAreHonouredOrReported(t *testing.T) {
+	const client = "bootstrap.servers=kafka1:9092\n"
+	const login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=u\n"
+	for _, tt := range []struct {
+		name, text string
+		has        string // a setting, as NAME=VALUE; "": the file is refused
+		says       string
+	}{
+		{"variable", client + login + "sasl.password=${env:PW}", "sasl.password=canary", ""},
+		{"unset variable", client + login + "sasl.password=${env:NONE}", "", "not set"},
+		{"no password", client + login, "", "sasl.password"},
+		{"login without SASL", client + "sasl.username=u", "security.protocol=PLAINTEXT", "no effect with"},
+		{"other properties", client + "acks=all\ngroup.id=g", "security.protocol=PLAINTEXT", "mirror: acks, group.id"},
+		{"librdkafka", "metadata.broker.list=kafka1:9092", "bootstrap.servers=kafka1:9092", ""},
+		{"password without =", client + login + "sasl.passwordcanary", "", "line 5"},
+		{"swallowed password", client + "topics.include=a\\\nsasl.password=canary", "", "hold a secret"},
+		{"misspelt filter", client + "topic.include=a", "", "did you mean topics.include"},
+		{"filter of MirrorMaker", client + "topics=a", "", "did you mean topics.include"},
+		{"comment", client + "topics.include=a # only a", "", "line of its own"},
+		{"quotes", client + `topics.include="a"`, "", "quotes"},
+		{"single backslash", client + `topics.include=a\.b`, "topics.include=a.b", `write \\`},
+		{"glob", client + "topics.include=*", "", "regular expression"},
+		{"empty", "# nothing\n", "", "no setting of a mirror"},
+		{"JSON", `{"name": "source"}`, "", "JSON or YAML"},
+
+		{"default excludes", sameNames, "topics.exclude=" + mirrorMakerExcludes, ""},
+		{"flow wins", sameNames + "old->new.groups=a\ngroups=b\nnew->old.groups=c", "groups.include=a", ""},
+		{"old names", sameNames + "topics.blacklist=a", "topics.exclude=a", ""},
+		{"login for all", sameNames + login + "sasl.password=b\nold.sasl.password=a", "sasl.password=a", ""},
+		{"the target's login", sameNames + "new.security.protocol=SSL", "security.protocol=PLAINTEXT", ""},
+		{"unused", sameNames + "tasks.max=4", "security.protocol=PLAINTEXT", "no effect on a mirror: tasks.max"},
+		{"replicas", sameNames + "replication.factor=1", "security.protocol=PLAINTEXT", "default.replication.factor"},
+		{"offsets", sameNames + "sync.group.offsets.enabled=false", "security.protocol=PLAINTEXT", "in spite of"},
+		{"prefix by default", twoClusters, "security.protocol=PLAINTEXT", "old.TOPIC"},
+		{"renaming", twoClusters + "replication.policy.class=x.DefaultReplicationPolicy", "", "renames topics"},
+		{"transforms", sameNames + "old->new.transforms=mask", "", "transforms cannot be honoured"},
+		{"both ways", sameNames + "new->old.enabled=true", "bootstrap.servers=kafka1:9092,kafka2:9092", "both sides"},
+		{"unclear flow", "clusters=a,b\nenabled=true", "", "a mirror is one flow"},
+		{"no flow", "clusters=a,b", "", "no flow"},
+		{"stray password", sameNames + "old.sasl.password=\ncanary", "security.protocol=PLAINTEXT", "not shown"},
+		{"connector", "source.cluster.alias=a\nsource.cluster." + client + "topics=t", "topics.include=t", "a.TOPIC"},
+	} {
+		got, said := read(tt.text)
+		name, value, _ := strings.Cut(tt.has, "=")
+		if (got == nil) != (tt.has == "") || got[name] != value || !strings.Contains(said, tt.says) ||
+			tt.says == "" && said != "" || strings.Contains(said, "canary") {
+			t.Errorf("%s: %v, %q; want %s and %q", tt.name, got, said, tt.has, tt.says)
+		}
+	}
+}
+
+func TestChangesKeepWhatIsNotNamed(t *testing.T) {
+	stored := map[string]string{
+		"bootstrap.servers": "kafka1:9092", "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
+		"sasl.username": "u", "sasl.password": "(hidden)", "topics.include": "a",
+	}
+	for pair, want := range map[string]map[string]string{
+		"topics.include=b":         {"topics.include": "b"},
+		"bootstrap.servers=b:9092": nil, // the password is missing
+		"sasl.password=env:PW": {
+			"bootstrap.servers": "kafka1:9092", "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
+			"sasl.username": "u", "sasl.password": "new",
+		},
+		"security.protocol=PLAINTEXT": {
+			"bootstrap.servers": "kafka1:9092", "security.protocol": "PLAINTEXT", "sasl.mechanism": "",
+			"sasl.username": "", "sasl.password": "",
+		},
+	} {
+		s, _, _ := testkit.Session("", map[string]string{"PW": "new"})
+		g := New()
+		if err := g.Set(s, pair); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := g.Changes(s, stored); !maps.Equal(got, want) || (err != nil) != (want == nil) {
+			t.Errorf("%s: %v\n%s", pair, err, cmp.Diff(want, got))
+		}
+	}
+}

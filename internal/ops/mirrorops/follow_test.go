@@ -1,0 +1,100 @@
+package mirrorops
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// mirrorIn has the topics a, b and so on, in the given states.
+func mirrorIn(states string) private.Mirror {
+	m := private.Mirror{Name: "old", Waiting: []private.MirrorNote{{Text: "group billing has members"}}}
+	for i, state := range strings.Fields(states) {
+		m.Topics = append(m.Topics, private.MirrorTopic{Name: string(rune('a' + i)), State: state})
+	}
+	return m
+}
+
+func TestEndIsReportedOnlyWhenEveryTopicIsOpen(t *testing.T) {
+	for _, tt := range []struct {
+		name, changed string
+		seen          string // statuses, a second apart
+		want          string // the outcome at the last one
+	}{
+		{"one after the other", "a b", "STOPPING STOPPING, STOPPED STOPPING, STOPPED STOPPED", "true <nil>"},
+		{"a stale broker", "a", "MIRRORING, MIRRORING, STOPPING, MIRRORING, STOPPED", "true <nil>"},
+		{"a topic has joined", "a", "STOPPED STOPPING, STOPPED STOPPED", "true <nil>"},
+		{"a repeated failover", "", "STOPPING, STOPPED", "true <nil>"},
+		{"given up", "a", "STOPPING, MIRRORING, MIRRORING, MIRRORING", "goes on\n  group billing has members"},
+		{"failed", "a b", "STOPPING FAILED, STOPPING FAILED, STOPPING FAILED", "the copy of b has failed"},
+		{"a topic is gone", "a b", "STOPPED, STOPPED, STOPPED", "did not happen"},
+	} {
+		e, got := ending{topics: strings.Fields(tt.changed)}, "false <nil>"
+		for i, states := range strings.Split(tt.seen, ",") {
+			if got != "false <nil>" {
+				t.Errorf("%s: %s before status %d", tt.name, got, i)
+			}
+			got = fmt.Sprint(e.look(mirrorIn(states), time.Unix(int64(i), 0)))
+		}
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestHiddenTopicsAreNotTakenForOpenOrGivenUp(t *testing.T) {
+	for _, tt := range []struct {
+		failover    bool
+		state, want string
+	}{
+		{false, private.Stopped, "outcome is unknown"},
+		{true, private.Stopping, "false <nil>"},
+		{true, private.Stopped, "true <nil>"},
+	} {
+		e := ending{failover: tt.failover, topics: []string{"a"}}
+		m := private.Mirror{Topics: []private.MirrorTopic{{Name: private.Hidden, State: tt.state}}}
+		if got := fmt.Sprint(e.look(m, time.Unix(0, 0))); !strings.Contains(got, tt.want) {
+			t.Errorf("%+v: %s", tt, got)
+		}
+	}
+}
+
+func TestUnknownLagIsNotCaughtUp(t *testing.T) {
+	for _, tt := range []struct {
+		lag         int64
+		sourceError string
+		want        bool
+	}{{0, "", true}, {10, "", true}, {11, "", false}, {-1, "", false}, {0, "connection refused", false}} {
+		m := mirrorIn(private.Mirroring)
+		m.LagRecords, m.SourceError = tt.lag, tt.sourceError
+		if got, err := CaughtUp(m, 10); got != tt.want || err != nil {
+			t.Errorf("%+v: %v, %v", tt, got, err)
+		}
+	}
+}
+
+func TestNotesNameWhatTheFiguresHide(t *testing.T) {
+	m := private.Mirror{Name: "old", SourceError: "connection refused", PolledMs: 5000, Topics: []private.MirrorTopic{{
+		Name: "a", PartitionCount: 3, LateRecords: 2, Partitions: []private.MirrorPartition{{Partition: 1, Missed: 7}},
+		Pending: []private.MirrorPending{
+			{Partition: 0, Start: 9, DueAtMs: 9_000_000},
+			{Partition: 2, Start: 9, DueAtMs: 60_000},
+			{Setting: "retention.ms", Value: "1", DueAtMs: 7_200_000},
+		},
+	}}}
+	var got []string
+	for _, n := range Notes(m, time.Unix(0, 0)) {
+		got = append(got, n.Kind+": "+n.Text)
+	}
+	const want = `source: the source last answered 5s ago: connection refused
+missed: a-1: the source deleted 7 offsets before they were copied
+late-writes: a has gained 2 offsets at the source since the cut-over; they are not copied
+pending: a: the source's retention.ms=1 applies here in 2h
+pending: a: the source has deleted old records in 2 of 3 partitions; the copy follows in 60s`
+	if strings.Join(got, "\n") != want {
+		t.Errorf("%s\nwant\n%s", strings.Join(got, "\n"), want)
+	}
+}
