@@ -33,13 +33,18 @@ var (
 	runsServer = regexp.MustCompile(`^kctl (serve|cluster rotate|kafka-server-st(art|op))\b`)
 	// They run against one broker with TLS and an authorizer.
 	needsSecurity = regexp.MustCompile(`^kctl (user|acl|quota|token|check cert|kafka-acls|kafka-delegation-tokens) `)
+	// They run against a broker of their own, with another one as the source.
+	needsSource = regexp.MustCompile(`^kctl (mirror|kafka-cluster-mirrors) `)
 	// A person ends them with Ctrl-C.
-	runsLong = regexp.MustCompile(`--follow|group watch|bench (produce|e2e)|console-consumer.*--group`)
+	runsLong = regexp.MustCompile(`--follow|--watch|group watch|bench (produce|e2e)|console-consumer.*--group`)
 	// They remove topics, records or offsets that later examples need.
 	destroys = regexp.MustCompile(`topic (create|delete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
 	// Their documented exit status reports a finding.
 	findings = map[string]int{"--detailed-exitcode": exit.Changes, "kctl doctor": exit.Unhealthy}
 )
+
+// interrupted goes before an example that a person ends with Ctrl-C.
+const interrupted = "export CTRL_C=1\n"
 
 // examplePrelude stands in for the programs and shells that a test machine may lack.
 const examplePrelude = `set -eo pipefail
@@ -74,6 +79,7 @@ type examples struct {
 	witness
 	cluster *karsttest.Cluster
 	secure  witness
+	mirror  mirrorPair
 	https   string // the address of secure's HTTP port
 	tokenID string
 	dir     string
@@ -130,6 +136,8 @@ func (e *examples) arrange(line string) (undo func()) {
 	const healthy = "cluster health --wait --timeout 1m"
 	has := func(pattern string) bool { return regexp.MustCompile(pattern).MatchString(line) }
 	switch {
+	case needsSource.MatchString(line):
+		return e.arrangeMirror(has)
 	case has(`topic create orders|--create --topic orders`):
 		e.says("topic delete orders --yes", 0)
 	case has(`bench produce load --create`):
@@ -177,6 +185,25 @@ func (e *examples) arrange(line string) (undo func()) {
 	return func() {}
 }
 
+// arrangeMirror starts two brokers. Unless the example creates it, the mirror old exists.
+func (e *examples) arrangeMirror(has func(pattern string) bool) (undo func()) {
+	e.mirror = startMirrorPair(e.T, karsttest.Topic("clicks", 1), karsttest.Topic("invoices", 1))
+	e.mirror.source.fill("clicks", "click", 10)
+	for name, text := range map[string]string{
+		"source.properties": "bootstrap.servers=",
+		"mm2.properties":    "clusters=old,new\nold->new.enabled=true\nold.bootstrap.servers=",
+	} {
+		e.check(os.WriteFile(filepath.Join(e.dir, name), []byte(text+e.mirror.source.addr), 0o600))
+	}
+	if !has(`create`) {
+		e.mirror.create("")
+	}
+	if has(`mirror (back|delete)`) {
+		e.mirror.says("mirror failover old --yes", 0)
+	}
+	return e.mirror.stop
+}
+
 func (e *examples) members(n int) (leave func()) {
 	var clients []*kgo.Client
 	for range n {
@@ -211,7 +238,7 @@ func (e *examples) try(printed string) {
 		}
 	}
 	if runsLong.MatchString(line) {
-		printed, also = "export CTRL_C=1\n"+printed, append(also, exit.Interrupted)
+		printed, also = interrupted+printed, append(also, exit.Interrupted)
 	}
 	e.shell(printed, also)
 	e.stale = destroys.MatchString(line)
@@ -225,6 +252,9 @@ func (e *examples) shell(script string, also []int) {
 	target := e.witness
 	if needsSecurity.MatchString(script) {
 		target = e.secure
+	}
+	if needsSource.MatchString(strings.TrimPrefix(script, interrupted)) {
+		target, script = e.mirror.witness, strings.ReplaceAll(script, "kafka1:9092", e.mirror.source.addr)
 	}
 	local := strings.NewReplacer(
 		"localhost:9092", target.addr, "127.0.0.1:9744", httpAddr, "k1:9644", e.https, " /", " ./",

@@ -1,0 +1,222 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// mirrorPair is a broker that gets a copy, and its source.
+type mirrorPair struct {
+	witness
+	source       witness
+	sourceBroker *karsttest.Broker
+	stop         func()
+}
+
+func startMirrorPair(t *testing.T, topics ...karsttest.Option) mirrorPair {
+	source := karsttest.Start(t, quickGroups(topics...)...)
+	target := karsttest.Start(t, quickGroups(karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"),
+		karsttest.Setting("karst.mirror.key", strings.Repeat("k", 32)))...)
+	m := mirrorPair{newWitness(t, target.Bootstrap()[0]), newWitness(t, source.Bootstrap()[0]), source, nil}
+	m.stop = func() {
+		m.cl.Close()
+		m.source.cl.Close()
+		target.Stop()
+		source.Stop()
+	}
+	return m
+}
+
+// create makes the mirror old, and waits until it has what the source held before.
+func (m mirrorPair) create(flags string) {
+	m.Helper()
+	m.says("mirror create old --from "+m.source.addr+" "+flags, 0)
+	m.says("mirror status old --wait --timeout 2m", 0, "caught up")
+}
+
+// write returns what a producer is told.
+func (w witness) write(topic string) error {
+	cl := w.client()
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+	defer cancel()
+	return cl.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("longer than a freeze allows")}).FirstErr()
+}
+
+func (w witness) awaitEnd(topic string, want int64) {
+	w.Helper()
+	w.until(fmt.Sprintf("%s ends at %d", topic, want), func() bool {
+		ends, _ := w.adm.ListEndOffsets(w.Context(), topic) // it is asked again
+		end, ok := ends.Lookup(topic, 0)
+		return ok && end.Err == nil && end.Offset == want
+	})
+}
+
+func (w witness) awaitOutput(line, text string) {
+	w.Helper()
+	w.until("kctl "+line+" says "+text, func() bool { return strings.Contains(w.says(line, 0), text) })
+}
+
+func TestMirrorSaysWhatClientsSee(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	m := startMirrorPair(t, karsttest.Topic("orders", 2), karsttest.Topic("ordersX", 1), karsttest.Topic("clicks", 1))
+	m.source.fill("orders", "v", 30, 12)
+	m.source.commit("billing", "orders", 7, 5)
+	from := " --from " + m.source.addr
+
+	m.says("mirror create old --dry-run --topics orders"+from, 0, `orders +2 +42 `, "!ordersX", "1 group",
+		"nothing was")
+	m.says("mirror list -o json", 0, `^\[\]`)
+	m.says("topic list", 0, "!orders")
+	m.says("mirror create self --from "+m.addr, exit.Usage, "this cluster")
+	m.says("mirror status old", exit.NotFound, "no mirror")
+	m.says("mirror pause old", exit.NotFound, "no mirror")
+
+	m.create("--topics orders")
+	m.says("mirror create old"+from, exit.Conflict)
+	var status struct {
+		State      string
+		Records    int64
+		LagRecords *int64 `json:"lag_records"`
+	}
+	m.check(json.Unmarshal([]byte(m.says("mirror status old -o json", 0)), &status))
+	if status.State != "MIRRORING" || status.Records != 42 || status.LagRecords == nil || *status.LagRecords != 0 {
+		t.Errorf("status: %+v", status)
+	}
+	if err := m.write("orders"); !errors.Is(err, kerr.PolicyViolation) {
+		t.Errorf("a write to the copy: %v", err)
+	}
+	m.says("produce orders --gen keys=1", exit.Failed, "a mirror keeps the topic read-only")
+	m.says("topic describe orders", 0, `read-only \(mirror old, MIRRORING\)`)
+	m.says("topic alter orders -c retention.ms=30d --dry-run", 0, "the source's retention.ms again")
+	m.says("topic alter orders -c min.insync.replicas=1 --dry-run", 0, "!warning")
+	m.says("apply --dry-run -f "+m.file("topics: [{name: orders, configs: {retention.ms: 30d}}]"), 0, "mirror old")
+	m.says("topic delete orders --dry-run", 0, "will copy orders anew")
+	m.says("mirror delete old --yes", exit.Precondition, "cutover")
+
+	m.says("mirror pause old", 0, `orders +pause +done`)
+	m.says("mirror status old --wait", exit.Precondition, "is paused", "lag unknown")
+	m.source.fill("orders", "v", 3)
+	m.says("mirror resume old", 0, `orders +resume +done`)
+	m.awaitEnd("orders", 33)
+	m.says("mirror alter old --topics orders,clicks", 0, `topics.include +orders +orders,clicks +done`)
+	m.awaitEnd("clicks", 0)
+
+	open := m.source.client(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	m.check(open.BeginTransaction())
+	m.check(open.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
+	m.says("mirror cutover old --timeout 500ms", exit.Precondition, "did not happen", "!open for writes")
+	m.check(open.EndTransaction(t.Context(), kgo.TryCommit))
+
+	m.says("mirror cutover old --freeze", 0, "2 topics", "bootstrap.servers="+m.addr, `orders +cutover +done`)
+	m.check(m.write("orders"))
+	m.says("consume orders -p 0 -s 33 --exit -o value", 0, `^\n?.*\nlonger than a freeze allows\n`)
+	m.hasOffsets("billing", "7 5")
+	if err := m.source.write("orders"); !errors.Is(err, kerr.MessageTooLarge) {
+		t.Errorf("a write to the frozen source: %v", err)
+	}
+	m.says("mirror cutover old --freeze", 0, "2 topics")
+	m.says("mirror status old", 0, "STOPPED", "frozen:", "!unknown")
+	m.says("topic describe orders", 0, "!read-only")
+	m.says("mirror delete old", exit.Usage, "confirmation")
+	m.says("mirror delete old --yes", 0, "stays frozen")
+	m.says("mirror list -o name", 0, "^$")
+	m.check(m.write("orders"))
+}
+
+func TestMirrorAsksBeforeItLosesRecords(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	m := startMirrorPair(t, karsttest.Topic("orders", 1), karsttest.Topic("clicks", 1))
+	m.source.fill("orders", "v", 5)
+	m.create("")
+	m.says("mirror recover old", 0, "no partition has failed")
+	m.source.says("topic delete orders --yes", 0)
+	m.source.says("topic create orders", 0)
+	m.source.check(m.source.write("orders"))
+	m.awaitOutput("mirror status old", "failed:")
+	m.says("mirror status old --wait", exit.Precondition, "mirror recover old")
+	m.says("mirror cutover old", exit.Precondition, "has failed")
+	m.says("mirror recover old --dry-run", 0, `orders +0 +0 +5 +true .* planned`)
+	m.says("mirror recover old", exit.Usage, "confirmation")
+	m.says("kafka-cluster-mirrors --recover --mirror old --topics orders", exit.Failed, "last copy")
+	m.awaitEnd("orders", 5)
+	m.says("mirror recover old --yes", 0, "done")
+	m.awaitEnd("orders", 1)
+
+	open := m.source.client(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	m.check(open.BeginTransaction())
+	m.check(open.ProduceSync(t.Context(), &kgo.Record{Topic: "clicks"}).FirstErr())
+	m.awaitEnd("clicks", 1)
+	m.sourceBroker.Stop()
+	m.awaitOutput("mirror status old", "source:")
+	m.says("mirror status old --wait --timeout 1s", exit.Timeout)
+	m.says("mirror failover old", exit.Usage, "confirmation")
+	m.says("mirror failover old --yes", 0, `clicks .*producer \d+ from offset 0 +done`, "2 topics")
+	m.check(m.write("clicks"))
+	m.says("mirror failover old --yes", 0, "2 topics")
+}
+
+func TestMirrorToolOfKIP1279(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	m := startMirrorPair(t, karsttest.Topic("orders", 1), karsttest.Topic("clicks", 1))
+	m.source.fill("orders", "v", 5)
+	const tool, old = "kafka-cluster-mirrors ", "kafka-cluster-mirrors --mirror old "
+	m.says(old+"--create --mirror-config "+m.file("bootstrap.servers="+m.source.addr), 0, "Created mirror old")
+	m.says(tool+"--list", 0, `old +\S+ +`+m.source.addr+` +0`)
+	m.says(old+"--start --topics ord.*", 0, "Started")
+	m.awaitEnd("orders", 5)
+	m.awaitOutput(tool+"--describe --json", `[{"mirror":"old","topic":"orders","partition":0,"sourceOffset":5,`+
+		`"destinationOffset":5,"lag":0,"state":"MIRRORING"}]`)
+	m.says(tool+"--describe --failed", 0, "!orders")
+	m.says(old+"--pause --topics orders", 0, "Paused")
+	m.says(old+"--describe", 0, `orders .*PAUSED`)
+	m.says(old+"--resume --topics orders", 0, "Resumed")
+	m.says(old+"--stop", exit.Failed, "--topics is required")
+	m.says(old+"--stop --topics orders", 0, "Stopped mirroring orders")
+	m.check(m.write("orders"))
+	m.says(old+"--start --topics orders", exit.Failed, "has ended")
+	m.says(old+"--delete", 0, "Deleted mirror old")
+}
+
+func TestMirrorTakesTheLoginFromFiles(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	m := startMirrorPair(t)
+	source := startSecured(t, filepath.Join(t.TempDir(), "certs"), "super.users=User:ANONYMOUS;User:copier")
+	source.says("user create copier --password-file "+m.file("first-canary"), 0)
+	source.says("topic create orders", 0)
+	source.fill("orders", "v", 5)
+	file := m.file(strings.Join([]string{
+		"clusters = old, new", "old->new.enabled = true", "old.bootstrap.servers = " + source.broker.Addr("SASL_SSL"),
+		"new.bootstrap.servers = " + m.addr, "old.security.protocol = SASL_SSL", "old.sasl.mechanism = SCRAM-SHA-256",
+		"old.ssl.truststore.location = " + source.certs + "/ca.pem",
+		"old.ssl.keystore.location = " + source.certs + "/clients/app.pem",
+		`old.sasl.jaas.config = x.ScramLoginModule required username="copier" password="first-canary";`,
+	}, "\r\n"))
+	m.says("mirror create old --mirror-config "+file, 0, "keeps the names", "copier", "!the file's target")
+	m.awaitEnd("orders", 5)
+	m.says("mirror status old -o wide", 0, `sasl.password +\(hidden\)`, "!canary", "!BEGIN")
+	m.says("mirror status old -o json", 0, "!canary", "!PRIVATE")
+	m.says("mirror alter old --from "+source.broker.Addr("SASL_SSL"), exit.Usage, "needs sasl.password")
+	m.says("mirror alter old --exclude-groups test-.*", 0)
+	m.says("mirror alter old --mirror-config "+file, 0, `sasl.password +\(hidden\) +\(hidden\)`, "!canary")
+	m.says("mirror alter old -c security.protocol=PLAINTEXT --from "+source.addr, 0, `sasl.password +\(hidden\) +- `)
+	source.fill("orders", "v", 1)
+	m.awaitEnd("orders", 6)
+}
