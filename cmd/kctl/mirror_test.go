@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -78,8 +79,10 @@ func TestMirrorSaysWhatClientsSee(t *testing.T) {
 	m.source.commit("billing", "orders", 7, 5)
 	from := " --from " + m.source.addr
 
-	m.says("mirror create old --dry-run --topics orders"+from, 0, `orders +2 +42 `, "!ordersX", "1 group",
-		"nothing was")
+	m.until("the preview has counted", func() bool { // a slow source leaves figures unknown
+		plan := m.says("mirror create old --dry-run --topics orders"+from, 0, "!ordersX", "nothing was changed")
+		return regexp.MustCompile(`(?s)orders +2 +42 .*1 group`).MatchString(plan)
+	})
 	m.says("mirror list -o json", 0, `^\[\]`)
 	m.says("topic list", 0, "!orders")
 	m.says("mirror create self --from "+m.addr, exit.Usage, "this cluster")
@@ -209,7 +212,8 @@ func TestMirrorTakesTheLoginFromFiles(t *testing.T) {
 		"old.ssl.keystore.location = " + source.certs + "/clients/app.pem",
 		`old.sasl.jaas.config = x.ScramLoginModule required username="copier" password="first-canary";`,
 	}, "\r\n"))
-	m.says("mirror create old --mirror-config "+file, 0, "keeps the names", "copier", "!the file's target")
+	m.says("mirror create old --mirror-config "+file, 0, "keeps the names", "!the file's target")
+	m.awaitOutput("mirror status old", "`kctl user create`: copier")
 	m.awaitEnd("orders", 5)
 	m.says("mirror status old -o wide", 0, `sasl.password +\(hidden\)`, "!canary", "!BEGIN")
 	m.says("mirror status old -o json", 0, "!canary", "!PRIVATE")

@@ -42,7 +42,7 @@ type flow struct{ source, target string }
 
 func (f flow) String() string { return f.source + "->" + f.target }
 
-// mirrorMaker is a file of connect-mirror-maker.sh, or of a MirrorSourceConnector.
+// mirrorMaker is a file of connect-mirror-maker.sh, or of its connector in Kafka Connect.
 type mirrorMaker struct {
 	lines  map[string]properties.Property // by name; the last line of a name wins
 	used   map[string]bool
