@@ -31,7 +31,7 @@ for platform in $PLATFORMS; do
   name=karst_${SEMVER}_${os}_$arch binary=kctl
   [ "$os" != windows ] || binary=kctl.exe
   echo "$name"
-  CGO_ENABLED=0 GOOS=$os GOARCH=$arch go build -C "$tree" -ldflags "$LDFLAGS" -o "$stage/$binary" ./cmd/kctl
+  build_for "$platform" "$tree" -ldflags "$LDFLAGS" -o "$stage/$binary" ./cmd/kctl
   if [ "$os" = windows ]; then
     zip -q "out/$name.zip" $binary LICENSE README.md
   else

@@ -6,6 +6,8 @@ set -eu -o pipefail
 cd "$(dirname "$0")/.."
 time=${1:-5s}
 corpus=$(go env GOCACHE)/fuzz/$(go list -m)
+# What `-fuzz` does, but only for our packages: the libraries need not be compiled once more.
+coverage="$(go list -m)/...=-dwarf=false -d=libfuzzer"
 out=$(mktemp)
 trap 'rm -f "$out"' EXIT
 
@@ -24,7 +26,7 @@ look() {
 
 for dir in $(grep -rlE '^func Fuzz' --include='*_test.go' --exclude-dir=build . | xargs -n1 dirname | sort -u); do
   binary=$PWD/build/fuzz/$dir/fuzz.test
-  go test -c -fuzz . -o "$binary" "$dir" # links nothing if the file is up to date
+  go test -c -gcflags "$coverage" -o "$binary" "$dir" # links nothing if the file is up to date
   [ "$time" != --prepare ] || continue
   for target in $(grep -hoE '^func Fuzz\w+' "$dir"/*_test.go | cut -c6- | sort -u); do
     look "$target" || { echo "$dir $target failed:"; cat "$out"; exit 1; }

@@ -8,6 +8,8 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
 export TEST_PLATFORMS=${TEST_PLATFORMS:-linux/$(go env GOARCH) linux/386 darwin/arm64 windows/amd64}
+# Compiling for the other platforms is most of the cost, and much of that is optimisation.
+export CROSS_GCFLAGS='all=-N -l -dwarf=false'
 
 # The last five go into the -compat image.
 need_packages buildah iproute2 kcat nftables rpm systemd zip busybox-static ca-certificates curl netcat-openbsd procps
@@ -16,7 +18,7 @@ need_release_tools
 if [ "${1:-}" = --prepare ]; then
   go test -C packaging -c -o /dev/null .
   for platform in $TEST_PLATFORMS; do
-    GOOS=${platform%/*} GOARCH=${platform#*/} go build ./cmd/kctl ./karsttest ./client/...
+    build_for "$platform" . ./cmd/kctl ./karsttest ./client/...
   done
   exit 0
 fi
