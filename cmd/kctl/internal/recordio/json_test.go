@@ -92,6 +92,7 @@ func TestLinesOfOthersAreRead(t *testing.T) {
 
 func FuzzRecordJSON(f *testing.F) {
 	f.Add([]byte(`{"topic":"t","partition":0,"offset":7,"timestamp":"2026-11-29T14:10:55.121Z","epoch":0,"key":"k","headers":[["a",{"b64":"/w=="}]],"value":{"n":1}}`))
+	f.Add([]byte(`{}`))
 	for _, s := range testkit.Samples[:30] {
 		f.Add(AppendRecordJSON(nil,
 			&kgo.Record{Topic: "t", Key: s, Value: s, Headers: []kgo.RecordHeader{{Key: "h", Value: s}}}, false))
@@ -101,12 +102,12 @@ func FuzzRecordJSON(f *testing.F) {
 		if err != nil {
 			return
 		}
+		if r.Timestamp.IsZero() { // the producer would give it one
+			r.Timestamp = time.UnixMilli(1)
+		}
 		again, err := ParseRecordJSON(AppendRecordJSON(nil, r, false))
 		if err != nil {
 			t.Fatalf("what was read cannot be read again: %v", err)
-		}
-		if r.Timestamp.IsZero() {
-			again.Timestamp = r.Timestamp
 		}
 		if d := testkit.SameRecord(r, again); d != "" {
 			t.Fatal(d)
