@@ -160,11 +160,14 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
-		if setting := s.Settings[MaxMessageBytes]; setting.Own {
-			own[s.Name] = setting.Value
+		if own[s.Name] = ""; s.Settings[MaxMessageBytes].Own {
+			own[s.Name] = s.Settings[MaxMessageBytes].Value
 		}
 	}
-	unrecorded := t.those(func(mt *metadata.MirrorTopic) bool { return mt.Freeze && !mt.Frozen })
+	unrecorded := t.those(func(mt *metadata.MirrorTopic) bool {
+		_, read := own[mt.Name]
+		return read && mt.Freeze && !mt.Frozen
+	})
 	return Edit(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
 		if mt.Frozen, mt.ThawTo = true, own[mt.Name]; mt.ThawTo == FrozenBytes { // by a mirror that is gone
 			mt.ThawTo = t.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name})[MaxMessageBytes]

@@ -18,9 +18,10 @@ import (
 
 // SourceTopic is a topic as the source describes it.
 type SourceTopic struct {
-	Name     string
-	ID       uuid.UUID // zero if the source has no topic ids
-	Epochs   []int32   // the leader epoch of each partition; -1: unknown
+	Name   string
+	ID     uuid.UUID // zero if the source has no topic ids
+	Epochs []int32   // the leader epoch of each partition; -1: unknown
+	// Settings is nil if they have not been read. The topic is then checked, but not created yet.
 	Settings map[string]SourceSetting
 	// Problem says why its partitions or settings are unknown. Such a topic is not created, because
 	// it would get this cluster's retention.
@@ -119,6 +120,9 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	if other, taken := d.View.Image.TopicByID(s.ID); taken {
 		return fmt.Errorf("its id belongs to the topic %s here", other.Name)
 	}
+	if s.Settings == nil {
+		return nil
+	}
 	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, d.View.Layers())
 	topic := controller.NewTopic{
 		Name: s.Name, ReplicationFactor: controller.Default,
@@ -179,6 +183,9 @@ func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Top
 	}
 	if err := d.addPartitions(s, &mt, t); err != nil {
 		d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: err.Error()})
+	}
+	if s.Settings == nil {
+		return
 	}
 	local, resource := d.View.Layers(), metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}
 	local.Topic = d.View.Image.Configs(resource)

@@ -137,6 +137,17 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 	c.wantSettings("a", "flush.messages=1000")
 }
 
+func TestUnreadSettingsChangeNothing(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1, "retention.ms=5"))
+	c.poll()
+	c.source = []SourceTopic{sourceTopic("a", 2), sourceTopic("b", 1)}
+	c.source[0].Settings, c.source[1].Settings = nil, nil
+	wantNotes(t, c.poll().Refused)
+	if c.wantSettings("a", "retention.ms=5"); len(c.partitions("a")) != 2 || c.partitions("b") != nil {
+		t.Errorf("a: %v, b: %v", c.partitions("a"), c.partitions("b"))
+	}
+}
+
 func TestExcludedSettingsStayLocal(t *testing.T) {
 	c := newControlled(t, sourceTopic("a", 1, "retention.ms=5", "segment.ms=7"))
 	c.do(c.target().Alter(map[string]string{PropertiesExclude: "retention.*"}))

@@ -178,7 +178,7 @@ func (s *Service) wouldWait(ctx context.Context, t mirror.Target) []private.Mirr
 	if err != nil {
 		active = waitFor(err.Error())
 	}
-	return append(verdict.Waiting, active...)
+	return append(active, verdict.Waiting...)
 }
 
 func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror) error {
@@ -203,7 +203,8 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	copying := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() })
-	if err := source.setLimits(ctx, found.toFreeze(copying), true); errors.As(err, new(*alterDeniedError)) {
+	err = source.setLimits(ctx, toFreeze(found.originals(copying)), true)
+	if errors.As(err, new(*alterDeniedError)) {
 		return refused("%v; grant it, or cut over without a freeze", err)
 	}
 	return nil

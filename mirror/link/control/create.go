@@ -106,7 +106,9 @@ func (s *Service) seal(stored, changes map[string]string) (map[string]string, er
 }
 
 // describeSource connects to a mirror's source for one request. Without an error, the caller closes
-// the client. With rights, a topic that the mirror's user may not read has a Problem.
+// the client. It reads the settings of the topics that are not copied yet, as far as the time
+// allows; the controller creates the others. With rights, a topic that may not be read has a
+// Problem.
 func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, rights bool) (*source, listing, error) {
 	source, err := connect(s.o.Config.Key, m.MirrorHead)
 	if err != nil {
@@ -114,10 +116,23 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, rights
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	found, err := source.describe(ctx, m, rights)
+	found, err := source.list(ctx, m, rights)
 	if err != nil {
 		source.client.Close()
 		return nil, found, refused("%v", err)
+	}
+	im := s.o.Quorum.Image()
+	added := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
+		mt, known := m.Topic(t.Name)
+		if known {
+			_, known = im.TopicByID(mt.ID)
+		}
+		return known
+	})
+	_ = source.describe(ctx, added) // the controller tries again, and reports an error that stays
+	for _, t := range added {
+		listed, _ := found.topic(t.Name)
+		*listed = t
 	}
 	for _, name := range found.unreadable {
 		if t, _ := found.topic(name); t.Problem == lacksDescribeConfigs {
@@ -139,6 +154,7 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
 	sizes := source.sizes(ctx)
 	var names []string
+	unread := 0
 	var rights []private.MirrorNote
 	for _, t := range found.topics {
 		planned := private.PlannedTopic{Name: t.Name, Partitions: len(t.Epochs), Records: -1, Bytes: -1}
@@ -152,12 +168,19 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 		if slices.Contains([]string{lacksRead, lacksDescribeConfigs, lacksBoth}, t.Problem) {
 			rights = append(rights, private.MirrorNote{Topic: t.Name, Text: "topic " + t.Name + ": " + t.Problem})
 		}
+		if t.Settings == nil && t.Problem == "" {
+			unread++
+		}
 		plan.Topics, names = append(plan.Topics, planned), append(names, t.Name)
 	}
 	extras, err := s.o.Extras.Survey(ctx, source.client, m.Settings, names)
 	if plan.MirrorExtras = extras; err != nil {
 		text := "groups, ACLs and quotas were not counted: " + err.Error()
 		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: text})
+	}
+	if unread > 0 {
+		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: fmt.Sprintf(
+			"the settings of %d topics were not read in time; the mirror adds those topics a little later", unread)})
 	}
 	plan.MissingRights = append(rights, plan.MissingRights...)
 	plan.Skipped = append(plan.Skipped, unmatched(m.Settings[mirror.TopicsInclude], names)...)

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -15,8 +16,9 @@ import (
 // A cut-over goes through these steps in every round, and begins again at the first one that is not
 // done. So it does not matter where a controller stopped.
 //
-//  1. The source stands still, the copy has all of it, and its groups are empty.
-//  2. The source's topics and settings are read once more, and pending log starts are applied.
+//  1. The source's topics and settings have been read since the request. The source stands still,
+//     the copy has all of it, and its groups are empty.
+//  2. Pending log starts are applied.
 //  3. With a freeze: the old limits are recorded, the source is changed, and that has settled.
 //  4. Group offsets, ACLs and quotas are copied once more.
 //  5. Step 1 still holds, and one command ends the copy of all topics.
@@ -34,6 +36,8 @@ type cutovers struct {
 	*poller
 	still    mirror.Stillness
 	frozenAt map[string]time.Time // when the source first showed a topic as frozen
+	// described has the deadlines of the cut-overs for which the source has been polled.
+	described map[time.Time]bool
 	// active are the groups that had members at slowAt.
 	active []private.MirrorNote
 	slowAt time.Time
@@ -55,6 +59,9 @@ func (c *cutovers) advance(ctx context.Context) bool {
 		return true // the image is out of date
 	}
 	all := mirror.Cutovers(im, m)
+	if len(all) == 0 {
+		clear(c.described)
+	}
 	var waiting []private.MirrorNote
 	current := len(all) > 0
 	for _, t := range all {
@@ -82,16 +89,9 @@ func waitFor(text string) []private.MirrorNote { return []private.MirrorNote{{Te
 
 // round returns what the cut-over waits for; nothing if it has ended the copy.
 func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.MirrorNote, error) {
-	verdict, err := c.check(ctx, t)
+	verdict, source, err := c.check(ctx, t)
 	if err != nil || len(verdict.Waiting) > 0 {
 		return verdict.Waiting, err
-	}
-	source, err := c.poll(ctx, t.Mirror)
-	if err != nil {
-		return nil, err
-	}
-	if left := c.refusedOf(t); len(left) > 0 {
-		return left, nil
 	}
 	if verdict.Untrimmed {
 		return waitFor("the source's log starts are being applied"), c.applyDeletions(ctx, t)
@@ -111,27 +111,32 @@ func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.Mirror
 	return c.stopCopy(ctx, t)
 }
 
-// check is step 1.
-func (c *cutovers) check(ctx context.Context, t mirror.Target) (mirror.Verdict, error) {
+// check is step 1. It looks at the ends before it polls, so that the poll's time counts as
+// stillness.
+func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict, source listing, err error) {
 	look, source, err := c.s.look(ctx, c.source, t)
 	if err != nil {
-		return mirror.Verdict{}, err
+		return v, source, err
 	}
-	v := c.still.Judge(t, look)
-	if len(v.Waiting) == 0 || time.Since(c.slowAt) > slowPause {
+	v = c.still.Judge(t, look)
+	slow := time.Since(c.slowAt) > slowPause
+	if !c.described[deadline(t)] || slow && lacks(t, source) {
+		if err := c.poll(ctx, t.Mirror); err != nil {
+			return v, source, err
+		}
+		c.described[deadline(t)] = true
+	}
+	if slow || len(v.Waiting) == 0 && len(c.active) > 0 { // step 4 asks in any case
+		c.active, err = c.copier.Active(ctx, c.source.client, mirror.Names(t.Topics))
 		c.slowAt = time.Now()
-		if lacks(t, source) {
-			if _, err := c.poll(ctx, t.Mirror); err != nil {
-				return v, err
-			}
-		}
-		if c.active, err = c.copier.Active(ctx, c.source.client, mirror.Names(t.Topics)); err != nil {
-			return v, err
-		}
 	}
-	v.Waiting = slices.Concat(v.Waiting, c.active)
-	return v, nil
+	if v.Waiting = slices.Concat(c.active, v.Waiting, c.refusedOf(t)); len(v.Waiting) == 0 && lacks(t, source) {
+		v.Waiting = waitFor(newAtSource)
+	}
+	return v, source, err
 }
+
+const newAtSource = "the source has new topics or partitions"
 
 func (s *Service) look(ctx context.Context, source *source, t mirror.Target) (look mirror.Look, l listing, err error) {
 	if l, err = source.list(ctx, t.Mirror, false); err != nil {
@@ -191,12 +196,22 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 // freeze is step 3. A topic is changed at the source only when the image has its old limit.
 func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
-	if slices.ContainsFunc(topics, func(mt *metadata.MirrorTopic) bool { return !mt.Frozen }) {
+	originals := source.originals(topics)
+	if err := c.source.describe(ctx, originals, mirror.MaxMessageBytes); err != nil {
+		return false, err
+	}
+	if i := slices.IndexFunc(originals, func(s mirror.SourceTopic) bool { return s.Problem != "" }); i >= 0 {
+		return false, fmt.Errorf("topic %s cannot be frozen: %s", originals[i].Name, originals[i].Problem)
+	}
+	if slices.ContainsFunc(originals, func(s mirror.SourceTopic) bool {
+		mt, _ := t.Mirror.Topic(s.Name)
+		return !mt.Frozen
+	}) {
 		return false, c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
-			return t.RecordFreeze(source.topics)
+			return t.RecordFreeze(originals)
 		})
 	}
-	if limits := source.toFreeze(topics); len(limits) > 0 {
+	if limits := toFreeze(originals); len(limits) > 0 {
 		if failpoint.Here("cutover-freeze", c.name) {
 			return false, nil
 		}
@@ -228,7 +243,7 @@ func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []pri
 	err = c.changeCutover(ctx, t, func(now mirror.Target) metadata.AlterMirror {
 		waiting = c.still.Judge(now, look).Waiting
 		if lacks(now, source) || !slices.Equal(mirror.Names(now.Topics), mirror.Names(t.Topics)) {
-			waiting = waitFor("the source has new topics or partitions")
+			waiting = waitFor(newAtSource)
 		}
 		if stopped = len(waiting) == 0; !stopped {
 			return metadata.AlterMirror{}

@@ -18,8 +18,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// pollTimeout bounds one round of requests to a source.
-const pollTimeout = 30 * time.Second
+const (
+	// pollTimeout bounds one round of requests to a source, which may have thousands of topics. Each
+	// request has the client's own timeout.
+	pollTimeout = 5 * time.Minute
+	// restFactor keeps a source that is slow to describe its topics from doing nothing else: the
+	// pause after a poll is at least so many times as long as the poll.
+	restFactor = 4
+)
 
 // poller is the controller's work for one mirror with one set of settings. One goroutine follows
 // the topics and carries out cut-overs, so that a freeze and its thaw cannot cross. Another copies
@@ -32,6 +38,7 @@ type poller struct {
 	copier *extras.Copier
 	source *source
 	stop   func()
+	due    time.Time // of the next refresh; only the main goroutine uses it
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
 
@@ -66,8 +73,7 @@ func (p *poller) run(ctx context.Context) {
 	var groups sync.WaitGroup
 	defer groups.Wait()
 	groups.Go(func() { p.runExtras(ctx) })
-	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}}
-	var due time.Time
+	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, described: map[time.Time]bool{}}
 	for ctx.Err() == nil {
 		m, exists := p.current()
 		if !exists {
@@ -75,18 +81,18 @@ func (p *poller) run(ctx context.Context) {
 		}
 		p.holdFailed(ctx, m)
 		waits := cutovers.advance(ctx)
-		if !time.Now().Before(due) {
+		if !time.Now().Before(p.due) {
+			p.due = time.Now().Add(p.s.o.Config.Refresh)
 			p.refresh(ctx, m)
-			due = time.Now().Add(p.s.o.Config.Refresh)
 		}
 		switch {
 		case waits:
 			tick.Sleep(ctx.Done(), cutoverPause)
 		case m.State.Fetches() || len(mirror.Watched(m, p.s.o.Wall()))+len(mirror.ToThaw(m)) > 0:
-			tick.SleepOr(ctx.Done(), p.changed, time.Until(due))
+			tick.SleepOr(ctx.Done(), p.changed, time.Until(p.due))
 		default:
 			await(ctx, p.changed)
-			due = time.Time{}
+			p.due = time.Time{}
 		}
 	}
 }
@@ -139,7 +145,7 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()
 	if m.State.Fetches() {
-		_, _ = p.poll(ctx, m) // it has recorded the error
+		_ = p.poll(ctx, m) // it has recorded the error
 	}
 	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
 		p.watch(ctx, m, watched)
@@ -147,13 +153,18 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 }
 
 // poll applies the differences between the source and the mirror.
-func (p *poller) poll(ctx context.Context, m *metadata.Mirror) (listing, error) {
-	l, err := p.source.describe(ctx, m, false)
+func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
+	began := time.Now()
+	l, err := p.source.list(ctx, m, false)
+	if err == nil {
+		err = p.source.describe(ctx, l.topics)
+	}
 	var d mirror.Differences
 	if err == nil {
 		d, err = p.s.follow(ctx, p.name, l.topics, false)
 	}
 	if err == nil {
+		p.due = time.Now().Add(max(p.s.o.Config.Refresh, restFactor*time.Since(began)))
 		p.mu.Lock()
 		p.mu.refused, p.mu.skipped = explained(d.Refused), d.Skipped
 		p.mu.Unlock()
@@ -161,7 +172,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) (listing, error) 
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		p.polled(err)
 	}
-	return l, err
+	return err
 }
 
 // explained makes sentences of the reasons why topics are refused.

@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// topicsPerRequest keeps a response with the settings of topics at about a megabyte.
-	topicsPerRequest = 500
+	// topicsPerRequest keeps requests short: Kafka can take tens of milliseconds for the settings of
+	// one topic.
+	topicsPerRequest = 25
 	retryPause       = 100 * time.Millisecond
 	// newTopicTries is how often settings are asked for that a broker of the source does not know yet.
 	newTopicTries = 20
@@ -135,19 +136,19 @@ func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	return topic
 }
 
-// describe is list with the settings of the topics.
-func (s *source) describe(ctx context.Context, m *metadata.Mirror, rights bool) (listing, error) {
-	l, err := s.list(ctx, m, rights)
-	for part := range slices.Chunk(l.topics, topicsPerRequest) {
+// describe fills in the settings of topics: those with the given names, or all. After an error, the
+// topics that it has not come to are unchanged.
+func (s *source) describe(ctx context.Context, topics []mirror.SourceTopic, names ...string) (err error) {
+	for part := range slices.Chunk(topics, topicsPerRequest) {
 		again := true
 		for try := 0; again && err == nil && try < newTopicTries; try++ {
 			if try > 0 {
 				tick.Sleep(ctx.Done(), retryPause)
 			}
-			again, err = s.readSettings(ctx, part)
+			again, err = s.readSettings(ctx, part, names)
 		}
 	}
-	return l, err
+	return err
 }
 
 // The problems of a topic that are missing rights.
@@ -158,14 +159,14 @@ const (
 )
 
 // readSettings fills in the settings that topics lack. again says that asking again may help.
-func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic) (again bool, err error) {
+func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, names []string,
+) (again bool, err error) {
 	req, asked := kmsg.NewPtrDescribeConfigsRequest(), map[string]*mirror.SourceTopic{}
 	for i := range topics {
 		if t := &topics[i]; t.Settings == nil && len(t.Epochs) > 0 {
 			r := kmsg.NewDescribeConfigsRequestResource()
-			r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeTopic, t.Name
+			r.ResourceType, r.ResourceName, r.ConfigNames = kmsg.ConfigResourceTypeTopic, t.Name, names
 			req.Resources, asked[t.Name] = append(req.Resources, r), t
-			t.Problem = "the source does not tell its settings"
 		}
 	}
 	if len(asked) == 0 {
@@ -174,6 +175,9 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic) 
 	resp, err := req.RequestWith(ctx, s.client)
 	if err != nil {
 		return false, fmt.Errorf("read the settings of topics at %s: %w", s.address, err)
+	}
+	for _, t := range asked {
+		t.Problem = "the source does not tell its settings"
 	}
 	for _, r := range resp.Resources {
 		t, ok := asked[r.ResourceName]

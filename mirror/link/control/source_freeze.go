@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,19 +15,15 @@ import (
 
 // limit is a topic of the source and the max.message.bytes that it is to have; "" removes its own.
 type limit struct {
-	topic *mirror.SourceTopic
+	topic mirror.SourceTopic
 	value string
 }
 
-func isFrozen(t *mirror.SourceTopic) bool {
-	return t.Settings[mirror.MaxMessageBytes].Value == mirror.FrozenBytes
-}
-
-// toFreeze lists those of the topics that the source shows as not frozen.
-func (l *listing) toFreeze(topics []*metadata.MirrorTopic) (limits []limit) {
-	for _, t := range l.originals(topics) {
-		if !isFrozen(&t) {
-			limits = append(limits, limit{&t, mirror.FrozenBytes})
+// toFreeze lists the topics that the source does not show as frozen.
+func toFreeze(topics []mirror.SourceTopic) (limits []limit) {
+	for _, t := range topics {
+		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {
+			limits = append(limits, limit{t, mirror.FrozenBytes})
 		}
 	}
 	return limits
@@ -37,14 +32,14 @@ func (l *listing) toFreeze(topics []*metadata.MirrorTopic) (limits []limit) {
 // thaw gives topics their old limits back. It does not rely on what the source shows, because a
 // freeze may still be on its way to the broker that answered.
 func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
-	l, err := s.describe(ctx, m, false)
+	l, err := s.list(ctx, m, false)
 	if err != nil {
 		return err
 	}
 	var limits []limit
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
-			limits = append(limits, limit{t, mt.ThawTo})
+			limits = append(limits, limit{*t, mt.ThawTo})
 		}
 	}
 	return s.setLimits(ctx, limits, false)
@@ -98,10 +93,14 @@ func (s *source) replaceSettings(ctx context.Context, limits []limit, validateOn
 	req := kmsg.NewPtrAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {
-		if l.topic.Settings == nil {
-			return fmt.Errorf("topic %s: %s", l.topic.Name, l.topic.Problem)
+		read := []mirror.SourceTopic{{Name: l.topic.Name, Epochs: l.topic.Epochs}}
+		if err := s.describe(ctx, read); err != nil {
+			return err
 		}
-		settings := maps.Clone(l.topic.Settings)
+		settings := read[0].Settings
+		if settings == nil {
+			return fmt.Errorf("topic %s: %s", l.topic.Name, read[0].Problem)
+		}
 		settings[mirror.MaxMessageBytes] = mirror.SourceSetting{Value: l.value, Own: l.value != ""}
 		r := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: l.topic.Name}
 		for name, setting := range settings {
