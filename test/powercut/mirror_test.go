@@ -1,0 +1,87 @@
+package powercut
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func (s *site) mirrors() mirrorops.Client {
+	software := []kgo.Opt{kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1")}
+	cl := s.client(software...)
+	return mirrorops.Client{Client: ops.Client{
+		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now,
+		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.client(append(opts, software...)...), nil },
+	}}
+}
+
+// awaitEnd waits until a topic's high watermark is at an offset.
+func (s *site) awaitEnd(topic string, end int64) {
+	s.Helper()
+	admin := s.admin()
+	testkit.Eventually(s, topic+" is copied", func() bool {
+		ends, err := admin.ListEndOffsets(s.patience(), topic)
+		o, ok := ends.Lookup(topic, 0)
+		return err == nil && ok && o.Err == nil && o.Offset == end
+	})
+}
+
+// A copy that loses records in a power cut fetches them again. Once it has ended, it cannot: so a
+// topic opens only when the copied records, the abort markers and the offsets of groups are synced.
+func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
+	testkit.Slow(t)
+	onEachSize(t, func(s *site) {
+		source := newSite(s.T, 1)
+		for _, topic := range []string{"moved", "failed"} {
+			source.create(topic, unsynced)
+			source.produce(topic, "a", "b")
+		}
+		create := func(dryRun bool) error {
+			_, err := s.mirrors().Create(s.patience(), private.CreateMirrorRequest{
+				Name: "old", Settings: map[string]string{"bootstrap.servers": source.machines[0].addr}, DryRun: dryRun,
+			})
+			return err
+		}
+		testkit.Eventually(s, "the cluster has the level for mirrors", func() bool { return create(true) == nil })
+		s.must(create(false))
+		s.awaitEnd("moved", 2)
+		s.cycle()
+
+		source.produce("moved", "c")
+		open := source.client(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+		s.must(open.BeginTransaction())
+		s.must(open.ProduceSync(s.patience(), &kgo.Record{Topic: "failed", Value: []byte("open")}).FirstErr())
+		var offsets kadm.Offsets
+		offsets.AddOffset("moved", 0, 2, -1)
+		testkit.Eventually(s, "the source takes the offset", func() bool {
+			return source.admin().CommitAllOffsets(s.patience(), "g", offsets) == nil
+		})
+		s.awaitEnd("failed", 3)
+		endings := map[string]private.MirrorAction{"moved": private.MirrorCutover, "failed": private.MirrorFailover}
+		for topic, action := range endings {
+			q := private.ChangeMirrorRequest{Name: "old", Action: action, Topics: []string{topic}, TimeoutMs: 60_000}
+			_, err := s.mirrors().End(s.patience(), q, func(private.Mirror) {})
+			s.must(err)
+		}
+		source.cut()
+		s.cycle()
+
+		s.want(s.read("moved"), "[a b c]")
+		s.want(s.read("failed"), "[a b open]")
+		s.want(s.read("failed", kgo.FetchIsolationLevel(kgo.ReadCommitted())), "[a b]")
+		var fetched kadm.OffsetResponses
+		testkit.Eventually(s, "the coordinator answers", func() bool {
+			var err error
+			fetched, err = s.admin().FetchOffsets(s.patience(), "g")
+			return err == nil && fetched.Error() == nil
+		})
+		s.want(fetched["moved"][0].At, "2")
+	}, "karst.durability="+unsynced, "mirror.metadata.refresh.interval.ms=200")
+}

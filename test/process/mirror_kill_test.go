@@ -1,0 +1,222 @@
+package process
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// TestMirrorKilledAtRandom kills the leaders and controllers of both sides in a random order,
+// under transactional load. It kills more at random moments of the cut-over and of the way back.
+func TestMirrorKilledAtRandom(t *testing.T) {
+	t.Parallel()
+	source, local := mirrorSites(t, 3, 3, proc.Options{})
+	source.topic("orders", 3)
+	source.topic("table", 3, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
+	load := &txnLoad{topics: []string{"orders", "table"}, partitions: 3, padding: 100}
+	stop := load.start(source)
+	local.mirror(0, "create", "old", "--from", source.address())
+
+	victims := []struct {
+		name string
+		site mirrorSite
+		id   func() int
+	}{
+		{"the source's leader", source, func() int { return leaderOf(t, source.Cluster, "orders") }},
+		{"the source's controller", source, func() int { return controller(t, source.Cluster) }},
+		{"the leader", local, func() int { return leaderOf(t, local.Cluster, "orders") }},
+		{"the controller", local, func() int { return controller(t, local.Cluster) }},
+	}
+	for range repeats(1) {
+		for _, i := range rand.Perm(len(victims)) {
+			v := victims[i]
+			id := v.id()
+			t.Logf("kill %s, broker %d", v.name, id)
+			v.site.Broker(id).Kill()
+			verifying := local.launch("verify", "old", "--wait", "60s")
+			load.progress(t)
+			demandText(t, verifying.mustSucceed(t), "equal on both sides")
+			v.site.whole()
+		}
+	}
+	stop()
+	source.commitAt("orders", 5)
+
+	// interrupted kills a command and a victim at some moment, and runs the command again.
+	interrupted := func(within time.Duration, args ...string) {
+		v, after := victims[rand.N(len(victims))], rand.N(within)
+		t.Logf("kill kctl and %s %s into %s", v.name, after, args[0])
+		id, job := v.id(), local.launch(args...)
+		time.Sleep(after)
+		job.kill()
+		v.site.Broker(id).Kill()
+		local.launch(args...).mustSucceed(t)
+		v.site.whole()
+	}
+	compare := func(withOffsets bool) {
+		for p := range load.partitions {
+			here := local.committed("orders", p)
+			load.demandEachOnce(t, here)
+			demandSameRecords(t, source.committed("orders", p), here, withOffsets)
+			there, here := tableOf(source.committed("table", p)), local.committed("table", p)
+			if !maps.Equal(there, tableOf(here)) || len(there) == 0 {
+				t.Fatalf("table-%d is %v at the source and %v here", p, there, tableOf(here))
+			}
+		}
+	}
+	interrupted(3*time.Second, "cutover", "old", "--freeze")
+	compare(true)
+	if got := local.groupOffset("orders"); got != 5 {
+		t.Errorf("the group is at %d, want 5", got)
+	}
+	load.run(local, 12)
+	interrupted(300*time.Millisecond, "back", "old")
+	compare(false)
+	local.awaitEqual("old")
+	load.run(source, 2)
+	load.demandEachOnce(t, source.committed("orders", 0))
+}
+
+// tableOf returns the number of the last transaction for each key.
+func tableOf(records []*kgo.Record) map[string]string {
+	table := map[string]string{}
+	for _, r := range records {
+		table[string(r.Key)] = string(r.Headers[0].Value)
+	}
+	return table
+}
+
+// TestMirrorKilledAtEachStep holds one mirror at each step of the cut-over, and later at each step
+// of the way back. There it kills kctl with the controller, or with all brokers of both sides.
+func TestMirrorKilledAtEachStep(t *testing.T) {
+	t.Parallel()
+	holds := t.TempDir()
+	source, local := mirrorSites(t, 1, 3, proc.Options{
+		Binary: proc.Tagged(t, "failpoint"), Env: []string{"KARST_TEST_FAILPOINTS=" + holds},
+	})
+	for _, victim := range []string{"controller", "all"} {
+		s := &mirrorSteps{t: t, source: source, local: local, holds: holds, victim: victim}
+		s.create()
+		s.killAt([]string{"cutover-freeze", "cutover-check", "cutover-offsets", "cutover-stop", "cutover-finish"},
+			"cutover", "--freeze")
+		s.judgeCutover()
+		s.killAt([]string{"back-thaw", "back-marked", "back-sent", "back-offsets", "back-finish"}, "back")
+		s.judgeBack()
+	}
+}
+
+// mirrorSteps is five mirrors. Each has one topic and one group of its own name.
+type mirrorSteps struct {
+	t             *testing.T
+	source, local mirrorSite
+	holds, victim string
+	load          *txnLoad
+}
+
+// stepsLimit is the source's max.message.bytes. It makes the way back take several batches.
+const stepsLimit = "4000"
+
+func (s *mirrorSteps) create() {
+	s.load = &txnLoad{partitions: 1, padding: 500}
+	for i := range 5 {
+		name := fmt.Sprint(s.victim, i)
+		s.source.topic(name, 1, "max.message.bytes="+stepsLimit)
+		s.source.commitAt(name, 1)
+		s.local.mirror(0, "create", name, "--from", s.source.address(), "--topics", name)
+		s.load.topics = append(s.load.topics, name)
+	}
+	s.load.run(s.source, 6)
+	for _, name := range s.load.topics {
+		s.source.commitAt(name, 4)
+	}
+}
+
+// killAt runs a command for each mirror up to its step, kills, and runs it again.
+func (s *mirrorSteps) killAt(steps []string, command ...string) {
+	launch := func() (jobs []*mirrorJob) {
+		for _, name := range s.load.topics {
+			jobs = append(jobs, s.local.launch(append([]string{command[0], name}, command[1:]...)...))
+		}
+		return jobs
+	}
+	var files []string
+	for i, name := range s.load.topics {
+		files = append(files, filepath.Join(s.holds, steps[i]+"."+name))
+		if err := os.WriteFile(files[i], nil, 0o600); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	jobs := launch()
+	for _, file := range files {
+		testkit.Eventually(s.t, filepath.Base(file)+" is reached", func() bool {
+			_, err := os.Stat(file + ".held")
+			return err == nil
+		})
+	}
+	victims := append(s.source.Brokers[:1:1], s.local.Brokers...)
+	if s.victim == "controller" {
+		victims = []*proc.Broker{s.local.Broker(controller(s.t, s.local.Cluster))}
+	}
+	for _, job := range jobs {
+		job.kill()
+	}
+	for _, b := range victims {
+		b.Kill()
+	}
+	release(s.t, s.holds)
+	if s.victim == "all" {
+		s.source.Start()
+		s.local.Start()
+	}
+	for _, job := range launch() {
+		job.mustSucceed(s.t)
+	}
+	s.local.whole()
+}
+
+func (s *mirrorSteps) demandSourceLimit(topic, want string) {
+	s.t.Helper()
+	got := s.source.MustKctl("config", "get", "topic", topic, "max.message.bytes", "-o", "go={{.value}}")
+	if strings.TrimSpace(got) != want {
+		s.t.Errorf("%s has max.message.bytes=%s at the source, want %s", topic, got, want)
+	}
+}
+
+func (s *mirrorSteps) judgeCutover() {
+	for _, name := range s.load.topics {
+		here := s.local.committed(name, 0)
+		s.load.demandEachOnce(s.t, here)
+		demandSameRecords(s.t, here, s.source.committed(name, 0), true)
+		s.demandSourceLimit(name, "78")
+		if got := s.local.groupOffset(name); got != 4 {
+			s.t.Errorf("group %s is at %d, want 4", name, got)
+		}
+	}
+	s.load.run(s.local, 12)
+	for _, name := range s.load.topics {
+		here := s.local.committed(name, 0)
+		s.local.commitAt(name, here[len(here)-3].Offset)
+	}
+}
+
+func (s *mirrorSteps) judgeBack() {
+	for _, name := range s.load.topics {
+		there := s.source.committed(name, 0)
+		s.load.demandEachOnce(s.t, there)
+		demandSameRecords(s.t, there, s.local.committed(name, 0), false)
+		s.demandSourceLimit(name, stepsLimit)
+		if got, want := s.source.groupOffset(name), there[len(there)-3].Offset; got != want {
+			s.t.Errorf("group %s is at %d at the source, want %d", name, got, want)
+		}
+	}
+}

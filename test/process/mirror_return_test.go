@@ -1,0 +1,216 @@
+package process
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func (s mirrorSite) demandReadOnly(topic string) {
+	s.t.Helper()
+	if err := produceOnce(s.t, s.Broker(1).Addr, topic, []byte("refused")); !errors.Is(err, kerr.PolicyViolation) {
+		s.t.Fatalf("a write to %s: %v", topic, err)
+	}
+}
+
+// awaitWritable writes one record. A leader applies a change a moment after it is stored.
+func (s mirrorSite) awaitWritable(topic, value string) {
+	s.t.Helper()
+	testkit.Eventually(s.t, topic+" takes writes", func() bool {
+		return produceOnce(s.t, s.Broker(1).Addr, topic, []byte(value)) == nil
+	})
+}
+
+// TestMirrorBackRefusesOrFinishes goes through what can hold `back` up, with a topic for each.
+func TestMirrorBackRefusesOrFinishes(t *testing.T) {
+	t.Parallel()
+	source, local := mirrorSites(t, 1, 1, proc.Options{})
+	for _, topic := range []string{"plain", "idle", "late", "read", "open", "trimmed", "failed"} {
+		source.topic(topic, 1)
+		for _, v := range []string{"a", "b"} { // without a producer id, so that the cut-over needs no marker
+			if err := produceOnce(t, source.Broker(1).Addr, topic, []byte(v)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	local.mirror(0, "create", "old", "--from", source.address())
+	local.awaitEqual("old")
+	demandText(t, local.mirror(7, "back", "old"), "no cut-over to undo")
+	demandText(t, local.mirror(4, "verify", "old", "--from", local.address()), "but the mirror copies")
+	frozen := local.launch("cutover", "old", "--freeze", "--topics", "plain,idle,read,open,trimmed")
+	local.mirror(0, "cutover", "old", "--topics", "late")
+	frozen.mustSucceed(t)
+	local.mirror(0, "failover", "old", "--yes")
+	for _, topic := range []string{"plain", "late", "read", "trimmed", "failed"} {
+		local.write(topic, "c", "d")
+	}
+	back := func(status int, topic string, flags ...string) string {
+		t.Helper()
+		return local.mirror(status, append([]string{"back", "old", "--topics", topic}, flags...)...)
+	}
+	// givesUp waits for a refusal that comes at the timeout. A busy machine needs a longer one.
+	givesUp := func(topic, why string) {
+		t.Helper()
+		for timeout := time.Second / 2; ; timeout *= 2 {
+			_, said, status := local.Kctl("mirror", "back", "old", "--topics", topic, "--timeout", timeout.String())
+			if status == 7 && strings.Contains(said, why) {
+				return
+			}
+			if status == 0 || timeout > 30*time.Second {
+				t.Fatalf("back of %s: status %d\n%s", topic, status, said)
+			}
+		}
+	}
+
+	demandText(t, back(0, "plain", "--dry-run"), "planned")
+	local.write("plain", "e")
+	demandText(t, back(0, "plain"), "equal", "has got 3 records", source.address())
+	demandSameRecords(t, source.committed("plain", 0), local.committed("plain", 0), true)
+	local.demandReadOnly("plain")
+	source.awaitWritable("plain", strings.Repeat("large", 100))
+	demandText(t, back(0, "plain"), "back at the source already")
+
+	demandText(t, back(0, "idle"), "has got 0 records")
+	source.awaitWritable("idle", strings.Repeat("large", 100))
+
+	source.write("late", "x")
+	demandText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
+	demandText(t, back(4, "late"), "nothing was changed", "somebody else has written to the source")
+	source.demandValues("late", "a b x")
+	local.write("late", "e")
+
+	member := local.client(kgo.ConsumerGroup("read"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
+	if err := member.CommitRecords(within(t), member.PollRecords(within(t), 1).Records()...); err != nil {
+		t.Fatal(err)
+	}
+	givesUp("read", "group read still has members")
+	member.Close()
+	back(0, "read")
+	if got := source.groupOffset("read"); got != 1 {
+		t.Errorf("the group is at %d at the source, want 1", got)
+	}
+
+	producer := local.client(kgo.TransactionalID("open"), kgo.DefaultProduceTopic("open"))
+	if err := errors.Join(producer.BeginTransaction(),
+		producer.ProduceSync(within(t), kgo.StringRecord("c")).FirstErr()); err != nil {
+		t.Fatal(err)
+	}
+	givesUp("open", "a transaction is still open")
+	local.demandReadOnly("open")
+	if err := producer.EndTransaction(within(t), kgo.TryCommit); err != nil {
+		t.Fatal(err)
+	}
+	local.demandValues("open", "a b c")
+	back(0, "open", "--cancel")
+	local.awaitWritable("open", "d")
+	demandText(t, back(0, "open"), "up to 1 lower")
+	source.demandValues("open", "a b c d")
+
+	local.MustKctl("topic", "trim", "trimmed", "--before-offset", "3", "--yes")
+	demandText(t, back(0, "trimmed"), "has deleted 1 offset since the cut-over")
+	source.demandValues("trimmed", "a b d")
+
+	back(0, "failed")
+	source.demandValues("failed", "a b c d")
+}
+
+// TestMirrorBackToKarst returns by a mirror in the other direction. The old source has a record
+// that was never copied in one topic, and none in the other.
+func TestMirrorBackToKarst(t *testing.T) {
+	t.Parallel()
+	home, away := mirrorSites(t, 1, 1, proc.Options{})
+	home.topic("moved", 1)
+	home.topic("split", 1)
+	load := &txnLoad{topics: []string{"moved"}, partitions: 1, padding: 100}
+	load.run(home, 4)
+	home.write("split", "a", "b")
+	away.mirror(0, "create", "home", "--from", home.address())
+	away.awaitEqual("home")
+	away.mirror(0, "cutover", "home", "--topics", "moved", "--freeze")
+	away.mirror(0, "failover", "home", "--yes")
+	home.write("split", "stray")
+	away.write("split", "c", "d")
+	load.run(away, 4)
+	away.commitAt("moved", 9)
+
+	home.mirror(0, "create", "away", "--from", away.address())
+	testkit.Eventually(t, "the stray record is found", func() bool {
+		return strings.Contains(home.mirror(0, "list"), "FAILED")
+	})
+	home.demandReadOnly("split")
+	home.demandValues("split", "a b stray")
+	demandText(t, home.mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
+	home.mirror(0, "recover", "away", "--yes")
+	testkit.Eventually(t, "the copy goes on", func() bool {
+		_, _, status := home.Kctl("mirror", "verify", "away")
+		return status == 0
+	})
+	home.mirror(0, "cutover", "away")
+
+	demandSameRecords(t, home.committed("moved", 0), away.committed("moved", 0), true)
+	load.run(home, 4) // the records are larger than the freeze allowed
+	load.demandEachOnce(t, home.committed("moved", 0))
+	home.write("split", "e")
+	home.demandValues("split", "a b c d e")
+	if got := home.groupOffset("moved"); got != 9 {
+		t.Errorf("the group is at %d, want 9", got)
+	}
+}
+
+// TestMirrorRehearsal fails over, writes, and copies the topic again while a broker is down. That
+// broker returns with the rehearsal's records, under the same topic id and at offsets in use.
+func TestMirrorRehearsal(t *testing.T) {
+	t.Parallel()
+	source, local := mirrorSites(t, 1, 3, proc.Options{})
+	source.topic("t", 1)
+	source.write("t", "a", "b")
+	local.mirror(0, "create", "old", "--from", source.address())
+	local.awaitEqual("old")
+	local.whole()
+	local.mirror(0, "failover", "old", "--yes")
+	local.write("t", "rehearsal", "rehearsal")
+	away := local.Broker(1 + controller(t, local.Cluster)%3)
+	awaitBatches(t, away, "the rehearsal's records", func(got []byte) bool {
+		return bytes.Count(got, []byte("rehearsal")) == 2
+	})
+	away.Kill()
+
+	source.write("t", "c", "d", "e")
+	local.MustKctl("topic", "delete", "t", "--yes")
+	local.mirror(0, "resume", "old")
+	testkit.Eventually(t, "the topic is copied again", func() bool {
+		out, _, status := local.Kctl("mirror", "verify", "old")
+		return status == 0 && strings.Contains(out, "equal")
+	})
+	local.demandValues("t", "a b c d e")
+	local.whole()
+	local.MustKctl("partition", "reassign", "t", "-r", "3", "--yes", "--wait")
+	want := storedBatches(t, source.Broker(1))
+	for _, b := range local.Brokers {
+		awaitBatches(t, b, "the source's batches", func(got []byte) bool { return bytes.Equal(got, want) })
+	}
+}
+
+// storedBatches reads t-0 from one replica; nil if it does not answer.
+func storedBatches(t *testing.T, b *proc.Broker) []byte {
+	resp, err := askAddr(t, b.Addr, fetchRequest("t", 0, 0, 1<<20))
+	if err != nil {
+		return nil
+	}
+	return resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches
+}
+
+func awaitBatches(t *testing.T, b *proc.Broker, what string, ok func([]byte) bool) {
+	t.Helper()
+	testkit.Eventually(t, fmt.Sprint(b.Addr, " has ", what), func() bool { return ok(storedBatches(t, b)) })
+}

@@ -1,0 +1,383 @@
+package process
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// mirrorSite is one of the two clusters of a mirror.
+type mirrorSite struct {
+	*proc.Cluster
+	t      *testing.T
+	binary string
+	env    []string
+}
+
+// mirrorSites starts a source and a cluster for the copy. o is for all brokers and for kctl.
+func mirrorSites(t *testing.T, sources, copies int, o proc.Options) (source, local mirrorSite) {
+	t.Helper()
+	o.Settings = append(o.Settings, "mirror.metadata.refresh.interval.ms=2000", "offsets.topic.num.partitions=1",
+		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=500")
+	if o.Binary == "" {
+		o.Binary = proc.Binary(t)
+	}
+	site := func(n int) mirrorSite {
+		c := proc.NewClusterOf(t, n, func(int) proc.Options { return o })
+		for _, b := range c.Brokers {
+			b.Launch()
+		}
+		return mirrorSite{c, t, o.Binary, o.Env}
+	}
+	source, local = site(sources), site(copies)
+	source.whole()
+	local.whole()
+	local.awaitLevel(source)
+	return source, local
+}
+
+// whole starts the brokers that are down, and waits until all serve and all replicas are in sync.
+func (s mirrorSite) whole() {
+	s.t.Helper()
+	s.Start()
+	for _, b := range s.Brokers {
+		b.Await("serve clients", b.Served)
+	}
+	testkit.Eventually(s.t, "all brokers vote and all replicas are in sync", func() bool {
+		c, ok := s.view()
+		voters := slices.DeleteFunc(c.Brokers, func(b private.Broker) bool {
+			return b.State != "alive" || b.Raft != "voter" && b.Raft != "leader"
+		})
+		return ok && len(voters) == len(s.Brokers) && c.Partitions.Leaderless+c.Partitions.UnderReplicated == 0
+	})
+}
+
+// view asks the controller about the cluster. It reports false if there is none at the moment.
+func (s mirrorSite) view() (private.Cluster, bool) {
+	cl := s.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"), kgo.RequestRetries(0))
+	defer cl.Close()
+	time.Sleep(20 * time.Millisecond) // spaces the polls
+	for _, b := range cl.SeedBrokers() {
+		c, err := private.DescribeCluster.Call(within(s.t), b, private.Empty{})
+		if err == nil && c.AnsweredBy == c.Controller {
+			return c, true
+		}
+	}
+	return private.Cluster{}, false
+}
+
+func (s mirrorSite) address() string { return strings.Join(s.Bootstrap(), ",") }
+
+func (s mirrorSite) client(opts ...kgo.Opt) *kgo.Client {
+	return client(s.t, "", append([]kgo.Opt{
+		kgo.SeedBrokers(s.Bootstrap()...), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(0),
+		kgo.FetchMaxWait(100 * time.Millisecond),
+	}, opts...)...)
+}
+
+// topic makes a topic with a replica on each broker. settings are name=value.
+func (s mirrorSite) topic(name string, partitions int, settings ...string) {
+	s.t.Helper()
+	args := []string{"topic", "create", name, "-p", strconv.Itoa(partitions), "-r", strconv.Itoa(len(s.Brokers))}
+	for _, setting := range settings {
+		args = append(args, "-c", setting)
+	}
+	s.MustKctl(args...)
+}
+
+// mirror runs `kctl mirror`, which must exit with a status, and returns all that it has printed.
+func (s mirrorSite) mirror(status int, args ...string) string {
+	s.t.Helper()
+	out, said, got := s.Kctl(append([]string{"mirror"}, args...)...)
+	if got != status {
+		s.t.Fatalf("kctl mirror %s: status %d, want %d\n%s%s", strings.Join(args, " "), got, status, out, said)
+	}
+	return out + said
+}
+
+// awaitLevel waits until a mirror could be made. A new cluster needs a moment for that level.
+func (s mirrorSite) awaitLevel(source mirrorSite) {
+	s.t.Helper()
+	testkit.Eventually(s.t, "the cluster has the level for mirrors", func() bool {
+		_, _, status := s.Kctl("mirror", "create", "probe", "--from", source.address(), "--dry-run")
+		return status == 0
+	})
+}
+
+// awaitEqual waits until `verify` has compared all that the source holds now. It must never differ.
+func (s mirrorSite) awaitEqual(name string) {
+	s.t.Helper()
+	demandText(s.t, s.mirror(0, "verify", name, "--wait", "60s", "--timeout", "60s"), "equal on both sides")
+}
+
+// mirrorJob is a `kctl mirror` in the background.
+type mirrorJob struct {
+	site mirrorSite
+	cmd  *exec.Cmd
+	said bytes.Buffer
+	wait func() error
+}
+
+func (s mirrorSite) launch(args ...string) *mirrorJob {
+	s.t.Helper()
+	j := &mirrorJob{site: s, cmd: exec.Command(s.binary, append([]string{"mirror"}, args...)...)}
+	j.cmd.Env = slices.Concat(j.cmd.Environ(), s.env, []string{"KCTL_BOOTSTRAP_SERVER=" + s.address(), "KCTL_TIMEOUT=60s"})
+	j.cmd.Stdout, j.cmd.Stderr, j.wait = &j.said, &j.said, sync.OnceValue(j.cmd.Wait)
+	if err := j.cmd.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(j.kill)
+	return j
+}
+
+func (j *mirrorJob) kill() {
+	_ = j.cmd.Process.Kill() // it may have ended
+	_ = j.wait()             // with any status
+}
+
+// mustSucceed runs the command again, as a user would, if an election outlasts it.
+func (j *mirrorJob) mustSucceed(t *testing.T) string {
+	t.Helper()
+	const timedOut = 6
+	for left := 3; j.wait() != nil; left-- {
+		t.Logf("kctl %s: %v\n%s", strings.Join(j.cmd.Args[1:], " "), j.wait(), &j.said)
+		if j.cmd.ProcessState.ExitCode() != timedOut || left == 0 {
+			t.FailNow()
+		}
+		j = j.site.launch(j.cmd.Args[2:]...)
+	}
+	return j.said.String()
+}
+
+// write produces the values to partition 0.
+func (s mirrorSite) write(topic string, values ...string) {
+	s.t.Helper()
+	cl := s.client(kgo.DefaultProduceTopic(topic))
+	defer cl.Close()
+	for _, v := range values {
+		if err := cl.ProduceSync(within(s.t), kgo.StringRecord(v)).FirstErr(); err != nil {
+			s.t.Fatalf("produce %s to %s: %v", v, topic, err)
+		}
+	}
+}
+
+// committed returns the committed records of a partition, once no transaction is open in it.
+func (s mirrorSite) committed(topic string, partition int32) (records []*kgo.Record) {
+	s.t.Helper()
+	cl := s.client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
+	defer cl.Close()
+	var end int64
+	testkit.Eventually(s.t, topic+" has an end", func() bool {
+		ends, err := kadm.NewClient(cl).ListEndOffsets(within(s.t), topic)
+		e, ok := ends.Lookup(topic, partition)
+		end = e.Offset
+		return err == nil && ok && e.Err == nil
+	})
+	for ctx, next := within(s.t), int64(0); next < end; {
+		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+			if next = r.Offset + 1; !r.Attrs.IsControl() {
+				records = append(records, r)
+			}
+		})
+		if ctx.Err() != nil {
+			s.t.Fatalf("read %s-%d: stuck at %d of %d", topic, partition, next, end)
+		}
+	}
+	return records
+}
+
+// demandValues checks the committed values of partition 0.
+func (s mirrorSite) demandValues(topic, want string) {
+	s.t.Helper()
+	var got []string
+	for _, r := range s.committed(topic, 0) {
+		got = append(got, string(r.Value))
+	}
+	if strings.Join(got, " ") != want {
+		s.t.Fatalf("%s has %q, want %q", topic, got, want)
+	}
+}
+
+// demandSameRecords compares what a consumer gets from both sides.
+func demandSameRecords(t *testing.T, got, want []*kgo.Record, withOffsets bool) {
+	t.Helper()
+	text := func(r *kgo.Record) string {
+		s := fmt.Sprintf("%s-%d %q=%.40q %q %d", r.Topic, r.Partition, r.Key, r.Value, r.Headers, r.Timestamp.UnixMilli())
+		if withOffsets {
+			s += fmt.Sprint(" at ", r.Offset)
+		}
+		return s
+	}
+	for i := range min(len(got), len(want)) {
+		if text(got[i]) != text(want[i]) || !bytes.Equal(got[i].Value, want[i].Value) {
+			t.Fatalf("record %d is %s, want %s", i, text(got[i]), text(want[i]))
+		}
+	}
+	if len(got) != len(want) {
+		t.Fatalf("%d records, want %d", len(got), len(want))
+	}
+}
+
+// commitAt commits an offset of partition 0 for the group that has the topic's name.
+func (s mirrorSite) commitAt(topic string, offset int64) {
+	s.t.Helper()
+	admin := kadm.NewClient(s.client())
+	defer admin.Close()
+	var offsets kadm.Offsets
+	offsets.AddOffset(topic, 0, offset, -1)
+	testkit.Eventually(s.t, "the offset is committed", func() bool {
+		return admin.CommitAllOffsets(within(s.t), topic, offsets) == nil
+	})
+}
+
+// groupOffset is the reverse of commitAt; -1: there is none.
+func (s mirrorSite) groupOffset(topic string) int64 {
+	s.t.Helper()
+	admin := kadm.NewClient(s.client())
+	defer admin.Close()
+	var fetched kadm.OffsetResponses
+	testkit.Eventually(s.t, "the coordinator answers", func() bool {
+		var err error
+		fetched, err = admin.FetchOffsets(within(s.t), topic)
+		return err == nil && fetched.Error() == nil
+	})
+	if o, ok := fetched.Lookup(topic, 0); ok {
+		return o.At
+	}
+	return -1
+}
+
+// txnLoad writes numbered transactions, and knows how each has ended. Every third is aborted.
+type txnLoad struct {
+	site       mirrorSite
+	topics     []string
+	partitions int32 // of each topic; every transaction writes one record to each
+	padding    int   // bytes in each value
+
+	cl *kgo.Client
+	mu sync.Mutex
+	// outcomes has an entry for each number. It is nil if the producer got an error instead.
+	outcomes []*bool
+}
+
+// next runs one transaction. After an error, the next producer ends it in one way or the other.
+func (l *txnLoad) next(ctx context.Context) error {
+	if l.cl == nil {
+		l.cl = l.site.client(kgo.TransactionalID("load-"+l.topics[0]), kgo.TransactionTimeout(time.Minute))
+	}
+	l.mu.Lock()
+	n := len(l.outcomes)
+	l.outcomes = append(l.outcomes, nil)
+	l.mu.Unlock()
+	var records []*kgo.Record
+	for _, topic := range l.topics {
+		for p := range l.partitions {
+			records = append(records, &kgo.Record{
+				Topic: topic, Partition: p, Key: fmt.Append(nil, "key", n%7), Value: value(uint64(n), l.padding),
+				Headers: []kgo.RecordHeader{{Key: "n", Value: fmt.Append(nil, n)}},
+			})
+		}
+	}
+	commit := n%3 != 1
+	err := l.cl.BeginTransaction()
+	if err == nil {
+		err = l.cl.ProduceSync(ctx, records...).FirstErr()
+	}
+	if err == nil {
+		err = l.cl.EndTransaction(ctx, kgo.TransactionEndTry(commit))
+	}
+	if err != nil {
+		l.cl.Close()
+		l.cl = nil
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.outcomes[n] = &commit
+	return nil
+}
+
+// run writes n transactions without an error to a site.
+func (l *txnLoad) run(site mirrorSite, n int) {
+	site.t.Helper()
+	if l.site.Cluster != site.Cluster && l.cl != nil {
+		l.cl.Close()
+		l.cl = nil
+	}
+	l.site = site
+	for ctx := within(site.t); n > 0; {
+		if err := l.next(ctx); err == nil {
+			n--
+		} else if ctx.Err() != nil {
+			site.t.Fatalf("write to %s: %v", l.topics, err)
+		}
+	}
+}
+
+// start writes in the background. After stop, no transaction is open.
+func (l *txnLoad) start(site mirrorSite) (stop func()) {
+	l.run(site, 1)
+	stopping := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx := site.t.Context(); ctx.Err() == nil; {
+			_ = l.next(ctx) // the outcome is recorded as unknown
+			select {
+			case <-stopping:
+				return
+			case <-time.After(50 * time.Millisecond):
+			}
+		}
+	})
+	site.t.Cleanup(running.Wait)
+	return func() {
+		close(stopping)
+		running.Wait()
+		l.run(site, 1)
+	}
+}
+
+// progress waits for some more transactions.
+func (l *txnLoad) progress(t *testing.T) {
+	t.Helper()
+	ended := func() int {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return len(slices.DeleteFunc(slices.Clone(l.outcomes), func(o *bool) bool { return o == nil }))
+	}
+	goal := ended() + 4
+	testkit.Eventually(t, "the load goes on", func() bool { return ended() >= goal })
+}
+
+// demandEachOnce checks that a partition has each committed transaction once and in order, and no
+// aborted one.
+func (l *txnLoad) demandEachOnce(t *testing.T, records []*kgo.Record) {
+	t.Helper()
+	for n, committed := range l.outcomes {
+		there := len(records) > 0 && number(t, records[0].Value) == uint64(n)
+		if there {
+			records = records[1:]
+		}
+		if committed != nil && *committed != there {
+			t.Fatalf("transaction %d: committed %v, there %v", n, *committed, there)
+		}
+	}
+	if len(records) > 0 {
+		t.Fatalf("transaction %d is there twice or out of order, at %d", number(t, records[0].Value), records[0].Offset)
+	}
+}
