@@ -46,7 +46,7 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 			TopicPartition: at, TopicID: t.TopicID, Epoch: p.LeaderEpoch, client: c, leader: p.Leader, minEpoch: -1,
 		})
 	}
-	settings, err := Settings(ctx, c, topic)
+	settings, err := settingsOf(ctx, c, topic)
 	return out, settings, err
 }
 

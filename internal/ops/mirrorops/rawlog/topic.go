@@ -61,8 +61,8 @@ func (s Sides) Open(ctx context.Context, status private.MirrorTopic) (t Topic, e
 	return t, fault.About("the source", err)
 }
 
-// Settings returns the settings in force of a topic.
-func Settings(ctx context.Context, c ops.Client, topic string) (map[string]ops.ConfigRow, error) {
+// settingsOf returns the settings in force of a topic.
+func settingsOf(ctx context.Context, c ops.Client, topic string) (map[string]ops.ConfigRow, error) {
 	settings := map[string]ops.ConfigRow{}
 	return settings, Retry(ctx, c, func(ctx context.Context) error {
 		rows, err := c.ConfigRows(ctx, ops.TopicResource(topic), nil)
