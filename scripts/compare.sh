@@ -15,4 +15,5 @@ if [ ! "$KAFKA_JARS/.complete" -nt test/compare/pom.xml ]; then
   mvn -q -B -f test/compare/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$KAFKA_JARS"
   touch "$KAFKA_JARS/.complete"
 fi
+unset GOGC GOMEMLIMIT # the brokers run with their defaults
 go test -tags compare -count=1 -timeout 30m -v ./test/compare "$@"

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -110,6 +111,7 @@ func produce(ctx context.Context, c *kgo.Client, req *kmsg.ProduceRequest) error
 // percentile of the time from a producer's call to a consumer of the copy, after a warm-up.
 func lag(t testing.TB, from, to, topic string, span time.Duration) (p50, p99 time.Duration) {
 	const perSecond, warmUp = 10_000, 2 * time.Second
+	syscall.Sync() // the backlog's writes are not part of this
 	producer := connect(t, from, kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	consumer := connect(t, to, kgo.ConsumeTopics(topic))

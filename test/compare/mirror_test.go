@@ -39,8 +39,10 @@ func TestMirrorBesideMirrorMaker(t *testing.T) {
 	kafka := startKafka(t)
 	source := connect(t, kafka)
 	createTopics(t, source, bulkPartitions, "bulk")
-	createTopics(t, source, livePartitions, "live-karst", "live-mm2")
+	createTopics(t, source, livePartitions, "live", "live-karst", "live-mm2")
 	records := fill(t, source, "bulk", bulkPartitions, *backlogMiB<<20)
+	p50, p99 := lag(t, kafka, kafka, "live", *lagFor) // it also warms Kafka up
+	t.Logf("a consumer of the source itself: lag p50 %v, p99 %v", p50, p99)
 
 	var ours, theirs cost
 	t.Run("karst", func(t *testing.T) {
@@ -59,7 +61,7 @@ func TestMirrorBesideMirrorMaker(t *testing.T) {
 			return copied > 0
 		})
 		theirs = catchUp(t, k.addr, maker, records, func() {})
-		t.Logf("its target took %.1f s of CPU and %.0f MiB more", k.cpu(t).Seconds(), k.peakMiB(t))
+		t.Logf("its target took %.1f s of CPU and %.0f MiB more", k.cpu(t).Seconds(), k.residentMiB(t))
 		theirs.p50, theirs.p99 = lag(t, kafka, k.addr, "live-mm2", *lagFor)
 		t.Logf("%v", theirs)
 	})
@@ -89,14 +91,14 @@ func catchUp(t *testing.T, addr string, copier process, records int64, begin fun
 	target := connect(t, addr)
 	began, cpu := time.Now(), copier.cpu(t)
 	begin()
+	var peak float64
 	await(t, "the backlog is copied", func() bool {
 		time.Sleep(time.Since(began) / 50) // asking costs CPU too
+		peak = max(peak, copier.residentMiB(t))
 		copied, _ := ends(t, target, "bulk")
 		return copied >= records
 	})
-	return cost{
-		seconds: time.Since(began).Seconds(), cpuSeconds: (copier.cpu(t) - cpu).Seconds(), peakMiB: copier.peakMiB(t),
-	}
+	return cost{seconds: time.Since(began).Seconds(), cpuSeconds: (copier.cpu(t) - cpu).Seconds(), peakMiB: peak}
 }
 
 // spread makes topics of 100 partitions, writes a record to each partition, and returns their names.

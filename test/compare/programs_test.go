@@ -184,11 +184,11 @@ func (p process) cpu(t testing.TB) time.Duration {
 	return time.Duration(ticks) * 10 * time.Millisecond
 }
 
-// peakMiB returns the largest resident size so far, with the pages of its program.
-func (p process) peakMiB(t testing.TB) float64 {
+// residentMiB returns the resident size without pages of files, which is what a memory limit counts.
+func (p process) residentMiB(t testing.TB) float64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p))
 	must(t, err)
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	_, rest, _ := strings.Cut(string(status), "RssAnon:")
 	kib, err := strconv.ParseFloat(strings.Fields(rest)[0], 64)
 	must(t, err)
 	return kib / 1024
