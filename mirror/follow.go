@@ -56,10 +56,11 @@ type Follower struct {
 	search      search
 	// refused is the offset that the source last called out of range; -1 for none.
 	refused int64
-	// resume is the source's log start at the last check. Fetches begin there if the log ends below.
+	// resume is the source's log start at the last check. Fetches begin there if the log ends
+	// below.
 	resume int64
-	// born is the source's first log start if nothing had been copied by then, or 0. Records below it
-	// were gone before the mirror began, so they are not missed.
+	// born is the source's first log start if nothing had been copied by then, or 0. Records below
+	// it were gone before the mirror began, so they are not missed.
 	born int64
 	// vacant is a log start of the source that was seen while the local log was empty.
 	vacant int64
@@ -73,7 +74,8 @@ type Follower struct {
 type search struct {
 	// below is the highest epoch that both logs may still share; -1 in the first round.
 	below int32
-	// suspect is where the log diverges if the comparison finds an older epoch; -1 for no suspicion.
+	// suspect is where the log diverges if the comparison finds an older epoch; -1 for no
+	// suspicion.
 	suspect int64
 	// staleSince is when the source's epoch was first seen below the log's; zero if it is not.
 	staleSince time.Time
@@ -137,8 +139,8 @@ type Step struct {
 	Batches []byte
 	// Epoch is the highest leader epoch in Batches. The partition's must be raised above it first.
 	Epoch int32
-	// Missed is the number of offsets before Batches that the source deleted before they were copied.
-	// It counts once the append has succeeded.
+	// Missed is the number of offsets before Batches that the source deleted before they were
+	// copied. It counts once the append has succeeded.
 	Missed int64
 	// Failure ends the copying. It must be recorded, because a later check may not find it again.
 	Failure *Failure
@@ -265,7 +267,8 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 		}
 		return min(end, r.EpochEnd), false, nil
 	}
-	// An empty batch that covers a gap at the end carries the epoch before the gap, not the source's.
+	// An empty batch that covers a gap at the end carries the epoch before the gap, not the
+	// source's.
 	last, err := local.Last()
 	if err != nil {
 		return 0, false, err

@@ -17,8 +17,8 @@ type FetchResponse struct {
 	OutOfRange bool
 	Start, End int64  // log start and high watermark
 	Records    []byte // the last batch may be cut
-	// Alone says that the request named no other partition and was not throttled. A broker then sends
-	// at least one batch if it has one (KIP-74).
+	// Alone says that the request named no other partition and was not throttled. A broker then
+	// sends at least one batch if it has one (KIP-74).
 	Alone bool
 }
 
@@ -34,7 +34,8 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 		return Step{}
 	}
 	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076). An empty
-	// answer proves that only where no remote read can have timed out: compacted logs are not tiered.
+	// answer proves that only where no remote read can have timed out: compacted logs are not
+	// tiered.
 	emptyTo := r.To.From
 	if r.Alone && log.Compacted && len(r.Records) == 0 {
 		emptyTo = min(f.source.end, r.End)

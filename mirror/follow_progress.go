@@ -8,8 +8,9 @@ type sourceEnds struct {
 	start, end int64
 	answeredAt time.Time
 
-	// completeAt is the last moment up to which everything that the source had is copied. It moves to
-	// goalAt when the log reaches goal, so it also advances in a copy that is always a little behind.
+	// completeAt is the last moment up to which everything that the source had is copied. It moves
+	// to goalAt when the log reaches goal, so it also advances in a copy that is always a little
+	// behind.
 	completeAt time.Time
 	goal       int64
 	goalAt     time.Time

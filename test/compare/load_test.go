@@ -56,8 +56,8 @@ func event(r *rand.Rand) []byte {
 	return append(v[:len(v)-1], "]}"...)
 }
 
-// fill writes size bytes of lz4 batches of 64 events, and returns the number of records. The batches
-// repeat, so that the time goes into the measurement.
+// fill writes size bytes of lz4 batches of 64 events, and returns the number of records. The
+// batches repeat, so that the time goes into the measurement.
 func fill(t testing.TB, c *kgo.Client, topic string, partitions int32, size int64) (records int64) {
 	const perBatch = 64
 	described, err := kadm.NewClient(c).ListTopics(t.Context(), topic)

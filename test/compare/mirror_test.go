@@ -101,7 +101,8 @@ func catchUp(t *testing.T, addr string, copier process, records int64, begin fun
 	return cost{seconds: time.Since(began).Seconds(), cpuSeconds: (copier.cpu(t) - cpu).Seconds(), peakMiB: peak}
 }
 
-// spread makes topics of 100 partitions, writes a record to each partition, and returns their names.
+// spread makes topics of 100 partitions, writes a record to each partition, and returns their
+// names.
 func spread(t *testing.T, addr string, source *kgo.Client, partitions int) (topics []string) {
 	var records []*kgo.Record
 	for i := range partitions / 100 {

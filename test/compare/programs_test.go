@@ -184,7 +184,8 @@ func (p process) cpu(t testing.TB) time.Duration {
 	return time.Duration(ticks) * 10 * time.Millisecond
 }
 
-// residentMiB returns the resident size without pages of files, which is what a memory limit counts.
+// residentMiB returns the resident size without pages of files, which is what a memory limit
+// counts.
 func (p process) residentMiB(t testing.TB) float64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p))
 	must(t, err)

@@ -207,7 +207,9 @@ func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 	}
 	local.change("old", private.MirrorFailover, "t")
 	local.change("old", private.MirrorCutover, "cut")
-	local.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "cut").State == private.Stopped })
+	local.await("old", "the cut-over", func(m private.Mirror) bool {
+		return topicOf(m, "cut").State == private.Stopped
+	})
 	local.wantRecords("cut", 0, "2:c")
 	local.wantRecords("t", 0, "0:a", "1:b", "2:c", "3:d")
 }

@@ -52,7 +52,8 @@ type partition struct {
 		missed   int64
 		failure  *mirror.Failure // until the image has it
 
-		// After attempts failures in a row, the last being problem, the router tries again at retryAt.
+		// After attempts failures in a row, the last being problem, the router tries again at
+		// retryAt.
 		attempts int
 		problem  error
 		retryAt  time.Time

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// recordEvery is how often partitions with a pending start or an unstored finding are looked at.
+	// recordEvery is how often partitions with a pending start or an unstored finding are looked
+	// at.
 	recordEvery = time.Second
 	// recordPause lets the findings of many partitions gather for one command.
 	recordPause    = 20 * time.Millisecond

@@ -118,8 +118,8 @@ func (r *router) route(ctx context.Context, parts []*partition) {
 	}
 }
 
-// keep delays a partition that has no route. It fails once the source has lacked it for so long that
-// stale metadata is no explanation.
+// keep delays a partition that has no route. It fails once the source has lacked it for so long
+// that stale metadata is no explanation.
 func (r *router) keep(now time.Time, p *partition, err error) {
 	switch since := r.waiting[p]; {
 	case !isGone(err):
@@ -186,7 +186,8 @@ func (r *router) lookUp(ctx context.Context, parts []*partition) (sourceTopics, 
 	case len(resp.Brokers) == 0:
 		return nil, errors.New("a broker of the source has no metadata yet")
 	case resp.ClusterID != nil && *resp.ClusterID != r.source.clusterID:
-		return nil, fmt.Errorf("the source's address leads to cluster %s, not to %s", *resp.ClusterID, r.source.clusterID)
+		return nil, fmt.Errorf("the source's address leads to cluster %s, not to %s",
+			*resp.ClusterID, r.source.clusterID)
 	}
 	for _, t := range resp.Topics {
 		if t.Topic == nil {

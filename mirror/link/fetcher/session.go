@@ -18,7 +18,8 @@ const (
 	fetchWait = 500 * time.Millisecond
 	// blockedWait replaces it while a partition waits for its followers.
 	blockedWait = 5 * time.Millisecond
-	// blockedFor is how long it may do so before it goes back to the router, which shows the reason.
+	// blockedFor is how long it may do so before it goes back to the router, which shows the
+	// reason.
 	blockedFor = 250 * time.Millisecond
 )
 

@@ -148,8 +148,8 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as answers, whic
 
 func (s *session) broker() kmsg.Requestor { return s.client.Broker(int(s.lane.broker)) }
 
-// byTopic groups entries by their topic, and otherwise keeps their order. That order is random, so a
-// source without fetch sessions does not serve the same partitions first each time.
+// byTopic groups entries by their topic, and otherwise keeps their order. That order is random, so
+// a source without fetch sessions does not serve the same partitions first each time.
 func byTopic(entries []*entry) iter.Seq[[]*entry] {
 	return func(yield func([]*entry) bool) {
 		topics := map[string][]*entry{}

@@ -17,8 +17,8 @@ import (
 
 // A fetch that may wait at the source must hold no memory that others need, and the size of a
 // response is known only when it has arrived. So there are two kinds. A session that keeps up asks
-// for little, and is charged for what arrives. One that is behind first claims a large response, and
-// asks the source not to wait.
+// for little, and is charged for what arrives. One that is behind first claims a large response,
+// and asks the source not to wait.
 const (
 	smallFetchBytes = 256 << 10
 	largeFetchBytes = 4 << 20

@@ -22,7 +22,8 @@ const (
 	requestTimeout = 30 * time.Second
 	// maxResponseBytes admits any batch that a source can hold: a fetch brings its first one whole.
 	maxResponseBytes = 1 << 30
-	// leastGrace is the shortest time for which a source's metadata must show a loss before it counts.
+	// leastGrace is the shortest time for which a source's metadata must show a loss before it
+	// counts.
 	leastGrace = 2 * time.Second
 )
 
