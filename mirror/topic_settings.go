@@ -86,7 +86,41 @@ func wantedSettings(source map[string]SourceSetting, names Filter, local config.
 		}
 		want[name] = value
 	}
+	skipped = append(skipped, dropIdleRetention(want, source, local)...)
 	return want, append(skipped, dropConflicts(want, local)...)
+}
+
+// dropIdleRetention lifts the limits that have no effect under the source's policy, but would under
+// the copy's. The two differ if the source's is excluded or not valid here.
+func dropIdleRetention(want map[string]string, source map[string]SourceSetting, local config.Layers,
+) (skipped []string) {
+	policy, copied := want[cleanupPolicy]
+	if !copied {
+		have, _ := local.TopicValue(cleanupPolicy)
+		policy = have.Value
+	}
+	if theirs, told := source[cleanupPolicy]; !told || hasRetention(theirs.Value) || !hasRetention(policy) {
+		return nil
+	}
+	for _, name := range []string{retentionBytes, retentionMs} {
+		if value, ok := want[name]; ok && isLimit(name, value) {
+			skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: it deletes nothing at the source", name, value))
+			want[name] = keepAll[name]
+		}
+	}
+	return skipped
+}
+
+func hasRetention(policy string) bool { return slices.Contains(policies(policy), "delete") }
+
+// isLimit reports whether a setting makes retention delete records.
+func isLimit(name, value string) bool {
+	if name != retentionMs && name != retentionBytes {
+		return false
+	}
+	option, _ := config.Lookup(config.ScopeTopic, name)
+	value, _ = option.Canonical(value) // it has passed Spelling
+	return retentionLimit(value) < math.MaxInt64
 }
 
 // withTimestampLimits translates the old limit where the new ones are missing or unlimited, as
@@ -143,13 +177,22 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 
 // dueSettings divides the differences into those to set now and those that wait. A waiting value
 // keeps its time for as long as the source keeps the value.
+//
+// While a policy without retention waits, the old one must not delete what the source now keeps. So
+// the limits are lifted at once, and return with the policy.
 func dueSettings(want map[string]string, local config.Layers, before []metadata.PendingSetting,
 	now time.Time, delay time.Duration,
 ) (set map[string]string, pending []metadata.PendingSetting) {
 	set = map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(want)) {
+	spare := false
+	for _, name := range slices.Sorted(maps.Keys(want)) { // the policy comes before the limits
 		value := want[name]
-		if own, ok := local.Topic[name]; ok && own == value {
+		own, ok := local.Topic[name]
+		lifted := spare && isLimit(name, value)
+		if lifted && own != keepAll[name] {
+			set[name] = keepAll[name]
+		}
+		if ok && own == value && !lifted {
 			continue
 		}
 		p := metadata.PendingSetting{Name: name, Value: value, SeenMillis: now.UnixMilli()}
@@ -158,8 +201,12 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 				p = old
 			}
 		}
-		if deletesMore(name, value, local) && delay > 0 && now.Sub(time.UnixMilli(p.SeenMillis)) < delay {
+		if lifted || deletesMore(name, value, local) && delay > 0 && now.Sub(time.UnixMilli(p.SeenMillis)) < delay {
 			pending = append(pending, p)
+			if name == cleanupPolicy {
+				have, _ := local.TopicValue(name)
+				spare = hasRetention(have.Value) && !hasRetention(value)
+			}
 		} else {
 			set[name] = value
 		}
