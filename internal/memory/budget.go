@@ -93,7 +93,7 @@ func New(o Options) *Budget {
 	b.Validation = newWork("validation", limit/16, cores)
 	b.SmallValidation = newWork("small_validation", limit/64, cores)
 	b.Reading = newWork("reading", limit/16, cores)
-	b.Mirror = NewPool("mirror", limit/16)
+	b.Mirror = NewPool("mirror", limit/64)
 	b.RecordBytes = int(min(max(limit/32, 16<<20), 128<<20))
 	return b
 }

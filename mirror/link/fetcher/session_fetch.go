@@ -87,7 +87,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 func (s *Set) fetchBytes(behind bool) int32 {
 	size := int64(smallFetchBytes)
 	if behind {
-		size = largeFetchBytes
+		size = min(largeFetchBytes, s.o.Memory.Size()/4) // a slow source leaves room for others
 	}
 	return int32(max(1, min(size, s.rate.Load()/4)))
 }
