@@ -131,7 +131,7 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 		}
 		return nil
 	})
-	here.brokers[here.freshMetadata("orders").Partitions[0].Leader-1].Stop()
+	here.takeDown(here.freshMetadata("orders").Partitions[0].Leader)
 	write(ids[2], "under a new leader")
 	write(ids[3], "under a new leader")
 	if got := here.read("orders", 0, len(want)); !slices.Equal(got, want) {
