@@ -80,12 +80,15 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 	source.awaitWritable("plain", strings.Repeat("large", 100))
 	demandText(t, back(0, "plain"), "back at the source already")
 
-	demandText(t, back(0, "idle"), "has got 0 records")
+	local.MustKctl("topic", "alter", "idle", "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
+	demandText(t, back(0, "idle"), "has got 0 records", "may have removed tombstones")
 	source.awaitWritable("idle", strings.Repeat("large", 100))
 
 	source.write("late", "x")
 	demandText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
-	demandText(t, back(4, "late"), "nothing was changed", "somebody else has written to the source")
+	local.topic("later", 1)
+	demandText(t, back(4, "late.*"), "nothing was changed", "somebody else has written to the source",
+		"has not copied them: later")
 	source.demandValues("late", "a b x")
 	local.write("late", "e")
 

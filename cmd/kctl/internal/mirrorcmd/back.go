@@ -2,6 +2,7 @@ package mirrorcmd
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/internal/ops/mirrorops/back"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/dial"
 )
@@ -78,6 +80,13 @@ func goBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err er
 	if c.Bool("cancel") {
 		job.Sides = b.Sides
 		return nil, cancelBack(s, c, job)
+	}
+	others, err := rawlog.OtherTopics(c.Context, b.Local, b.status.Topics, b.selects)
+	if err != nil {
+		return nil, err
+	}
+	if len(others) > 0 {
+		s.Warn("not sent, because this mirror has not copied them: %s", strings.Join(others, ", "))
 	}
 	closeSource, err := b.connectSource(s, c)
 	if err != nil {

@@ -68,6 +68,11 @@ func withCopy[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]T, error)
 	}
 }
 
+// selects reports whether the mirror's filters and --topics both include a topic.
+func (b *bothSides) selects(topic string) bool {
+	return b.settings.Selects(topic) && b.named.Match(topic)
+}
+
 // connectSource opens the source, and checks that it is the mirror's.
 func (b *bothSides) connectSource(s *ui.Session, c *cli.Context) (closeClient func(), err error) {
 	if b.Source, closeClient, err = openSource(s, c, b.status.Settings); err != nil {

@@ -77,9 +77,7 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *bothSides) ([]verify.Row, er
 		return nil, err
 	}
 	defer closeSource()
-	uncopied, err := verify.Uncopied(c.Context, b.Source, b.status.Topics, func(topic string) bool {
-		return b.settings.Selects(topic) && b.named.Match(topic)
-	})
+	uncopied, err := verify.Uncopied(c.Context, b.Source, b.status.Topics, b.selects)
 	if err != nil {
 		return nil, err
 	}

@@ -94,7 +94,7 @@ func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 	topics, errs := make([]rawlog.Topic, len(j.Topics)), make([]error, len(j.Topics))
 	rawlog.InParallel(workers, len(topics), func(i int) {
 		if topics[i], errs[i] = j.Open(ctx, j.Topics[i]); errs[i] == nil {
-			errs[i] = checkTopic(topics[i], len(state.Topics[i].Partitions), j.Source.Warn)
+			errs[i] = j.checkTopic(topics[i], len(state.Topics[i].Partitions))
 		}
 		errs[i] = fault.About("topic "+j.Topics[i].Name, errs[i])
 	})
@@ -120,8 +120,9 @@ func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 	return topics, rows, err
 }
 
-// checkTopic refuses a topic that the source cannot take.
-func checkTopic(t rawlog.Topic, partitions int, warn func(string, ...any)) error {
+// checkTopic refuses a topic that the source cannot take, and warns of what it will not get.
+func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
+	warn := j.Local.Warn
 	format := rawlog.Value(t.SourceSettings, "message.format.version")
 	switch {
 	case len(t.Local) != partitions:
@@ -139,6 +140,12 @@ func checkTopic(t rawlog.Topic, partitions int, warn func(string, ...any)) error
 	}
 	if rawlog.Value(t.SourceSettings, "message.timestamp.type") == "LogAppendTime" {
 		warn("topic %s has LogAppendTime, so the source gives the records new timestamps", t.Name)
+	}
+	keptMs, err := strconv.ParseInt(rawlog.Value(t.LocalSettings, "delete.retention.ms"), 10, 64)
+	compacted := strings.Contains(rawlog.Value(t.LocalSettings, "cleanup.policy"), "compact")
+	if compacted && err == nil && j.Local.Now().UnixMilli()-t.EndedAtMs >= keptMs {
+		warn("topic %s has been open for longer than its delete.retention.ms, so compaction may have removed "+
+			"tombstones; a key that was deleted here then keeps its old value at the source", t.Name)
 	}
 	return nil
 }

@@ -51,6 +51,25 @@ func (s Sides) CheckSource(ctx context.Context, m private.Mirror) error {
 	})
 }
 
+// OtherTopics lists the topics of one side that are selected, but not among the mirror's.
+func OtherTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTopic, selected func(string) bool,
+) (names []string, err error) {
+	has := map[string]bool{}
+	for _, t := range mirrored {
+		has[t.Name] = true
+	}
+	err = Retry(ctx, c, func(ctx context.Context) error {
+		all, err := c.Topics(ctx, nil, false)
+		for _, t := range all {
+			if selected(*t.Topic) && !has[*t.Topic] {
+				names = append(names, *t.Topic)
+			}
+		}
+		return err
+	})
+	return names, err
+}
+
 // Open finds a topic on both sides.
 func (s Sides) Open(ctx context.Context, status private.MirrorTopic) (t Topic, err error) {
 	t.MirrorTopic = status

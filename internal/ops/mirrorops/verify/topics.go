@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
@@ -100,19 +98,9 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 // Uncopied returns a row for each topic of the source that is selected, but not among those copied.
 func Uncopied(ctx context.Context, source ops.Client, copied []private.MirrorTopic, selected func(string) bool,
 ) (rows []Row, err error) {
-	var all []kmsg.MetadataResponseTopic
-	err = rawlog.Retry(ctx, source, func(ctx context.Context) (err error) {
-		all, err = source.Topics(ctx, nil, false)
-		return err
-	})
-	has := map[string]bool{}
-	for _, t := range copied {
-		has[t.Name] = true
-	}
-	for _, t := range all {
-		if selected(*t.Topic) && !has[*t.Topic] {
-			rows = append(rows, notCompared(*t.Topic, -1, errors.New("the mirror has not copied this topic")))
-		}
+	names, err := rawlog.OtherTopics(ctx, source, copied, selected)
+	for _, name := range names {
+		rows = append(rows, notCompared(name, -1, errors.New("the mirror has not copied this topic")))
 	}
 	return rows, fault.About("list the source's topics", err)
 }
