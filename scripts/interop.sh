@@ -76,7 +76,8 @@ if [ "${1:-}" = --prepare ]; then
 fi
 
 [ -x "$KCTL" ] || make build
-(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m ${1:+-run "$1"} ./...)
+# The tests that run side by side mostly wait.
+(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m -parallel 3 ${1:+-run "$1"} ./...)
 [ -z "${1:-}" ] || exit 0
 
 if [ ! -d "$SUITES" ]; then

@@ -132,6 +132,7 @@ func apacheConsumesCompacted(t *testing.T, data, topic string, last map[string]s
 func TestOldJavaClients(t *testing.T) {
 	for _, version := range []string{"0.10.2.2", "0.11.0.3", "1.1.1", "2.0.1"} {
 		t.Run(version, func(t *testing.T) {
+			t.Parallel()
 			s := serve(t)
 			topic := topicName(t)
 			java := func(class string, args ...string) string {

@@ -26,12 +26,14 @@ import (
 // TestSinkIntoSQLite, ...PostgreSQL and ...MariaDB store each record of a topic once in a real database, while the processes
 // that do it die in the middle of a transaction and others take over.
 func TestSinkIntoSQLite(t *testing.T) {
+	t.Parallel()
 	dsn := "file:" + filepath.Join(t.TempDir(), "sink.db") + "?_busy_timeout=20000&_txlock=immediate"
 	sink(t, "sqlite3", dsn, sqlsink.Question)
 }
 
 // TestSinkIntoPostgreSQL uses the server of $KARST_TEST_POSTGRES, or starts the one that scripts/interop.sh installs.
 func TestSinkIntoPostgreSQL(t *testing.T) {
+	t.Parallel()
 	dsn := os.Getenv("KARST_TEST_POSTGRES")
 	if dsn == "" {
 		dsn = postgres(t)
@@ -42,6 +44,7 @@ func TestSinkIntoPostgreSQL(t *testing.T) {
 // TestSinkIntoMariaDB uses the server of $KARST_TEST_MYSQL, MySQL or MariaDB, or starts the one that scripts/interop.sh
 // installs.
 func TestSinkIntoMariaDB(t *testing.T) {
+	t.Parallel()
 	dsn := os.Getenv("KARST_TEST_MYSQL")
 	if dsn == "" {
 		dsn = mariadb(t)
