@@ -166,7 +166,7 @@ func (k *realKafka) client(addr string, opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-// retryUntilDone calls try until it returns nil, and fails the test with its last error after two minutes.
+// retryUntilDone calls try until it returns nil. After two minutes its last error fails the test.
 func retryUntilDone(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
