@@ -52,6 +52,12 @@ func MayWrite(source SourceOffset, local LocalOffset) bool {
 	return source.Offset > local.Offset || source.Changed && source.Position != local.Position
 }
 
+// LeftBehind reports whether a group would skip or repeat records if the source's offset were never
+// copied. A group that has committed here has chosen its own position.
+func LeftBehind(source SourceOffset, local LocalOffset) bool {
+	return !local.Exists || local.Copied && local.Offset != source.Offset
+}
+
 // DecideOffset returns the position to commit, if any.
 func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Position, write bool) {
 	p := log.fit(source.Position)

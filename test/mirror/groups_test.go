@@ -295,3 +295,25 @@ func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 	old.must(err)
 	here.awaitState("old", private.Stopped)
 }
+
+func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	old := startSite(t, 1, karsttest.Topic("t", 1))
+	here := startSite(t, 1, karsttest.Topic("moved", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
+	here.produce("moved", 0, "m")
+	reader, _ := here.member("both", "moved", 1)
+	old.produce("t", 0, tenValues...)
+	old.commitAt("both", "t", 4)
+	here.create("old", old)
+	here.change("old", private.MirrorCutover)
+	m := here.await("old", "the outcome", func(m private.Mirror) bool {
+		return m.State == private.Stopped || notesName(m.Waiting, "both", "stop its members here")
+	})
+	if m.State == private.Stopped {
+		t.Fatal("the cut-over has ended without the group's offset")
+	}
+	reader.Close()
+	here.awaitState("old", private.Stopped)
+	here.wantPosition("both", "t", 4)
+}

@@ -56,6 +56,9 @@ type offsetCopy struct {
 // errInUse is no failure: the group has moved here.
 var errInUse = errors.New("has members here, so its offsets are not copied")
 
+// errStranded keeps a cut-over waiting: its topic's offsets would never be copied.
+var errStranded = errors.New("it has members here, and would not go on where it stopped at the source")
+
 func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
 	if m, ok := metadata.MirrorsOf(s.o.Image()).Get(q.Mirror); !ok || m.Version < q.Version {
 		behind := retry(errors.New("its coordinator does not have the mirror's last change"))
@@ -143,15 +146,24 @@ func target(im *metadata.Image, name string, tp group.TopicPartition) *metadata.
 func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
 	g, im := &groupCopy{id: string(source.Id), share: source.Share}, s.o.Image()
 	var local map[group.TopicPartition]mirror.LocalOffset
-	if local, g.err = s.localOffsets(ctx, im, g); g.err != nil {
+	var inUse bool
+	if local, inUse, g.err = s.localOffsets(ctx, im, g); g.err != nil {
 		return g
+	}
+	if inUse {
+		g.err = errInUse
 	}
 	for _, o := range source.Offsets {
 		c := offsetCopy{TopicPartition: group.TopicPartition{Topic: o.Topic, Partition: o.Partition}}
 		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
 		c.source.Changed, c.local = o.Changed, local[c.TopicPartition]
-		switch {
-		case target(im, name, c.TopicPartition) == nil:
+		switch t := target(im, name, c.TopicPartition); {
+		case t == nil:
+		case inUse:
+			_, mt, _ := metadata.MirrorsOf(im).Of(t)
+			if mt.State == metadata.MirrorStopping && mirror.LeftBehind(c.source, c.local) {
+				g.err = errStranded
+			}
 		case mirror.MayWrite(c.source, c.local):
 			g.due = append(g.due, c)
 		case c.local.Offset > c.source.Offset && g.remark == "":
@@ -165,21 +177,19 @@ func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourc
 var errOtherType = errors.New("a share group and another kind of group have this name")
 
 func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *groupCopy,
-) (map[group.TopicPartition]mirror.LocalOffset, error) {
+) (_ map[group.TopicPartition]mirror.LocalOffset, inUse bool, _ error) {
 	var offsets []group.CommittedOffset
 	var shared []share.Position
 	var refusal error
 	err := s.o.Groups.View(g.id, func(local *group.Group) {
-		switch {
-		case local.State() != group.Dead && (local.Type() == group.Share) != g.share:
+		if local.State() != group.Dead && (local.Type() == group.Share) != g.share {
 			refusal = errOtherType
-		case local.Members() > 0:
-			refusal = errInUse
 		}
+		inUse = local.Members() > 0
 		offsets, shared = local.Offsets(), coordinator.SharePartitions(local)
 	})
 	if err = cmp.Or(err, refusal); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	found := map[group.TopicPartition]mirror.LocalOffset{}
 	for _, o := range offsets {
@@ -192,7 +202,7 @@ func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *group
 		}
 	}
 	if len(shared) == 0 {
-		return found, nil
+		return found, inUse, nil
 	}
 	starts, err := s.o.Groups.ShareLags(ctx, g.id, shared)
 	for _, l := range starts {
@@ -200,7 +210,7 @@ func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *group
 			Position: mirror.Position{Offset: l.Offset, LeaderEpoch: -1}, Exists: true,
 		}
 	}
-	return found, err
+	return found, inUse, err
 }
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
@@ -300,6 +310,8 @@ func (g *groupCopy) result() *wire.PbGroupCopied {
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: g.remark}
 	case is(errInUse, group.ErrUnknownMember, group.ErrNonEmpty):
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: errInUse.Error()}
+	case is(errStranded):
+		return refused("stop its members here", g.err)
 	case is(group.ErrMetadataTooLarge):
 		return refused("raise offset.metadata.max.bytes", g.err)
 	case is(errOtherType, group.ErrNotFound):
