@@ -342,6 +342,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Add(Encode(commands()))
 	f.Add(Encode(securityCommands()))
+	f.Add(Encode([]Command{AlterMirror{Head: &MirrorHead{}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		cs, err := Decode(b)
 		if err != nil {

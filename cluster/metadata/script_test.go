@@ -120,6 +120,12 @@ func sumOfAll(im *Image) uint64 {
 	for _, r := range im.security.records() {
 		sum ^= r.sum()
 	}
+	for m := range im.mirrors.All() {
+		sum ^= m.sum()
+		for t := range m.Topics() {
+			sum ^= t.sum(m.Name)
+		}
+	}
 	for _, a := range im.allotted {
 		sum ^= a.sum()
 	}
