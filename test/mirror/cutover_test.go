@@ -177,7 +177,7 @@ func TestCutoverGoesOnUnderANewController(t *testing.T) {
 		}
 		return nil
 	})
-	here.brokers[c.Controller-1].Stop()
+	here.takeDown(c.Controller)
 	reader.Close()
 	here.awaitState("old", private.Stopped)
 	here.produce("orders", 0, "b")
