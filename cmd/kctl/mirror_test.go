@@ -151,7 +151,7 @@ func TestMirrorAsksBeforeItLosesRecords(t *testing.T) {
 	m.source.says("topic delete orders --yes", 0)
 	m.source.says("topic create orders", 0)
 	m.source.check(m.source.write("orders"))
-	m.awaitOutput("mirror status old", "failed:")
+	m.awaitOutput("mirror status old", "\nfailed:")
 	m.says("mirror status old --wait", exit.Precondition, "mirror recover old")
 	m.says("mirror cutover old", exit.Precondition, "has failed")
 	m.says("mirror recover old --dry-run", 0, `orders +0 +0 +5 +true .* planned`)
@@ -166,12 +166,13 @@ func TestMirrorAsksBeforeItLosesRecords(t *testing.T) {
 	m.check(open.ProduceSync(t.Context(), &kgo.Record{Topic: "clicks"}).FirstErr())
 	m.awaitEnd("clicks", 1)
 	m.sourceBroker.Stop()
-	m.awaitOutput("mirror status old", "source:")
+	m.awaitOutput("mirror status old", "\nsource:") // other notes can have this word inside
 	m.says("mirror status old --wait --timeout 1s", exit.Timeout)
 	m.says("mirror failover old", exit.Usage, "confirmation")
 	m.says("mirror failover old --yes", 0, `clicks .*producer \d+ from offset 0 +done`, "2 topics")
 	m.check(m.write("clicks"))
 	m.says("mirror failover old --yes", 0, "2 topics")
+	m.says("mirror cutover old --freeze", exit.Precondition, "clicks is not frozen")
 }
 
 func TestMirrorToolOfKIP1279(t *testing.T) {

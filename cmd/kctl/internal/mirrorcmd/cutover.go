@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -77,10 +78,19 @@ func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 	if err != nil {
 		return nil, err
 	}
-	if !ch.q.Freeze {
+	unfrozen := slices.IndexFunc(ended.Mirror.Topics, func(t private.MirrorTopic) bool {
+		return !t.Frozen && slices.Contains(ended.Open, t.Name)
+	})
+	if unfrozen >= 0 && ch.q.Freeze {
+		err = &exit.Error{
+			Status: exit.Precondition,
+			Text:   ended.Mirror.Topics[unfrozen].Name + " is not frozen at the source: its copy had ended before",
+			Advice: "to make its producers fail, set max.message.bytes=78 on the topic there",
+		}
+	} else if unfrozen >= 0 {
 		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
 	}
-	return ch.rows(ended.Open, "done"), nil
+	return ch.rows(ended.Open, "done"), err
 }
 
 // planCutover shows the topics, how far their copy is, and what clients would miss afterwards.
