@@ -221,7 +221,11 @@ func TestMirrorTakesTheLoginFromFiles(t *testing.T) {
 	m.says("mirror alter old --from "+source.broker.Addr("SASL_SSL"), exit.Usage, "needs sasl.password")
 	m.says("mirror alter old --exclude-groups test-.*", 0)
 	m.says("mirror alter old --mirror-config "+file, 0, `sasl.password +\(hidden\) +\(hidden\)`, "!canary")
+	m.says("mirror verify old", exit.Usage, "needs sasl.password")
+	m.says("mirror verify old --wait 2m --mirror-config "+file, 0, "equal", "!canary")
+	m.says("mirror failover old --yes", 0)
+	m.check(m.write("orders"))
+	m.says("mirror back old --mirror-config "+file, 0, "!canary")
+	source.awaitEnd("orders", 6)
 	m.says("mirror alter old -c security.protocol=PLAINTEXT --from "+source.addr, 0, `sasl.password +\(hidden\) +- `)
-	source.fill("orders", "v", 1)
-	m.awaitEnd("orders", 6)
 }
