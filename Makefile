@@ -52,7 +52,7 @@ BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
 # Each of these compiles or links the whole broker once more. `make test` may take 250 CPU-seconds
 # more than the build, and has room for only a few such packages.
 HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \
-	./node/login ./node/migrate ./test/groups \
+	./node/login ./node/migrate ./test/groups ./test/mirror \
 	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch servecmd)
 QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
 SLOW  = $(sort $(dir $(shell grep -lE 'testkit.Slow|testing.Short' $(wildcard $(QUICK:=/*_test.go)))))
@@ -86,7 +86,8 @@ ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryO
 
 # Tests of whole processes run a binary that is built without it. By default each kctl that a script runs would sleep 1 s at its exit.
 race: ## the tests under the race detector (needs a C compiler)
-	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $$(go list ./... | grep -v /test/)
+	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' \
+		$$(go list ./... | grep -v /test/) ./test/mirror
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)

@@ -150,7 +150,7 @@ func TestOpenTransactionGetsItsOwnDecision(t *testing.T) {
 		{"older release: the producer expired", func(s *story) {
 			s.write().commit(unnamed)
 			s.now += forgetAfter.Milliseconds()
-			s.log.Expire(time.UnixMilli(s.now), time.Hour)
+			s.log.Expire(time.UnixMilli(s.now), time.Hour, 0)
 			s.write()
 		}, ""},
 		{"the current one, in a log that begins after the marker", func(s *story) {

@@ -118,7 +118,9 @@ func TestCopyStaysAboveTheSourceAndEndsFarAbove(t *testing.T) {
 		t.Fatalf("after the end: %+v", p)
 	}
 	late := []CopyChange{
-		end, {Step: UpdateCopy, Copy: running}, {Step: RaiseEpoch, SourceEpoch: MaxSourceEpoch},
+		end,
+		{Step: UpdateCopy, Copy: running},
+		{Step: RaiseEpoch, SourceEpoch: MaxSourceEpoch},
 		{Step: ClearCopy, LeaderEpoch: p.LeaderEpoch - 1},
 	}
 	for range 2 {

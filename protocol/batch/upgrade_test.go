@@ -78,7 +78,10 @@ func TestUpgradeKeepsAppendTimes(t *testing.T) {
 		wrap(t, w, 4, message(1, 0, 2, nil, nil)))
 	all, got := upgradeAll(t, set, 0)
 	wantSame(t, got, []Record{
-		{Timestamp: 7}, {Offset: 1, Timestamp: 7}, {Offset: 2, Timestamp: 8}, {Offset: 3, Timestamp: 1},
+		{Timestamp: 7},
+		{Offset: 1, Timestamp: 7},
+		{Offset: 2, Timestamp: 8},
+		{Offset: 3, Timestamp: 1},
 		{Offset: 4, Timestamp: 9},
 	})
 	if len(all) != 4 || !all[1].LogAppendTime() || all[2].LogAppendTime() || !all[3].LogAppendTime() {
