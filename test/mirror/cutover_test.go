@@ -42,7 +42,7 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	old := startSite(t, 1, karsttest.Topic("orders", 1, "max.message.bytes=5000"))
 	// No poll comes by itself, so the cut-over must find the new topics and partitions.
 	here := startSite(t, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"),
-		karsttest.Setting("mirror.num.replica.fetchers", "2"))
+		karsttest.Setting("mirror.num.replica.fetchers", "3"))
 	old.produce("orders", 0, "a", "b")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
