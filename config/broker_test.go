@@ -38,7 +38,7 @@ func TestParseBrokerDefaults(t *testing.T) {
 			MaxResponseBytes: 10 << 20, Backoff: time.Second, Timeout: 30 * time.Second,
 		},
 		Tokens: Tokens{Expiry: 24 * time.Hour, MaxLifetime: 7 * 24 * time.Hour, CheckInterval: time.Hour},
-		Mirror: Mirror{Refresh: 10 * time.Second, DeleteDelay: 24 * time.Hour, Fetchers: 1, ThrottledRate: 1<<63 - 1},
+		Mirror: Mirror{Refresh: 10 * time.Second, DeleteDelay: 24 * time.Hour, Fetchers: 2, ThrottledRate: 1<<63 - 1},
 		Quotas: Quotas{Windows: 11, Window: time.Second, MutationWindows: 11, MutationWindow: time.Second, ConnectionRates: map[string]int32{}},
 		Fetch:  Fetch{MaxBytes: 57671680, SessionSlots: 1000},
 		Groups: Groups{
