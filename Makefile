@@ -49,11 +49,12 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
 # Some tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
-# Each of these compiles or links the whole broker once more. `make test` may take 250 CPU-seconds
-# more than the build, and has room for only a few such packages.
+# Each of these compiles or links the whole broker, or a Kafka client, once more. `make test` may
+# take 250 CPU-seconds more than the build, and has room for only a few such packages.
 HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \
-	./node/login ./node/migrate ./test/groups ./test/mirror \
-	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch servecmd)
+	./node/login ./node/migrate ./test/groups ./test/mirror ./security/dial ./mirror/link/gauges \
+	./internal/ops/mirrorops $(addprefix ./internal/ops/mirrorops/,back rawlog verify) \
+	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch mirrorconfig servecmd)
 QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
 SLOW  = $(sort $(dir $(shell grep -lE 'testkit.Slow|testing.Short' $(wildcard $(QUICK:=/*_test.go)))))
 
