@@ -30,7 +30,6 @@ type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 int32 // of the last batch; -1 for none
 	Compacted                 bool
-	CompactedBelow            int64         // records below it may have been dropped in favour of later ones
 	DeleteRetention           time.Duration // delete.retention.ms
 }
 
@@ -286,6 +285,8 @@ const replacedFrom = "the source has lost or replaced the records from offset %d
 
 func diverged(at int64, log LogState, format string, args ...any) Step {
 	at = max(at, log.Start)
-	anew := at == log.Start || at < log.CompactedBelow // the values that were current at that offset may be gone
+	// On any replica of either side, compaction may have dropped earlier records because of later
+	// values or markers that are lost now.
+	anew := at == log.Start || log.Compacted
 	return Step{Failure: &Failure{Reason: Diverged, At: at, Anew: anew, Text: fmt.Sprintf(format, args...)}}
 }

@@ -142,7 +142,8 @@ func (c *following) catchUp() {
 func (c *following) wantFailure(reason FailureReason, at int64) {
 	c.t.Helper()
 	end := c.local.end
-	if f := c.run(); f == nil || f.Reason != reason || f.At != at || f.Anew != (at == 0) || c.local.end != end {
+	anew := at == 0 || c.local.State().Compacted
+	if f := c.run(); f == nil || f.Reason != reason || f.At != at || f.Anew != anew || c.local.end != end {
 		c.t.Fatalf("%+v with the log at %d, want %s at %d and the log at %d", f, c.local.end, reason, at, end)
 	}
 }

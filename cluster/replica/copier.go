@@ -30,9 +30,6 @@ type CopyState struct {
 	// CopyDraining they sync at once. Nothing is copied again after EndCopy, so a copy that must be
 	// complete ends only once Synced has reached the source's end.
 	Synced int64
-	// Compacted is the offset below which a rewind empties the log, because compaction has dropped
-	// records in favour of later ones.
-	Compacted int64
 	// Blocked is the error that AppendCopied would return now; nil if it takes batches.
 	Blocked error
 }
@@ -52,9 +49,6 @@ func (c Copier) State() (CopyState, error) {
 	}
 	if at, err := ProgressOf(p); err == nil {
 		s.Synced = at.Synced
-	}
-	if p.Settings().Log.Compact {
-		s.Compacted = p.log.Removals().Compacted()
 	}
 	return s, nil
 }

@@ -137,14 +137,10 @@ func alterCopy(p part, c metadata.CopyChange) metadata.Command {
 // State and the three methods below make a copier a mirror.LocalLog.
 func (c *copier) State() mirror.LogState {
 	l := c.r.log
-	s := mirror.LogState{
+	return mirror.LogState{
 		Start: l.Start(), End: l.End(), HighWatermark: l.HighWatermark(), LastEpoch: l.LastEpoch(),
 		Compacted: l.Config().Compact, DeleteRetention: sourceRetention,
 	}
-	if s.Compacted {
-		s.CompactedBelow = l.Removals().Compacted()
-	}
-	return s
 }
 
 func (c *copier) EndOf(epoch int32) (int32, int64, error) {

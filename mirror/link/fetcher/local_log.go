@@ -32,7 +32,7 @@ func (p *partition) log() (*localLog, error) {
 	c := &p.local.Settings().Log
 	return &localLog{copier: copier, blocked: s.Blocked, state: mirror.LogState{
 		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
-		Compacted: c.Compact, CompactedBelow: s.Compacted, DeleteRetention: c.DeleteRetention,
+		Compacted: c.Compact, DeleteRetention: c.DeleteRetention,
 	}}, nil
 }
 
