@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"syscall"
 
+	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -371,6 +372,9 @@ var errorTable = []errorRow{
 	typed[*mirror.UnknownError](codeResourceNotFound),
 	typed[*mirror.ExistsError](codeDuplicateResource),
 	typed[*mirror.RefusedError](codePolicyViolation),
+	typed[*archive.UnknownError](codeResourceNotFound),
+	typed[*archive.RefusedError](codePolicyViolation),
+	typed[*archive.LateError](codeRequestTimedOut),
 	typed[*metadata.LevelError](codeInvalidRequest),
 	typed[*controller.NoReassignmentError](codeNoReassignment),
 	typed[*controller.PreferredLeaderError](codePreferredLeader),

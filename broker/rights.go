@@ -130,6 +130,15 @@ var rights = map[int16]apiRights{
 	10061: {"KarstCreateMirror", rightSet{acl.Cluster: acl.Alter}},
 	10062: {"KarstChangeMirror", rightSet{acl.Cluster: acl.Alter}},
 	10063: {"KarstMirrorBack", rightSet{acl.Cluster: acl.Alter}},
+	10070: {"KarstDescribeArchive", rightSet{acl.Cluster: acl.Describe}},
+	10071: {"KarstCheckStore", rightSet{acl.Cluster: acl.Alter}},
+	10072: {"KarstClaimStore", rightSet{acl.Cluster: acl.Alter}},
+	10073: {"KarstListBackups", rightSet{acl.Cluster: acl.Describe}},
+	10074: {"KarstCreateBackup", rightSet{acl.Cluster: acl.Alter}},
+	10075: {"KarstVerifyBackup", rightSet{acl.Cluster: acl.Alter}},
+	10076: {"KarstDeleteBackup", rightSet{acl.Cluster: acl.Alter}},
+	10077: {"KarstStartRestore", rightSet{acl.Cluster: acl.Alter}},
+	10078: {"KarstCancelRestore", rightSet{acl.Cluster: acl.Alter}},
 }
 
 // mustHaveRights returns the rights of an API that is being registered.

@@ -37,6 +37,7 @@ type Options struct {
 	Certs   *certs.Watcher
 	Guard   *broker.Guard
 	Mirrors *control.Service
+	Archive *Archive // nil without a store
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 	Security      func() *private.Security // nil: not reported
@@ -48,12 +49,17 @@ type Options struct {
 type Handlers struct {
 	*private.Workers
 	MirrorWorkers *private.Workers
+	StoreWorkers  *private.Workers // nil without a store
 	o             Options
 }
 
 // New starts nothing; the caller runs the workers.
 func New(o Options) *Handlers {
-	return &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
+	h := &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
+	if o.Archive != nil {
+		h.StoreWorkers = private.NewWorkers()
+	}
+	return h
 }
 
 // APIs returns the rows for the client listeners.
@@ -69,7 +75,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DescribeLogs.QueueCall(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Revoke.Route(h.revoke),
-	}, h.mirrorAPIs()...)
+	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)
 }
 
 // GroupLags returns the row that answers with the lags which measure finds. It comes apart from

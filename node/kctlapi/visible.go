@@ -72,3 +72,39 @@ func hideTopicsOf(g *private.Group, who caller) {
 		}
 	}
 }
+
+// hideArchive removes names and error texts. The figures stay, as in hideLogs.
+func hideArchive(a *private.Archive, who caller) {
+	for i, t := range a.Topics {
+		if !who.Sees(acl.Topic, t.Name) {
+			a.Topics[i].Name, a.Topics[i].Partitions = private.Hidden, nil
+			if t.Error != "" {
+				a.Topics[i].Error = hiddenNote
+			}
+		}
+	}
+	if a.Backups != nil {
+		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
+	}
+	a.Restores = slices.Clone(a.Restores)
+	for i := range a.Restores {
+		r := &a.Restores[i]
+		r.Errors, r.Notes = hideNotes(r.Errors, who), hideNotes(r.Notes, who)
+		if r.Topic != "" && !who.Sees(acl.Topic, r.Topic) {
+			r.Topic = private.Hidden
+		}
+	}
+}
+
+const hiddenNote = "something about a topic that you may not describe"
+
+// hideNotes returns a copy, since the notes may be those that a service keeps.
+func hideNotes(notes []private.Note, who caller) []private.Note {
+	notes = slices.Clone(notes)
+	for i, n := range notes {
+		if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) {
+			notes[i] = private.Note{Text: hiddenNote}
+		}
+	}
+	return notes
+}

@@ -42,6 +42,8 @@ type Cluster struct {
 	Servers    []Server   `json:"raft_servers"`
 	Partitions Partitions `json:"partitions"`
 	Mirrors    int        `json:"mirrors,omitempty"` // DescribeMirrors tells more
+	// Store says that the answering broker has a store. DescribeArchive tells more.
+	Store bool `json:"store,omitempty"`
 }
 
 // Broker is a registered broker.

@@ -1,0 +1,192 @@
+package kctlapi
+
+import (
+	"context"
+	"errors"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// Archive names the parts of a broker that has a store. The handlers check rights, the cluster's
+// level and who is the controller, and they fill in each answer's Failure, Broker and Store.
+// Every context ends after private.Timeout.
+type Archive struct {
+	Store string // its URL, without secrets
+	// Uploads gives Halted and Topics. It does not wait.
+	Uploads  func(private.ArchiveRequest) private.Archive
+	Check    func(context.Context) []private.StoreStep
+	Backups  Backups
+	Restores Restores
+}
+
+// Backups makes and manages points. List and Verify run on any broker, the rest on the controller.
+type Backups interface {
+	Status() private.BackupStatus // does not wait
+	List(context.Context) ([]private.Point, error)
+	Verify(context.Context, private.VerifyRequest) (private.Verified, error)
+	Create(context.Context, private.CreateBackupRequest) (private.CreatedBackup, error)
+	Delete(context.Context, private.DeleteBackupRequest) (private.Point, error)
+	Claim(context.Context, private.ClaimRequest) (private.Claimed, error)
+}
+
+// Restores runs restores. Status runs on any broker, the rest on the controller.
+type Restores interface {
+	Status() []private.Restore // does not wait
+	Start(context.Context, private.RestoreRequest) (private.RestorePlan, error)
+	Cancel(context.Context, private.CancelRestoreRequest) (topics []string, err error)
+}
+
+// archiveAPIs returns the rows for the store. Requests that wait for it have workers of their own,
+// so that a silent store delays no status.
+func (h *Handlers) archiveAPIs() []protocol.API {
+	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
+	if h.StoreWorkers != nil {
+		w = h.StoreWorkers
+	}
+	return []protocol.API{
+		private.DescribeArchive.QueueCall(h.Workers, private.Archive{Failure: busy}, h.describeArchive),
+		private.CheckStore.Queue(w, private.StoreCheck{Failure: busy}, h.checkStore),
+		private.ClaimStore.Queue(w, private.Claimed{Failure: busy}, h.claimStore),
+		private.ListBackups.QueueCall(w, private.Backups{Failure: busy}, h.listBackups),
+		private.CreateBackup.Queue(w, private.CreatedBackup{Failure: busy}, h.createBackup),
+		private.VerifyBackup.Queue(w, private.Verified{Failure: busy}, h.verifyBackup),
+		private.DeleteBackup.Queue(w, private.DeletedBackup{Failure: busy}, h.deleteBackup),
+		private.StartRestore.Queue(w, private.RestorePlan{Failure: busy}, h.startRestore),
+		private.CancelRestore.Queue(w, private.CancelledRestore{Failure: busy}, h.cancelRestore),
+	}
+}
+
+// DescribeArchive is this broker's part of the status, with no name hidden.
+func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive) {
+	if o := h.o.Archive; o != nil {
+		a = o.Uploads(q)
+		a.Store, a.Restores = o.Store, o.Restores.Status()
+		if h.o.Quorum.IsLeader() {
+			a.Backups = new(o.Backups.Status())
+		}
+	}
+	a.Broker = int32(h.o.ID)
+	return a
+}
+
+func (h *Handlers) describeArchive(_ context.Context, c *protocol.Call, q private.ArchiveRequest) private.Archive {
+	who := h.o.Guard.Caller(c)
+	a := h.DescribeArchive(q)
+	if q.Topic != "" && !who.Sees(acl.Topic, q.Topic) {
+		a.Topics = nil // an entry would tell that the topic exists
+	}
+	hideArchive(&a, who)
+	return a
+}
+
+func (h *Handlers) checkStore(ctx context.Context, _ private.Empty) private.StoreCheck {
+	a := private.StoreCheck{Broker: int32(h.o.ID)}
+	a.Failure = h.withStore(func(o *Archive) error {
+		a.Store, a.Steps = o.Store, o.Check(ctx)
+		return nil
+	})
+	return a
+}
+
+func (h *Handlers) listBackups(ctx context.Context, c *protocol.Call, _ private.Empty) (a private.Backups) {
+	a.Failure = h.withStore(func(o *Archive) (err error) {
+		a.Store = o.Store
+		a.Points, err = o.Backups.List(ctx)
+		return err
+	})
+	who := h.o.Guard.Caller(c)
+	for i, p := range a.Points {
+		a.Points[i].Lagging = hideNotes(p.Lagging, who)
+	}
+	return a
+}
+
+// verifyBackup and the handlers below it hide no names: Alter on the cluster can grant any right.
+func (h *Handlers) verifyBackup(ctx context.Context, q private.VerifyRequest) (a private.Verified) {
+	failure := h.withStore(func(o *Archive) (err error) {
+		a, err = o.Backups.Verify(ctx, q)
+		return err
+	})
+	a.Failure = failure
+	return a
+}
+
+func (h *Handlers) createBackup(ctx context.Context, q private.CreateBackupRequest) (a private.CreatedBackup) {
+	failure := h.asController(func(o *Archive) (err error) {
+		a, err = o.Backups.Create(ctx, q)
+		return err
+	})
+	a.Failure = failure
+	return a
+}
+
+func (h *Handlers) deleteBackup(ctx context.Context, q private.DeleteBackupRequest) (a private.DeletedBackup) {
+	a.Failure = h.asController(func(o *Archive) (err error) {
+		a.Point, err = o.Backups.Delete(ctx, q)
+		return err
+	})
+	return a
+}
+
+func (h *Handlers) claimStore(ctx context.Context, q private.ClaimRequest) (a private.Claimed) {
+	failure := h.asController(func(o *Archive) (err error) {
+		a, err = o.Backups.Claim(ctx, q)
+		a.Store = o.Store
+		return err
+	})
+	a.Failure = failure
+	return a
+}
+
+func (h *Handlers) startRestore(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan) {
+	failure := h.asController(func(o *Archive) (err error) {
+		if a, err = o.Restores.Start(ctx, q); a.Store == "" {
+			a.Store = o.Store
+		}
+		return err
+	})
+	a.Failure = failure
+	return a
+}
+
+func (h *Handlers) cancelRestore(ctx context.Context, q private.CancelRestoreRequest) (a private.CancelledRestore) {
+	a.Failure = h.asController(func(o *Archive) (err error) {
+		a.Topics, err = o.Restores.Cancel(ctx, q)
+		return err
+	})
+	return a
+}
+
+// withStore runs work if this broker has a store.
+func (h *Handlers) withStore(work func(*Archive) error) private.Failure {
+	if h.o.Archive == nil {
+		return broker.PrivateFailure(archive.Refusedf(
+			"broker %d has no store: start every broker with the same --store (karst.store)", h.o.ID))
+	}
+	err := work(h.o.Archive)
+	if errors.Is(err, context.DeadlineExceeded) { // PrivateFailure would blame the metadata log
+		err = &archive.LateError{Reason: err.Error()}
+	}
+	return broker.PrivateFailure(err)
+}
+
+// asController runs work if this broker is the controller, and the cluster's level allows a store.
+func (h *Handlers) asController(work func(*Archive) error) private.Failure {
+	return h.withStore(func(o *Archive) error {
+		if !h.o.Quorum.IsLeader() {
+			return &quorum.NotLeaderError{}
+		}
+		const need = metadata.MirrorLevel
+		support := h.o.Cluster.Support()
+		if have := support.InForce(h.o.Quorum.Image()); have < need {
+			return &metadata.LevelError{Feature: "the store", Need: need, Have: have, HeldBy: support.Below(need)}
+		}
+		return work(o)
+	})
+}

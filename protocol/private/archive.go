@@ -1,0 +1,107 @@
+package private
+
+// The requests about the store. Each broker answers for itself, so a client asks all of them.
+// Releases up to level 2 lack them.
+var (
+	DescribeArchive = Method[ArchiveRequest, Archive]{10070}
+	// CheckStore tries each operation on the store.
+	CheckStore = Method[Empty, StoreCheck]{10071}
+	// ClaimStore goes to the controller.
+	ClaimStore = Method[ClaimRequest, Claimed]{10072}
+)
+
+// ArchiveRequest asks a broker about its store. It causes no request to the store.
+type ArchiveRequest struct {
+	// Topic limits the answer to one topic, and adds its partitions.
+	Topic string `json:"topic,omitempty"`
+}
+
+// Archive is one broker's part of the status of tiering, backups and restores.
+type Archive struct {
+	Failure
+	Broker int32  `json:"broker"`
+	Store  string `json:"store"` // its URL; "": this broker has none
+	// Halted says why the broker neither uploads nor deletes local segments: the cluster's level is
+	// too low, the store is not claimed, or another cluster owns it.
+	Halted string `json:"halted,omitempty"`
+	// Topics has all topics that are tiered or backed up, by name.
+	Topics []ArchivedTopic `json:"topics,omitempty"`
+	// Backups is nil unless the broker is the controller.
+	Backups  *BackupStatus `json:"backups,omitempty"`
+	Restores []Restore     `json:"restores,omitempty"`
+}
+
+// ArchivedTopic is a topic that is tiered, backed up or both.
+type ArchivedTopic struct {
+	Name           string `json:"name"`
+	Tiered         bool   `json:"tiered"`
+	Backup         bool   `json:"backup"`
+	PartitionCount int    `json:"partition_count"`
+	// ArchivedBytes covers all partitions, since every broker has their pointers.
+	ArchivedBytes int64 `json:"archived_bytes"`
+	// Led counts the partitions that the answering broker leads. Upload covers only those.
+	Led int `json:"led"`
+	Upload
+	Partitions []ArchivedPartition `json:"partitions,omitempty"`
+}
+
+// Upload is what a leader knows about a partition, or the sum over several. -1 is "unknown".
+type Upload struct {
+	LocalBytes int64 `json:"local_bytes"` // of the leader's log
+	LagBytes   int64 `json:"lag_bytes"`   // committed, and not archived yet
+	// LagMs is how long an upload has been due without being committed. Records that wait for a
+	// full piece or for the next backup are not due.
+	LagMs int64 `json:"lag_ms"`
+	// Error says why the last upload failed, or why the leader serves nobody until it has read from
+	// the store. A success clears it.
+	Error string `json:"error,omitempty"`
+}
+
+// ArchivedPartition is a partition that the answering broker leads.
+type ArchivedPartition struct {
+	Partition     int32 `json:"partition"`
+	LocalStart    int64 `json:"local_start"`  // the first offset on the leader's disk
+	ArchivedEnd   int64 `json:"archived_end"` // exclusive; -1: nothing is archived
+	ArchivedBytes int64 `json:"archived_bytes"`
+	Upload
+}
+
+// StoreCheck is what one broker could do with its store.
+type StoreCheck struct {
+	Failure
+	Broker int32       `json:"broker"`
+	Store  string      `json:"store"`
+	Steps  []StoreStep `json:"steps"`
+}
+
+// StoreStep is one operation of a StoreCheck.
+type StoreStep struct {
+	Operation string `json:"operation"` // such as put, get, list, delete, owner
+	Ms        int64  `json:"ms"`
+	Error     string `json:"error,omitempty"`
+	// Permission is what the store refused, such as s3:PutObject.
+	Permission string `json:"permission,omitempty"`
+	Skipped    bool   `json:"skipped,omitempty"` // it needs a step that failed
+}
+
+// ClaimRequest makes this cluster the owner of its store again.
+type ClaimRequest struct {
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// Claimed says what a claim did, or would do.
+type Claimed struct {
+	Failure
+	Store string `json:"store"`
+	// Already says that the cluster owned the store, so that nothing changed.
+	Already    bool   `json:"already,omitempty"`
+	Generation int64  `json:"generation"`
+	Partitions int    `json:"partitions"` // whose newest catalog is adopted
+	Notes      []Note `json:"notes,omitempty"`
+}
+
+// Note is a whole sentence. Topic is set if the text names a topic, so that ACLs can hide it.
+type Note struct {
+	Topic string `json:"topic,omitempty"`
+	Text  string `json:"text"`
+}

@@ -1,0 +1,180 @@
+package private
+
+// The requests for backups and restores. Those that change something go to the controller; other
+// brokers answer NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done in
+// steps. Times are Unix milliseconds.
+var (
+	ListBackups   = Method[Empty, Backups]{10073}
+	CreateBackup  = Method[CreateBackupRequest, CreatedBackup]{10074}
+	VerifyBackup  = Method[VerifyRequest, Verified]{10075}
+	DeleteBackup  = Method[DeleteBackupRequest, DeletedBackup]{10076}
+	StartRestore  = Method[RestoreRequest, RestorePlan]{StartRestoreKey}
+	CancelRestore = Method[CancelRestoreRequest, CancelledRestore]{10078}
+)
+
+// StartRestoreKey is the API key of StartRestore.
+const StartRestoreKey = 10077
+
+// Point is a backup: the state of the cluster at one time.
+type Point struct {
+	Name       string `json:"name"`
+	TimeMs     int64  `json:"time_ms"`
+	ExpiresMs  int64  `json:"expires_ms"` // 0: it is kept until somebody deletes it
+	ClusterID  string `json:"cluster_id"`
+	Generation int64  `json:"generation"`
+	Topics     int    `json:"topics"` // without the internal ones
+	Partitions int    `json:"partitions"`
+	Bytes      int64  `json:"bytes"` // of the records that it can restore
+	// Partial says that it is no consistent cut. Lagging names partitions that it lacks records of.
+	Partial bool   `json:"partial,omitempty"`
+	Lagging []Note `json:"lagging,omitempty"`
+	// Error says why the point cannot be read. Only Name is known then.
+	Error string `json:"error,omitempty"`
+}
+
+// Backups lists the points in a store, oldest first.
+type Backups struct {
+	Failure
+	Store  string  `json:"store"`
+	Points []Point `json:"points"`
+}
+
+// BackupStatus is what the controller knows about backups, without asking the store.
+type BackupStatus struct {
+	Enabled    bool  `json:"enabled"` // some topic is backed up, or will be by default
+	IntervalMs int64 `json:"interval_ms"`
+	// LastGoodMs is the time of the newest complete point. 0: there is none; -1: unknown, because
+	// this controller has not read the store yet.
+	LastGoodMs int64  `json:"last_good_ms"`
+	LastGood   string `json:"last_good,omitempty"` // its name
+	// Failed says why the last attempt gave no complete point. A success clears it.
+	Failed []Note `json:"failed,omitempty"`
+	// SweepError says why the last sweep failed. A success clears it.
+	SweepError string `json:"sweep_error,omitempty"`
+	// Unsealed says that points hold password hashes and are not encrypted.
+	Unsealed bool `json:"unsealed,omitempty"`
+}
+
+// CreateBackupRequest asks for a point now. The client repeats it with the same Ticket until the
+// answer has a Point or a Failure. A controller that does not know the ticket begins a backup.
+type CreateBackupRequest struct {
+	Ticket string `json:"ticket"`
+	Keep   bool   `json:"keep,omitempty"` // the point does not expire
+}
+
+// CreatedBackup is the state of a backup that was asked for.
+type CreatedBackup struct {
+	Failure
+	Point     *Point `json:"point,omitempty"` // once it is in the store; it may be partial
+	LeftBytes int64  `json:"left_bytes"`      // to upload before that; -1: unknown
+	Waiting   string `json:"waiting,omitempty"`
+	Notes     []Note `json:"notes,omitempty"`
+}
+
+// VerifyRequest checks a point for a few seconds. The client repeats it, with the answer's point
+// and Next, until Next is empty. No broker keeps state between two steps.
+type VerifyRequest struct {
+	Point string `json:"point,omitempty"` // "": the newest complete one
+	Deep  bool   `json:"deep,omitempty"`  // read every batch
+	Next  string `json:"next,omitempty"`
+}
+
+// Verified is the result of one step. The counts and Problems cover only that step.
+type Verified struct {
+	Failure
+	Point    Point  `json:"point"`
+	Objects  int64  `json:"objects"`
+	Bytes    int64  `json:"bytes"` // over all steps, they add up to Point.Bytes
+	Problems []Note `json:"problems,omitempty"`
+	Next     string `json:"next,omitempty"`
+}
+
+// DeleteBackupRequest removes a point. The next sweep removes the objects that only it needed.
+type DeleteBackupRequest struct {
+	Point  string `json:"point"`
+	DryRun bool   `json:"dry_run,omitempty"`
+}
+
+// DeletedBackup names the point that was deleted, or would be.
+type DeletedBackup struct {
+	Failure
+	Point Point `json:"point"`
+}
+
+// RestoreRequest starts the restore of a topic, or of the whole cluster if Topic is empty.
+type RestoreRequest struct {
+	// ID is chosen by the client. A request with the ID of a known restore starts nothing, and is
+	// answered with that restore's plan, so it can be repeated after a lost answer.
+	ID    string `json:"id"`
+	Topic string `json:"topic,omitempty"`
+	As    string `json:"as,omitempty"` // "": under its own name
+	// Point names the point. Otherwise it is the newest one up to AtMs, or the newest of all.
+	Point    string `json:"point,omitempty"`
+	AtMs     int64  `json:"at_ms,omitempty"`
+	Exact    bool   `json:"exact,omitempty"`   // stop each partition at its first batch after AtMs
+	Partial  bool   `json:"partial,omitempty"` // a partial point may be used
+	TakeOver bool   `json:"take_over,omitempty"`
+	From     string `json:"from,omitempty"` // the URL of another prefix, which is only read
+	DryRun   bool   `json:"dry_run,omitempty"`
+}
+
+// RestorePlan says what a restore brings back. It returns once the restore has begun.
+type RestorePlan struct {
+	Failure
+	ID     string          `json:"id"`
+	Store  string          `json:"store"`
+	Point  Point           `json:"point"`
+	Topics []RestoredTopic `json:"topics"`
+	Users  int             `json:"users"`
+	ACLs   int             `json:"acls"`
+	Quotas int             `json:"quotas"`
+	// Notes say what differs from the backup, such as a longer retention.ms, and what is left out.
+	Notes []Note `json:"notes,omitempty"`
+}
+
+// RestoredTopic is a topic of a RestorePlan.
+type RestoredTopic struct {
+	Name       string `json:"name"` // in this cluster
+	Partitions int    `json:"partitions"`
+	Replicas   int    `json:"replication_factor"`
+	Bytes      int64  `json:"bytes"`
+	CopyBytes  int64  `json:"copy_bytes"` // less than Bytes if it stays in the store
+}
+
+// The states of a restore. Only RestoreDone means that clients can use all of it.
+const (
+	RestoreRunning   = "RUNNING" // also while it retries after an error
+	RestoreDone      = "DONE"
+	RestoreCancelled = "CANCELLED"
+)
+
+// Restore is one broker's view of a restore. One that has ended stays listed for a while, so that
+// a client can tell how it ended.
+type Restore struct {
+	ID        string `json:"id"`
+	Topic     string `json:"topic,omitempty"` // its name in this cluster; "": the whole cluster
+	Point     string `json:"point"`
+	State     string `json:"state"`
+	StartedMs int64  `json:"started_ms"`
+	Bytes     int64  `json:"bytes"`   // to copy in all
+	Copying   int    `json:"copying"` // partitions of the whole cluster that have not ended
+	// Led counts those of them that the answering broker leads, and LeftBytes is what these lack.
+	// -1: unknown.
+	Led       int   `json:"led"`
+	LeftBytes int64 `json:"left_bytes"`
+	// Errors say what holds it up on this broker. Notes say what it had to leave out.
+	Errors []Note `json:"errors,omitempty"`
+	Notes  []Note `json:"notes,omitempty"`
+}
+
+// CancelRestoreRequest ends a running restore, and deletes the topics that it has created.
+type CancelRestoreRequest struct {
+	ID     string `json:"id"`
+	DryRun bool   `json:"dry_run,omitempty"`
+}
+
+// CancelledRestore names the topics that were deleted, or would be.
+type CancelledRestore struct {
+	Failure
+	Topics []string `json:"topics"`
+}
