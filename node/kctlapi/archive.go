@@ -19,10 +19,9 @@ import (
 type Archive struct {
 	Store string // its URL, without secrets
 	// Uploads gives Halted and Topics. It does not wait.
-	Uploads  func(private.ArchiveRequest) private.Archive
-	Check    func(context.Context) []private.StoreStep
-	Backups  Backups
-	Restores Restores
+	Uploads func(private.ArchiveRequest) private.Archive
+	Check   func(context.Context) []private.StoreStep
+	Backups Backups
 }
 
 // Backups makes and manages points. List and Verify run on any broker, the rest on the controller.
@@ -35,17 +34,17 @@ type Backups interface {
 	Claim(context.Context, private.ClaimRequest) (private.Claimed, error)
 }
 
-// Restores runs restores. Status runs on any broker, the rest on the controller.
+// Restores runs restores. It also works without a store, for those that name one.
 type Restores interface {
-	Status() []private.Restore // does not wait
+	Status() *private.Restore // does not wait; nil if there is none, or this is not the controller
 	Start(context.Context, private.RestoreRequest) (private.RestorePlan, error)
-	Cancel(context.Context, private.CancelRestoreRequest) (topics []string, err error)
+	Cancel(context.Context, private.CancelRestoreRequest) (private.CancelledRestore, error)
 }
 
 // archiveAPIs returns the rows for the store. Requests that wait for it have workers of their own,
-// so that a silent store delays no status.
+// so that a silent store delays no status. A broker without a store does not start those.
 func (h *Handlers) archiveAPIs() []protocol.API {
-	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
+	w, busy := h.MirrorWorkers, broker.PrivateFailure(private.ErrBusy)
 	if h.StoreWorkers != nil {
 		w = h.StoreWorkers
 	}
@@ -66,12 +65,12 @@ func (h *Handlers) archiveAPIs() []protocol.API {
 func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive) {
 	if o := h.o.Archive; o != nil {
 		a = o.Uploads(q)
-		a.Store, a.Restores = o.Store, o.Restores.Status()
+		a.Store = o.Store
 		if h.o.Quorum.IsLeader() {
 			a.Backups = new(o.Backups.Status())
 		}
 	}
-	a.Broker = int32(h.o.ID)
+	a.Broker, a.Restore = int32(h.o.ID), h.o.Restores.Status()
 	return a
 }
 
@@ -145,48 +144,58 @@ func (h *Handlers) claimStore(ctx context.Context, q private.ClaimRequest) (a pr
 }
 
 func (h *Handlers) startRestore(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan) {
-	failure := h.asController(func(o *Archive) (err error) {
-		if a, err = o.Restores.Start(ctx, q); a.Store == "" {
-			a.Store = o.Store
-		}
-		return err
-	})
-	a.Failure = failure
+	err := h.checkController()
+	if err == nil {
+		a, err = h.o.Restores.Start(ctx, q)
+	}
+	a.Failure = storeFailure(err)
 	return a
 }
 
 func (h *Handlers) cancelRestore(ctx context.Context, q private.CancelRestoreRequest) (a private.CancelledRestore) {
-	a.Failure = h.asController(func(o *Archive) (err error) {
-		a.Topics, err = o.Restores.Cancel(ctx, q)
-		return err
-	})
+	err := h.checkController()
+	if err == nil {
+		a, err = h.o.Restores.Cancel(ctx, q)
+	}
+	a.Failure = storeFailure(err)
 	return a
 }
 
 // withStore runs work if this broker has a store.
 func (h *Handlers) withStore(work func(*Archive) error) private.Failure {
 	if h.o.Archive == nil {
-		return broker.PrivateFailure(archive.Refusedf(
+		return storeFailure(archive.Refusedf(
 			"broker %d has no store: start every broker with the same --store (karst.store)", h.o.ID))
 	}
-	err := work(h.o.Archive)
+	return storeFailure(work(h.o.Archive))
+}
+
+// asController runs work if this broker has a store and is the controller.
+func (h *Handlers) asController(work func(*Archive) error) private.Failure {
+	return h.withStore(func(o *Archive) error {
+		if err := h.checkController(); err != nil {
+			return err
+		}
+		return work(o)
+	})
+}
+
+// checkController returns nil on the controller of a cluster whose level allows a store.
+func (h *Handlers) checkController() error {
+	const need = metadata.MirrorLevel
+	if !h.o.Quorum.IsLeader() {
+		return &quorum.NotLeaderError{}
+	}
+	support := h.o.Cluster.Support()
+	if have := support.InForce(h.o.Quorum.Image()); have < need {
+		return &metadata.LevelError{Feature: "the store", Need: need, Have: have, HeldBy: support.Below(need)}
+	}
+	return nil
+}
+
+func storeFailure(err error) private.Failure {
 	if errors.Is(err, context.DeadlineExceeded) { // PrivateFailure would blame the metadata log
 		err = &archive.LateError{Reason: err.Error()}
 	}
 	return broker.PrivateFailure(err)
-}
-
-// asController runs work if this broker is the controller, and the cluster's level allows a store.
-func (h *Handlers) asController(work func(*Archive) error) private.Failure {
-	return h.withStore(func(o *Archive) error {
-		if !h.o.Quorum.IsLeader() {
-			return &quorum.NotLeaderError{}
-		}
-		const need = metadata.MirrorLevel
-		support := h.o.Cluster.Support()
-		if have := support.InForce(h.o.Quorum.Image()); have < need {
-			return &metadata.LevelError{Feature: "the store", Need: need, Have: have, HeldBy: support.Below(need)}
-		}
-		return work(o)
-	})
 }

@@ -34,7 +34,7 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 	}
 	c.Servers = h.servers(ctx, leader)
 	c.Partitions, c.Mirrors = h.countPartitions(im), metadata.MirrorsOf(im).Len()
-	c.Store = h.o.Archive != nil
+	c.Archive = h.o.Archive != nil || h.o.Restores.Status() != nil
 	for _, b := range im.Brokers() {
 		c.Brokers = append(c.Brokers, h.describeBroker(im, b, call.Conn().Listener, c.Servers))
 	}

@@ -23,21 +23,22 @@ import (
 
 // Options names the parts that the handlers ask.
 type Options struct {
-	ID      metadata.BrokerID
-	Name    string // of the cluster
-	Version string
-	Started time.Time
-	Wall    func() time.Time
-	Quorum  *quorum.Quorum
-	Cluster *cluster.Cluster
-	Member  *member.Member // nil if the broker runs alone
-	Set     *replica.Set
-	Dirs    *storage.Dirs
-	Groups  *coordinator.Coordinator
-	Certs   *certs.Watcher
-	Guard   *broker.Guard
-	Mirrors *control.Service
-	Archive *Archive // nil without a store
+	ID       metadata.BrokerID
+	Name     string // of the cluster
+	Version  string
+	Started  time.Time
+	Wall     func() time.Time
+	Quorum   *quorum.Quorum
+	Cluster  *cluster.Cluster
+	Member   *member.Member // nil if the broker runs alone
+	Set      *replica.Set
+	Dirs     *storage.Dirs
+	Groups   *coordinator.Coordinator
+	Certs    *certs.Watcher
+	Guard    *broker.Guard
+	Mirrors  *control.Service
+	Archive  *Archive // nil without a store
+	Restores Restores
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 	Security      func() *private.Security // nil: not reported
@@ -56,6 +57,9 @@ type Handlers struct {
 // New starts nothing; the caller runs the workers.
 func New(o Options) *Handlers {
 	h := &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
+	if o.Restores == nil {
+		h.o.Restores = noRestores{}
+	}
 	if o.Archive != nil {
 		h.StoreWorkers = private.NewWorkers()
 	}

@@ -86,13 +86,13 @@ func hideArchive(a *private.Archive, who caller) {
 	if a.Backups != nil {
 		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
 	}
-	a.Restores = slices.Clone(a.Restores)
-	for i := range a.Restores {
-		r := &a.Restores[i]
+	if a.Restore != nil {
+		r := *a.Restore
 		r.Errors, r.Notes = hideNotes(r.Errors, who), hideNotes(r.Notes, who)
 		if r.Topic != "" && !who.Sees(acl.Topic, r.Topic) {
 			r.Topic = private.Hidden
 		}
+		a.Restore = &r
 	}
 }
 

@@ -26,9 +26,9 @@ type Archive struct {
 	Halted string `json:"halted,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
-	// Backups is nil unless the broker is the controller.
-	Backups  *BackupStatus `json:"backups,omitempty"`
-	Restores []Restore     `json:"restores,omitempty"`
+	// Only the controller reports Backups and Restore.
+	Backups *BackupStatus `json:"backups,omitempty"`
+	Restore *Restore      `json:"restore,omitempty"`
 }
 
 // ArchivedTopic is a topic that is tiered, backed up or both.

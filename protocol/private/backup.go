@@ -103,8 +103,9 @@ type DeletedBackup struct {
 
 // RestoreRequest starts the restore of a topic, or of the whole cluster if Topic is empty.
 type RestoreRequest struct {
-	// ID is chosen by the client. A request with the ID of a known restore starts nothing, and is
-	// answered with that restore's plan, so it can be repeated after a lost answer.
+	// ID is chosen by the client. A request with the ID of the last restore starts nothing, so it can
+	// be repeated after a lost answer. One that asks for the same as a running or failed restore
+	// resumes that, and is answered with its ID.
 	ID    string `json:"id"`
 	Topic string `json:"topic,omitempty"`
 	As    string `json:"as,omitempty"` // "": under its own name
@@ -121,13 +122,15 @@ type RestoreRequest struct {
 // RestorePlan says what a restore brings back. It returns once the restore has begun.
 type RestorePlan struct {
 	Failure
-	ID     string          `json:"id"`
-	Store  string          `json:"store"`
-	Point  Point           `json:"point"`
-	Topics []RestoredTopic `json:"topics"`
-	Users  int             `json:"users"`
-	ACLs   int             `json:"acls"`
-	Quotas int             `json:"quotas"`
+	ID      string          `json:"id"`
+	Store   string          `json:"store"`
+	Point   Point           `json:"point"`
+	Topics  []RestoredTopic `json:"topics"`
+	Users   int             `json:"users"`
+	ACLs    int             `json:"acls"`
+	Quotas  int             `json:"quotas"`
+	Tokens  int             `json:"tokens"`
+	Resumed bool            `json:"resumed,omitempty"` // an earlier request began it
 	// Notes say what differs from the backup, such as a longer retention.ms, and what is left out.
 	Notes []Note `json:"notes,omitempty"`
 }
@@ -146,30 +149,30 @@ const (
 	RestoreRunning   = "RUNNING" // also while it retries after an error
 	RestoreDone      = "DONE"
 	RestoreCancelled = "CANCELLED"
+	RestoreFailed    = "FAILED" // its topics stay read-only until it is resumed or cancelled
 )
 
-// Restore is one broker's view of a restore. One that has ended stays listed for a while, so that
-// a client can tell how it ended.
+// Restore is the status of the last restore. A cluster runs one at a time.
 type Restore struct {
-	ID        string `json:"id"`
-	Topic     string `json:"topic,omitempty"` // its name in this cluster; "": the whole cluster
-	Point     string `json:"point"`
-	State     string `json:"state"`
-	StartedMs int64  `json:"started_ms"`
-	Bytes     int64  `json:"bytes"`   // to copy in all
-	Copying   int    `json:"copying"` // partitions of the whole cluster that have not ended
-	// Led counts those of them that the answering broker leads, and LeftBytes is what these lack.
-	// -1: unknown.
-	Led       int   `json:"led"`
-	LeftBytes int64 `json:"left_bytes"`
-	// Errors say what holds it up on this broker. Notes say what it had to leave out.
+	ID         string `json:"id"`
+	Topic      string `json:"topic,omitempty"` // its name in this cluster; "": the whole cluster
+	Point      string `json:"point"`
+	State      string `json:"state"`
+	Step       string `json:"step,omitempty"` // a phrase, such as "copying records"
+	StartedMs  int64  `json:"started_ms"`
+	EndedMs    int64  `json:"ended_ms,omitempty"`
+	Bytes      int64  `json:"bytes"`      // to copy in all
+	LeftBytes  int64  `json:"left_bytes"` // -1: unknown
+	Partitions int    `json:"partitions"`
+	Copying    int    `json:"copying"` // partitions that are not complete yet
+	// Errors say what holds it up, or why it has failed. Notes say what it had to leave out.
 	Errors []Note `json:"errors,omitempty"`
 	Notes  []Note `json:"notes,omitempty"`
 }
 
 // CancelRestoreRequest ends a running restore, and deletes the topics that it has created.
 type CancelRestoreRequest struct {
-	ID     string `json:"id"`
+	ID     string `json:"id,omitempty"` // "": the one under way
 	DryRun bool   `json:"dry_run,omitempty"`
 }
 

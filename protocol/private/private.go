@@ -42,8 +42,8 @@ type Cluster struct {
 	Servers    []Server   `json:"raft_servers"`
 	Partitions Partitions `json:"partitions"`
 	Mirrors    int        `json:"mirrors,omitempty"` // DescribeMirrors tells more
-	// Store says that the answering broker has a store. DescribeArchive tells more.
-	Store bool `json:"store,omitempty"`
+	// Archive says that the answering broker has a store or a restore. DescribeArchive tells more.
+	Archive bool `json:"archive,omitempty"`
 }
 
 // Broker is a registered broker.
