@@ -56,8 +56,10 @@ func (im *Image) apply(c Command) (Delta, error) {
 	case AddToTxn:
 		return im.addToTxn(c)
 	case PrepareTxn:
+		im.lastEnding = im.index
 		return im.prepareTxn(c)
 	case CompleteTxn:
+		im.lastEnding = im.index
 		return im.completeTxn(c)
 	case ForgetTxn:
 		return im.forgetTxn(c)
@@ -71,6 +73,14 @@ func (im *Image) apply(c Command) (Delta, error) {
 		return alterMirror(im, c)
 	case ReportMirror:
 		return reportMirror(im, c)
+	case SetClaim:
+		return setClaim(im, c)
+	case ReleaseClaim:
+		return releaseClaim(im), nil
+	case CommitArchives:
+		return commitArchives(im, c)
+	case AdoptArchives:
+		return adoptArchives(im, c)
 	case SyncTxns:
 		return Delta{}, nil
 	}
@@ -210,6 +220,7 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
 	rememberEpochs(im, t)
+	forgetPointers(im, t.ID)
 	d := Delta{Topics: []TopicChange{{t.ID, t.Name, t, nil}}}
 	r := Resource{ResourceTopic, t.Name}
 	if im.ConfigVersion(r) > 0 {

@@ -37,6 +37,8 @@ const (
 	hashCopies     = 9
 	hashSecurity   = 40
 	hashFeatures   = 41
+	hashClaim      = 70
+	hashPointer    = 71
 )
 
 func newHasher(kind uint64) hasher {

@@ -87,6 +87,7 @@ func checkSourceEpoch(e LeaderEpoch) error {
 func alterCopies(im *Image, c AlterCopies) (Delta, error) {
 	d := useCopies(im)
 	at := map[uuid.UUID]int{}
+	pointers := pointerEdit{im: im}
 	for _, change := range c.Changes {
 		t, ok := im.TopicByID(change.TopicID)
 		if !ok || change.Partition < AllPartitions || int(change.Partition) >= len(t.Partitions) {
@@ -106,6 +107,9 @@ func alterCopies(im *Image, c AlterCopies) (Delta, error) {
 		state := stored(im, change.Copy)
 		for i := from; i < to; i++ {
 			p, err := change.applied(im, t.Name, t.Partitions[i], state)
+			if err == nil && change.Step == RewindCopy {
+				err = rewindPointer(&pointers, t.Name, PartitionID{t.ID, int32(i)}, change.To)
+			}
 			if err != nil {
 				return Delta{}, err
 			}
@@ -122,6 +126,7 @@ func alterCopies(im *Image, c AlterCopies) (Delta, error) {
 		}
 	}
 	im.putTopics(d.Topics)
+	d.Archives = pointers.finish()
 	return d, nil
 }
 

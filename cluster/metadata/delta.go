@@ -23,12 +23,15 @@ type Delta struct {
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 	Mirrors   bool // a mirror or one of its topics
+	// Archives are the partitions whose pointer changed. A deleted topic's pointers go without an entry.
+	Archives []PartitionID
+	Claim    bool // the claim on the store
 }
 
 // IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
 	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 &&
-		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors
+		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Claim
 }
 
 // Merge is the change from before d to after next.
@@ -53,6 +56,9 @@ type Merger struct {
 	txns      bool
 	security  bool
 	mirrors   bool
+	archives  []PartitionID
+	archived  map[PartitionID]struct{}
+	claim     bool
 }
 
 // Add puts the next delta behind those that were added.
@@ -77,10 +83,24 @@ func (m *Merger) Add(d Delta) {
 			m.configs = append(m.configs, r)
 		}
 	}
+	for _, id := range d.Archives {
+		m.addArchive(id)
+	}
+	m.claim = m.claim || d.Claim
 	m.clusterID = m.clusterID || d.ClusterID
 	m.txns = m.txns || d.Txns
 	m.security = m.security || d.Security
 	m.mirrors = m.mirrors || d.Mirrors
+}
+
+func (m *Merger) addArchive(id PartitionID) {
+	if m.archived == nil {
+		m.archived = map[PartitionID]struct{}{}
+	}
+	if _, ok := m.archived[id]; !ok {
+		m.archived[id] = struct{}{}
+		m.archives = append(m.archives, id)
+	}
 }
 
 func (m *Merger) addTopic(t TopicChange) {
@@ -116,6 +136,7 @@ func (m *Merger) Take() Delta {
 	d := Delta{
 		Topics: m.topics, Brokers: m.brokers, Configs: m.configs,
 		ClusterID: m.clusterID, Txns: m.txns, Security: m.security, Mirrors: m.mirrors,
+		Archives: m.archives, Claim: m.claim,
 	}
 	*m = Merger{}
 	return d
@@ -160,6 +181,7 @@ func Diff(from, to *Image) Delta {
 	d.Txns = from.txns != to.txns && !sameTxns(from, to)
 	d.Security = from.security.checksum != to.security.checksum
 	d.Mirrors = from.mirrors.checksum != to.mirrors.checksum
+	d.Archives, d.Claim = diffPointers(from, to), from.archives.claim != to.archives.claim
 	return d
 }
 

@@ -106,6 +106,9 @@ func commandToProto(c Command) *PbCommand {
 			Broker: int32(c.Broker), Incarnation: c.Incarnation[:], Count: c.Count,
 		}}}
 	}
+	if p := archiveCommandToProto(c); p != nil {
+		return &PbCommand{Kind: &PbCommand_Archive{p}}
+	}
 	if p := txnCommandToProto(c); p != nil {
 		return p
 	}
@@ -161,6 +164,8 @@ func commandFromProto(p *PbCommand) (Command, error) {
 		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew()), state}, first(knows(c), err, cerr)
 	case *PbCommand_AlterCopies:
 		return alterCopiesFromProto(k.AlterCopies)
+	case *PbCommand_Archive:
+		return archiveCommandFromProto(k.Archive)
 	case *PbCommand_SetConfigs:
 		return setConfigsFromProto(k.SetConfigs)
 	case *PbCommand_AlterSecurity:

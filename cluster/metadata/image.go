@@ -42,8 +42,10 @@ type Image struct {
 	txns           radix.Tree[*Txn]
 	busyTxns       radix.Tree[*Txn] // those of txns that are ongoing or prepared
 	ledger         Ledger           // not in the checksum
+	lastEnding     uint64           // see LastEnding; not in the checksum
 	security       *Security
 	mirrors        Mirrors
+	archives       Archives
 	partitionCount int
 	nextProducerID int64
 	nextBrokerID   BrokerID

@@ -56,6 +56,8 @@ var features = []feature{
 	recorded(MirrorLevel, "a mirror", MirrorFeature),
 	// Level 2 cannot decode the commands, and would let producers write into a copy.
 	recorded(CopyLevel, "a copied topic", Copies),
+	// Level 2 cannot decode the commands, and would not find records that are only in the store.
+	archiveFeature(),
 }
 
 // recorded is a feature that stays in use after its first use.

@@ -92,6 +92,7 @@ type PbCommand struct {
 	//	*PbCommand_AlterMirror
 	//	*PbCommand_ReportMirror
 	//	*PbCommand_AlterCopies
+	//	*PbCommand_Archive
 	Kind          isPbCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -296,6 +297,15 @@ func (x *PbCommand) GetAlterCopies() *PbAlterCopies {
 	return nil
 }
 
+func (x *PbCommand) GetArchive() *PbArchiveCommand {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_Archive); ok {
+			return x.Archive
+		}
+	}
+	return nil
+}
+
 type isPbCommand_Kind interface {
 	isPbCommand_Kind()
 }
@@ -372,6 +382,10 @@ type PbCommand_AlterCopies struct {
 	AlterCopies *PbAlterCopies `protobuf:"bytes,42,opt,name=alter_copies,json=alterCopies,oneof"`
 }
 
+type PbCommand_Archive struct {
+	Archive *PbArchiveCommand `protobuf:"bytes,70,opt,name=archive,oneof"`
+}
+
 func (*PbCommand_SetClusterId) isPbCommand_Kind() {}
 
 func (*PbCommand_RegisterBroker) isPbCommand_Kind() {}
@@ -407,6 +421,8 @@ func (*PbCommand_AlterMirror) isPbCommand_Kind() {}
 func (*PbCommand_ReportMirror) isPbCommand_Kind() {}
 
 func (*PbCommand_AlterCopies) isPbCommand_Kind() {}
+
+func (*PbCommand_Archive) isPbCommand_Kind() {}
 
 type PbSetClusterID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1795,6 +1811,8 @@ type PbSnapshotRecord struct {
 	//	*PbSnapshotRecord_Security
 	//	*PbSnapshotRecord_End
 	//	*PbSnapshotRecord_Mirror
+	//	*PbSnapshotRecord_Claim
+	//	*PbSnapshotRecord_Pointers
 	Kind          isPbSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1927,6 +1945,24 @@ func (x *PbSnapshotRecord) GetMirror() *PbAlterMirror {
 	return nil
 }
 
+func (x *PbSnapshotRecord) GetClaim() *PbClaim {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_Claim); ok {
+			return x.Claim
+		}
+	}
+	return nil
+}
+
+func (x *PbSnapshotRecord) GetPointers() *PbPointers {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_Pointers); ok {
+			return x.Pointers
+		}
+	}
+	return nil
+}
+
 type isPbSnapshotRecord_Kind interface {
 	isPbSnapshotRecord_Kind()
 }
@@ -1971,6 +2007,14 @@ type PbSnapshotRecord_Mirror struct {
 	Mirror *PbAlterMirror `protobuf:"bytes,20,opt,name=mirror,oneof"`
 }
 
+type PbSnapshotRecord_Claim struct {
+	Claim *PbClaim `protobuf:"bytes,21,opt,name=claim,oneof"`
+}
+
+type PbSnapshotRecord_Pointers struct {
+	Pointers *PbPointers `protobuf:"bytes,22,opt,name=pointers,oneof"`
+}
+
 func (*PbSnapshotRecord_Header) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Broker) isPbSnapshotRecord_Kind() {}
@@ -1990,6 +2034,10 @@ func (*PbSnapshotRecord_Security) isPbSnapshotRecord_Kind() {}
 func (*PbSnapshotRecord_End) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Mirror) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_Claim) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_Pointers) isPbSnapshotRecord_Kind() {}
 
 type PbHeader struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -2491,9 +2539,10 @@ var File_metadata_proto protoreflect.FileDescriptor
 
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
-	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\fmirror.proto\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
+	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\rarchive.proto\x1a\fmirror.proto\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
 	"\aPbEntry\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xfd\t\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xbb\n" +
+	"\n" +
 	"\tPbCommand\x12F\n" +
 	"\x0eset_cluster_id\x18\x01 \x01(\v2\x1e.karst.metadata.PbSetClusterIDH\x00R\fsetClusterId\x12C\n" +
 	"\x0fregister_broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x0eregisterBroker\x12B\n" +
@@ -2515,7 +2564,8 @@ const file_metadata_proto_rawDesc = "" +
 	"useFeature\x12B\n" +
 	"\falter_mirror\x18< \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\valterMirror\x12E\n" +
 	"\rreport_mirror\x18= \x01(\v2\x1e.karst.metadata.PbReportMirrorH\x00R\freportMirror\x12B\n" +
-	"\falter_copies\x18* \x01(\v2\x1d.karst.metadata.PbAlterCopiesH\x00R\valterCopiesB\x06\n" +
+	"\falter_copies\x18* \x01(\v2\x1d.karst.metadata.PbAlterCopiesH\x00R\valterCopies\x12<\n" +
+	"\aarchive\x18F \x01(\v2 .karst.metadata.PbArchiveCommandH\x00R\aarchiveB\x06\n" +
 	"\x04kind\" \n" +
 	"\x0ePbSetClusterID\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\"d\n" +
@@ -2625,7 +2675,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x15PbAllocateProducerIDs\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x05R\x05count\"\x9b\x04\n" +
+	"\x05count\x18\x03 \x01(\x05R\x05count\"\x86\x05\n" +
 	"\x10PbSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.karst.metadata.PbHeaderH\x00R\x06header\x122\n" +
 	"\x06broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x06broker\x12/\n" +
@@ -2638,7 +2688,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\bfeatures\x18\v \x01(\rH\x00R\bfeatures\x12>\n" +
 	"\bsecurity\x18\f \x01(\v2 .karst.metadata.PbSecurityRecordH\x00R\bsecurity\x12)\n" +
 	"\x03end\x18\x0f \x01(\v2\x15.karst.metadata.PbEndH\x00R\x03end\x127\n" +
-	"\x06mirror\x18\x14 \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\x06mirrorB\x06\n" +
+	"\x06mirror\x18\x14 \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\x06mirror\x12/\n" +
+	"\x05claim\x18\x15 \x01(\v2\x17.karst.metadata.PbClaimH\x00R\x05claim\x128\n" +
+	"\bpointers\x18\x16 \x01(\v2\x1a.karst.metadata.PbPointersH\x00R\bpointersB\x06\n" +
 	"\x04kind\"\xf6\x01\n" +
 	"\bPbHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x05R\aversion\x12\x14\n" +
@@ -2735,8 +2787,11 @@ var file_metadata_proto_goTypes = []any{
 	(*PbAlterSecurity)(nil),       // 30: karst.metadata.PbAlterSecurity
 	(*PbAlterMirror)(nil),         // 31: karst.metadata.PbAlterMirror
 	(*PbReportMirror)(nil),        // 32: karst.metadata.PbReportMirror
-	(*PbTxn)(nil),                 // 33: karst.metadata.PbTxn
-	(*PbSecurityRecord)(nil),      // 34: karst.metadata.PbSecurityRecord
+	(*PbArchiveCommand)(nil),      // 33: karst.metadata.PbArchiveCommand
+	(*PbTxn)(nil),                 // 34: karst.metadata.PbTxn
+	(*PbSecurityRecord)(nil),      // 35: karst.metadata.PbSecurityRecord
+	(*PbClaim)(nil),               // 36: karst.metadata.PbClaim
+	(*PbPointers)(nil),            // 37: karst.metadata.PbPointers
 }
 var file_metadata_proto_depIdxs = []int32{
 	1,  // 0: karst.metadata.PbEntry.commands:type_name -> karst.metadata.PbCommand
@@ -2757,36 +2812,39 @@ var file_metadata_proto_depIdxs = []int32{
 	31, // 15: karst.metadata.PbCommand.alter_mirror:type_name -> karst.metadata.PbAlterMirror
 	32, // 16: karst.metadata.PbCommand.report_mirror:type_name -> karst.metadata.PbReportMirror
 	19, // 17: karst.metadata.PbCommand.alter_copies:type_name -> karst.metadata.PbAlterCopies
-	3,  // 18: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
-	11, // 19: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 20: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 21: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
-	10, // 22: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
-	12, // 23: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
-	13, // 24: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
-	17, // 25: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
-	12, // 26: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
-	17, // 27: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
-	17, // 28: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
-	18, // 29: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
-	13, // 30: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
-	23, // 31: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
-	4,  // 32: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
-	25, // 33: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
-	27, // 34: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
-	24, // 35: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
-	33, // 36: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
-	34, // 37: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
-	28, // 38: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
-	31, // 39: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
-	26, // 40: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	17, // 41: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
-	13, // 42: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	33, // 18: karst.metadata.PbCommand.archive:type_name -> karst.metadata.PbArchiveCommand
+	3,  // 19: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
+	11, // 20: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 21: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 22: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
+	10, // 23: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
+	12, // 24: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
+	13, // 25: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
+	17, // 26: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
+	12, // 27: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
+	17, // 28: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
+	17, // 29: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
+	18, // 30: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
+	13, // 31: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
+	23, // 32: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
+	4,  // 33: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
+	25, // 34: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
+	27, // 35: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
+	24, // 36: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
+	34, // 37: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
+	35, // 38: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
+	28, // 39: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
+	31, // 40: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
+	36, // 41: karst.metadata.PbSnapshotRecord.claim:type_name -> karst.metadata.PbClaim
+	37, // 42: karst.metadata.PbSnapshotRecord.pointers:type_name -> karst.metadata.PbPointers
+	26, // 43: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	17, // 44: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
+	13, // 45: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -2794,6 +2852,7 @@ func file_metadata_proto_init() {
 	if File_metadata_proto != nil {
 		return
 	}
+	file_archive_proto_init()
 	file_mirror_proto_init()
 	file_security_proto_init()
 	file_txn_proto_init()
@@ -2816,6 +2875,7 @@ func file_metadata_proto_init() {
 		(*PbCommand_AlterMirror)(nil),
 		(*PbCommand_ReportMirror)(nil),
 		(*PbCommand_AlterCopies)(nil),
+		(*PbCommand_Archive)(nil),
 	}
 	file_metadata_proto_msgTypes[22].OneofWrappers = []any{
 		(*PbSnapshotRecord_Header)(nil),
@@ -2828,6 +2888,8 @@ func file_metadata_proto_init() {
 		(*PbSnapshotRecord_Security)(nil),
 		(*PbSnapshotRecord_End)(nil),
 		(*PbSnapshotRecord_Mirror)(nil),
+		(*PbSnapshotRecord_Claim)(nil),
+		(*PbSnapshotRecord_Pointers)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -25,8 +25,9 @@ const (
 	Revocations
 	Copies
 	MirrorFeature
+	ArchiveFeature
 
-	allFeatures = MirrorFeature<<1 - 1
+	allFeatures = ArchiveFeature<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
@@ -103,6 +104,8 @@ func featuresOf(c Command) (f Feature) {
 		return c.Feature
 	case AlterMirror, ReportMirror:
 		return MirrorFeature
+	case SetClaim, ReleaseClaim, CommitArchives, AdoptArchives:
+		return ArchiveFeature
 	case AlterSecurity:
 		for _, r := range slices.Concat(c.Put, c.Delete) {
 			f |= r.feature()

@@ -51,6 +51,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	}
 	s.security(im.security)
 	s.mirrors(im.mirrors)
+	s.archives(im.archives)
 	end := &PbEnd{Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum}
 	s.err = first(s.err, im.ledger.encodeInto(end))
 	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
@@ -218,6 +219,10 @@ func (s *snapshotReader) take(rec *PbSnapshotRecord) error {
 		return s.security(k.Security)
 	case *PbSnapshotRecord_Mirror:
 		return s.mirror(k.Mirror)
+	case *PbSnapshotRecord_Claim:
+		return s.claim(k.Claim)
+	case *PbSnapshotRecord_Pointers:
+		return s.pointers(k.Pointers)
 	}
 	return &CorruptError{"record of an unknown kind"}
 }

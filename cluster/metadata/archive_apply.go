@@ -1,0 +1,233 @@
+package metadata
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+func setClaim(im *Image, c SetClaim) (Delta, error) {
+	now := im.archives.claim
+	switch {
+	case now != c.Previous:
+		return Delta{}, refuse("the claim on the store has changed: it is in generation %d", now.Generation)
+	case c.Claim.State == ClaimNone || c.Claim.Generation < max(1, now.Generation):
+		return Delta{}, refuse("a claim of generation %d cannot follow one of %d", c.Claim.Generation, now.Generation)
+	case now.State == ClaimReleased && c.Claim.Generation == now.Generation:
+		return Delta{}, refuse("the claim of generation %d was given up", now.Generation)
+	}
+	putClaim(im, c.Claim)
+	d := Delta{}
+	if !im.security.InUse(ArchiveFeature) {
+		d, _ = alterSecurity(im, AlterSecurity{}, ArchiveFeature) // it has no precondition
+	}
+	d.Claim = true
+	return d, nil
+}
+
+func releaseClaim(im *Image) Delta {
+	now := im.archives.claim
+	if now.State == ClaimNone || now.State == ClaimReleased {
+		return Delta{}
+	}
+	putClaim(im, Claim{ClaimReleased, now.Generation})
+	return Delta{Claim: true}
+}
+
+func putClaim(im *Image, c Claim) {
+	sumArchives(im, im.archives.claim.sum()^c.sum())
+	im.archives.claim = c
+}
+
+func sumArchives(im *Image, change uint64) {
+	im.archives.checksum ^= change
+	im.checksum ^= change
+}
+
+func commitArchives(im *Image, c CommitArchives) (Delta, error) {
+	if im.archives.claim != (Claim{ClaimHeld, c.Generation}) {
+		return Delta{}, refuse("the cluster does not hold the store in generation %d", c.Generation)
+	}
+	var refused error
+	edit := pointerEdit{im: im}
+	for _, e := range c.Entries {
+		if err := e.check(im, edit.get(e.PartitionID)); err != nil {
+			refused = first(refused, err)
+			continue
+		}
+		edit.commit(e.PartitionID, e.Pointer)
+	}
+	if len(edit.changed) == 0 {
+		return Delta{}, refused
+	}
+	return Delta{Archives: edit.finish()}, nil
+}
+
+// check is the fence.
+func (e *ArchiveCommit) check(im *Image, old Pointer) error {
+	t, err := topicWith(im, e.PartitionID)
+	if err != nil {
+		return err
+	}
+	reason := ""
+	switch next := e.Pointer; {
+	case t.Partitions[e.Partition].LeaderEpoch != e.LeaderEpoch:
+		reason = "the leader epoch has changed"
+	case old.Committed != e.Previous:
+		reason = "another pointer was committed meanwhile"
+	case !next.Exists():
+	case next.Start < 0 || next.Start > next.End || next.End < old.End || next.LastEpoch > e.LeaderEpoch:
+		reason = "its offsets or its epoch do not continue the archive"
+	case next.Catalog != old.Catalog && !namedSince(im, next.Catalog, old.Committed):
+		reason = "its catalog is not named after an image that has the previous pointer"
+	}
+	if reason != "" {
+		return refuse("the archive pointer of %s-%d is refused: %s", t.Name, e.Partition, reason)
+	}
+	return nil
+}
+
+// namedSince holds for every object that the sweep keeps for an upload under way.
+func namedSince(im *Image, name ObjectName, previous Stamp) bool {
+	return name.Generation == im.archives.claim.Generation && name.Compare(previous) >= 0
+}
+
+func topicWith(im *Image, id PartitionID) (*Topic, error) {
+	t, ok := im.TopicByID(id.Topic)
+	if !ok {
+		return nil, &UnknownTopicIDError{id.Topic}
+	}
+	if id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
+		return nil, refuse("topic %s has no partition %d", t.Name, id.Partition)
+	}
+	return t, nil
+}
+
+func adoptArchives(im *Image, c AdoptArchives) (Delta, error) {
+	if now := im.archives.claim; now.Generation != c.Generation || now.State != ClaimPending && now.State != ClaimHeld {
+		return Delta{}, refuse("the cluster has no claim on the store in generation %d", c.Generation)
+	}
+	var d Delta
+	at := map[uuid.UUID]int{}
+	edit := pointerEdit{im: im}
+	for _, e := range c.Entries {
+		t, err := topicWith(im, e.PartitionID)
+		if err != nil {
+			return Delta{}, err
+		}
+		if err := checkSourceEpoch(max(e.MinEpoch, e.Pointer.LastEpoch)); err != nil {
+			return Delta{}, err
+		}
+		if _, cloned := at[t.ID]; !cloned {
+			at[t.ID] = len(d.Topics)
+			next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
+			d.Topics = append(d.Topics, TopicChange{t.ID, t.Name, t, next})
+		}
+		p := &d.Topics[at[t.ID]].After.Partitions[e.Partition]
+		p.LeaderEpoch = max(p.LeaderEpoch+1, e.Pointer.LastEpoch+1, e.MinEpoch)
+		p.PartitionEpoch++
+		edit.commit(e.PartitionID, e.Pointer)
+	}
+	im.putTopics(d.Topics)
+	d.Archives = edit.finish()
+	return d, nil
+}
+
+// forgetPointers is called for a topic that is deleted.
+func forgetPointers(im *Image, id uuid.UUID) {
+	t, ok := im.archives.topics.Get(id[:])
+	if !ok {
+		return
+	}
+	for i := range t.pointers {
+		sumArchives(im, t.at(int32(i)).sum(PartitionID{id, int32(i)}))
+	}
+	im.archives.topics = im.archives.topics.Without(id[:])
+}
+
+// rewindPointer clears the pointer of a copy that drops archived records, because the archive would
+// bring them back. Pieces cannot be cut, so a tiered partition would lose the records before to.
+func rewindPointer(edit *pointerEdit, topic string, id PartitionID, to int64) error {
+	p := edit.get(id)
+	if !p.Exists() || to >= p.End {
+		return nil
+	}
+	if to > p.Start && isTrue(edit.im.Configs(Resource{ResourceTopic, topic})[tieringSetting]) {
+		return refuse("%s-%d is tiered up to offset %d and cannot go back to %d: copy it anew", topic, id.Partition, p.End, to)
+	}
+	edit.commit(id, Pointer{})
+	return nil
+}
+
+// pointerEdit changes pointers in a fresh copy of an image. It clones each topic's list once.
+type pointerEdit struct {
+	im      *Image
+	cloned  map[uuid.UUID]*topicPointers
+	order   []*topicPointers
+	changed []PartitionID
+}
+
+func (e *pointerEdit) get(id PartitionID) Pointer {
+	if t := e.cloned[id.Topic]; t != nil {
+		return t.at(id.Partition)
+	}
+	return e.im.archives.Pointer(id.Topic, id.Partition)
+}
+
+// commit sets or clears a pointer as of the image's index.
+func (e *pointerEdit) commit(id PartitionID, p Pointer) {
+	if !p.Exists() {
+		p = Pointer{}
+	}
+	p.Committed = StampOf(e.im)
+	e.put(id, p)
+}
+
+func (e *pointerEdit) put(id PartitionID, p Pointer) {
+	t := e.cloned[id.Topic]
+	if t == nil {
+		t = &topicPointers{id: id.Topic}
+		if old, ok := e.im.archives.topics.Get(t.id[:]); ok {
+			t.pointers = slices.Clone(old.pointers)
+		}
+		if e.cloned == nil {
+			e.cloned = map[uuid.UUID]*topicPointers{}
+		}
+		e.cloned[t.id], e.order = t, append(e.order, t)
+	}
+	if missing := int(id.Partition) + 1 - len(t.pointers); missing > 0 {
+		t.pointers = append(t.pointers, make([]*Pointer, missing)...)
+	}
+	sumArchives(e.im, t.at(id.Partition).sum(id)^p.sum(id))
+	t.pointers[id.Partition] = &p
+	e.changed = append(e.changed, id)
+}
+
+// finish writes the lists into the image, and returns the partitions that changed.
+func (e *pointerEdit) finish() []PartitionID {
+	if len(e.order) > 0 {
+		a := &e.im.archives
+		a.topics = a.topics.WithAll(len(e.order), func(i int) ([]byte, *topicPointers) {
+			return e.order[i].id[:], e.order[i]
+		})
+	}
+	return e.changed
+}
+
+// diffPointers lists the partitions of to's topics whose pointers differ.
+func diffPointers(from, to *Image) (changed []PartitionID) {
+	if from.archives.checksum == to.archives.checksum {
+		return nil
+	}
+	for id, p := range to.archives.Pointers() {
+		if from.archives.Pointer(id.Topic, id.Partition) != p {
+			changed = append(changed, id)
+		}
+	}
+	for id := range from.archives.Pointers() {
+		if _, err := topicWith(to, id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (Pointer{}) {
+			changed = append(changed, id)
+		}
+	}
+	return changed
+}

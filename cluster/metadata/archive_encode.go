@@ -1,0 +1,178 @@
+package metadata
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Nothing here adds a byte or changes a checksum before the cluster's first claim.
+
+func (c Claim) sum() uint64 {
+	if c == (Claim{}) {
+		return 0
+	}
+	h := newHasher(hashClaim)
+	h.num(1, uint64(c.State))
+	h.num(2, uint64(c.Generation))
+	return h.sum()
+}
+
+func (p Pointer) sum(id PartitionID) uint64 {
+	if p == (Pointer{}) {
+		return 0
+	}
+	h := newHasher(hashPointer)
+	h.id(1, id.Topic)
+	h.signed(2, int64(id.Partition))
+	h.num(3, uint64(p.Committed.Generation))
+	h.num(4, p.Committed.Index)
+	h.num(5, uint64(p.Catalog.Generation))
+	h.num(6, p.Catalog.Index)
+	h.num(7, p.Catalog.Random)
+	h.signed(8, p.CatalogBytes)
+	h.signed(9, p.Start)
+	h.signed(10, p.End)
+	h.signed(11, int64(p.LastEpoch))
+	h.signed(12, p.Bytes)
+	h.signed(13, p.OldestMillis)
+	h.signed(14, p.NewestMillis)
+	h.signed(15, p.OldestBytes)
+	return h.sum()
+}
+
+// archiveCommandToProto returns nil for other commands.
+func archiveCommandToProto(c Command) *PbArchiveCommand {
+	switch c := c.(type) {
+	case SetClaim:
+		return &PbArchiveCommand{Kind: &PbArchiveCommand_SetClaim{
+			&PbSetClaim{Previous: c.Previous.toProto(), Claim: c.Claim.toProto()},
+		}}
+	case ReleaseClaim:
+		return &PbArchiveCommand{Kind: &PbArchiveCommand_ReleaseClaim{true}}
+	case CommitArchives:
+		return &PbArchiveCommand{Kind: &PbArchiveCommand_Commit{pointersToProto(c.Generation, c.Entries)}}
+	case AdoptArchives:
+		entries := make([]ArchiveCommit, len(c.Entries))
+		for i, e := range c.Entries {
+			entries[i] = ArchiveCommit{PartitionID: e.PartitionID, LeaderEpoch: e.MinEpoch, Pointer: e.Pointer}
+		}
+		return &PbArchiveCommand{Kind: &PbArchiveCommand_Adopt{pointersToProto(c.Generation, entries)}}
+	}
+	return nil
+}
+
+func archiveCommandFromProto(p *PbArchiveCommand) (Command, error) {
+	if err := knows(p); err != nil {
+		return nil, err
+	}
+	switch k := p.GetKind().(type) {
+	case *PbArchiveCommand_SetClaim:
+		previous, previousErr := claimFromProto(k.SetClaim.GetPrevious())
+		claim, err := claimFromProto(k.SetClaim.GetClaim())
+		return SetClaim{previous, claim}, first(knows(k.SetClaim), previousErr, err)
+	case *PbArchiveCommand_ReleaseClaim:
+		return ReleaseClaim{}, nil
+	case *PbArchiveCommand_Commit:
+		entries, err := pointersFromProto(k.Commit)
+		return CommitArchives{k.Commit.GetGeneration(), entries}, err
+	case *PbArchiveCommand_Adopt:
+		entries, err := pointersFromProto(k.Adopt)
+		c := AdoptArchives{Generation: k.Adopt.GetGeneration()}
+		for _, e := range entries {
+			c.Entries = append(c.Entries, ArchiveAdoption{e.PartitionID, e.Pointer, e.LeaderEpoch})
+		}
+		return c, err
+	}
+	return nil, &CorruptError{"archive command of an unknown kind"}
+}
+
+func (c Claim) toProto() *PbClaim { return &PbClaim{State: int32(c.State), Generation: c.Generation} }
+
+func claimFromProto(p *PbClaim) (Claim, error) {
+	if p.GetState() < 0 || p.GetState() > int32(ClaimReleased) {
+		return Claim{}, &CorruptError{fmt.Sprintf("claim state %d of a newer release", p.GetState())}
+	}
+	return Claim{ClaimState(p.GetState()), p.GetGeneration()}, knows(p)
+}
+
+// pointersToProto serves commits, adoptions and snapshots; see PbPointer.
+func pointersToProto(generation uint32, entries []ArchiveCommit) *PbPointers {
+	out := &PbPointers{Generation: generation, Pointers: make([]*PbPointer, len(entries))}
+	for i := range entries {
+		e, p := &entries[i], &entries[i].Pointer
+		out.Pointers[i] = &PbPointer{
+			Partition: e.Partition, LeaderEpoch: int32(e.LeaderEpoch),
+			StampGeneration: e.Previous.Generation, StampIndex: e.Previous.Index,
+			CatalogGeneration: p.Catalog.Generation, CatalogIndex: p.Catalog.Index, CatalogRandom: p.Catalog.Random,
+			CatalogBytes: p.CatalogBytes, Start: p.Start, End: p.End, LastEpoch: int32(p.LastEpoch), Bytes: p.Bytes,
+			OldestMillis: p.OldestMillis, NewestMillis: p.NewestMillis, OldestBytes: p.OldestBytes,
+		}
+		if i == 0 || e.Topic != entries[i-1].Topic {
+			out.Pointers[i].TopicId = e.Topic[:]
+		}
+	}
+	return out
+}
+
+func pointersFromProto(list *PbPointers) ([]ArchiveCommit, error) {
+	var entries []ArchiveCommit
+	var topic uuid.UUID
+	for i, p := range list.GetPointers() {
+		var err error
+		if i == 0 || len(p.GetTopicId()) > 0 {
+			topic, err = idFromProto(p.GetTopicId())
+		}
+		if err = first(err, knows(p)); err != nil {
+			return nil, err
+		}
+		entries = append(entries, ArchiveCommit{
+			PartitionID: PartitionID{topic, p.GetPartition()}, LeaderEpoch: LeaderEpoch(p.GetLeaderEpoch()),
+			Previous: Stamp{p.GetStampGeneration(), p.GetStampIndex()},
+			Pointer: Pointer{
+				Catalog:      ObjectName{Stamp{p.GetCatalogGeneration(), p.GetCatalogIndex()}, p.GetCatalogRandom()},
+				CatalogBytes: p.GetCatalogBytes(), Start: p.GetStart(), End: p.GetEnd(),
+				LastEpoch: LeaderEpoch(p.GetLastEpoch()), Bytes: p.GetBytes(),
+				OldestMillis: p.GetOldestMillis(), NewestMillis: p.GetNewestMillis(), OldestBytes: p.GetOldestBytes(),
+			},
+		})
+	}
+	return entries, knows(list)
+}
+
+func (s *snapshotWriter) archives(a Archives) {
+	if a.claim == (Claim{}) {
+		return
+	}
+	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Claim{a.claim.toProto()}})
+	for t := range a.topics.Values() {
+		var entries []ArchiveCommit
+		for i, p := range t.pointers {
+			if p != nil {
+				id := PartitionID{t.id, int32(i)}
+				entries = append(entries, ArchiveCommit{PartitionID: id, Previous: p.Committed, Pointer: *p})
+			}
+		}
+		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Pointers{pointersToProto(0, entries)}})
+	}
+}
+
+func (s *snapshotReader) claim(p *PbClaim) error {
+	c, err := claimFromProto(p)
+	putClaim(s.im, c)
+	return err
+}
+
+func (s *snapshotReader) pointers(p *PbPointers) error {
+	entries, err := pointersFromProto(p)
+	edit := pointerEdit{im: s.im}
+	for _, e := range entries {
+		if _, err := topicWith(s.im, e.PartitionID); err != nil {
+			return &CorruptError{"archive pointer: " + err.Error()}
+		}
+		e.Pointer.Committed = e.Previous
+		edit.put(e.PartitionID, e.Pointer)
+	}
+	edit.finish()
+	return err
+}
