@@ -1,0 +1,150 @@
+package archive
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+	"sort"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Catalog is all that the archive knows of a partition at one pointer. With it, an empty replica
+// can go on at End. Do not modify a decoded one: readers share it.
+//
+// Invariants, checked when it is encoded and decoded:
+//
+//  1. Pieces are in order, are not empty and do not overlap.
+//  2. Each piece ends above Start, and at or below End. Start may lie inside the first.
+//  3. Epochs rise, and their starts do not fall.
+type Catalog struct {
+	Start, End int64
+	Pieces     []Piece
+	// Epochs is the leader epoch history below End. It has the epoch of End-1 even without pieces.
+	Epochs []files.EpochStart
+	// Producers is the producer state at End, from producer.EncodeSnapshot.
+	Producers []byte
+	// Stable is the first offset of the oldest transaction that is open at End, or End.
+	Stable int64
+}
+
+// Find returns the number of the first piece that ends above offset, or len(Pieces).
+func (c *Catalog) Find(offset int64) int {
+	return sort.Search(len(c.Pieces), func(i int) bool { return c.Pieces[i].End > offset })
+}
+
+// FindTime returns the number of the first piece that ends above from and has a timestamp of at
+// least millis, or len(Pieces). That timestamp may belong to a record below from.
+func (c *Catalog) FindTime(from, millis int64) int {
+	i := c.Find(from)
+	for i < len(c.Pieces) && c.Pieces[i].MaxMillis < millis {
+		i++
+	}
+	return i
+}
+
+// Aborting yields the pieces whose indexes may list a transaction with records in [from, end). One
+// that is open at c.End is in none of them: if end is above c.Stable, ask the local log too.
+func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
+	return func(yield func(Piece) bool) {
+		for _, p := range c.Pieces[c.Find(from):] {
+			if p.AbortedFrom >= 0 && p.AbortedFrom < end && !yield(p) {
+				return
+			}
+		}
+	}
+}
+
+// Encode returns the object, and the pointer to commit once it is stored. It refuses a catalog that
+// breaks an invariant, since nobody could read it.
+func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]byte, metadata.Pointer, error) {
+	if reason := c.check(); reason != "" {
+		return nil, metadata.Pointer{}, fmt.Errorf("catalog %s is not written: %s", CatalogKey(id, name), reason)
+	}
+	e := newFrame(magicCatalog, CatalogKey(id, name))
+	e.ints(c.Start, c.End, c.Stable)
+	e.count(len(c.Pieces))
+	var before Piece
+	for _, p := range c.Pieces {
+		e.name(p.Name)
+		e.ints(p.Start-before.End, p.End-p.Start, p.Bytes, p.IndexBytes, p.MaxMillis-before.MaxMillis,
+			p.UploadedMillis-before.UploadedMillis, p.AbortedFrom, int64(p.Merges))
+		before = p
+	}
+	e.count(len(c.Epochs))
+	for _, x := range c.Epochs {
+		e.ints(int64(x.Epoch), x.Start)
+	}
+	e.bytes(c.Producers)
+	object := e.finish()
+	return object, c.Pointer(name, int64(len(object))), nil
+}
+
+// Pointer is the pointer to c, stored under name in an object of that size.
+func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.Pointer {
+	p := metadata.Pointer{
+		Catalog: name, CatalogBytes: objectBytes, Start: c.Start, End: c.End,
+		LastEpoch: metadata.LeaderEpoch(files.EpochAt(c.Epochs, c.End-1)), OldestMillis: -1, NewestMillis: -1,
+	}
+	for _, piece := range c.Pieces {
+		p.Bytes, p.NewestMillis = p.Bytes+piece.Bytes, max(p.NewestMillis, piece.MaxMillis)
+	}
+	if len(c.Pieces) > 0 {
+		p.OldestMillis, p.OldestBytes = c.Pieces[0].AgeMillis(), c.Pieces[0].Bytes
+	}
+	return p
+}
+
+// DecodeCatalog returns a *DamageError unless p is the catalog of this name. It keeps none of p.
+func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) (*Catalog, error) {
+	d := openFrame(magicCatalog, CatalogKey(id, name), p)
+	c := &Catalog{Start: d.int(), End: d.int(), Stable: d.int()}
+	if n := d.count(18); n > 0 {
+		c.Pieces = make([]Piece, n)
+	}
+	var before Piece
+	for i := range c.Pieces {
+		name, start := d.name(), before.End+d.int()
+		before = Piece{
+			Name: name, Start: start, End: start + d.int(), Bytes: d.int(), IndexBytes: d.int(),
+			MaxMillis: before.MaxMillis + d.int(), UploadedMillis: before.UploadedMillis + d.int(),
+			AbortedFrom: d.int(), Merges: int32(d.int()),
+		}
+		c.Pieces[i] = before
+	}
+	for range d.count(2) {
+		c.Epochs = append(c.Epochs, files.EpochStart{Epoch: int32(d.int()), Start: d.int()})
+	}
+	if producers := d.bytes(); len(producers) > 0 {
+		c.Producers = bytes.Clone(producers)
+	}
+	if reason := c.check(); reason != "" {
+		d.fail("%s", reason)
+	}
+	if err := d.finish(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// check returns the invariant that c breaks, or "".
+func (c *Catalog) check() string {
+	if c.Start < 0 || c.Start > c.End || c.Stable > c.End {
+		return fmt.Sprintf("its start %d or its stable offset %d does not fit its end %d", c.Start, c.Stable, c.End)
+	}
+	var end int64
+	for _, p := range c.Pieces {
+		if p.Start < end || p.End <= max(p.Start, c.Start) || p.End > c.End || p.Bytes <= 0 || p.IndexBytes <= 0 {
+			return fmt.Sprintf("the piece with offsets %d to %d is empty, overlaps another or lies outside of %d to %d",
+				p.Start, p.End-1, c.Start, c.End-1)
+		}
+		end = p.End
+	}
+	for i := 1; i < len(c.Epochs); i++ {
+		if a, b := c.Epochs[i-1], c.Epochs[i]; b.Epoch <= a.Epoch || b.Start < a.Start {
+			return fmt.Sprintf("leader epoch %d follows %d out of order", b.Epoch, a.Epoch)
+		}
+	}
+	return ""
+}

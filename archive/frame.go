@@ -1,0 +1,172 @@
+package archive
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Everything but a piece's batches is stored in frames:
+//
+//	magic (8 bytes), version uint16, the object's key, body, length of the frame uint32, CRC-32C
+//
+// The key shows an object that was stored under another name. The length at the end lets a tool
+// find a piece's index without the catalog. A body is a sequence of varints and byte strings.
+const (
+	formatVersion = 1
+	frameHead     = 8 + 2
+	frameTail     = 4 + 4
+
+	magicIndex     = "KRSTPIEC"
+	magicCatalog   = "KRSTCATL"
+	magicPointHead = "KRSTPNTH"
+	magicPoint     = "KRSTPNTB"
+	magicOwner     = "KRSTOWNR"
+)
+
+// DamageError means that an object is not what was written, or that a newer release wrote it.
+type DamageError struct{ Key, Reason string }
+
+func (e *DamageError) Error() string {
+	return fmt.Sprintf("object %s cannot be used: %s", e.Key, e.Reason)
+}
+
+func damaged(key, format string, args ...any) error {
+	return &DamageError{key, fmt.Sprintf(format, args...)}
+}
+
+// addChecksum continues a CRC-32C. MakeTable builds its table at the first call only.
+func addChecksum(sum uint32, p []byte) uint32 {
+	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), p)
+}
+
+// encoder writes one frame.
+type encoder struct{ p []byte }
+
+func newFrame(magic, key string) *encoder {
+	e := &encoder{binary.BigEndian.AppendUint16([]byte(magic), formatVersion)}
+	e.text(key)
+	return e
+}
+
+func (e *encoder) finish() []byte {
+	p := binary.BigEndian.AppendUint32(e.p, uint32(len(e.p)+frameTail))
+	return binary.BigEndian.AppendUint32(p, addChecksum(0, p))
+}
+
+func (e *encoder) ints(vs ...int64) {
+	for _, v := range vs {
+		e.p = binary.AppendVarint(e.p, v)
+	}
+}
+
+func (e *encoder) count(n int)     { e.ints(int64(n)) }
+func (e *encoder) bytes(p []byte)  { e.count(len(p)); e.p = append(e.p, p...) }
+func (e *encoder) text(s string)   { e.bytes([]byte(s)) }
+func (e *encoder) id(id uuid.UUID) { e.p = append(e.p, id[:]...) }
+
+func (e *encoder) flag(b bool) {
+	if b {
+		e.ints(1)
+	} else {
+		e.ints(0)
+	}
+}
+
+func (e *encoder) stamp(s metadata.Stamp) { e.ints(int64(s.Generation), int64(s.Index)) }
+
+func (e *encoder) name(n metadata.ObjectName) {
+	e.stamp(n.Stamp)
+	e.p = binary.BigEndian.AppendUint64(e.p, n.Random)
+}
+
+// decoder reads one frame. It keeps the first error, and returns zeros from then on.
+type decoder struct {
+	key string
+	p   []byte
+	err error
+}
+
+func openFrame(magic, key string, p []byte) *decoder {
+	be, d := binary.BigEndian, &decoder{key: key}
+	switch n := len(p); {
+	case n < frameHead+frameTail:
+		d.fail("it is cut off after %d bytes", n)
+	case string(p[:len(magic)]) != magic:
+		d.fail("it does not begin with %s: it is damaged, encrypted, or not Karst's", magic)
+	case int64(be.Uint32(p[n-frameTail:])) != int64(n):
+		d.fail("its %d bytes do not end with their length: it is cut off or damaged", n)
+	case be.Uint32(p[n-4:]) != addChecksum(0, p[:n-4]):
+		d.fail("it is damaged: its checksum is %08x, expected %08x", addChecksum(0, p[:n-4]), be.Uint32(p[n-4:]))
+	case be.Uint16(p[len(magic):]) != formatVersion:
+		d.fail("it has version %d, which needs a newer release", be.Uint16(p[len(magic):]))
+	default:
+		d.p = p[frameHead : n-frameTail]
+		if written := d.text(); written != key {
+			d.fail("it was written as %q", written)
+		}
+	}
+	return d
+}
+
+func (d *decoder) fail(format string, args ...any) {
+	if d.err == nil {
+		d.err, d.p = damaged(d.key, format, args...), nil
+	}
+}
+
+// finish returns the first error.
+func (d *decoder) finish() error {
+	if len(d.p) > 0 {
+		d.fail("%d bytes follow its last field", len(d.p))
+	}
+	return d.err
+}
+
+func (d *decoder) int() int64 {
+	v, n := binary.Varint(d.p)
+	if n <= 0 {
+		d.fail("a number is cut off")
+		return 0
+	}
+	d.p = d.p[n:]
+	return v
+}
+
+// count reads the length of a list whose entries take at least entryBytes, so that memory grows
+// with the object and not with what it claims.
+func (d *decoder) count(entryBytes int) int {
+	n := d.int()
+	if n < 0 || n > int64(len(d.p)/entryBytes) {
+		d.fail("a list of %d entries does not fit", n)
+		return 0
+	}
+	return int(n)
+}
+
+// take returns the next n bytes, not a copy.
+func (d *decoder) take(n int) []byte {
+	if n > len(d.p) {
+		d.fail("a field is cut off")
+		return make([]byte, n)
+	}
+	p := d.p[:n:n]
+	d.p = d.p[n:]
+	return p
+}
+
+func (d *decoder) bytes() []byte { return d.take(d.count(1)) }
+func (d *decoder) text() string  { return string(d.bytes()) }
+func (d *decoder) id() uuid.UUID { return uuid.UUID(d.take(len(uuid.UUID{}))) }
+func (d *decoder) flag() bool    { return d.int() != 0 }
+
+func (d *decoder) stamp() metadata.Stamp {
+	return metadata.Stamp{Generation: uint32(d.int()), Index: uint64(d.int())}
+}
+
+func (d *decoder) name() metadata.ObjectName {
+	return metadata.ObjectName{Stamp: d.stamp(), Random: binary.BigEndian.Uint64(d.take(8))}
+}

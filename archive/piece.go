@@ -1,0 +1,170 @@
+package archive
+
+import (
+	"cmp"
+	"fmt"
+	"sort"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A piece is batches, byte for byte as in a segment file, and then one frame with their index. The
+// index divides the batches into blocks, which readers load and check one by one.
+
+// BlockBytes is the most that a block holds, unless it is one larger batch.
+const BlockBytes = 1 << 20
+
+// Piece is what a catalog says about a piece. A piece is never empty.
+type Piece struct {
+	Name metadata.ObjectName
+	// Start is the first batch's base offset, and End follows the last batch. Compaction may have left
+	// gaps, also between pieces.
+	Start, End int64
+	// The batches are the object's first Bytes, and the index is the IndexBytes after them.
+	Bytes, IndexBytes int64
+	MaxMillis         int64 // the largest timestamp; -1 if no batch has one
+	UploadedMillis    int64
+	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this piece,
+	// or -1. It may lie in an earlier piece.
+	AbortedFrom int64
+	Merges      int32 // how often its batches were uploaded again in a larger piece
+}
+
+// ObjectBytes is the size of the object.
+func (p Piece) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
+
+// AgeMillis is the time from which retention counts: the largest timestamp, or the upload if there
+// is none or it lies in the future.
+func (p Piece) AgeMillis() int64 {
+	if p.MaxMillis < 0 || p.MaxMillis > p.UploadedMillis {
+		return p.UploadedMillis
+	}
+	return p.MaxMillis
+}
+
+// Block is a run of whole batches in a piece.
+type Block struct {
+	Start, End      int64 // offsets, as in Piece
+	Position, Bytes int64 // in the object
+	MaxMillis       int64
+	CRC             uint32 // CRC-32C of its bytes
+}
+
+// Check returns a *DamageError unless p is the block. key is its piece's.
+func (b Block) Check(key string, p []byte) error {
+	if sum := addChecksum(0, p); int64(len(p)) != b.Bytes || sum != b.CRC {
+		return damaged(key, "the block at byte %d (offsets %d to %d) is damaged: %d bytes with checksum %08x, "+
+			"expected %d with %08x", b.Position, b.Start, b.End-1, len(p), sum, b.Bytes, b.CRC)
+	}
+	return nil
+}
+
+// Index is the end of a piece. Do not modify a decoded one: readers share it.
+type Index struct {
+	Blocks  []Block
+	Aborted []files.AbortedTxn // those whose marker is in the piece, in the order of the markers
+}
+
+// Find returns the number of the first block that ends above offset, or len(Blocks).
+func (x *Index) Find(offset int64) int {
+	return sort.Search(len(x.Blocks), func(i int) bool { return x.Blocks[i].End > offset })
+}
+
+// PieceBuilder computes a piece's index from its batches. It keeps no batch: the caller writes them
+// to the object, back to back, and then the index. The zero PieceBuilder is ready.
+type PieceBuilder struct {
+	BlockBytes int64 // 0: the constant BlockBytes
+	blocks     []Block
+}
+
+// Add takes the next batch. It verifies the batch's checksum, so that damage on a disk does not
+// reach the archive.
+func (w *PieceBuilder) Add(b batch.Batch) error {
+	if err := b.Check(); err != nil {
+		return fmt.Errorf("the batch after %d bytes of the piece: %w", w.Bytes(), err)
+	}
+	n, size := len(w.blocks), int64(len(b))
+	if b.BaseOffset() < 0 || b.NextOffset() <= b.BaseOffset() || n > 0 && b.BaseOffset() < w.blocks[n-1].End {
+		return fmt.Errorf("the batch with offsets %d to %d is out of order", b.BaseOffset(), b.LastOffset())
+	}
+	if n == 0 || w.blocks[n-1].Bytes+size > cmp.Or(w.BlockBytes, BlockBytes) {
+		w.blocks = append(w.blocks, Block{Start: b.BaseOffset(), Position: w.Bytes(), MaxMillis: -1})
+	}
+	last := &w.blocks[len(w.blocks)-1]
+	last.End, last.Bytes = b.NextOffset(), last.Bytes+size
+	last.MaxMillis, last.CRC = max(last.MaxMillis, b.MaxTimestamp()), addChecksum(last.CRC, b)
+	return nil
+}
+
+// Bytes is the size of the batches so far.
+func (w *PieceBuilder) Bytes() int64 {
+	if len(w.blocks) == 0 {
+		return 0
+	}
+	last := w.blocks[len(w.blocks)-1]
+	return last.Position + last.Bytes
+}
+
+// Finish returns the piece and the bytes of its index. It needs at least one batch. aborted is as
+// in Index. The caller fills UploadedMillis and Merges.
+func (w *PieceBuilder) Finish(
+	id metadata.PartitionID, name metadata.ObjectName, aborted []files.AbortedTxn,
+) (Piece, []byte) {
+	x := Index{Blocks: w.blocks, Aborted: aborted}
+	e := newFrame(magicIndex, PieceKey(id, name))
+	e.count(len(x.Blocks))
+	for _, b := range x.Blocks {
+		e.ints(b.Start, b.End-b.Start, b.Bytes, b.MaxMillis, int64(b.CRC))
+	}
+	e.count(len(aborted))
+	for _, a := range aborted {
+		e.ints(a.ProducerID, a.First, a.Last-a.First)
+	}
+	index := e.finish()
+	return x.describe(Piece{Name: name, IndexBytes: int64(len(index))}), index
+}
+
+// describe returns p with the fields that follow from the index.
+func (x *Index) describe(p Piece) Piece {
+	last := x.Blocks[len(x.Blocks)-1]
+	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes
+	p.MaxMillis, p.AbortedFrom = -1, -1
+	for _, b := range x.Blocks {
+		p.MaxMillis = max(p.MaxMillis, b.MaxMillis)
+	}
+	for _, a := range x.Aborted {
+		if p.AbortedFrom < 0 || a.First < p.AbortedFrom {
+			p.AbortedFrom = a.First
+		}
+	}
+	return p
+}
+
+// DecodeIndex reads the piece.IndexBytes that follow a piece's batches. It returns a *DamageError
+// unless they agree with what the catalog says.
+func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error) {
+	d := openFrame(magicIndex, PieceKey(id, piece.Name), p)
+	x := &Index{Blocks: make([]Block, d.count(5))}
+	var position, end int64
+	for i := range x.Blocks {
+		start := d.int()
+		b := Block{start, start + d.int(), position, d.int(), d.int(), uint32(d.int())}
+		if b.Start < end || b.End <= b.Start || b.Bytes < batch.MinSize || b.Bytes > piece.Bytes-position {
+			d.fail("block %d of its index is out of order", i)
+		}
+		x.Blocks[i], position, end = b, position+b.Bytes, b.End
+	}
+	for range d.count(3) {
+		producer, first := d.int(), d.int()
+		x.Aborted = append(x.Aborted, files.AbortedTxn{ProducerID: producer, First: first, Last: first + d.int()})
+	}
+	if len(x.Blocks) == 0 || x.describe(piece) != piece {
+		d.fail("its index differs from its entry in the catalog")
+	}
+	if err := d.finish(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
