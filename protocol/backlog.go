@@ -49,7 +49,7 @@ func (b *backlog) answer(c *Call, now func() time.Duration) {
 	b.calls.Add(-c.charged)
 	c.charged = responseBytes + len(c.clientID)
 	if c.out != nil {
-		c.charged += cap(c.out.buf) + rangeBytes*cap(c.out.files)
+		c.charged += cap(c.out.buf) + rangeBytes*cap(c.out.files) + c.out.held
 	}
 	before := b.responses.Charged()
 	if b.responses.Add(c.charged); before == 0 && b.responses.Charged() > 0 {

@@ -18,6 +18,9 @@ type FileRange interface {
 	Release()
 }
 
+// memoryRange is a FileRange that may hold memory, for which its connection is charged.
+type memoryRange interface{ Held() int }
+
 // headRoom is the space reserved before the body of an answer: size, correlation id, and one byte for no tagged fields.
 const headRoom = 4 + 4 + 1
 
@@ -30,6 +33,7 @@ type Parts struct {
 	buf       []byte // headRoom, then all bytes that are not in files
 	files     []filePart
 	fileBytes int
+	held      int // memory that the ranges hold
 }
 
 // filePart places file before buf[at:].
@@ -54,6 +58,9 @@ func (p *Parts) Bytes(b []byte) { p.buf = append(p.buf, b...) }
 func (p *Parts) File(f FileRange) {
 	p.files = append(p.files, filePart{at: len(p.buf), file: f})
 	p.fileBytes += f.Len()
+	if m, ok := f.(memoryRange); ok {
+		p.held += m.Held()
+	}
 }
 
 // Len is the size of the body.
@@ -65,7 +72,7 @@ func (p *Parts) Discard() {
 		p.files[i].file.Release()
 		p.files[i].file = nil
 	}
-	p.files, p.fileBytes = p.files[:0], 0
+	p.files, p.fileBytes, p.held = p.files[:0], 0, 0
 	if cap(p.buf) <= maxKeptParts {
 		partsPool.Put(p)
 	}

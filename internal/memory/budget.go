@@ -6,8 +6,8 @@
 // Requests, then Validation or Reading, then Responses, for which nobody waits. A claim is thus
 // never held while waiting for the same or an earlier stage, and every line moves.
 //
-// The pools add up to at most three quarters of the limit. The rest is for connections, partitions and
-// the garbage collector.
+// The pools add up to at most three quarters of the limit, or five sixths with an object store. The
+// rest is for connections, partitions and the garbage collector.
 package memory
 
 import (
@@ -28,6 +28,7 @@ const (
 type Options struct {
 	Limit    int64 // of the process; 0: none
 	Requests int64 // queued.max.request.bytes; 0 or less: derived from the limit
+	Cache    int64 // karst.store.cache.bytes; 0: there is no store
 }
 
 // Budget is the pools of one broker.
@@ -46,6 +47,9 @@ type Budget struct {
 	Console *Pool
 	// Mirror is for the records that mirrors have fetched and not yet written.
 	Mirror *Pool
+	// StoreCache is for what is read from the object store, and StoreUpload for what is written to
+	// it. Both are nil without a store.
+	StoreCache, StoreUpload *Pool
 
 	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
 	ParkedBytes, SessionBytes int64
@@ -94,6 +98,12 @@ func New(o Options) *Budget {
 	b.SmallValidation = newWork("small_validation", limit/64, cores)
 	b.Reading = newWork("reading", limit/16, cores)
 	b.Mirror = NewPool("mirror", limit/64)
+	if o.Cache > 0 {
+		b.StoreCache, b.StoreUpload = NewPool("store_cache", o.Cache), NewPool("store_upload", limit/64)
+		if o.Limit > 0 {
+			b.StoreCache.size = min(o.Cache, limit/16)
+		}
+	}
 	b.RecordBytes = int(min(max(limit/32, 16<<20), 128<<20))
 	return b
 }
@@ -137,6 +147,9 @@ type Usage struct {
 // Usage describes the pools.
 func (b *Budget) Usage() []Usage {
 	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console, b.Mirror}
+	if b.StoreCache != nil {
+		pools = append(pools, b.StoreCache, b.StoreUpload)
+	}
 	for _, c := range []*Connections{b.Clients, b.Brokers} {
 		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
 	}

@@ -12,11 +12,27 @@ import (
 
 // Slice is a range of bytes in a segment's file. It holds the file open: a segment that is deleted or truncated meanwhile
 // stays readable until Release. The zero Slice is empty. A Slice may be copied, but only one copy released.
+//
+// A Slice of archived records refers to memory instead.
 type Slice struct {
-	file *resource[vfs.File] // nil for an empty one
-	pos  int64
-	n    int
+	file   *resource[vfs.File] // nil for an empty one
+	memory *[]byte             // replaces file
+	pos    int64
+	n      int
 }
+
+// MemorySlice returns n bytes of a buffer that nobody changes any more, from at on.
+func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer, pos: int64(at), n: n} }
+
+// Held is the memory that the Slice keeps from being collected. It is 0 for a range of a file.
+func (s *Slice) Held() int {
+	if s.memory == nil {
+		return 0
+	}
+	return cap(*s.memory)
+}
+
+func (s *Slice) bytes() []byte { return (*s.memory)[s.pos:][:s.n] }
 
 // Len is the number of bytes.
 func (s *Slice) Len() int { return s.n }
@@ -35,6 +51,9 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 	if s.n == 0 {
 		return dst, nil
 	}
+	if s.memory != nil {
+		return append(dst, s.bytes()...), nil
+	}
 	have := len(dst)
 	dst = append(dst, make([]byte, s.n)...)
 	n, err := s.file.v.ReadAt(dst[have:], s.pos)
@@ -52,6 +71,10 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 func (s *Slice) WriteTo(w io.Writer) (int64, error) {
 	if s.n == 0 {
 		return 0, nil
+	}
+	if s.memory != nil {
+		n, err := w.Write(s.bytes())
+		return int64(n), err
 	}
 	if c, ok := w.(*net.TCPConn); ok {
 		if f := s.file.v.Sendfile(); f != nil {

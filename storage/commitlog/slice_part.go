@@ -1,17 +1,26 @@
 package commitlog
 
-import "io"
+import (
+	"bytes"
+	"io"
+)
 
 // Part returns n bytes of s from offset at on. The result holds the file open by itself, and must be
-// released too.
+// released too. A part of memory is a copy, so that it holds no more than its own bytes.
 func (s *Slice) Part(at, n int) Slice {
+	if s.memory != nil {
+		return MemorySlice(new(bytes.Clone(s.bytes()[at:at+n])), 0, n)
+	}
 	s.file.state.Add(1) // s has a reference, so the file is open and counted as used
 	return Slice{file: s.file, pos: s.pos + int64(at), n: n}
 }
 
-// Extend adds the n bytes at offset at of o to s, if they follow s in the same file.
+// Extend adds the n bytes at offset at of o to s, which Part has made. They must follow s in the
+// same file, or both must be in memory.
 func (s *Slice) Extend(o *Slice, at, n int) bool {
-	if s.file != o.file || s.pos+int64(s.n) != o.pos+int64(at) {
+	if s.memory != nil && o.memory != nil {
+		*s.memory = append(*s.memory, o.bytes()[at:at+n]...)
+	} else if s.file != o.file || s.pos+int64(s.n) != o.pos+int64(at) {
 		return false
 	}
 	s.n += n
@@ -20,6 +29,9 @@ func (s *Slice) Extend(o *Slice, at, n int) bool {
 
 // ReadAt implements io.ReaderAt, for a caller that sends the bytes through a buffer of its own.
 func (s *Slice) ReadAt(p []byte, at int64) (int, error) {
+	if s.memory != nil {
+		return bytes.NewReader(s.bytes()).ReadAt(p, at)
+	}
 	want := int(min(int64(len(p)), int64(s.n)-at))
 	if want <= 0 {
 		return 0, io.EOF
