@@ -11,6 +11,10 @@ import (
 // and a small request would wait that long for each decoder ahead of it.
 const yieldBytes = 512 << 10
 
+// briefBytes is the highest limit under which a stream never yields. It ends soon anyway, and small
+// batches that wait for its memory would wait for a round of the scheduler as well.
+const briefBytes = 1 << 20
+
 // errTruncated reports records that are shorter than their declared lengths.
 var errTruncated = errors.New("records end early")
 
@@ -82,7 +86,7 @@ func (s *stream) fill() error {
 	if s.total += len(p); s.total > s.limit {
 		return &InvalidError{Reason: fmt.Sprintf("payload unpacks to more than %d bytes", s.limit)}
 	}
-	if before := s.total - len(p); before > 0 && before/yieldBytes != s.total/yieldBytes {
+	if before := s.total - len(p); s.limit > briefBytes && before > 0 && before/yieldBytes != s.total/yieldBytes {
 		runtime.Gosched()
 	}
 	s.buf = p
