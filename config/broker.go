@@ -53,6 +53,8 @@ type Broker struct {
 	Tokens        Tokens
 	Quotas        Quotas
 	Mirror        Mirror
+	Store         Store
+	Archive       Archive
 
 	// Outdated are the static settings that keep the meaning of an earlier release. Package
 	// node/settings fills it in, and sets FoundingError if they forbid founding a cluster.

@@ -52,6 +52,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.http(b)
 	p.accounts(b)
 	b.Mirror = p.mirror()
+	b.Store, b.Archive = p.store(), p.archive()
 	b.Cluster = p.cluster(b.Listeners)
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))
@@ -91,6 +92,7 @@ func (p *brokerParser) checkAll(static map[string]string) {
 func (p *brokerParser) defaults(l *Layers) {
 	_, err := ParseTopic(Layers{Broker: l.Broker, ClusterDefault: l.ClusterDefault, Static: l.Static})
 	p.fail(err)
+	p.fail(CheckArchiveDefaults(Layers{Static: l.Static}))
 }
 
 // kafkaAuthorizers are the class names that turn the built-in authorizer on.

@@ -36,6 +36,12 @@ func parseValid(t Type, valid string) (checker, error) {
 		return checkAddress, nil
 	case "[https://]HOST:PORT":
 		return checkHTTPAddress, nil
+	case storeURL:
+		return checkLocation, nil
+	case endpointURL:
+		return checkEndpoint, nil
+	case "AES256, aws:kms[:KEY]":
+		return checkSSE, nil
 	}
 	set, anyCase := strings.CutPrefix(valid, "(case insensitive) ")
 	list, alternative, _ := strings.Cut(set, " or ")

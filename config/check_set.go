@@ -22,13 +22,11 @@ func CheckTopic(l Layers, set map[string]string) error {
 	if err := checkKnown(ScopeTopic, set); err != nil {
 		return err
 	}
-	const tiered = "remote.storage.enable"
-	if strings.EqualFold(strings.TrimSpace(set[tiered]), "true") {
-		return &ValueError{Name: tiered, Value: set[tiered], Reason: "There is no tiered storage here"}
-	}
 	l.Topic = set
-	_, err := ParseTopic(l)
-	return err
+	if _, err := ParseTopic(l); err != nil {
+		return err
+	}
+	return checkArchive(&l)
 }
 
 func checkKnown(s Scope, set map[string]string) error {
@@ -132,6 +130,10 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 			Names:  []string{name},
 			Reason: "Broker-level min.insync.replicas cannot be altered; set it for all brokers or for a topic",
 		}
+	}
+	if strings.HasPrefix(name, backupOption) && !wholeCluster {
+		// Leaders and the controller change, and must agree on what is backed up.
+		return &ConflictError{Names: []string{name}, Reason: name + " cannot be set for one broker; set it for all"}
 	}
 	if name == "max.connections.per.ip.overrides" {
 		if _, err := parseOverrides(value); err != nil {

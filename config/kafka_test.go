@@ -82,6 +82,8 @@ var differs = map[string]string{
 	"broker.id":                      "is not filled in from node.id",
 	"super.users":                    "is an option of the table here, so its value is shown",
 	"allow.everyone.if.no.acl.found": "likewise",
+
+	"remote.log.manager.task.interval.ms": "default is 5 s",
 	// A listener's mechanisms can be changed at run time in Kafka under the plain name only.
 	"listener.name.oauth.sasl.enabled.mechanisms": "is as dynamic as sasl.enabled.mechanisms",
 	"listener.name.sasl.sasl.enabled.mechanisms":  "is as dynamic as sasl.enabled.mechanisms",

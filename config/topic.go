@@ -14,6 +14,7 @@ type TopicConfig struct {
 	Records     Records
 	Compaction  Compaction
 	Replication Replication
+	Archive     TopicArchive
 	DeadLetters bool // errors.deadletterqueue.group.enable: share groups may write their dead letters here
 }
 
@@ -85,6 +86,7 @@ func ParseTopic(l Layers) (TopicConfig, error) {
 		Replication: p.replication(),
 		DeadLetters: p.bool("errors.deadletterqueue.group.enable"),
 	}
+	c.Archive = p.topicArchive(&c.Retention)
 	if p.err == nil && c.Compaction.MinLag > c.Compaction.MaxLag {
 		p.err = &ConflictError{
 			Names:  []string{"min.compaction.lag.ms", "max.compaction.lag.ms"},

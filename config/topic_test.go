@@ -159,7 +159,6 @@ func TestCheckTopic(t *testing.T) {
 			"Invalid value y for configuration retention.ms: Not a number of type LONG (a number of milliseconds, or one with ms, s, m, h, d)",
 		},
 		{"together", map[string]string{"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"}, "min.compaction.lag.ms is larger than max.compaction.lag.ms"},
-		{"tiered", map[string]string{"remote.storage.enable": "TRUE"}, "Invalid value TRUE for configuration remote.storage.enable: There is no tiered storage here"},
 		{"not tiered", map[string]string{"remote.storage.enable": "false"}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

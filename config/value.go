@@ -30,7 +30,7 @@ func (o Option) Canonical(value string) (string, error) {
 		reason = o.check(out)
 	}
 	if reason != "" {
-		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.Sensitive}
+		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.Hides(v)}
 	}
 	return out, nil
 }

@@ -66,6 +66,9 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	if err := v.checkCombination(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
 	}
+	if err := v.checkArchiveChange(c.Resource, before, after); err != nil {
+		return metadata.SetConfigs{}, &ConfigError{Reason: err.Error(), Err: err}
+	}
 	if scope == config.ScopeBroker {
 		if err := config.CheckConnectionLimits(v.Layers(), before, after); err != nil {
 			return metadata.SetConfigs{}, &RequestError{err.Error()}
@@ -152,6 +155,26 @@ func (v View) checkCombination(scope config.Scope, set map[string]string) error 
 	}
 	if err != nil {
 		return &ConfigError{Reason: err.Error(), Err: err}
+	}
+	return nil
+}
+
+// checkArchiveChange has the rules of tiering and backup that depend on what changes.
+func (v View) checkArchiveChange(r metadata.Resource, before, after map[string]string) error {
+	switch r.Type {
+	case metadata.ResourceTopic:
+		return config.CheckTieringOff(before, after)
+	case metadata.ResourceBroker:
+		l := v.Layers()
+		if config.CheckArchiveDefaults(l) != nil {
+			return nil // a conflict that is there already must not block other changes
+		}
+		if r.Name == "" {
+			l.ClusterDefault = after
+		} else {
+			l.Broker = after
+		}
+		return config.CheckArchiveDefaults(l)
 	}
 	return nil
 }

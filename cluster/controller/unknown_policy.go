@@ -3,11 +3,12 @@ package controller
 import (
 	"maps"
 	"slices"
+	"strings"
 )
 
 // An import gives a topic whose policy under Kafka is unknown settings that delete nothing, and a
-// mark. The mark is an option that every release knows and that has no effect. A new name would
-// not do: an older broker refuses every change to a topic with a setting that it does not know.
+// mark. The mark is an option that every release knows and that has no effect without tiering. A
+// new name would not do: an older broker refuses every change to a topic with an unknown setting.
 const (
 	unknownPolicyMark = "local.retention.bytes"
 	unlimited         = "-1"
@@ -24,7 +25,8 @@ func WithUnknownPolicy(configs map[string]string) map[string]string {
 
 // HasUnknownPolicy reports whether a topic's own settings are still those of WithUnknownPolicy.
 func HasUnknownPolicy(configs map[string]string) bool {
-	return configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
+	tiered := strings.EqualFold(configs["remote.storage.enable"], "true")
+	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
 }
 
 // clearUnknownPolicy removes the mark from after if ops set the policy, even to the same values.

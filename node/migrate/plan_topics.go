@@ -163,7 +163,10 @@ func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool
 	}
 	had := kafkaLayers(p.kafka, p.o, t.Name)
 	if tiered, _ := had.TopicValue("remote.storage.enable"); tiered.Value == "true" {
-		p.lose("%s uses tiered storage, and the records that are only there are not imported", t.Name)
+		p.lose("%s uses tiered storage, and the records that are only there are not imported; "+
+			"a mirror copies them all (kctl mirror create)", t.Name)
+		had.Topic = maps.Clone(had.Topic)
+		delete(had.Topic, "remote.storage.enable") // what is left of it stays on the local disks
 	}
 	gets := view.Layers()
 	gets.Topic = p.validSettings(view, topicResource(t.Name), had.Topic)

@@ -26,7 +26,7 @@ var (
 
 // correction recognizes syntax of other formats in a value, and returns the end of a message with the line to write.
 func correction(s setting) string {
-	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Sensitive || s.secret {
+	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Hides(s.value) || s.secret {
 		return ""
 	}
 	value := strings.TrimSpace(s.value)
@@ -61,6 +61,7 @@ func (l *loader) checkLocations() {
 	for _, name := range addressOptions {
 		l.checkLiteral(name)
 	}
+	l.checkLiteral(storeOption)
 }
 
 func (l *loader) checkLiteral(name string) {
@@ -82,10 +83,8 @@ func (l *loader) checkUnserved() {
 	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
 		l.refuseNew("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)
 	}
-	for _, name := range []string{"remote.log.storage.system.enable", "confluent.tier.enable"} {
-		if l.isTrue(name) {
-			l.refuseNew("there is no tiered storage, so all records would stay on the local disks; write "+name+"=false", name)
-		}
+	if name := "confluent.tier.enable"; l.isTrue(name) {
+		l.refuseNew("this tiers no topic here; write "+name+"=false, and use karst.store and remote.storage.enable", name)
 	}
 	for _, s := range []struct{ name, instead string }{
 		{"confluent.log.placement.constraints", "set broker.rack on every broker"},

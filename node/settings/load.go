@@ -122,6 +122,7 @@ func Load(o Options) (*Loaded, error) {
 	l.checkKindOfFile()
 	l.checkInitialTopics()
 	old := &review{loader: l}
+	storeMarker := old.translateStore()
 	old.checkAmbiguousUnits()
 	l.classifyAll()
 	b := l.parseBroker()
@@ -134,7 +135,7 @@ func Load(o Options) (*Loaded, error) {
 	if len(l.errs) > 0 {
 		return l.Loaded, secrets{l}.hideSecrets()
 	}
-	b.ClusterID, b.SecretFiles = clusterID, l.secretFiles()
+	b.ClusterID, b.SecretFiles, b.Store.Marker = clusterID, l.secretFiles(), storeMarker
 	complete(l, b)
 	old.noteOutdated(b)
 	checkReplication(l, b)
@@ -264,7 +265,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 		e.Class, e.Suggest = UnknownName, config.Suggest(config.ScopeBroker, s.name)
 		return e, nil
 	}
-	if o.Sensitive = o.Sensitive || s.secret; o.Sensitive {
+	if o.Sensitive = o.Hides(s.value) || s.secret; o.Sensitive {
 		e.Value = hidden
 	}
 	e.Class, e.Reason = classOf(o.Treatment), o.Reason

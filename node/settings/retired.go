@@ -46,8 +46,8 @@ var retiredNames = []struct{ name, reason string }{
 	{"replica.lag.max.messages", "removed from Kafka; use replica.lag.time.max.ms"},
 	{"log.cleaner.hash.algorithm", "chosen by the broker"},
 	{"replica.fetch.backoff.max.ms", "chosen by the broker"},
-	{"rlmm.config.", "there is no tiered storage"},
-	{"rsm.config.", "there is no tiered storage"},
+	{"rlmm.config.", "tiering keeps its metadata with that of the cluster"},
+	{pluginPrefix, "tiering needs no plug-in, and karst.store says where the objects go"},
 	{"ssl.engine.factory.", "no plug-ins"},
 }
 

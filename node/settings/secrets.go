@@ -28,7 +28,7 @@ type secrets struct{ *loader }
 // readSecrets handles either the options with a listener's prefix or the others. The former come
 // later: which of them a variable overrides is known only once the listeners are.
 func (l secrets) readSecrets(ofListeners bool) {
-	r := providers.Resolver{Settings: l.values(), Getenv: l.getenv, ReadFile: l.o.ReadFile}
+	r := l.resolver()
 	if l.has(providers.Setting) {
 		l.use(append(r.Honoured(), providers.Setting)...)
 	}
@@ -44,6 +44,10 @@ func (l secrets) readSecrets(ofListeners bool) {
 			l.reportMisplacedSecret(l.raw[name])
 		}
 	}
+}
+
+func (l secrets) resolver() providers.Resolver {
+	return providers.Resolver{Settings: l.values(), Getenv: l.getenv, ReadFile: l.o.ReadFile}
 }
 
 // resolve replaces the references to config providers in a value.

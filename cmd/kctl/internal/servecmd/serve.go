@@ -23,6 +23,7 @@ var serveOptions = []struct{ flag, option, usage string }{
 		"console, health checks, /metrics; https:// for TLS; empty: none (default 127.0.0.1:9644)",
 	},
 	{"rack", "broker.rack", "rack or zone of this broker"},
+	{"store", "karst.store", "object store for tiering and backups: s3://BUCKET/PREFIX or file:///DIRECTORY"},
 	{"cluster-name", "karst.cluster.name", "name of the cluster, so that two on one network do not mix (default karst)"},
 	{"cluster-addr", "karst.cluster.addr", "address for other brokers (default in a cluster: port 9093 of the first listener's host)"},
 	{"cluster-advertise", "karst.cluster.advertise", "address advertised to other brokers for --cluster-addr"},

@@ -1,0 +1,97 @@
+package settings
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/providers"
+)
+
+const (
+	storeOption   = "karst.store"
+	tieringOption = "remote.log.storage.system.enable"
+	pluginPrefix  = "rsm.config."
+)
+
+// pluginOptions are the settings of Aiven's plug-in for Kafka that mean the same as one of Karst's.
+var pluginOptions = [...]struct{ plugin, own string }{
+	{"storage.s3.region", "karst.store.region"},
+	{"storage.s3.endpoint.url", "karst.store.endpoint"},
+	{"storage.aws.access.key.id", "karst.store.access.key"},
+	{"storage.aws.secret.access.key", "karst.store.secret.key"},
+}
+
+// translateStore derives the store from the plug-in's settings, and Kafka's switch from the store.
+// It returns the file that must remember a derived store.
+//
+// Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a broker
+// that has data derives its store only if it did at its first start.
+func (l *review) translateStore() (marker string) {
+	if !l.has(storeOption) && l.isTrue(tieringOption) {
+		marker = filepath.Join(l.dataDir(), "store-from-rsm-config")
+		if l.existing && !l.host.exists(marker) || !l.derivePluginStore() {
+			marker = ""
+		}
+	}
+	if !l.has(storeOption) {
+		l.ignoreTiering()
+		return ""
+	}
+	if l.has(tieringOption) && !l.isTrue(tieringOption) {
+		l.warn("it has no effect beside karst.store; topics choose with remote.storage.enable", tieringOption)
+	}
+	l.derive(tieringOption, "", "from "+storeOption)
+	l.rewrite(tieringOption, "true")
+	for _, o := range pluginOptions {
+		if name := pluginPrefix + o.plugin; l.has(name) && !l.has(o.own) {
+			l.derive(o.own, l.value(name), "from "+name)
+			l.use(name)
+			if l.has(providers.Setting) {
+				secrets{l.loader}.resolve(secrets{l.loader}.resolver(), l.raw[o.own])
+			}
+		}
+	}
+	if name := pluginPrefix + "encryption.enabled"; l.isTrue(name) && !l.has("karst.store.key") {
+		l.refuse("the plug-in's keys are not used, so objects would not be encrypted; set karst.store.key", name)
+	}
+	return marker
+}
+
+func (l *review) derivePluginStore() bool {
+	const bucket, prefix = pluginPrefix + "storage.s3.bucket.name", pluginPrefix + "key.prefix"
+	if l.has(bucket) {
+		l.derive(storeOption, "s3://"+l.value(bucket)+"/"+l.value(prefix), "from "+bucket)
+		l.use(bucket, prefix)
+	}
+	return l.has(storeOption)
+}
+
+// ignoreTiering is for a broker without a store. Earlier releases neither checked nor used these
+// settings, so a bad value must not stop their upgrade.
+func (l *review) ignoreTiering() {
+	for _, name := range l.names() {
+		if !isAboutStore(name) {
+			continue
+		}
+		o, known := config.Lookup(config.ScopeBroker, name)
+		switch {
+		case !known || o.Treatment != config.Honour:
+			continue
+		case (name == tieringOption || name == "karst.backup") && l.isTrue(name):
+			l.outdated(config.Outdated{
+				Name: name, Reason: "there is no store, so all records stay on the local disks",
+				Fix: "set karst.store (--store), or write " + name + "=false",
+			})
+			l.rewrite(name, "false")
+		case o.Check(l.value(name)) != nil && !strings.HasPrefix(name, "karst."):
+			l.refuseNew(o.Check(l.value(name)).Error(), name)
+			l.rewrite(name, o.Default)
+		}
+	}
+}
+
+func isAboutStore(name string) bool {
+	return strings.HasPrefix(name, "remote.log.") || strings.HasPrefix(name, "log.local.") ||
+		strings.HasPrefix(name, "log.remote.") || name == "karst.backup"
+}
