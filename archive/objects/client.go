@@ -1,0 +1,237 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Options configures a Client. The zero value works.
+type Options struct {
+	Keys     Keys
+	ReadOnly bool          // Put and Delete fail without a request
+	Timeout  time.Duration // how long a request may make no progress; 0: 20 s
+	Attempts int           // of a request whose error may pass; 0: 3
+	Metrics  *Metrics      // nil: none
+}
+
+// Requests in flight. Each kind has slots of its own, so that stuck uploads delay no reader.
+const readSlots, uploadSlots, upkeepSlots = 64, 16, 4
+
+// firstPause is the mean pause before the second attempt. Each further one is four times as long.
+const firstPause = 100 * time.Millisecond
+
+// Client is the Store over a Backend. It starts nothing in the background.
+type Client struct {
+	backend Backend
+	o       Options
+	slots   map[Op]chan struct{}
+}
+
+// New makes no request.
+func New(b Backend, o Options) *Client {
+	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 20*time.Second), cmp.Or(o.Attempts, 3)
+	upkeep := make(chan struct{}, upkeepSlots)
+	return &Client{backend: b, o: o, slots: map[Op]chan struct{}{
+		Get: make(chan struct{}, readSlots), Put: make(chan struct{}, uploadSlots), List: upkeep, Delete: upkeep,
+	}}
+}
+
+// Put implements Store.
+func (c *Client) Put(ctx context.Context, name string, body Body) error {
+	return c.do(ctx, Put, name, func(a *attempt) error {
+		stored, sent := name, a.watchBody(body)
+		if c.seals(name) {
+			stored, sent = sealedName(name), c.o.Keys.seal(name, sent)
+		}
+		if err := c.backend.Put(a.ctx, stored, sent); err != nil {
+			return err
+		}
+		a.bytes = sent.Size
+		return nil
+	})
+}
+
+// Get implements Store.
+func (c *Client) Get(ctx context.Context, name string) (content []byte, err error) {
+	err = c.read(ctx, name, func(a *attempt, sealed bool) error {
+		r, size, err := a.open(c.backend, storedName(name, sealed), 0, -1)
+		if err != nil {
+			return err
+		}
+		defer r.close()
+		if !sealed {
+			content = make([]byte, size)
+			_, err = io.ReadFull(r, content)
+			return err
+		}
+		content = make([]byte, plainSize(size))
+		return c.o.Keys.open(name, r, size, span{p: content, toEnd: true})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return content, nil
+}
+
+// GetRange implements Store.
+func (c *Client) GetRange(ctx context.Context, name string, offset int64, p []byte) error {
+	if offset < 0 {
+		return fmt.Errorf("get %s: %w: offset %d", name, ErrDamaged, offset)
+	}
+	if len(p) == 0 {
+		return nil
+	}
+	return c.read(ctx, name, func(a *attempt, sealed bool) error {
+		from, length := offset, int64(len(p))
+		if sealed {
+			from, length = sealedRange(from, length)
+		}
+		r, size, err := a.open(c.backend, storedName(name, sealed), from, length)
+		if err != nil {
+			return err
+		}
+		defer r.close()
+		switch {
+		case sealed:
+			return c.o.Keys.open(name, r, size, span{offset: offset, p: p})
+		case size < length:
+			return errShort(offset + length)
+		}
+		_, err = io.ReadFull(r, p)
+		return err
+	})
+}
+
+func errShort(end int64) error { return fmt.Errorf("%w: it has fewer than %d bytes", ErrDamaged, end) }
+
+// read looks for an object in the form in which this client would write it, and then in the other.
+// So a key can be added later, and a missing key is told from a missing object.
+func (c *Client) read(ctx context.Context, name string, get func(a *attempt, sealed bool) error) error {
+	return c.do(ctx, Get, name, func(a *attempt) error {
+		err := get(a, c.seals(name))
+		if errors.Is(err, ErrNotFound) && sealable(name) {
+			return get(a, !c.seals(name))
+		}
+		return err
+	})
+}
+
+func (c *Client) seals(name string) bool { return len(c.o.Keys) > 0 && sealable(name) }
+
+// List implements Store.
+func (c *Client) List(ctx context.Context, dir string, each func(Object) error) error {
+	for token, more := "", true; more; more = token != "" {
+		var page []Object
+		var next string
+		err := c.do(ctx, List, dir, func(a *attempt) (err error) {
+			page, next, err = c.backend.List(a.ctx, dir, token)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, o := range page {
+			if !isName(o.Name) {
+				continue
+			}
+			if name, sealed := unsealedName(o.Name); sealed {
+				o = Object{Name: name, Size: plainSize(o.Size)}
+			}
+			if err := each(o); err != nil {
+				return err
+			}
+		}
+		token = next
+	}
+	return nil
+}
+
+// Delete implements Store.
+func (c *Client) Delete(ctx context.Context, names ...string) error {
+	var stored []string
+	for _, name := range names {
+		if !isName(name) {
+			return fmt.Errorf("delete %q: %w", name, errName)
+		}
+		if stored = append(stored, name); sealable(name) {
+			stored = append(stored, sealedName(name))
+		}
+	}
+	for batch := range slices.Chunk(stored, DeleteBatch) {
+		err := c.do(ctx, Delete, batch[0], func(a *attempt) error { return c.backend.Delete(a.ctx, batch) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var errName = fmt.Errorf("%w: not the name of an object", ErrRefused)
+
+// isName leaves out what could leave the prefix, the markers that some tools make for folders, and
+// hidden files: those of a directory's uploads in progress, and of file systems.
+func isName(name string) bool {
+	return fs.ValidPath(name) && !strings.HasPrefix(name, ".") && !strings.Contains(name, "/.")
+}
+
+// do makes one request, in as many attempts as it takes.
+func (c *Client) do(ctx context.Context, op Op, name string, request func(*attempt) error) (err error) {
+	switch {
+	case c.o.ReadOnly && (op == Put || op == Delete):
+		return fmt.Errorf("%s %s: %w: the store was opened for reading", op, name, ErrRefused)
+	case op == List && name != "" && !(strings.HasSuffix(name, "/") && isName(name[:len(name)-1])),
+		op != List && !isName(name):
+		return fmt.Errorf("%s %q: %w", op, name, errName)
+	}
+	for n, pause := 1, firstPause; ; n, pause = n+1, 4*pause {
+		if err = c.try(ctx, op, request); err == nil {
+			return nil
+		}
+		if n == c.o.Attempts || isFinal(err) || !sleep(ctx, pause/2+rand.N(pause)) {
+			return fmt.Errorf("%s %s: %w", op, cmp.Or(name, "the prefix"), err)
+		}
+	}
+}
+
+func isFinal(err error) bool {
+	final := []error{ErrNotFound, ErrDenied, ErrRefused, ErrDamaged, ErrNoKey, ErrWrongKey}
+	_, ofBody := errors.AsType[bodyError](err)
+	return ofBody || slices.ContainsFunc(final, func(e error) bool { return errors.Is(err, e) })
+}
+
+// sleep reports whether ctx has lasted for d.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+func (c *Client) try(ctx context.Context, op Op, request func(*attempt) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	select {
+	case c.slots[op] <- struct{}{}:
+		defer func() { <-c.slots[op] }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	began, a := time.Now(), begin(ctx, c.o.Timeout)
+	err := a.end(request(a))
+	if ctx.Err() != nil && err != nil {
+		return ctx.Err() // no failure of the store
+	}
+	c.o.Metrics.observe(op, time.Since(began), a.bytes, err)
+	return err
+}

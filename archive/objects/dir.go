@@ -1,0 +1,291 @@
+package objects
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// Dir is the Backend of a directory, which several brokers may share. An upload is written to .tmp,
+// synced, and renamed.
+//
+// A call into a network file system can hang and cannot be interrupted. So files are touched only by
+// goroutines that have buffers of their own, and that the caller can leave behind.
+type Dir struct {
+	root    string
+	calls   chan struct{} // one element for each such goroutine
+	buffers sync.Pool
+	cleaned atomic.Int64 // when leftovers were last removed, in Unix seconds
+}
+
+const (
+	tmpDir = ".tmp"
+	// leftoverAge is when an upload that is not written to counts as that of a crashed broker.
+	leftoverAge = time.Hour
+	pageObjects = 1000
+	maxDirCalls = 2 * (readSlots + uploadSlots + upkeepSlots)
+)
+
+// NewDir does not touch root, which the first upload creates.
+func NewDir(root string) *Dir {
+	d := &Dir{root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
+	d.buffers.New = func() any { return new([step]byte) }
+	return d
+}
+
+// start runs call in a goroutine, and returns the channel of its result.
+func (d *Dir) start(ctx context.Context, call func() error) <-chan error {
+	done := make(chan error, 1)
+	select {
+	case d.calls <- struct{}{}:
+		go func() {
+			err := call()
+			<-d.calls
+			done <- err
+		}()
+	case <-ctx.Done():
+		done <- ctx.Err()
+	}
+	return done
+}
+
+func wait(ctx context.Context, done <-chan error) error {
+	select {
+	case err := <-done:
+		if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
+			return fmt.Errorf("%w: %w", ErrDenied, err)
+		}
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (d *Dir) file(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+
+func (d *Dir) copy(w io.Writer, r io.Reader) error {
+	buffer := d.buffers.Get().(*[step]byte)
+	defer d.buffers.Put(buffer)
+	_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:]) // no ReadFrom: it has 32 KiB
+	return err
+}
+
+// Put implements Backend. It relies on the Client to end the reads of body when it has returned.
+func (d *Dir) Put(ctx context.Context, name string, body Body) error {
+	return wait(ctx, d.start(ctx, func() error {
+		tmp := filepath.Join(d.root, tmpDir, rand.Text())
+		err := d.write(tmp, body)
+		if err == nil {
+			err = ctx.Err()
+		}
+		if err == nil {
+			err = d.publish(tmp, name)
+		}
+		if err != nil {
+			_ = os.Remove(tmp)
+		}
+		return err
+	}))
+}
+
+func (d *Dir) write(tmp string, body Body) error {
+	if err := d.prepare(); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+	if errors.Is(err, fs.ErrNotExist) {
+		d.cleaned.Store(0) // the directory was removed or unmounted; the next attempt prepares it again
+	}
+	if err != nil {
+		return err
+	}
+	if err = d.copy(f, body.Open()); err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
+
+// prepare creates the root and removes leftovers, at the first upload and then once in a while.
+func (d *Dir) prepare() error {
+	now, tmp := time.Now(), filepath.Join(d.root, tmpDir)
+	if now.Sub(time.Unix(d.cleaned.Load(), 0)) < leftoverAge {
+		return nil
+	}
+	if err := os.MkdirAll(tmp, 0o750); err != nil {
+		return err
+	}
+	for dir := d.root; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		_ = syncDir(filepath.Dir(dir)) // one that cannot be opened was not made here
+	}
+	entries, err := os.ReadDir(tmp)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && now.Sub(info.ModTime()) > leftoverAge {
+			_ = os.Remove(filepath.Join(tmp, e.Name())) // another broker may be faster
+		}
+	}
+	d.cleaned.Store(now.Unix())
+	return err
+}
+
+// publish syncs every directory up to the root: another upload may have created one and not synced
+// it yet.
+func (d *Dir) publish(tmp, name string) error {
+	if err := os.MkdirAll(d.file(path.Dir(name)), 0o750); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp, d.file(name)); err != nil {
+		return err
+	}
+	for dir := name; dir != "."; {
+		dir = path.Dir(dir)
+		if err := syncDir(d.file(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func syncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	if err = f.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		err = nil // SMB and some FUSE file systems rename durably, and cannot sync a directory
+	}
+	return errors.Join(err, f.Close())
+}
+
+// Open implements Backend.
+func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	r, w := io.Pipe()
+	context.AfterFunc(ctx, func() { _ = w.CloseWithError(ctx.Err()) })
+	var n int64
+	opened := make(chan error, 1)
+	d.start(ctx, func() error {
+		f, size, err := openFile(d.file(name))
+		if n = max(0, size-offset); length >= 0 {
+			n = min(n, length)
+		}
+		if opened <- err; err != nil {
+			return nil
+		}
+		_ = w.CloseWithError(d.copy(w, io.NewSectionReader(f, offset, n)))
+		return f.Close()
+	})
+	if err := wait(ctx, opened); err != nil {
+		return nil, 0, err
+	}
+	return r, n, nil
+}
+
+func openFile(name string) (*os.File, int64, error) {
+	f, err := os.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, 0, ErrNotFound
+	} else if err != nil {
+		return nil, 0, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	return f, info.Size(), nil
+}
+
+// List implements Backend. The token is the last directory of the previous page, in the order of the
+// walk.
+func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, error) {
+	w := walk{d: d}
+	if token != "" {
+		w.after = strings.Split(token, "/")
+	}
+	if err := wait(ctx, d.start(ctx, func() error { return w.visit(path.Clean(dir)) })); err != nil {
+		return nil, "", err
+	}
+	return w.page, w.next, nil
+}
+
+// walk collects one page. It takes a directory's files before its subdirectories, and all at once.
+type walk struct {
+	d     *Dir
+	after []string
+	page  []Object
+	next  string
+}
+
+func (w *walk) visit(dir string) error {
+	parts := strings.Split("./"+dir, "/")
+	if dir == "." {
+		parts = parts[:1]
+	}
+	listed := w.after != nil && slices.Compare(parts, w.after) <= 0
+	if listed && !slices.Equal(parts, w.after[:min(len(parts), len(w.after))]) {
+		return nil // and so was everything below it
+	}
+	entries, err := os.ReadDir(w.d.file(dir))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	for _, e := range entries {
+		if e.IsDir() || listed {
+			continue
+		}
+		if info, err := e.Info(); err == nil {
+			w.page = append(w.page, Object{Name: path.Join(dir, e.Name()), Size: info.Size()})
+		} else if ignoreMissing(err) != nil {
+			return err
+		}
+	}
+	if len(w.page) >= pageObjects {
+		w.next = strings.Join(parts, "/")
+	}
+	for _, e := range entries {
+		if w.next == "" && e.IsDir() && isName(e.Name()) && e.Name() != "lost+found" {
+			if err := w.visit(path.Join(dir, e.Name())); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// Delete implements Backend. It also removes the directories that it empties; an upload that loses
+// its directory that way is retried.
+func (d *Dir) Delete(ctx context.Context, names []string) error {
+	return wait(ctx, d.start(ctx, func() error {
+		for _, name := range names {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			if err := os.Remove(d.file(name)); ignoreMissing(err) != nil {
+				return err
+			} else if err != nil {
+				continue
+			}
+			for dir := path.Dir(name); strings.Contains(dir, "/") && os.Remove(d.file(dir)) == nil; {
+				dir = path.Dir(dir)
+			}
+		}
+		return nil
+	}))
+}

@@ -1,0 +1,132 @@
+package objectstest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/archive/objects"
+)
+
+// ErrAway is an error that may pass.
+var ErrAway = errors.New("the store is away")
+
+// Request is what a rule knows of a request. Name is as stored; for Delete it is the first one.
+type Request struct {
+	Op   objects.Op
+	Name string
+}
+
+// Fault is what happens to one request, in the order of the fields. The zero value is no fault.
+type Fault struct {
+	Delay time.Duration   // the request waits this long
+	Hold  <-chan struct{} // and until this is closed
+	Late  bool            // it then takes effect even if its caller has given up
+	Err   error           // it fails without effect, as with ErrAway or objects.ErrDenied
+	Lose  bool            // it takes effect, and its answer is lost
+}
+
+// Faults counts requests and applies a rule to them.
+type Faults struct {
+	mu       sync.Mutex
+	rule     func(Request) Fault
+	requests map[objects.Op]int
+	bytes    map[objects.Op]int64
+}
+
+// SetFaults makes rule decide the fault of each request from now on; nil ends all faults. The rule is
+// called concurrently, in the request's goroutine, and may block.
+func (f *Faults) SetFaults(rule func(Request) Fault) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.rule = rule
+}
+
+// SetFault gives all requests of the kinds in ops the same fault, or all requests without ops.
+func (f *Faults) SetFault(fault Fault, ops ...objects.Op) {
+	f.SetFaults(func(r Request) Fault {
+		if len(ops) == 0 || slices.Contains(ops, r.Op) {
+			return fault
+		}
+		return Fault{}
+	})
+}
+
+// Requests returns how many requests of a kind have arrived, failed ones included.
+func (f *Faults) Requests(op objects.Op) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.requests[op]
+}
+
+// Bytes returns how many bytes of objects the requests of a kind have moved.
+func (f *Faults) Bytes(op objects.Op) int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.bytes[op]
+}
+
+// Do is for stores: it runs effect, which returns the bytes that it moved, as the rule says.
+func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
+	fault := f.arrive(r)
+	run := func(ctx context.Context) error {
+		if err := fault.wait(ctx); err != nil {
+			return err
+		}
+		n := effect()
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.bytes[r.Op] += n; fault.Lose {
+			return ErrLost
+		}
+		return nil
+	}
+	if !fault.Late {
+		return run(ctx)
+	}
+	done := make(chan error, 1)
+	go func() { done <- run(context.WithoutCancel(ctx)) }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// ErrLost is the error of a request whose answer was lost.
+var ErrLost = errors.New("the connection was lost")
+
+func (f *Faults) arrive(r Request) Fault {
+	f.mu.Lock()
+	if f.requests == nil {
+		f.requests, f.bytes = map[objects.Op]int{}, map[objects.Op]int64{}
+	}
+	f.requests[r.Op]++
+	rule := f.rule
+	f.mu.Unlock()
+	if rule == nil {
+		return Fault{}
+	}
+	return rule(r)
+}
+
+func (f Fault) wait(ctx context.Context) error {
+	if f.Delay > 0 {
+		select {
+		case <-time.After(f.Delay):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if f.Hold != nil {
+		select {
+		case <-f.Hold:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return f.Err
+}

@@ -1,0 +1,116 @@
+// Package objectstest has a store in memory that counts, fails, hangs and answers late. Package s3test
+// serves the same faults over HTTP, for whole brokers.
+package objectstest
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/karstlog/karst/archive/objects"
+)
+
+// Memory is an objects.Store that tries each request once. It works in a synctest bubble.
+type Memory struct {
+	*objects.Client
+	*Faults
+	mu      sync.Mutex
+	objects map[string][]byte
+}
+
+// NewMemory returns an empty store.
+func NewMemory() *Memory {
+	m := &Memory{Faults: &Faults{}, objects: map[string][]byte{}}
+	m.Client = objects.New(m.Backend(), objects.Options{Attempts: 1})
+	return m
+}
+
+// Backend is for another client of the same objects, such as one with keys or retries.
+func (m *Memory) Backend() objects.Backend { return backend{m} }
+
+// Names returns the names as they are stored, in order. Like Raw and SetRaw, it is no request.
+func (m *Memory) Names() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Sorted(maps.Keys(m.objects))
+}
+
+// Raw returns a copy of an object as it is stored, or nil.
+func (m *Memory) Raw(name string) []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return bytes.Clone(m.objects[name])
+}
+
+// SetRaw replaces an object; nil removes it.
+func (m *Memory) SetRaw(name string, content []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.objects[name] = content; content == nil {
+		delete(m.objects, name)
+	}
+}
+
+type backend struct{ m *Memory }
+
+func (b backend) Put(ctx context.Context, name string, body objects.Body) error {
+	content, err := io.ReadAll(body.Open())
+	if err != nil {
+		return err
+	}
+	return b.m.Do(ctx, Request{Op: objects.Put, Name: name}, func() int64 {
+		b.m.SetRaw(name, content)
+		return int64(len(content))
+	})
+}
+
+func (b backend) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	var content []byte
+	err := b.m.Do(ctx, Request{Op: objects.Get, Name: name}, func() int64 {
+		b.m.mu.Lock()
+		defer b.m.mu.Unlock()
+		content = b.m.objects[name]
+		if content = content[min(offset, int64(len(content))):]; length >= 0 {
+			content = content[:min(length, int64(len(content)))]
+		}
+		return int64(len(content))
+	})
+	if err != nil {
+		return nil, 0, err
+	} else if content == nil {
+		return nil, 0, objects.ErrNotFound
+	}
+	return io.NopCloser(bytes.NewReader(content)), int64(len(content)), nil
+}
+
+// List answers in reverse order, since callers must not rely on one.
+func (b backend) List(ctx context.Context, dir, _ string) (page []objects.Object, next string, err error) {
+	var found []objects.Object
+	err = b.m.Do(ctx, Request{Op: objects.List, Name: dir}, func() int64 {
+		b.m.mu.Lock()
+		defer b.m.mu.Unlock()
+		for _, name := range slices.Backward(slices.Sorted(maps.Keys(b.m.objects))) {
+			if strings.HasPrefix(name, dir) {
+				found = append(found, objects.Object{Name: name, Size: int64(len(b.m.objects[name]))})
+			}
+		}
+		return 0
+	})
+	if err != nil {
+		return nil, "", err
+	}
+	return found, "", nil
+}
+
+func (b backend) Delete(ctx context.Context, names []string) error {
+	return b.m.Do(ctx, Request{Op: objects.Delete, Name: names[0]}, func() int64 {
+		for _, name := range names {
+			b.m.SetRaw(name, nil)
+		}
+		return 0
+	})
+}

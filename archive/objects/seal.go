@@ -1,0 +1,233 @@
+package objects
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+)
+
+// An encrypted object is a row of chunks, each with 64 KiB of content but for the last. A chunk
+// carries all that is needed to open it, so a range takes one request:
+//
+//	| version 1 | last 1 | key id 4 | random 8 | AES-256-GCM of the content | tag 16 |
+//
+// The AES key is derived from the user's key and the object's name, so an object cannot pass for
+// another. The nonce is the random number and the chunk's position, so chunks cannot be moved. The
+// number is drawn for each attempt: no nonce repeats even if a name were given two contents. The
+// first two bytes are authenticated, so an object cannot be cut short.
+//
+// NAME.piece is stored as NAME.sealed.piece, which tells a listing the size of the content. A name
+// without an extension is never encrypted, since an object that is overwritten must have one form.
+const (
+	sealVersion = 1
+	chunkBytes  = 64 << 10
+	headerBytes = 14
+	sealBytes   = headerBytes + 16
+	sealedChunk = chunkBytes + sealBytes
+	sealedMark  = ".sealed"
+)
+
+// Keys are the user's keys. The first encrypts, and all decrypt.
+type Keys []Key
+
+// Key is a secret of 32 bytes. It prints as its id.
+type Key struct {
+	secret [32]byte
+	id     [4]byte
+}
+
+// String returns the id that objects name the key by. It tells nothing about the secret.
+func (k Key) String() string { return hex.EncodeToString(k.id[:]) }
+
+// ParseKeys reads keys in base64 or hex, one a line or separated by commas. A line that begins with
+// # is a comment. The error repeats nothing of text.
+func ParseKeys(text string) (keys Keys, err error) {
+	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
+		line, _, _ = strings.Cut(line, "#")
+		for _, word := range strings.Fields(strings.ReplaceAll(line, ",", " ")) {
+			secret, err := hex.DecodeString(word)
+			if err != nil {
+				word = strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimSuffix(word, "="))
+				secret, err = base64.RawStdEncoding.DecodeString(word)
+			}
+			if err != nil || len(secret) != len(Key{}.secret) {
+				return nil, fmt.Errorf("key number %d is not 32 bytes in base64 or hex", len(keys)+1)
+			}
+			k := Key{secret: [32]byte(secret)}
+			k.id = [4]byte(k.derive("id"))
+			keys = append(keys, k)
+		}
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("there is no key")
+	}
+	return keys, nil
+}
+
+func (k Key) derive(purpose string) []byte {
+	mac := hmac.New(sha256.New, k.secret[:])
+	_, _ = mac.Write([]byte("karst store " + purpose))
+	return mac.Sum(nil)
+}
+
+func (k Key) cipherOf(name string) cipher.AEAD {
+	block, _ := aes.NewCipher(k.derive("object " + name)) // 32 bytes are a valid key
+	aead, _ := cipher.NewGCM(block)                       // AES has GCM's block size
+	return aead
+}
+
+func nonce(header []byte, position int64) []byte {
+	return binary.BigEndian.AppendUint32(bytes.Clone(header[6:headerBytes]), uint32(position))
+}
+
+func sealable(name string) bool { return path.Ext(name) != "" }
+
+func sealedName(name string) string {
+	ext := path.Ext(name)
+	return strings.TrimSuffix(name, ext) + sealedMark + ext
+}
+
+func storedName(name string, sealed bool) string {
+	if sealed {
+		return sealedName(name)
+	}
+	return name
+}
+
+func unsealedName(stored string) (name string, sealed bool) {
+	ext := path.Ext(stored)
+	stem, sealed := strings.CutSuffix(strings.TrimSuffix(stored, ext), sealedMark)
+	return stem + ext, sealed
+}
+
+func chunksOf(size, each int64) int64 { return max(1, (size+each-1)/each) }
+
+func plainSize(sealed int64) int64 { return max(0, sealed-chunksOf(sealed, sealedChunk)*sealBytes) }
+
+// sealedRange returns the whole chunks that hold a range of the content.
+func sealedRange(offset, length int64) (from, n int64) {
+	from = offset / chunkBytes * sealedChunk
+	return from, chunksOf(offset+length, chunkBytes)*sealedChunk - from
+}
+
+func (keys Keys) seal(name string, b Body) Body {
+	header := [headerBytes]byte{sealVersion}
+	copy(header[2:], keys[0].id[:])
+	_, _ = rand.Read(header[6:]) // never fails
+	aead := keys[0].cipherOf(name)
+	return Body{Size: b.Size + chunksOf(b.Size, chunkBytes)*sealBytes, Open: func() io.Reader {
+		buffer := make([]byte, min(b.Size, chunkBytes)+sealBytes)
+		return &sealer{r: b.Open(), left: b.Size, aead: aead, header: header, buffer: buffer}
+	}}
+}
+
+// sealer encrypts what it reads.
+type sealer struct {
+	r              io.Reader
+	left, position int64 // bytes of content to read; the number of the next chunk
+	aead           cipher.AEAD
+	header         [headerBytes]byte
+	buffer, ready  []byte
+}
+
+func (s *sealer) Read(p []byte) (int, error) {
+	if len(s.ready) == 0 {
+		if s.header[1] == 1 {
+			return 0, io.EOF
+		}
+		content := s.buffer[headerBytes:][:min(s.left, chunkBytes)]
+		if _, err := io.ReadFull(s.r, content); err != nil {
+			return 0, err
+		}
+		if s.left -= int64(len(content)); s.left == 0 {
+			s.header[1] = 1
+		}
+		copy(s.buffer, s.header[:])
+		s.ready = s.aead.Seal(s.buffer[:headerBytes], nonce(s.header[:], s.position), content, s.header[:2])
+		s.position++
+	}
+	n := copy(p, s.ready)
+	s.ready = s.ready[n:]
+	return n, nil
+}
+
+// span is a part of an object's content.
+type span struct {
+	offset int64
+	p      []byte
+	toEnd  bool // the object must end with it
+}
+
+// open fills want from the size bytes of r, which begin with the chunk that has want's first byte.
+func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
+	if len(keys) == 0 {
+		return ErrNoKey
+	}
+	buffer, end := make([]byte, min(size, sealedChunk)), want.offset+int64(len(want.p))
+	p, skip := want.p, int(want.offset%chunkBytes)
+	var aead cipher.AEAD
+	var first [headerBytes]byte
+	for position := want.offset / chunkBytes; ; position, skip = position+1, 0 {
+		chunk := buffer[:min(size, sealedChunk)]
+		if size -= int64(len(chunk)); len(chunk) < sealBytes+skip {
+			return errShort(end)
+		}
+		if _, err := io.ReadFull(r, chunk); err != nil {
+			return err
+		}
+		if aead == nil {
+			key, err := keys.of(name, chunk, position)
+			if err != nil {
+				return err
+			}
+			aead, first = key.cipherOf(name), [headerBytes]byte(chunk)
+		}
+		sealed := chunk[headerBytes:]
+		content, err := aead.Open(sealed[:0], nonce(chunk, position), sealed, chunk[:2])
+		if err != nil || !bytes.Equal(chunk[2:headerBytes], first[2:]) {
+			return errAltered(position)
+		}
+		p = p[copy(p, content[skip:]):]
+		last := chunk[1] == 1
+		switch {
+		case want.toEnd && last != (size == 0):
+			return fmt.Errorf("%w: it does not end where it ended when it was written", ErrDamaged)
+		case len(p) == 0 && (last || !want.toEnd):
+			return nil
+		}
+	}
+}
+
+func errAltered(position int64) error {
+	return fmt.Errorf("%w: the part from byte %d on does not decrypt; it was changed, cut short or copied from "+
+		"another name", ErrDamaged, position*sealedChunk)
+}
+
+// of finds the key of a chunk. If an unknown id comes with content that a key opens, the id is
+// damaged.
+func (keys Keys) of(name string, chunk []byte, position int64) (Key, error) {
+	id := [4]byte(chunk[2:])
+	if i := slices.IndexFunc(keys, func(k Key) bool { return k.id == id }); i >= 0 {
+		return keys[i], nil
+	}
+	opens := func(k Key) bool {
+		_, err := k.cipherOf(name).Open(nil, nonce(chunk, position), chunk[headerBytes:], chunk[:2])
+		return err == nil
+	}
+	if chunk[0] != sealVersion || slices.ContainsFunc(keys, opens) {
+		return Key{}, errAltered(position)
+	}
+	return Key{}, fmt.Errorf("%w: it needs the key with id %x, and the ids here are %v", ErrWrongKey, id, keys)
+}
