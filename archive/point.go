@@ -2,6 +2,8 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
+	"iter"
 	"maps"
 	"slices"
 
@@ -14,20 +16,38 @@ const PointHeadBytes = 256
 
 // PointHead is what a listing shows of a point.
 type PointHead struct {
-	Name                      metadata.ObjectName // stamped with the point's image
-	Cluster                   uuid.UUID
-	TimeMillis, ExpiresMillis int64
-	Keep                      bool // made with --keep, so it is never the horizon
-	Partial                   bool // not a consistent cut of all that is backed up
-	// These count the cuts, and the bytes that their pointers name. Encode fills them.
+	Name       metadata.ObjectName // stamped with the point's image
+	Cluster    uuid.UUID
+	TimeMillis int64
+	// ExpiresMillis is 0 for a point made with --keep, which stays until somebody deletes it.
+	ExpiresMillis int64
+	Partial       bool // not a consistent cut of all that is backed up
+	// Interim marks a partial point without cuts. It only records the image's pointers, so that the
+	// sweep has a horizon and tiered topics can be restored. The next point replaces it.
+	Interim bool
+
+	// Encode fills the rest. LastCommit is the newest Committed of the point's pointers. It lies
+	// after the point's own stamp if leaders had to upload for the cut.
+	LastCommit metadata.Stamp
+	// These count what has a cut or a pointer. Topics and Partitions leave out the internal topics.
 	Topics, Partitions, Lagging, Bytes int64
+}
+
+// Kept reports whether the point never expires.
+func (h PointHead) Kept() bool { return h.ExpiresMillis == 0 }
+
+// ComparePoints orders points by their images. Clocks decide only between points of one image.
+func ComparePoints(a, b PointHead) int {
+	return cmp.Or(a.Name.Compare(b.Name.Stamp), cmp.Compare(a.TimeMillis, b.TimeMillis),
+		cmp.Compare(a.Name.Random, b.Name.Random))
 }
 
 // Point is a backup.
 type Point struct {
 	PointHead
 	Image *metadata.Image
-	// Cuts has the partitions that are backed up, in the order of PartitionID.Compare.
+	// Cuts has the partitions that are backed up, in the order of PartitionID.Compare. A topic that
+	// is only tiered, or was being restored, has none; the image has its pointers.
 	Cuts []Cut
 	// Defaults are the topic settings that a topic without its own had, by their names for topics.
 	// They include brokers' static settings, which the image lacks.
@@ -39,10 +59,12 @@ type Cut struct {
 	metadata.PartitionID
 	// Start and End are the log start and the high watermark at the cut. A restore gives these records.
 	Start, End int64
-	// Pointer is a committed one, no older than the image's. It may reach beyond End, and need not
-	// exist if Start equals End.
+	// Pointer is a committed one, no older than the image's. It ends at End, unless Start equals End:
+	// then it may end anywhere, or not exist.
 	Pointer metadata.Pointer
-	Lagging bool // the archive did not reach the cut, so the point is partial
+	// Lagging says that the archive did not reach the cut, so the point is partial. Start and End are
+	// then those of the pointer.
+	Lagging bool
 }
 
 // Cut finds a partition that is backed up.
@@ -62,6 +84,45 @@ func (p *Point) Pointer(id metadata.PartitionID) metadata.Pointer {
 	return metadata.ArchivesOf(p.Image).Pointer(id.Topic, id.Partition)
 }
 
+// Pointers walks the pointers that name a catalog, by topic name and partition.
+func (p *Point) Pointers() iter.Seq2[metadata.PartitionID, metadata.Pointer] {
+	return func(yield func(metadata.PartitionID, metadata.Pointer) bool) {
+		for t := range p.Image.Topics() {
+			for i := range t.Partitions {
+				id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+				if pointer := p.Pointer(id); pointer.Exists() && !yield(id, pointer) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// summarize fills the fields of the head that follow from the rest.
+func (p *Point) summarize() {
+	p.LastCommit, p.Topics, p.Partitions, p.Lagging, p.Bytes = metadata.Stamp{}, 0, 0, 0, 0
+	for t := range p.Image.Topics() {
+		before := p.Partitions
+		for i := range t.Partitions {
+			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+			pointer := p.Pointer(id)
+			if p.Bytes += pointer.Bytes; pointer.Committed.Compare(p.LastCommit) > 0 {
+				p.LastCommit = pointer.Committed
+			}
+			c, cut := p.Cut(id)
+			if c.Lagging {
+				p.Lagging++
+			}
+			if (cut || pointer.Exists()) && !metadata.IsInternal(t.Name) {
+				p.Partitions++
+			}
+		}
+		if p.Partitions > before {
+			p.Topics++
+		}
+	}
+}
+
 // Encode sorts the cuts, fills the head's counts, and returns the object for PointKey(p.Name).
 func (p *Point) Encode() ([]byte, error) {
 	var image bytes.Buffer
@@ -69,17 +130,10 @@ func (p *Point) Encode() ([]byte, error) {
 		return nil, err
 	}
 	slices.SortFunc(p.Cuts, func(a, b Cut) int { return a.Compare(b.PartitionID) })
-	p.Topics, p.Partitions, p.Lagging, p.Bytes = 0, int64(len(p.Cuts)), 0, 0
+	p.summarize()
 	e := newFrame(magicPoint, PointKey(p.Name))
 	e.count(len(p.Cuts))
-	for i, c := range p.Cuts {
-		if i == 0 || c.Topic != p.Cuts[i-1].Topic {
-			p.Topics++
-		}
-		if c.Lagging {
-			p.Lagging++
-		}
-		p.Bytes += c.Pointer.Bytes
+	for _, c := range p.Cuts {
 		e.cut(c)
 	}
 	e.count(len(p.Defaults))
@@ -95,8 +149,9 @@ func (h PointHead) encode() []byte {
 	e := newFrame(magicPointHead, PointKey(h.Name))
 	e.id(h.Cluster)
 	e.ints(h.TimeMillis, h.ExpiresMillis, h.Topics, h.Partitions, h.Lagging, h.Bytes)
-	e.flag(h.Keep)
 	e.flag(h.Partial)
+	e.flag(h.Interim)
+	e.stamp(h.LastCommit)
 	e.p = append(e.p, make([]byte, PointHeadBytes-frameTail-len(e.p))...)
 	return e.finish()
 }
@@ -128,7 +183,8 @@ func DecodePointHead(name metadata.ObjectName, p []byte) (PointHead, error) {
 	d := openFrame(magicPointHead, PointKey(name), p[:min(len(p), PointHeadBytes)])
 	h := PointHead{
 		Name: name, Cluster: d.id(), TimeMillis: d.int(), ExpiresMillis: d.int(),
-		Topics: d.int(), Partitions: d.int(), Lagging: d.int(), Bytes: d.int(), Keep: d.flag(), Partial: d.flag(),
+		Topics: d.int(), Partitions: d.int(), Lagging: d.int(), Bytes: d.int(),
+		Partial: d.flag(), Interim: d.flag(), LastCommit: d.stamp(),
 	}
 	return h, d.err // the rest is padding
 }

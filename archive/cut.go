@@ -1,0 +1,117 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// A cut is consistent if every transaction is either undecided, or has all its records below the
+// cut, and if no group's offset lies above it. The controller gets one in a window between two
+// barriers, in which no PrepareTxn and no CompleteTxn takes effect (Undisturbed). In that window
+// each leader picks an offset between its high watermark and its log's end (Position.CutAt), first
+// for the internal topics and then for the others. Why that is enough:
+//
+//   - A producer asks for a commit only when all its records and offsets are acknowledged. So those
+//     of a decided transaction were below the high watermarks before the window.
+//   - A marker is written only after PrepareTxn. So no transaction that is undecided in the point's
+//     image has a marker below the cut.
+//   - A completed transaction had its markers committed before the window. A power cut may have taken
+//     one since; then the image keeps its decision, and the leader takes no part until it has written
+//     the marker again.
+//   - A prepared transaction may lack markers. Its producer cannot begin the next one before
+//     CompleteTxn, so what is open under its id is that transaction (Point.Commits).
+//   - An offset or a share group's state in an internal topic refers to records that were committed
+//     before it was written, and so before the other topics were cut.
+//   - A leader that still has its epoch in the image after the window had no successor within it.
+//
+// The transactions in a mirror's partitions are decided by another cluster, and no cut orders them.
+
+// Position is a leader's log within the window.
+type Position struct {
+	HighWatermark, End int64
+	// Behind says that an earlier leader may have had a higher high watermark.
+	Behind bool
+	// Kept says that the image keeps a decision for the partition, whose marker may have been written
+	// again and may not be committed yet.
+	Kept bool
+}
+
+// CutAt is the offset of the cut. It prefers the high watermark, because the upload must wait until
+// the cut is committed, and the log's end may not get there while replicas are missing.
+func (p Position) CutAt() int64 {
+	if p.Behind || p.Kept {
+		return p.End
+	}
+	return p.HighWatermark
+}
+
+// Undisturbed reports whether no transaction was decided or completed between two images of one
+// broker. The controller holds these commands back, but a deposed one can still forward them.
+func Undisturbed(before, after *metadata.Image) bool {
+	return metadata.LastEnding(before) == metadata.LastEnding(after)
+}
+
+// Target asks a leader to archive a partition up to End exactly.
+type Target struct {
+	metadata.PartitionID
+	Epoch metadata.LeaderEpoch // of the leader that chose End
+	End   int64
+}
+
+// Report is a leader's part in a cut, after its upload.
+type Report struct {
+	Target
+	Start   int64 // of the log, within the window
+	Pointer metadata.Pointer
+	Failure string // why the leader could not cut or upload
+}
+
+// Cut judges a report by the image after the window. reason is empty unless the cut is Lagging. A
+// partition whose leader has not reported needs a Report with only its id and a Failure.
+func (r Report) Cut(im *metadata.Image) (c Cut, reason string) {
+	p := metadata.ArchivesOf(im).Pointer(r.Topic, r.Partition)
+	if r.Pointer.Committed.Compare(p.Committed) > 0 {
+		p = r.Pointer
+	}
+	c = Cut{PartitionID: r.PartitionID, Start: min(max(r.Start, p.Start), r.End), End: r.End, Pointer: p}
+	t, ok := im.TopicByID(r.Topic)
+	switch {
+	case r.Failure != "":
+		reason = r.Failure
+	case !ok || int(r.Partition) >= len(t.Partitions) || t.Partitions[r.Partition].LeaderEpoch != r.Epoch:
+		reason = "its leader changed during the cut"
+	case c.Start < c.End && p.End != c.End:
+		reason = fmt.Sprintf("its archive ends at offset %d, and the cut is at %d", p.End, c.End)
+	default:
+		return c, ""
+	}
+	return Cut{PartitionID: r.PartitionID, Start: p.Start, End: p.End, Pointer: p, Lagging: true}, reason
+}
+
+// Commits reports whether a restore commits the transaction that a producer has open, with records
+// of that epoch, at a partition's cut. It aborts every other one.
+func (p *Point) Commits(id metadata.PartitionID, producerID int64, epoch int16) bool {
+	if c, ok := p.Cut(id); !ok || c.Lagging { // what is open there may be an earlier transaction
+		return false
+	}
+	for t := range p.Image.BusyTxns() {
+		if t.State == metadata.TxnPrepareCommit && t.ProducerID == producerID && t.Has(metadata.TxnPartition(id)) {
+			return metadata.LedgerOf(p.Image).Prepared(t).Covers(producerID, epoch)
+		}
+	}
+	return false
+}
+
+// ChoosePoint returns the newest point up to atMillis, or the newest of all if that is 0. It passes
+// over partial points unless they are allowed.
+func ChoosePoint(points []PointHead, atMillis int64, partial bool) (PointHead, bool) {
+	fit := slices.DeleteFunc(slices.Clone(points), func(h PointHead) bool {
+		return h.Partial && !partial || atMillis != 0 && h.TimeMillis > atMillis
+	})
+	if len(fit) == 0 {
+		return PointHead{}, false
+	}
+	return slices.MaxFunc(fit, ComparePoints), true
+}
