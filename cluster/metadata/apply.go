@@ -81,6 +81,8 @@ func (im *Image) apply(c Command) (Delta, error) {
 		return commitArchives(im, c)
 	case AdoptArchives:
 		return adoptArchives(im, c)
+	case AlterRestore:
+		return alterRestore(im, c)
 	case SyncTxns:
 		return Delta{}, nil
 	}

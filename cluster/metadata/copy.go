@@ -149,7 +149,7 @@ func usesCopies(c Command) bool {
 		return c.Copy != nil
 	case CreatePartitions:
 		return c.Copy != nil
-	case AlterCopies:
+	case AlterCopies, AlterRestore:
 		return true
 	}
 	return false

@@ -26,12 +26,13 @@ type Delta struct {
 	// Archives are the partitions whose pointer changed. A deleted topic's pointers go without an entry.
 	Archives []PartitionID
 	Claim    bool // the claim on the store
+	Restore  bool
 }
 
 // IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
 	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 &&
-		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Claim
+		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Claim && !d.Restore
 }
 
 // Merge is the change from before d to after next.
@@ -59,6 +60,7 @@ type Merger struct {
 	archives  []PartitionID
 	archived  map[PartitionID]struct{}
 	claim     bool
+	restore   bool
 }
 
 // Add puts the next delta behind those that were added.
@@ -87,6 +89,7 @@ func (m *Merger) Add(d Delta) {
 		m.addArchive(id)
 	}
 	m.claim = m.claim || d.Claim
+	m.restore = m.restore || d.Restore
 	m.clusterID = m.clusterID || d.ClusterID
 	m.txns = m.txns || d.Txns
 	m.security = m.security || d.Security
@@ -136,7 +139,7 @@ func (m *Merger) Take() Delta {
 	d := Delta{
 		Topics: m.topics, Brokers: m.brokers, Configs: m.configs,
 		ClusterID: m.clusterID, Txns: m.txns, Security: m.security, Mirrors: m.mirrors,
-		Archives: m.archives, Claim: m.claim,
+		Archives: m.archives, Claim: m.claim, Restore: m.restore,
 	}
 	*m = Merger{}
 	return d
@@ -180,6 +183,7 @@ func Diff(from, to *Image) Delta {
 	d.ClusterID = from.clusterID != to.clusterID
 	d.Txns = from.txns != to.txns && !sameTxns(from, to)
 	d.Security = from.security.checksum != to.security.checksum
+	d.Restore = from.restore.version() != to.restore.version()
 	d.Mirrors = from.mirrors.checksum != to.mirrors.checksum
 	d.Archives, d.Claim = diffPointers(from, to), from.archives.claim != to.archives.claim
 	return d

@@ -6,4 +6,4 @@
 // and changes nothing.
 package metadata
 
-//go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative metadata.proto txn.proto security.proto mirror.proto archive.proto"
+//go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative metadata.proto txn.proto security.proto mirror.proto archive.proto restore.proto"

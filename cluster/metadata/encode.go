@@ -93,6 +93,8 @@ func commandToProto(c Command) *PbCommand {
 		}}}
 	case AlterSecurity:
 		return &PbCommand{Kind: &PbCommand_AlterSecurity{c.toProto()}}
+	case AlterRestore:
+		return &PbCommand{Kind: &PbCommand_AlterRestore{c.toProto()}}
 	case AlterCopies:
 		return &PbCommand{Kind: &PbCommand_AlterCopies{c.toProto()}}
 	case AlterMirror:
@@ -164,6 +166,8 @@ func commandFromProto(p *PbCommand) (Command, error) {
 		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew()), state}, first(knows(c), err, cerr)
 	case *PbCommand_AlterCopies:
 		return alterCopiesFromProto(k.AlterCopies)
+	case *PbCommand_AlterRestore:
+		return alterRestoreFromProto(k.AlterRestore)
 	case *PbCommand_Archive:
 		return archiveCommandFromProto(k.Archive)
 	case *PbCommand_SetConfigs:

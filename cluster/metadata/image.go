@@ -46,6 +46,7 @@ type Image struct {
 	security       *Security
 	mirrors        Mirrors
 	archives       Archives
+	restore        *Restore
 	partitionCount int
 	nextProducerID int64
 	nextBrokerID   BrokerID

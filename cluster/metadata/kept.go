@@ -152,6 +152,8 @@ func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
 		return l.keep(im, t)
 	case ForgetTxn:
 		return l.put(Kept{ID: c.ID})
+	case AlterRestore:
+		return l.afterRestore(c)
 	case DeleteTopic:
 		return l.dropTopic(c.ID)
 	}

@@ -93,6 +93,7 @@ type PbCommand struct {
 	//	*PbCommand_ReportMirror
 	//	*PbCommand_AlterCopies
 	//	*PbCommand_Archive
+	//	*PbCommand_AlterRestore
 	Kind          isPbCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -306,6 +307,15 @@ func (x *PbCommand) GetArchive() *PbArchiveCommand {
 	return nil
 }
 
+func (x *PbCommand) GetAlterRestore() *PbAlterRestore {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_AlterRestore); ok {
+			return x.AlterRestore
+		}
+	}
+	return nil
+}
+
 type isPbCommand_Kind interface {
 	isPbCommand_Kind()
 }
@@ -386,6 +396,10 @@ type PbCommand_Archive struct {
 	Archive *PbArchiveCommand `protobuf:"bytes,70,opt,name=archive,oneof"`
 }
 
+type PbCommand_AlterRestore struct {
+	AlterRestore *PbAlterRestore `protobuf:"bytes,80,opt,name=alter_restore,json=alterRestore,oneof"`
+}
+
 func (*PbCommand_SetClusterId) isPbCommand_Kind() {}
 
 func (*PbCommand_RegisterBroker) isPbCommand_Kind() {}
@@ -423,6 +437,8 @@ func (*PbCommand_ReportMirror) isPbCommand_Kind() {}
 func (*PbCommand_AlterCopies) isPbCommand_Kind() {}
 
 func (*PbCommand_Archive) isPbCommand_Kind() {}
+
+func (*PbCommand_AlterRestore) isPbCommand_Kind() {}
 
 type PbSetClusterID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1813,6 +1829,7 @@ type PbSnapshotRecord struct {
 	//	*PbSnapshotRecord_Mirror
 	//	*PbSnapshotRecord_Claim
 	//	*PbSnapshotRecord_Pointers
+	//	*PbSnapshotRecord_Restore
 	Kind          isPbSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1963,6 +1980,15 @@ func (x *PbSnapshotRecord) GetPointers() *PbPointers {
 	return nil
 }
 
+func (x *PbSnapshotRecord) GetRestore() *PbRestore {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_Restore); ok {
+			return x.Restore
+		}
+	}
+	return nil
+}
+
 type isPbSnapshotRecord_Kind interface {
 	isPbSnapshotRecord_Kind()
 }
@@ -2015,6 +2041,10 @@ type PbSnapshotRecord_Pointers struct {
 	Pointers *PbPointers `protobuf:"bytes,22,opt,name=pointers,oneof"`
 }
 
+type PbSnapshotRecord_Restore struct {
+	Restore *PbRestore `protobuf:"bytes,23,opt,name=restore,oneof"`
+}
+
 func (*PbSnapshotRecord_Header) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Broker) isPbSnapshotRecord_Kind() {}
@@ -2038,6 +2068,8 @@ func (*PbSnapshotRecord_Mirror) isPbSnapshotRecord_Kind() {}
 func (*PbSnapshotRecord_Claim) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Pointers) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_Restore) isPbSnapshotRecord_Kind() {}
 
 type PbHeader struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -2539,10 +2571,9 @@ var File_metadata_proto protoreflect.FileDescriptor
 
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
-	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\rarchive.proto\x1a\fmirror.proto\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
+	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\rarchive.proto\x1a\fmirror.proto\x1a\rrestore.proto\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
 	"\aPbEntry\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xbb\n" +
-	"\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\x82\v\n" +
 	"\tPbCommand\x12F\n" +
 	"\x0eset_cluster_id\x18\x01 \x01(\v2\x1e.karst.metadata.PbSetClusterIDH\x00R\fsetClusterId\x12C\n" +
 	"\x0fregister_broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x0eregisterBroker\x12B\n" +
@@ -2565,7 +2596,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\falter_mirror\x18< \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\valterMirror\x12E\n" +
 	"\rreport_mirror\x18= \x01(\v2\x1e.karst.metadata.PbReportMirrorH\x00R\freportMirror\x12B\n" +
 	"\falter_copies\x18* \x01(\v2\x1d.karst.metadata.PbAlterCopiesH\x00R\valterCopies\x12<\n" +
-	"\aarchive\x18F \x01(\v2 .karst.metadata.PbArchiveCommandH\x00R\aarchiveB\x06\n" +
+	"\aarchive\x18F \x01(\v2 .karst.metadata.PbArchiveCommandH\x00R\aarchive\x12E\n" +
+	"\ralter_restore\x18P \x01(\v2\x1e.karst.metadata.PbAlterRestoreH\x00R\falterRestoreB\x06\n" +
 	"\x04kind\" \n" +
 	"\x0ePbSetClusterID\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\"d\n" +
@@ -2675,7 +2707,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x15PbAllocateProducerIDs\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x05R\x05count\"\x86\x05\n" +
+	"\x05count\x18\x03 \x01(\x05R\x05count\"\xbd\x05\n" +
 	"\x10PbSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.karst.metadata.PbHeaderH\x00R\x06header\x122\n" +
 	"\x06broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x06broker\x12/\n" +
@@ -2690,7 +2722,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x03end\x18\x0f \x01(\v2\x15.karst.metadata.PbEndH\x00R\x03end\x127\n" +
 	"\x06mirror\x18\x14 \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\x06mirror\x12/\n" +
 	"\x05claim\x18\x15 \x01(\v2\x17.karst.metadata.PbClaimH\x00R\x05claim\x128\n" +
-	"\bpointers\x18\x16 \x01(\v2\x1a.karst.metadata.PbPointersH\x00R\bpointersB\x06\n" +
+	"\bpointers\x18\x16 \x01(\v2\x1a.karst.metadata.PbPointersH\x00R\bpointers\x125\n" +
+	"\arestore\x18\x17 \x01(\v2\x19.karst.metadata.PbRestoreH\x00R\arestoreB\x06\n" +
 	"\x04kind\"\xf6\x01\n" +
 	"\bPbHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x05R\aversion\x12\x14\n" +
@@ -2788,10 +2821,12 @@ var file_metadata_proto_goTypes = []any{
 	(*PbAlterMirror)(nil),         // 31: karst.metadata.PbAlterMirror
 	(*PbReportMirror)(nil),        // 32: karst.metadata.PbReportMirror
 	(*PbArchiveCommand)(nil),      // 33: karst.metadata.PbArchiveCommand
-	(*PbTxn)(nil),                 // 34: karst.metadata.PbTxn
-	(*PbSecurityRecord)(nil),      // 35: karst.metadata.PbSecurityRecord
-	(*PbClaim)(nil),               // 36: karst.metadata.PbClaim
-	(*PbPointers)(nil),            // 37: karst.metadata.PbPointers
+	(*PbAlterRestore)(nil),        // 34: karst.metadata.PbAlterRestore
+	(*PbTxn)(nil),                 // 35: karst.metadata.PbTxn
+	(*PbSecurityRecord)(nil),      // 36: karst.metadata.PbSecurityRecord
+	(*PbClaim)(nil),               // 37: karst.metadata.PbClaim
+	(*PbPointers)(nil),            // 38: karst.metadata.PbPointers
+	(*PbRestore)(nil),             // 39: karst.metadata.PbRestore
 }
 var file_metadata_proto_depIdxs = []int32{
 	1,  // 0: karst.metadata.PbEntry.commands:type_name -> karst.metadata.PbCommand
@@ -2813,38 +2848,40 @@ var file_metadata_proto_depIdxs = []int32{
 	32, // 16: karst.metadata.PbCommand.report_mirror:type_name -> karst.metadata.PbReportMirror
 	19, // 17: karst.metadata.PbCommand.alter_copies:type_name -> karst.metadata.PbAlterCopies
 	33, // 18: karst.metadata.PbCommand.archive:type_name -> karst.metadata.PbArchiveCommand
-	3,  // 19: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
-	11, // 20: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 21: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 22: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
-	10, // 23: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
-	12, // 24: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
-	13, // 25: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
-	17, // 26: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
-	12, // 27: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
-	17, // 28: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
-	17, // 29: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
-	18, // 30: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
-	13, // 31: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
-	23, // 32: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
-	4,  // 33: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
-	25, // 34: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
-	27, // 35: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
-	24, // 36: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
-	34, // 37: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
-	35, // 38: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
-	28, // 39: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
-	31, // 40: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
-	36, // 41: karst.metadata.PbSnapshotRecord.claim:type_name -> karst.metadata.PbClaim
-	37, // 42: karst.metadata.PbSnapshotRecord.pointers:type_name -> karst.metadata.PbPointers
-	26, // 43: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	17, // 44: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
-	13, // 45: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	34, // 19: karst.metadata.PbCommand.alter_restore:type_name -> karst.metadata.PbAlterRestore
+	3,  // 20: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
+	11, // 21: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 22: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 23: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
+	10, // 24: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
+	12, // 25: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
+	13, // 26: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
+	17, // 27: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
+	12, // 28: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
+	17, // 29: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
+	17, // 30: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
+	18, // 31: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
+	13, // 32: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
+	23, // 33: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
+	4,  // 34: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
+	25, // 35: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
+	27, // 36: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
+	24, // 37: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
+	35, // 38: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
+	36, // 39: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
+	28, // 40: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
+	31, // 41: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
+	37, // 42: karst.metadata.PbSnapshotRecord.claim:type_name -> karst.metadata.PbClaim
+	38, // 43: karst.metadata.PbSnapshotRecord.pointers:type_name -> karst.metadata.PbPointers
+	39, // 44: karst.metadata.PbSnapshotRecord.restore:type_name -> karst.metadata.PbRestore
+	26, // 45: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	17, // 46: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
+	13, // 47: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -2854,6 +2891,7 @@ func file_metadata_proto_init() {
 	}
 	file_archive_proto_init()
 	file_mirror_proto_init()
+	file_restore_proto_init()
 	file_security_proto_init()
 	file_txn_proto_init()
 	file_metadata_proto_msgTypes[1].OneofWrappers = []any{
@@ -2876,6 +2914,7 @@ func file_metadata_proto_init() {
 		(*PbCommand_ReportMirror)(nil),
 		(*PbCommand_AlterCopies)(nil),
 		(*PbCommand_Archive)(nil),
+		(*PbCommand_AlterRestore)(nil),
 	}
 	file_metadata_proto_msgTypes[22].OneofWrappers = []any{
 		(*PbSnapshotRecord_Header)(nil),
@@ -2890,6 +2929,7 @@ func file_metadata_proto_init() {
 		(*PbSnapshotRecord_Mirror)(nil),
 		(*PbSnapshotRecord_Claim)(nil),
 		(*PbSnapshotRecord_Pointers)(nil),
+		(*PbSnapshotRecord_Restore)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -52,6 +52,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	s.security(im.security)
 	s.mirrors(im.mirrors)
 	s.archives(im.archives)
+	s.restore(im.restore)
 	end := &PbEnd{Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum}
 	s.err = first(s.err, im.ledger.encodeInto(end))
 	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
@@ -219,6 +220,8 @@ func (s *snapshotReader) take(rec *PbSnapshotRecord) error {
 		return s.security(k.Security)
 	case *PbSnapshotRecord_Mirror:
 		return s.mirror(k.Mirror)
+	case *PbSnapshotRecord_Restore:
+		return s.restore(k.Restore)
 	case *PbSnapshotRecord_Claim:
 		return s.claim(k.Claim)
 	case *PbSnapshotRecord_Pointers:

@@ -1,0 +1,145 @@
+package metadata
+
+import "github.com/karstlog/karst/internal/uuid"
+
+// A restore copies topics out of a backup. The image holds the last one: what it reads, which
+// topics it has made, and how it ended. It holds no progress, because the end of each log is the
+// progress. AlterRestore carries the commands that belong to a step, so a crash never leaves a
+// copying topic without its restore.
+
+// RestorePhase says how far a restore has come. The values are stored.
+type RestorePhase int8
+
+// The phases, in their order.
+const (
+	RestoreCopying RestorePhase = iota
+	// RestoreOpening begins when the first topic is opened for producers. Nothing can be cancelled
+	// from here on.
+	RestoreOpening
+	// RestorePoint is the last phase of a take-over, which writes the generation's first point.
+	RestorePoint
+	RestoreDone
+	RestoreCancelled
+)
+
+// Restore is one restore. It is shared between images: do not modify.
+type Restore struct {
+	ID string // chosen by the client
+	// Version rises with each change. Apply fills it.
+	Version uint64
+	RestoreSource
+	Topics []RestoredTopic
+	// Whole says that it restores a cluster, with its internal topics.
+	Whole bool
+	// Generation is that of the claim which a take-over makes; otherwise 0.
+	Generation uint32
+
+	Phase RestorePhase
+	// Failure stops the restore while it has a text. Attempt counts how often it was resumed.
+	Failure RestoreNote
+	Attempt int32
+	Notes   []RestoreNote
+
+	StartedMillis, EndedMillis int64
+	// GroupsMillis is when the groups of a whole cluster were last restored, by this restore or an
+	// earlier one. Their offsets expire counting from then.
+	GroupsMillis int64
+}
+
+// RestoreSource says what a restore reads.
+type RestoreSource struct {
+	From  string // the URL of a foreign prefix; "": the cluster's own store
+	Point string
+	// Next, unless it is empty, is the point after Point. Its batches are copied too, until one is
+	// later than UntilMillis.
+	Next        string
+	UntilMillis int64
+}
+
+// RestoredTopic is a topic that a restore has created.
+type RestoredTopic struct {
+	Name   string
+	ID     uuid.UUID
+	Source uuid.UUID // its id in the backup
+	Bytes  int64     // to copy
+}
+
+// RestoreNote is a sentence for people. Topic is set if it names one.
+type RestoreNote struct{ Topic, Text string }
+
+// RestoreOf returns the last restore, or nil if there never was one.
+func RestoreOf(im *Image) *Restore { return im.restore }
+
+// UnderWay reports whether the restore has not ended. One that has failed has not. r may be nil.
+func (r *Restore) UnderWay() bool { return r != nil && r.Phase < RestoreDone }
+
+// Runs reports whether brokers work on the restore. r may be nil.
+func (r *Restore) Runs() bool { return r.UnderWay() && r.Failure.Text == "" }
+
+// AlterRestore replaces the image's restore. All of it is applied, or nothing.
+type AlterRestore struct {
+	// Restore.Version is the precondition: the version of the stored restore, or 0 if there is none.
+	Restore Restore
+	// With are applied first, in order. Commands of transactions and restores are refused here.
+	With []Command
+}
+
+func (AlterRestore) isCommand() {}
+
+// alterRestore applies c to im, a fresh copy.
+func alterRestore(im *Image, c AlterRestore) (Delta, error) {
+	next := c.Restore
+	if next.Version != im.restore.version() {
+		return Delta{}, refuse("another request changed the restore")
+	}
+	var all Merger
+	for _, with := range c.With {
+		switch with.(type) {
+		case AlterRestore, InitTxn, AddToTxn, PrepareTxn, CompleteTxn, ForgetTxn, SyncTxns:
+			return Delta{}, refuse("%T cannot be part of a restore", with) // Ledger would miss it
+		}
+		d, err := im.apply(with)
+		if err != nil {
+			return Delta{}, err
+		}
+		all.Add(d)
+	}
+	all.Add(useCopies(im))
+	next.Version = max(next.Version+1, im.index)
+	putRestore(im, &next)
+	all.Add(Delta{Restore: true})
+	return all.Take(), nil
+}
+
+// afterRestore drops the kept decisions of the topics that c has deleted.
+func (l Ledger) afterRestore(c AlterRestore) Ledger {
+	for _, with := range c.With {
+		if deleted, ok := with.(DeleteTopic); ok {
+			l = l.dropTopic(deleted.ID)
+		}
+	}
+	return l
+}
+
+func putRestore(im *Image, r *Restore) {
+	im.checksum ^= im.restore.sum() ^ r.sum()
+	im.restore = r
+}
+
+func (r *Restore) version() uint64 {
+	if r == nil {
+		return 0
+	}
+	return r.Version
+}
+
+const hashRestore = 80
+
+func (r *Restore) sum() uint64 {
+	if r == nil {
+		return 0
+	}
+	h := newHasher(hashRestore)
+	h.message(1, r.toProto())
+	return h.sum()
+}

@@ -1,0 +1,71 @@
+package metadata
+
+import "fmt"
+
+func (c AlterRestore) toProto() *PbAlterRestore {
+	p := &PbAlterRestore{Restore: c.Restore.toProto()}
+	if len(c.With) > 0 {
+		p.With = Encode(c.With)
+	}
+	return p
+}
+
+func alterRestoreFromProto(p *PbAlterRestore) (c AlterRestore, err error) {
+	if c.Restore, err = restoreFromProto(p.GetRestore()); err == nil && len(p.GetWith()) > 0 {
+		c.With, err = Decode(p.GetWith())
+	}
+	return c, first(err, knows(p))
+}
+
+func (r *Restore) toProto() *PbRestore {
+	p := &PbRestore{
+		Id: r.ID, Version: r.Version, From: r.From, Point: r.Point, Next: r.Next, UntilMillis: r.UntilMillis,
+		Whole: r.Whole, Generation: r.Generation, Phase: int32(r.Phase), Attempt: r.Attempt,
+		Failure:       &PbRestoreNote{Topic: r.Failure.Topic, Text: r.Failure.Text},
+		StartedMillis: r.StartedMillis, EndedMillis: r.EndedMillis, GroupsMillis: r.GroupsMillis,
+	}
+	for i := range r.Topics {
+		t := &r.Topics[i]
+		p.Topics = append(p.Topics, &PbRestoredTopic{Name: t.Name, Id: t.ID[:], Source: t.Source[:], Bytes: t.Bytes})
+	}
+	for _, n := range r.Notes {
+		p.Notes = append(p.Notes, &PbRestoreNote{Topic: n.Topic, Text: n.Text})
+	}
+	return p
+}
+
+func restoreFromProto(p *PbRestore) (Restore, error) {
+	if p.GetFailure() == nil || p.GetPhase() < 0 || p.GetPhase() > int32(RestoreCancelled) {
+		return Restore{}, &CorruptError{fmt.Sprintf("a restore that is incomplete, or in phase %d", p.GetPhase())}
+	}
+	r := Restore{
+		ID: p.GetId(), Version: p.GetVersion(), Whole: p.GetWhole(), Generation: p.GetGeneration(),
+		RestoreSource: RestoreSource{p.GetFrom(), p.GetPoint(), p.GetNext(), p.GetUntilMillis()},
+		Phase:         RestorePhase(p.GetPhase()), Attempt: p.GetAttempt(),
+		Failure:       RestoreNote{p.GetFailure().GetTopic(), p.GetFailure().GetText()},
+		StartedMillis: p.GetStartedMillis(), EndedMillis: p.GetEndedMillis(), GroupsMillis: p.GetGroupsMillis(),
+	}
+	err := knows(p, p.GetFailure())
+	for _, t := range p.GetTopics() {
+		id, idErr := idFromProto(t.GetId())
+		source, sourceErr := idFromProto(t.GetSource())
+		r.Topics = append(r.Topics, RestoredTopic{t.GetName(), id, source, t.GetBytes()})
+		err = first(err, idErr, sourceErr, knows(t))
+	}
+	for _, n := range p.GetNotes() {
+		r.Notes, err = append(r.Notes, RestoreNote{n.GetTopic(), n.GetText()}), first(err, knows(n))
+	}
+	return r, err
+}
+
+func (s *snapshotWriter) restore(r *Restore) {
+	if r != nil {
+		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Restore{r.toProto()}})
+	}
+}
+
+func (s *snapshotReader) restore(p *PbRestore) error {
+	r, err := restoreFromProto(p)
+	putRestore(s.im, &r)
+	return err
+}
