@@ -36,7 +36,7 @@ func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
 		for _, t := range delta.Topics {
 			switch {
 			case t.Name == Topic:
-				topic = t.After
+				topic, _ = im.Topic(Topic) // a restore replaces it, which makes two changes
 				c.reconcile(ctx, wg, topic)
 			case t.Before != nil && t.After == nil:
 				deleted = append(deleted, t.Name)
@@ -63,11 +63,17 @@ func (c *Coordinator) next(ctx context.Context, sub replica.Subscription, t *met
 // lacksLog reports whether a partition that this broker leads has no shard, or one without a log.
 func (c *Coordinator) lacksLog(t *metadata.Topic) bool {
 	for i, s := range *c.shards.Load() {
-		if t.Partitions[i].Leader == c.self && (s == nil || !s.hadLog) {
+		if c.coordinates(&t.Partitions[i]) && (s == nil || !s.hadLog) {
 			return true
 		}
 	}
 	return false
+}
+
+// coordinates reports whether a partition gets a shard here. One that is being restored has none:
+// its log is not complete, and it is opened only after the topics that its offsets point into.
+func (c *Coordinator) coordinates(p *metadata.Partition) bool {
+	return p.Leader == c.self && p.Copying == nil
 }
 
 // reconcile creates and drops shards to match the partitions that this broker leads.
@@ -80,7 +86,7 @@ func (c *Coordinator) reconcile(ctx context.Context, wg *sync.WaitGroup, t *meta
 	var fresh []*shard
 	for i := range next {
 		p := &t.Partitions[i]
-		if p.Leader != c.self {
+		if !c.coordinates(p) {
 			continue
 		}
 		part, err := c.set.ByID(t.ID, int32(i))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol/batch"
@@ -55,7 +56,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return ctx.Err()
 	}
 	began := time.Now()
-	l := &loader{shard: s, groups: map[string]*group.Group{}, open: map[int64][]*group.Group{}, reader: batch.NewReader(maxRecordBytes)}
+	l := newLoader(s.c.groups)
 	defer l.reader.Close()
 	if err := replica.Scan(ctx, s.part, s.epoch, ends.Start, ends.End, s.c.conf.LoadBufferBytes, l.batch); err != nil {
 		return err
@@ -102,12 +103,44 @@ const maxRecordBytes = 128 << 20
 
 // loader turns the log of a partition into groups.
 type loader struct {
-	shard   *shard
+	conf    *group.Config
+	keep    func(group.Record) bool // nil: all
 	groups  map[string]*group.Group
 	open    map[int64][]*group.Group // by producer id: the groups with offsets in its open transaction
 	reader  *batch.Reader
 	records int
 	damaged int
+}
+
+func newLoader(conf *group.Config) *loader {
+	return &loader{
+		conf: conf, groups: map[string]*group.Group{}, open: map[int64][]*group.Group{},
+		reader: batch.NewReader(maxRecordBytes),
+	}
+}
+
+// ReadOffsets returns the committed offsets of one topic by group, from a partition of Topic that
+// is kept elsewhere. scan must call its argument with each batch, in order.
+func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error,
+) (map[string][]group.CommittedOffset, error) {
+	l := newLoader(&group.Config{})
+	defer l.reader.Close()
+	l.keep = func(r group.Record) bool {
+		o, ok := r.(*group.OffsetRecord)
+		return ok && o.Topic == topic.Name
+	}
+	if err := scan(l.batch); err != nil {
+		return nil, err
+	}
+	found := map[string][]group.CommittedOffset{}
+	for id, g := range l.groups {
+		for _, o := range g.Offsets() {
+			if Current(topic, &o.Offset) {
+				found[id] = append(found[id], o)
+			}
+		}
+	}
+	return found, nil
 }
 
 func (l *loader) batch(b batch.Batch) error {
@@ -128,6 +161,7 @@ func (l *loader) batch(b batch.Batch) error {
 		case errors.As(err, &unknown): // of a kind of group that is not served
 		case err != nil:
 			l.damaged++
+		case l.keep != nil && !l.keep(rec):
 		case b.Transactional():
 			l.applyTxn(b.ProducerID(), rec)
 		default:
@@ -168,7 +202,7 @@ func (l *loader) applyTxn(producer int64, r group.Record) {
 func (l *loader) group(id string) *group.Group {
 	g := l.groups[id]
 	if g == nil {
-		g = group.New(id, l.shard.c.groups)
+		g = group.New(id, l.conf)
 		l.groups[id] = g
 	}
 	return g

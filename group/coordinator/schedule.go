@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 )
 
@@ -131,10 +132,16 @@ func (c *Coordinator) expire(ctx context.Context) {
 }
 
 // expire removes the offsets that are old by both clocks, so that a wall clock that jumps ahead expires nothing.
+// Restored offsets count from the restore, because no group could commit while the cluster was gone.
 func (s *shard) expire() {
-	steady := s.c.steady().UnixMilli()
+	steady, keepUntil := s.c.steady().UnixMilli(), int64(0)
+	if r := metadata.RestoreOf(s.c.set.Image()); r != nil && r.GroupsMillis > 0 {
+		keepUntil = r.GroupsMillis + s.c.conf.Retention.Milliseconds()
+	}
 	s.forEach(func(e *entry, now group.Now) group.Decision {
-		now.Wall = min(now.Wall, steady)
+		if now.Wall = min(now.Wall, steady); now.Wall < keepUntil && len(e.Offsets()) > 0 {
+			return group.Decision{}
+		}
 		return e.Expire(now)
 	})
 }
