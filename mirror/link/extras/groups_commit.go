@@ -60,8 +60,8 @@ var errInUse = errors.New("has members here, so its offsets are not copied")
 var errStranded = errors.New("it has members here, and would not go on where it stopped at the source")
 
 func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
-	if m, ok := metadata.MirrorsOf(s.o.Image()).Get(q.Mirror); !ok || m.Version < q.Version {
-		behind := retry(errors.New("its coordinator does not have the mirror's last change"))
+	if versionOf(s.o.Image(), q.Mirror) < max(q.Version, 1) {
+		behind := retry(errors.New("its coordinator does not have the copy's last change"))
 		return &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{behind}, len(q.Groups))}
 	}
 	copies := make([]*groupCopy, len(q.Groups))
@@ -84,7 +84,7 @@ func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOff
 	s.awaitSynced(ctx, copies)
 	a := &wire.PbOffsetsCopied{}
 	for _, g := range copies {
-		a.Groups = append(a.Groups, g.result())
+		a.Groups = append(a.Groups, g.result(q.Mirror))
 	}
 	return a
 }
@@ -133,6 +133,9 @@ func target(im *metadata.Image, name string, tp group.TopicPartition) *metadata.
 	if !ok || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
 		return nil
 	}
+	if name == noMirror {
+		return restoredTarget(im, t)
+	}
 	m, mt, ok := metadata.MirrorsOf(im).Of(t)
 	if !ok || m.Name != name || !mt.State.Fetches() {
 		return nil
@@ -160,8 +163,8 @@ func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourc
 		switch t := target(im, name, c.TopicPartition); {
 		case t == nil:
 		case inUse:
-			_, mt, _ := metadata.MirrorsOf(im).Of(t)
-			if mt.State == metadata.MirrorStopping && mirror.LeftBehind(c.source, c.local) {
+			_, mt, mirrored := metadata.MirrorsOf(im).Of(t)
+			if mirrored && mt.State == metadata.MirrorStopping && mirror.LeftBehind(c.source, c.local) {
 				g.err = errStranded
 			}
 		case mirror.MayWrite(c.source, c.local):
@@ -301,7 +304,14 @@ func (s *Service) resetShare(ctx context.Context, id string, offsets []group.Com
 }
 
 // result has a reason that goes on after the group's name.
-func (g *groupCopy) result() *wire.PbGroupCopied {
+func (g *groupCopy) result(name string) *wire.PbGroupCopied {
+	refused := func(advice string, err error) *wire.PbGroupCopied {
+		reason := fmt.Sprintf("is not copied: %s", err)
+		if name != noMirror {
+			reason += fmt.Sprintf("; %s, or add it to groups.exclude", advice)
+		}
+		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: strings.ToValidUTF8(reason, "?")}
+	}
 	is := func(errs ...error) bool {
 		return slices.ContainsFunc(errs, func(err error) bool { return errors.Is(g.err, err) })
 	}
@@ -320,11 +330,6 @@ func (g *groupCopy) result() *wire.PbGroupCopied {
 		return refused("rename it", g.err)
 	}
 	return retry(g.err)
-}
-
-func refused(advice string, err error) *wire.PbGroupCopied {
-	reason := fmt.Sprintf("is not copied: %s; %s, or add it to groups.exclude", err, advice)
-	return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: strings.ToValidUTF8(reason, "?")}
 }
 
 func retry(err error) *wire.PbGroupCopied {

@@ -1,0 +1,61 @@
+package extras
+
+import (
+	"context"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/mirror"
+)
+
+// The restore of a topic commits the offsets of its backup in the same way as a mirror those of its
+// source.
+
+// noMirror as the mirror of a call stands for the restore.
+const noMirror = ""
+
+// RestoredGroup is the offsets of one group in a backup, under the restored topic's name.
+type RestoredGroup struct {
+	ID      string
+	Share   bool
+	Offsets map[group.TopicPartition]mirror.Position
+}
+
+// CommitRestored commits the offsets of groups without members, capped at the ends of the logs. It
+// returns a result for each group. version is that of the restore.
+func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []RestoredGroup) []*wire.PbGroupCopied {
+	all := make([]*sourceGroup, len(groups))
+	for i, g := range groups {
+		all[i] = &sourceGroup{id: g.ID, offsets: map[group.TopicPartition]mirror.SourceOffset{}}
+		if g.Share {
+			all[i].kind = "share"
+		}
+		for at, p := range g.Offsets {
+			all[i].offsets[at] = mirror.SourceOffset{Position: p}
+		}
+	}
+	return s.Copier(noMirror).write(ctx, version, all)
+}
+
+// versionOf returns the version of a mirror or of the restore; 0 if there is none.
+func versionOf(im *metadata.Image, name string) uint64 {
+	if r := metadata.RestoreOf(im); name == noMirror && r != nil {
+		return r.Version
+	}
+	if m, ok := metadata.MirrorsOf(im).Get(name); ok {
+		return m.Version
+	}
+	return 0
+}
+
+// restoredTarget returns t if the restore has yet to open it, and else nil.
+func restoredTarget(im *metadata.Image, t *metadata.Topic) *metadata.Topic {
+	r := metadata.RestoreOf(im)
+	if !r.UnderWay() || r.Phase != metadata.RestoreCopying ||
+		!slices.ContainsFunc(r.Topics, func(restored metadata.RestoredTopic) bool { return restored.ID == t.ID }) {
+		return nil
+	}
+	return t
+}
