@@ -116,7 +116,10 @@ func throughSnapshot(t testing.TB, im *Image) *Image {
 // sumOfAll computes the checksum the slow way.
 func sumOfAll(im *Image) uint64 {
 	sum := sumClusterID(im.clusterID) ^ sumNextProducerID(im.nextProducerID) ^ sumNextBrokerID(im.nextBrokerID)
-	sum ^= im.security.used.sum() ^ im.copies.sum()
+	sum ^= im.security.used.sum() ^ im.copies.sum() ^ im.archives.claim.sum()
+	for id, p := range im.archives.Pointers() {
+		sum ^= p.sum(id)
+	}
 	for _, r := range im.security.records() {
 		sum ^= r.sum()
 	}

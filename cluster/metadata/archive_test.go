@@ -1,0 +1,298 @@
+package metadata
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// archiveRig has the topic "t" with three partitions, and holds the store in generation 1.
+type archiveRig struct{ *ledgerRig }
+
+func archived(partition int32) PartitionID { return PartitionID{uuid.UUID{1}, partition} }
+
+func newArchiveRig(t testing.TB) archiveRig {
+	r := archiveRig{newLedgerRig(t)}
+	r.must(SetClaim{Claim: Claim{ClaimHeld, 1}})
+	return r
+}
+
+func (r archiveRig) pointer(id PartitionID) Pointer {
+	return ArchivesOf(r.im).Pointer(id.Topic, id.Partition)
+}
+
+// upload is what the leader of the rig's image would commit. It sets every field.
+func (r archiveRig) upload(id PartitionID, end int64) ArchiveCommit {
+	t, _ := r.im.TopicByID(id.Topic)
+	epoch := t.Partitions[id.Partition].LeaderEpoch
+	return ArchiveCommit{id, epoch, r.pointer(id).Committed, Pointer{
+		Catalog: ObjectName{StampOf(r.im), 1<<63 + uint64(end)}, CatalogBytes: 2, Start: 3, End: end, LastEpoch: epoch,
+		Bytes: 4, OldestMillis: 5, NewestMillis: 6, OldestBytes: 7,
+	}}
+}
+
+func (r archiveRig) commit(entries ...ArchiveCommit) CommitArchives {
+	return CommitArchives{ArchivesOf(r.im).Claim().Generation, entries}
+}
+
+func TestCommitIsTheFence(t *testing.T) {
+	for name, meanwhile := range map[string]func(archiveRig, *ArchiveCommit){
+		"leader epoch has changed": func(r archiveRig, _ *ArchiveCommit) {
+			r.must(AlterPartitions{Broker: NoBroker, Changes: []PartitionChange{{
+				TopicID: uuid.UUID{1}, Leader: 1, NewEpoch: true, ISR: []Member{{Broker: 1}}, Replicas: []BrokerID{1},
+			}}})
+		},
+		"another pointer was committed": func(r archiveRig, e *ArchiveCommit) {
+			r.must(r.commit(r.upload(archived(0), 15)))
+			e.Pointer.Catalog.Stamp = StampOf(r.im)
+		},
+		"another pointer": func(r archiveRig, _ *ArchiveCommit) {
+			clearing := r.upload(archived(0), 0)
+			clearing.Pointer = Pointer{}
+			r.must(r.commit(clearing))
+		},
+		"does not hold the store": func(r archiveRig, _ *ArchiveCommit) { r.must(ReleaseClaim{}) },
+		"store in generation 1": func(r archiveRig, _ *ArchiveCommit) {
+			r.must(SetClaim{Claim{ClaimHeld, 1}, Claim{ClaimHeld, 2}})
+		},
+		"No topic has the id": func(r archiveRig, _ *ArchiveCommit) { r.must(DeleteTopic{uuid.UUID{1}}) },
+		"has no partition 3":  func(_ archiveRig, e *ArchiveCommit) { e.Partition = 3 },
+		"its offsets":         func(_ archiveRig, e *ArchiveCommit) { e.Pointer.End = 9 },
+		"its epoch":           func(_ archiveRig, e *ArchiveCommit) { e.Pointer.LastEpoch++ },
+		"is not named after":  func(_ archiveRig, e *ArchiveCommit) { e.Pointer.Catalog.Index-- },
+		"its catalog":         func(_ archiveRig, e *ArchiveCommit) { e.Pointer.Catalog.Generation++ },
+	} {
+		r := newArchiveRig(t)
+		r.must(r.commit(r.upload(archived(0), 10)))
+		c := r.commit(r.upload(archived(0), 20))
+		if _, _, err := r.im.Apply(99, c); err != nil {
+			t.Fatal(err)
+		}
+		meanwhile(r, &c.Entries[0])
+		before := r.im
+		if err := r.apply(c); err == nil || !strings.Contains(err.Error(), name) || !Diff(before, r.im).IsEmpty() {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestCommitChangesOnlyItsPointers(t *testing.T) {
+	r := newArchiveRig(t)
+	stale := r.upload(archived(1), 10)
+	stale.LeaderEpoch++
+	c := r.commit(r.upload(archived(2), 10), stale, r.upload(archived(2), 11))
+	im, d, err := r.im.Apply(50, c)
+	if diff := cmp.Diff(Delta{Archives: []PartitionID{archived(2)}}, d); diff != "" || err != nil {
+		t.Error(diff, err)
+	}
+	want := c.Entries[0].Pointer
+	want.Committed = Stamp{1, 50}
+	if diff := cmp.Diff(map[PartitionID]Pointer{archived(2): want}, maps.Collect(ArchivesOf(im).Pointers())); diff != "" {
+		t.Error(diff)
+	}
+	if im.topics != r.im.topics || r.pointer(archived(2)).Exists() {
+		t.Error("the topics were copied, or the older image has changed")
+	}
+	im, _, err = im.Apply(60, r.commit(ArchiveCommit{PartitionID: archived(2), Previous: Stamp{1, 50}}))
+	if got := ArchivesOf(im).Pointer(uuid.UUID{1}, 2); got != (Pointer{Committed: Stamp{1, 60}}) || err != nil {
+		t.Errorf("cleared: %+v, %v", got, err)
+	}
+}
+
+func TestReleasedClaimReturnsOnlyInANewGeneration(t *testing.T) {
+	r := newArchiveRig(t)
+	old := r.upload(archived(1), 10).Pointer
+	old.LastEpoch = 40
+	adoption := AdoptArchives{1, []ArchiveAdoption{{archived(1), old, 0}, {archived(2), old, 10_000}}}
+	r.must(ReleaseClaim{})
+	released := Claim{ClaimReleased, 1}
+	for _, c := range []Command{
+		adoption, SetClaim{released, Claim{ClaimHeld, 1}}, SetClaim{released, Claim{}},
+		SetClaim{Claim{ClaimHeld, 1}, Claim{ClaimHeld, 2}},
+	} {
+		if err := r.apply(c); err == nil {
+			t.Errorf("applied: %+v", c)
+		}
+	}
+	r.must(SetClaim{released, Claim{ClaimPending, 2}})
+	if err := r.apply(r.commit(r.upload(archived(0), 10))); err == nil {
+		t.Error("a pending claim takes commits")
+	}
+	adoption.Generation = 2
+	r.must(adoption)
+	topic, _ := r.im.Topic("t")
+	old.Committed = Stamp{2, r.im.Index()}
+	if p := topic.Partitions; p[0].LeaderEpoch != 0 || p[1].LeaderEpoch != 41 || p[2].LeaderEpoch != 10_000 ||
+		p[1].PartitionEpoch != 1 || r.pointer(archived(1)) != old {
+		t.Errorf("adopted %+v with %+v", r.pointer(archived(1)), p)
+	}
+}
+
+func TestRewindTakesArchivedRecordsAlong(t *testing.T) {
+	for _, c := range []struct {
+		tiered          string
+		to              int64
+		refused, exists bool
+	}{
+		{"false", 10, false, true}, {"false", 9, false, false},
+		{"true", 10, false, true}, {"true", 9, true, true}, {"true", 0, false, false},
+	} {
+		r, id := newArchiveRig(t), PartitionID{copyID, 0}
+		r.must(CreateTopic{
+			ID: copyID, Name: "c", Partitions: [][]BrokerID{{1}}, Copy: &running,
+			Configs: map[string]string{tieringSetting: c.tiered},
+		})
+		r.must(r.commit(r.upload(id, 10)))
+		im, d, err := r.im.Apply(50, AlterCopies{[]CopyChange{
+			{TopicID: copyID, Step: RewindCopy, LeaderEpoch: EpochLead, To: c.to},
+		}})
+		exists := ArchivesOf(im).Pointer(copyID, 0).Exists()
+		if (err != nil) != c.refused || exists != c.exists || exists != (len(d.Archives) == 0) {
+			t.Errorf("%+v: pointer exists: %v, %+v, %v", c, exists, d.Archives, err)
+		}
+	}
+}
+
+func TestArchivesNeedTheirLevel(t *testing.T) {
+	r := newLedgerRig(t)
+	r.must(SetLevel(2))
+	for _, c := range []Command{
+		SetClaim{}, ReleaseClaim{}, CommitArchives{}, AdoptArchives{},
+		CreateTopic{Configs: map[string]string{tieringSetting: " True"}},
+		SetConfigs{Resource: allBrokers, Set: map[string]string{backupSetting: "true"}},
+	} {
+		if err := r.im.CheckLevel(c, func() Support { return nil }); !errors.As(err, new(*LevelError)) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+	if err := r.im.CheckLevel(SetConfigs{Set: map[string]string{tieringSetting: "false"}}, nil); err != nil {
+		t.Error(err)
+	}
+	if got := newArchiveRig(t).im.FeaturesAbove(2); !slices.Equal(got, []string{"an object store"}) {
+		t.Errorf("features above level 2: %v", got)
+	}
+}
+
+// TestArchiveFormatStays holds the stored bytes and the checksum, which later releases must share.
+func TestArchiveFormatStays(t *testing.T) {
+	r := newArchiveRig(t)
+	commit := r.commit(r.upload(archived(0), 10), r.upload(archived(2), 11))
+	commands := []Command{
+		commit, ReleaseClaim{}, SetClaim{Claim{ClaimReleased, 1}, Claim{ClaimPending, 2}},
+		AdoptArchives{2, []ArchiveAdoption{{archived(1), commit.Entries[0].Pointer, 8}}},
+	}
+	got, err := Decode(Encode(commands))
+	if d := cmp.Diff(commands, got); d != "" || err != nil {
+		t.Fatal(d, err)
+	}
+	for _, c := range got {
+		r.must(c)
+	}
+	var snapshot bytes.Buffer
+	if err := r.im.WriteSnapshot(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	sums := fmt.Sprintf("%08x %08x %016x",
+		crc32.ChecksumIEEE(Encode(commands)), crc32.ChecksumIEEE(snapshot.Bytes()), r.im.Checksum())
+	if want := "ab648e68 6a028b01 1c11a01b5f4c10db"; sums != want {
+		t.Errorf("the entry, the snapshot and the image have the sums %s, and had %s", sums, want)
+	}
+}
+
+// TestAnyCommitsLeadToOneImage is TestAnyLogLeadsToOneImage for pointers.
+func TestAnyCommitsLeadToOneImage(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		r := archiveRig{&ledgerRig{t, Empty()}}
+		r.must(SetClaim{Claim: Claim{ClaimHeld, 1}})
+		from, merged := r.im, Merger{}
+		for i := range rapid.IntRange(1, 30).Draw(rt, "commands") {
+			var d Delta
+			r.im, d, _ = r.im.Apply(r.im.Index()+1, r.genCommand(rt, int64(10+i)))
+			if merged.Add(d); r.im.Checksum() != sumOfAll(r.im) {
+				rt.Fatal("the running sum is wrong")
+			}
+			if rapid.IntRange(0, 9).Draw(rt, "cut") == 0 {
+				from, merged = r.im, Merger{}
+			}
+		}
+		var b bytes.Buffer
+		err := r.im.WriteSnapshot(&b)
+		read, readErr := ReadSnapshot(&b)
+		if err := errors.Join(err, readErr); err != nil {
+			rt.Fatal(err)
+		}
+		if !maps.Equal(maps.Collect(read.archives.Pointers()), maps.Collect(r.im.archives.Pointers())) {
+			rt.Fatal("a snapshot has other pointers")
+		}
+		d, diff := merged.Take(), Diff(from, read)
+		for id, p := range read.archives.Pointers() {
+			changed := from.archives.Pointer(id.Topic, id.Partition) != p
+			if changed != slices.Contains(d.Archives, id) || changed != slices.Contains(diff.Archives, id) {
+				rt.Fatalf("%v changed: %v; the delta has %v, the difference %v", id, changed, d.Archives, diff.Archives)
+			}
+		}
+		if changed := from.archives.claim != read.archives.claim; changed != d.Claim || changed != diff.Claim {
+			rt.Fatal("the change of the claim is not reported")
+		}
+	})
+}
+
+func (r archiveRig) genCommand(t *rapid.T, end int64) Command {
+	n := rapid.ByteRange(1, 2).Draw(t, "topic")
+	id, claim := PartitionID{uuid.UUID{n}, rapid.Int32Range(0, 2).Draw(t, "partition")}, r.im.archives.claim
+	if _, ok := r.im.TopicByID(id.Topic); !ok {
+		return CreateTopic{ID: id.Topic, Name: fmt.Sprint("t", n), Partitions: [][]BrokerID{{1}, {1}, {1}}}
+	}
+	e := r.upload(id, end)
+	switch rapid.IntRange(0, 9).Draw(t, "kind") {
+	case 6:
+		e.Pointer = Pointer{}
+	case 7:
+		return AdoptArchives{claim.Generation, []ArchiveAdoption{{id, e.Pointer, 0}}}
+	case 8:
+		return SetClaim{claim, Claim{ClaimHeld, claim.Generation + 1}}
+	case 9:
+		return DeleteTopic{id.Topic}
+	}
+	return r.commit(e, r.upload(PartitionID{id.Topic, 1}, end))
+}
+
+func TestUnusedPointersCostNothing(t *testing.T) {
+	im := newLedgerRig(t).im
+	if n := testing.AllocsPerRun(10, func() { ArchivesOf(im).Pointer(uuid.UUID{1}, 0) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+// BenchmarkCommitArchives commits 1,000 of 40,000 pointers, each in another topic.
+func BenchmarkCommitArchives(b *testing.B) {
+	r := newArchiveRig(b)
+	uploads := func(partitions int32) CommitArchives {
+		c := r.commit()
+		for i := range 1000 * partitions {
+			c.Entries = append(c.Entries, r.upload(PartitionID{uuid.UUID{2, byte(i % 1000 >> 8), byte(i % 1000)}, i / 1000}, 10))
+		}
+		return c
+	}
+	for i := range 1000 {
+		replicas := slices.Repeat([][]BrokerID{{1}}, 40)
+		r.must(CreateTopic{ID: uuid.UUID{2, byte(i >> 8), byte(i)}, Name: fmt.Sprint("t", i), Partitions: replicas})
+	}
+	r.must(uploads(40))
+	c := uploads(1)
+	for b.Loop() {
+		if _, d, err := r.im.Apply(r.im.Index()+1, c); len(d.Archives) != 1000 {
+			b.Fatal(err)
+		}
+	}
+}
