@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -32,7 +33,8 @@ type SweepPlan struct {
 }
 
 // PlanSweep decides on all points of a store. im is the controller's image, which holds the claim
-// and is not older than the listing. The plan is refused if another cluster has been at work.
+// and is not older than the listing. The plan is refused if another cluster has been at work, or
+// the generation has no horizon; see NeedsInterim.
 func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPlan, error) {
 	points = slices.SortedFunc(slices.Values(points), ComparePoints)
 	if err := checkPoints(im, points); err != nil {
@@ -53,6 +55,9 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 		case h.Name.Compare(horizon.LastCommit) < 0: // of another controller, so its pointers may be older
 			plan.Roots = append(plan.Roots, h.Name)
 		}
+	}
+	if horizon.Name.Generation != metadata.StampOf(im).Generation { // nothing protects a point under way
+		return SweepPlan{}, errors.New("this generation has no point that can be its horizon")
 	}
 	return plan, nil
 }

@@ -1,0 +1,178 @@
+// Package points reads the backups in a store, verifies them, and reads and writes its owner. It
+// needs no cluster.
+package points
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// parallel is how many requests one operation has in flight.
+const parallel = 16
+
+// Listing is the points of a store.
+type Listing struct {
+	Heads      []archive.PointHead // oldest first
+	Unreadable []Unreadable
+}
+
+// Unreadable is a point that is damaged, or sealed with another key.
+type Unreadable struct {
+	Name metadata.ObjectName
+	Err  error
+}
+
+// Scan reads the head of every point. It also looks for those in known, which a stale listing may
+// lack.
+func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName) (Listing, error) {
+	names := slices.Clone(known)
+	if err := Walk(ctx, store, archive.PointsPrefix, func(k archive.Key, _ int64) error {
+		names = append(names, k.Name)
+		return nil
+	}); err != nil {
+		return Listing{}, err
+	}
+	slices.SortFunc(names, func(a, b metadata.ObjectName) int {
+		return archive.ComparePoints(archive.PointHead{Name: a}, archive.PointHead{Name: b})
+	})
+	names = slices.Compact(names)
+	heads, errs := make([]archive.PointHead, len(names)), make([]error, len(names))
+	if err := Each(len(names), func(i int) error {
+		heads[i], errs[i] = ReadHead(ctx, store, names[i])
+		return unlessLost(errs[i])
+	}); err != nil {
+		return Listing{}, err
+	}
+	var l Listing
+	for i, err := range errs {
+		if err == nil {
+			l.Heads = append(l.Heads, heads[i])
+		} else if !errors.Is(err, objects.ErrNotFound) {
+			l.Unreadable = append(l.Unreadable, Unreadable{names[i], err})
+		}
+	}
+	slices.SortFunc(l.Heads, archive.ComparePoints)
+	return l, nil
+}
+
+// Walk calls each for Karst's objects below dir, with their sizes, in any order.
+func Walk(ctx context.Context, store objects.Store, dir string, each func(archive.Key, int64) error) error {
+	return store.List(ctx, dir, func(o objects.Object) error {
+		if k, ok := archive.ParseKey(o.Name); ok {
+			return each(k, o.Size)
+		}
+		return nil
+	})
+}
+
+// ReadHead reads only the beginning of a point.
+func ReadHead(ctx context.Context, store objects.Store, name metadata.ObjectName) (archive.PointHead, error) {
+	head := make([]byte, archive.PointHeadBytes)
+	if err := store.GetRange(ctx, archive.PointKey(name), 0, head); err != nil {
+		return archive.PointHead{}, err
+	}
+	return archive.DecodePointHead(name, head)
+}
+
+// Read reads a whole point.
+func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*archive.Point, error) {
+	object, err := store.Get(ctx, archive.PointKey(name))
+	if err != nil {
+		return nil, err
+	}
+	return archive.DecodePoint(name, object)
+}
+
+// Lost reports whether an error is about the object itself, so that no retry helps.
+func Lost(err error) bool {
+	return errors.As(err, new(*archive.DamageError)) || errors.Is(err, objects.ErrNotFound) ||
+		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
+}
+
+func unlessLost(err error) error {
+	if Lost(err) {
+		return nil
+	}
+	return err
+}
+
+// Each calls do for 0 to n-1, several at a time. It stops at the first error.
+func Each(n int, do func(i int) error) error {
+	var (
+		mu     sync.Mutex
+		next   int
+		failed error
+		wg     sync.WaitGroup
+	)
+	take := func(err error) (int, bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		if failed == nil {
+			failed = err
+		}
+		next++
+		return next - 1, failed == nil && next <= n
+	}
+	for range min(n, parallel) {
+		wg.Go(func() {
+			for i, ok := take(nil); ok; {
+				i, ok = take(do(i))
+			}
+		})
+	}
+	wg.Wait()
+	return failed
+}
+
+// List returns the points of a store, oldest first, and then those that cannot be read.
+func List(ctx context.Context, store objects.Store) ([]private.Point, error) {
+	l, err := Scan(ctx, store)
+	list := make([]private.Point, 0, len(l.Heads))
+	for _, h := range l.Heads {
+		list = append(list, Describe(h))
+	}
+	for _, u := range l.Unreadable {
+		list = append(list, private.Point{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
+	}
+	return list, err
+}
+
+// Describe shows a point to people.
+func Describe(h archive.PointHead) private.Point {
+	p := private.Point{
+		Name: archive.FormatName(h.Name), TimeMs: h.TimeMillis, ExpiresMs: h.ExpiresMillis, ClusterID: h.Cluster.String(),
+		Generation: int64(h.Name.Generation), Topics: int(h.Topics), Partitions: int(h.Partitions), Bytes: h.Bytes,
+		Partial: h.Partial,
+	}
+	switch {
+	case h.Interim:
+		p.Lagging = []private.Note{{Text: "it is no backup: it only records what had been uploaded"}}
+	case h.Lagging > 0:
+		p.Lagging = []private.Note{{Text: fmt.Sprintf("partitions that lack their newest records: %d", h.Lagging)}}
+	case h.Partial:
+		p.Lagging = []private.Note{{Text: "transactions ended while it was cut"}}
+	}
+	return p
+}
+
+// ParseName reads the name of a point that somebody has typed. Its error is an *archive.UnknownError.
+func ParseName(text string) (metadata.ObjectName, error) {
+	name, ok := archive.ParseName(text)
+	if !ok {
+		return name, NoSuch(text)
+	}
+	return name, nil
+}
+
+// NoSuch is the *archive.UnknownError for a point.
+func NoSuch(name string) error {
+	return archive.Unknownf("the store has no backup %q; kctl backup list shows the names", name)
+}

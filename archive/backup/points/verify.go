@@ -1,0 +1,246 @@
+package points
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	// stepTime is how long Verify begins new work.
+	stepTime = 2 * time.Second
+	// spanBytes is how much of a piece one request reads. With parallel it bounds the memory.
+	spanBytes = 1 << 20
+	// maxProblems ends a step early, which bounds the answer.
+	maxProblems = 100
+)
+
+// Verify checks a point for a few seconds: that each catalog is whole and agrees with its pointer,
+// and that each piece has its size. With Deep it also reads every batch. Call it again with the
+// answer's point and Next, until that is empty. What is missing or damaged is in Problems; an error
+// means that the check could not be made.
+func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (private.Verified, error) {
+	point, err := find(ctx, store, q.Point)
+	if err != nil {
+		return private.Verified{}, err
+	}
+	var parts []*part
+	for id, pointer := range point.Pointers() {
+		t, _ := point.Image.TopicByID(id.Topic)
+		parts = append(parts, &part{Partition: stored.Partition{Store: store, ID: id}, topic: t.Name, pointer: pointer})
+	}
+	v := verifier{store: store, deep: q.Deep, parts: parts}
+	if q.Next != "" {
+		if _, err := fmt.Sscanf(q.Next, "%d/%d", &v.part, &v.span); err != nil || v.part < 0 || v.span < 0 {
+			return private.Verified{}, archive.Refusedf("%q is no position in a backup", q.Next)
+		}
+	}
+	v.answer.Point = describeWhole(point)
+	for until := time.Now().Add(stepTime); v.part < len(parts); {
+		if err := v.wave(ctx); err != nil {
+			return private.Verified{}, err
+		}
+		if v.part < len(parts) && (time.Now().After(until) || len(v.answer.Problems) >= maxProblems) {
+			v.answer.Next = fmt.Sprintf("%d/%d", v.part, v.span)
+			break
+		}
+	}
+	return v.answer, nil
+}
+
+// find reads the point of that name, or the newest complete one.
+func find(ctx context.Context, store objects.Store, text string) (*archive.Point, error) {
+	if text == "" {
+		l, err := Scan(ctx, store)
+		if err != nil {
+			return nil, err
+		}
+		h, ok := archive.ChoosePoint(l.Heads, 0, false)
+		if n := len(l.Unreadable) - 1; n >= 0 && l.Unreadable[n].Name.Compare(h.Name.Stamp) >= 0 {
+			return nil, l.Unreadable[n].Err // it may be the newest complete one
+		} else if !ok {
+			return nil, archive.Unknownf("the store has no complete backup")
+		}
+		text = archive.FormatName(h.Name)
+	}
+	name, err := ParseName(text)
+	if err != nil {
+		return nil, err
+	}
+	point, err := Read(ctx, store, name)
+	if errors.Is(err, objects.ErrNotFound) {
+		return nil, NoSuch(text)
+	}
+	return point, err
+}
+
+// describeWhole is Describe with the names of the first partitions that lag.
+func describeWhole(p *archive.Point) private.Point {
+	d := Describe(p.PointHead)
+	for _, c := range p.Cuts {
+		if t, ok := p.Image.TopicByID(c.Topic); ok && c.Lagging && len(d.Lagging) <= maxProblems {
+			d.Lagging = append(d.Lagging, private.Note{
+				Topic: t.Name, Text: fmt.Sprintf("%s-%d ends at offset %d", t.Name, c.Partition, c.End),
+			})
+		}
+	}
+	return d
+}
+
+// verifier is one step of Verify. Its position is a partition, and a span in it.
+type verifier struct {
+	store      objects.Store
+	deep       bool
+	parts      []*part
+	part, span int
+	answer     private.Verified
+}
+
+// part is a partition of the point.
+type part struct {
+	stored.Partition
+	topic   string
+	pointer metadata.Pointer
+	spans   []span // nil until its catalog is read; then at least one
+}
+
+// span is a unit of work: the blocks of a piece that begin in [from, from+spanBytes). The first span
+// of a partition stands for its catalog, and has what the comparison with the listing found.
+type span struct {
+	part           *part
+	piece          archive.Piece
+	from           int64
+	objects, bytes int64
+	problems       []error
+}
+
+// wave checks the next spans in parallel.
+func (v *verifier) wave(ctx context.Context) error {
+	if ahead := v.parts[v.part:min(v.part+parallel, len(v.parts))]; ahead[0].spans == nil {
+		if err := Each(len(ahead), func(i int) error { return v.load(ctx, ahead[i]) }); err != nil {
+			return err
+		}
+	}
+	var spans []span
+	for v.part < len(v.parts) && v.parts[v.part].spans != nil && len(spans) < parallel {
+		all := v.parts[v.part].spans
+		if v.span < len(all) {
+			spans = append(spans, all[v.span])
+		}
+		if v.span++; v.span >= len(all) {
+			v.parts[v.part], v.part, v.span = nil, v.part+1, 0
+		}
+	}
+	if err := Each(len(spans), func(i int) error { return spans[i].check(ctx) }); err != nil {
+		return err
+	}
+	for _, s := range spans {
+		v.answer.Objects, v.answer.Bytes = v.answer.Objects+s.objects, v.answer.Bytes+s.bytes
+		for _, err := range s.problems[:min(len(s.problems), maxProblems)] {
+			n := private.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, err)}
+			if !slices.Contains(v.answer.Problems, n) { // the spans of a piece share its index
+				v.answer.Problems = append(v.answer.Problems, n)
+			}
+		}
+	}
+	return nil
+}
+
+// load reads a partition's catalog, and compares it with the pointer and with the listing.
+func (v *verifier) load(ctx context.Context, p *part) error {
+	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
+	c, err := p.Catalog(ctx, p.pointer.Catalog)
+	if err == nil {
+		err = agrees(c, p)
+	}
+	if err != nil {
+		first.problems = []error{err}
+		p.spans = []span{first}
+		return unlessLost(err)
+	}
+	sizes := map[archive.Key]int64{}
+	if err := Walk(ctx, v.store, archive.PartitionPrefix(p.ID), func(k archive.Key, size int64) error {
+		sizes[k] = size
+		return nil
+	}); err != nil {
+		return err
+	}
+	var rest []span
+	for _, piece := range c.Pieces {
+		first.objects++
+		key := archive.Key{Kind: archive.KindPiece, Partition: p.ID, Name: piece.Name}
+		switch size, listed := sizes[key]; {
+		case !listed:
+			first.problems = append(first.problems,
+				fmt.Errorf("%s with offsets %d to %d is missing", key, piece.Start, piece.End-1))
+		case size != piece.ObjectBytes():
+			first.problems = append(first.problems,
+				fmt.Errorf("%s has %d bytes, expected %d", key, size, piece.ObjectBytes()))
+		case v.deep:
+			first.bytes -= piece.Bytes
+			for from := int64(0); from < piece.Bytes; from += spanBytes {
+				rest = append(rest, span{part: p, piece: piece, from: from, bytes: min(spanBytes, piece.Bytes-from)})
+			}
+		}
+	}
+	p.spans = append([]span{first}, rest...)
+	return nil
+}
+
+func agrees(c *archive.Catalog, p *part) error {
+	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
+	if have.End == want.End && have.Bytes == want.Bytes && have.LastEpoch == want.LastEpoch {
+		return nil
+	}
+	return &archive.DamageError{Key: archive.CatalogKey(p.ID, want.Catalog), Reason: "it is not what the backup names"}
+}
+
+// check reads a span's batches.
+func (s *span) check(ctx context.Context) error {
+	if s.piece.Bytes == 0 {
+		return nil
+	}
+	err := s.read(ctx)
+	if Lost(err) {
+		s.problems = []error{err}
+	}
+	return unlessLost(err)
+}
+
+func (s *span) read(ctx context.Context) error {
+	index, err := s.part.Index(ctx, s.piece)
+	if err != nil {
+		return err
+	}
+	blocks := slices.DeleteFunc(index.Blocks, func(b archive.Block) bool {
+		return b.Position < s.from || b.Position >= s.from+spanBytes
+	})
+	if len(blocks) == 0 {
+		return nil
+	}
+	batches, err := s.part.Blocks(ctx, s.piece, blocks, nil)
+	if err != nil {
+		return err
+	}
+	// The builder checks each batch's checksum, and that the offsets rise.
+	var builder archive.PieceBuilder
+	for len(batches) > 0 && err == nil {
+		var b batch.Batch
+		if b, batches, err = batch.Next(batches); err == nil {
+			err = builder.Add(b)
+		}
+	}
+	if err != nil {
+		return &archive.DamageError{Key: archive.PieceKey(s.part.ID, s.piece.Name), Reason: err.Error()}
+	}
+	return nil
+}

@@ -1,0 +1,293 @@
+// Package sweep deletes expired points, and the pieces and catalogs that nothing needs. No other
+// code deletes them. archive.PlanSweep and archive.Needed have the rule; whatever a sweep cannot
+// read or confirm, it keeps.
+package sweep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrRestoring ends a sweep, because a restore may read any point.
+var ErrRestoring error = &archive.RefusedError{Reason: "nothing in the store is deleted while a restore is under way"}
+
+// Options configures a Sweeper.
+type Options struct {
+	Store objects.Store
+	// Image returns an image that is not older than the call, if this broker is still the controller.
+	Image func(context.Context) (*metadata.Image, error)
+	// WriteInterim writes an interim point, after any point that is being written.
+	WriteInterim func(context.Context) error
+	Now          func() time.Time // a clock that ignores jumps
+	Interval     time.Duration    // between two sweeps
+	Deleted      func(objects int)
+}
+
+// Sweeper deletes for one controller in one term. Sweep must not run twice at a time.
+type Sweeper struct {
+	o Options
+	// removing is held from the listing of points to the deletion of some. Otherwise a sweep and an
+	// operator could each delete one of the last two complete ones.
+	removing chan struct{}
+	// clean has a digest of each partition's old objects and needed catalogs, if there was no garbage
+	// among them. The next sweep then reads nothing of an idle partition.
+	clean map[metadata.PartitionID]uint64
+	mu    struct {
+		sync.Mutex
+		known map[metadata.ObjectName]bool // points that were written or seen, and not deleted
+	}
+}
+
+// New makes a Sweeper.
+func New(o Options) *Sweeper {
+	s := &Sweeper{o: o, removing: make(chan struct{}, 1)}
+	s.mu.known = map[metadata.ObjectName]bool{}
+	return s
+}
+
+// Know names a point that is in the store. A sweep looks for it even if the listing lacks it.
+func (s *Sweeper) Know(name metadata.ObjectName) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.known[name] = true
+}
+
+// Scan lists the points.
+func (s *Sweeper) Scan(ctx context.Context) (points.Listing, error) {
+	s.mu.Lock()
+	known := slices.Collect(maps.Keys(s.mu.known))
+	s.mu.Unlock()
+	l, err := points.Scan(ctx, s.o.Store, known...)
+	if err != nil {
+		return l, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range known {
+		delete(s.mu.known, name)
+	}
+	for _, h := range l.Heads {
+		s.mu.known[h.Name] = true
+	}
+	for _, u := range l.Unreadable {
+		s.mu.known[u.Name] = true
+	}
+	return l, nil
+}
+
+// Sweep runs once.
+func (s *Sweeper) Sweep(ctx context.Context) error {
+	im, err := s.permit(ctx, 0)
+	if err != nil {
+		return err
+	}
+	generation := metadata.StampOf(im).Generation
+	if used, err := s.renewInterim(ctx, generation); err != nil || !used {
+		return err
+	}
+	needed := archive.NeededBy(im)
+	if err := s.expire(ctx, generation, needed); err != nil {
+		return err
+	}
+	old := map[metadata.PartitionID][]archive.Key{}
+	if err := points.Walk(ctx, s.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
+		if !needed.Recent(k) {
+			old[k.Partition] = append(old[k.Partition], k)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	garbage, unread := s.garbage(ctx, needed, old)
+	if err := s.remove(ctx, generation, garbage); err != nil {
+		return err
+	}
+	return unread
+}
+
+// permit returns the current image if objects may be deleted now. generation is 0, or the one in
+// which that was decided.
+func (s *Sweeper) permit(ctx context.Context, generation uint32) (*metadata.Image, error) {
+	im, err := s.o.Image(ctx)
+	if err != nil {
+		return nil, err
+	}
+	switch claim := metadata.ArchivesOf(im).Claim(); {
+	case metadata.RestoreOf(im).UnderWay():
+		return nil, ErrRestoring
+	case claim.State != metadata.ClaimHeld || generation != 0 && claim.Generation != generation:
+		return nil, archive.Refusedf("the cluster does not hold the store; kctl store claim says why")
+	}
+	return im, points.CheckOwner(ctx, s.o.Store, archive.OwnerOf(im))
+}
+
+// renewInterim writes an interim point if one is due. A store that was never used gets none.
+func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
+	l, err := s.Scan(ctx)
+	if err != nil {
+		return false, err
+	}
+	if len(l.Heads)+len(l.Unreadable) == 0 {
+		if used, err := points.Occupied(ctx, s.o.Store, archive.TopicsPrefix); !used {
+			return false, err
+		}
+	}
+	if archive.NeedsInterim(generation, l.Heads, s.o.Now().UnixMilli(), s.o.Interval.Milliseconds()) {
+		err = s.o.WriteInterim(ctx)
+	}
+	return true, err
+}
+
+// expire adds what the points need, and deletes those that have expired.
+func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive.Needed) error {
+	unlock, err := s.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	l, err := s.Scan(ctx)
+	if err != nil {
+		return err
+	} else if len(l.Unreadable) > 0 {
+		return unreadable(l.Unreadable[0].Name, l.Unreadable[0].Err)
+	}
+	im, err := s.permit(ctx, generation)
+	if err != nil {
+		return err
+	}
+	plan, err := archive.PlanSweep(im, l.Heads, s.o.Now().UnixMilli())
+	if err != nil {
+		return fmt.Errorf("nothing is deleted: %w", err)
+	}
+	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
+		switch p, err := points.Read(ctx, s.o.Store, name); {
+		case err != nil:
+			return unreadable(name, err)
+		case i < len(plan.Horizons):
+			needed.AddHorizon(p)
+		default:
+			needed.AddRoot(p)
+		}
+	}
+	var keys []string
+	for _, name := range plan.Expired {
+		keys = append(keys, archive.PointKey(name))
+	}
+	return s.remove(ctx, generation, keys)
+}
+
+func unreadable(name metadata.ObjectName, err error) error {
+	return fmt.Errorf("nothing is deleted until backup %s can be read, or is deleted: %w", archive.FormatName(name), err)
+}
+
+func (s *Sweeper) lock(ctx context.Context) (unlock func(), err error) {
+	select {
+	case s.removing <- struct{}{}:
+		return func() { <-s.removing }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// garbage returns the keys of those old objects that no needed catalog lists. The error is about
+// the partitions that it had to leave alone.
+func (s *Sweeper) garbage(
+	ctx context.Context, needed *archive.Needed, old map[metadata.PartitionID][]archive.Key,
+) (keys []string, err error) {
+	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)
+	found, errs, digests := make([][]archive.Key, len(ids)), make([]error, len(ids)), make([]uint64, len(ids))
+	if err := points.Each(len(ids), func(i int) error {
+		p := stored.Partition{Store: s.o.Store, ID: ids[i]}
+		if digests[i] = digest(needed.Catalogs(p.ID), old[p.ID]); digests[i] == s.clean[p.ID] {
+			return nil
+		}
+		found[i], errs[i] = needed.Garbage(p.ID, old[p.ID], func(name metadata.ObjectName) (*archive.Catalog, error) {
+			return p.Catalog(ctx, name)
+		})
+		if points.Lost(errs[i]) {
+			return nil
+		}
+		return errs[i]
+	}); err != nil {
+		return nil, err
+	}
+	s.clean = map[metadata.PartitionID]uint64{}
+	for i, id := range ids {
+		if errs[i] != nil && err == nil {
+			err = fmt.Errorf("nothing is deleted in %s: %w", archive.PartitionPrefix(id), errs[i])
+		}
+		if errs[i] == nil && len(found[i]) == 0 {
+			s.clean[id] = digests[i]
+		}
+		for _, k := range found[i] {
+			keys = append(keys, k.String())
+		}
+	}
+	return keys, err
+}
+
+// digest does not depend on the order. A collision only keeps garbage.
+func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
+	sum := uint64(1)
+	for _, name := range catalogs {
+		sum += 3 * name.Random
+	}
+	for _, k := range old {
+		sum += k.Name.Random + 1
+	}
+	return sum
+}
+
+// remove deletes objects, and asks before each batch whether it still may.
+func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) error {
+	for batch := range slices.Chunk(keys, objects.DeleteBatch) {
+		if _, err := s.permit(ctx, generation); err != nil {
+			return err
+		}
+		if err := s.o.Store.Delete(ctx, batch...); err != nil {
+			return err
+		}
+		s.o.Deleted(len(batch))
+	}
+	return nil
+}
+
+// Delete removes one point, also one that cannot be read. The next sweep removes what only it needed.
+func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
+	name, err := points.ParseName(q.Point)
+	if err != nil {
+		return private.Point{}, err
+	}
+	unlock, err := s.lock(ctx)
+	if err != nil {
+		return private.Point{}, err
+	}
+	defer unlock()
+	h, err := points.ReadHead(ctx, s.o.Store, name)
+	p := points.Describe(h)
+	switch {
+	case errors.Is(err, objects.ErrNotFound):
+		return private.Point{}, points.NoSuch(q.Point)
+	case points.Lost(err):
+		p = private.Point{Name: q.Point, Error: err.Error()}
+	case err != nil:
+		return private.Point{}, err
+	}
+	if q.DryRun {
+		_, err := s.permit(ctx, 0)
+		return p, err
+	}
+	return p, s.remove(ctx, 0, []string{archive.PointKey(name)})
+}
