@@ -44,6 +44,13 @@ func New(b Backend, o Options) *Client {
 	}}
 }
 
+// Close ends the connections that wait for another request.
+func (c *Client) Close() {
+	if b, ok := c.backend.(interface{ CloseIdleConnections() }); ok {
+		b.CloseIdleConnections()
+	}
+}
+
 // Put implements Store.
 func (c *Client) Put(ctx context.Context, name string, body Body) error {
 	return c.do(ctx, Put, name, func(a *attempt) error {

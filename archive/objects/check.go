@@ -1,0 +1,76 @@
+package objects
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// CheckDir holds the objects of checks. Nothing else reads them.
+const CheckDir = "checks/"
+
+// Step is the outcome of one kind of request in a check.
+type Step struct {
+	Op      Op
+	Took    time.Duration
+	Err     error
+	Skipped bool // it needs a step that failed
+}
+
+// stepTimeout lets all steps of a check end within one request of kctl.
+const stepTimeout = 4 * time.Second
+
+// Check tries each kind of request once, and waits behind no other request. It writes and deletes
+// one object with the given name, so a store that denies deletions collects no more than that.
+func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
+	o := c.o
+	o.Attempts, o.Timeout = 1, min(o.Timeout, stepTimeout)
+	s, name, content := New(c.backend, o), CheckDir+name+".check", []byte(rand.Text())
+	reachable := true
+	run := func(op Op, possible bool, request func() error) bool {
+		step, began := Step{Op: op, Skipped: !possible || !reachable}, time.Now()
+		if !step.Skipped {
+			step.Err, step.Took = request(), time.Since(began)
+			reachable = step.Err == nil || errors.Is(step.Err, ErrDenied) || errors.Is(step.Err, errWrongAnswer)
+		}
+		steps = append(steps, step)
+		return !step.Skipped && step.Err == nil
+	}
+	written := run(Put, true, func() error { return s.Put(ctx, name, Bytes(content)) })
+	run(Get, written, func() error {
+		part := make([]byte, len(content)-2)
+		err := s.GetRange(ctx, name, 1, part)
+		return expect(err, bytes.Equal(part, content[1:len(content)-1]), "a range has other bytes than were written")
+	})
+	isListed := func() (listed bool, err error) {
+		err = s.List(ctx, CheckDir, func(o Object) error {
+			listed = listed || o == Object{Name: name, Size: int64(len(content))}
+			return nil
+		})
+		return listed, err
+	}
+	listed := run(List, true, func() error {
+		listed, err := isListed()
+		return expect(err, listed || !written, "the listing lacks an object that was just written")
+	})
+	run(Delete, true, func() error {
+		if err := s.Delete(ctx, name); err != nil || !listed {
+			return err
+		}
+		listed, err := isListed()
+		return expect(err, !listed, "a deleted object is still listed")
+	})
+	return steps
+}
+
+var errWrongAnswer = errors.New("wrong answer")
+
+func expect(err error, ok bool, otherwise string) error {
+	if err != nil || ok {
+		return err
+	}
+	return fmt.Errorf("%w: %s", errWrongAnswer, otherwise)
+}

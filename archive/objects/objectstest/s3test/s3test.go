@@ -1,0 +1,145 @@
+// Package s3test runs an S3 server in the test's process, on loopback, with the faults of objectstest.
+// It checks no signature.
+package s3test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/objects/open"
+	"github.com/karstlog/karst/config"
+)
+
+// The store on the server.
+const (
+	Bucket = "acme"
+	URL    = "s3://" + Bucket + "/karst"
+)
+
+// ErrThrottled is a Fault.Err that the server answers with 503 SlowDown. It answers objects.ErrDenied
+// with 403, and any other error with 500.
+var ErrThrottled = errors.New("slow down")
+
+// Server has one bucket. A rule sees names without the prefix of URL, and none for a Delete.
+type Server struct {
+	*objectstest.Faults
+	Endpoint string
+	t        testing.TB
+	s3       http.Handler
+}
+
+// Start runs a server until the test ends.
+func Start(t testing.TB) *Server {
+	t.Helper()
+	backend := s3mem.New()
+	if err := backend.CreateBucket(Bucket); err != nil {
+		t.Fatal(err)
+	}
+	s := &Server{Faults: &objectstest.Faults{}, t: t, s3: gofakes3.New(backend).Server()}
+	s.Endpoint = listen(t, s)
+	return s
+}
+
+func listen(t testing.TB, h http.Handler) string {
+	server := httptest.NewServer(h)
+	t.Cleanup(func() {
+		_ = server.Config.Close() // ends the requests that hang
+		server.Close()
+	})
+	return server.URL
+}
+
+// Settings returns the options of a broker that uses this store.
+func (s *Server) Settings() map[string]string { return settings(s.Endpoint) }
+
+func settings(endpoint string) map[string]string {
+	return map[string]string{
+		"karst.store": URL, "karst.store.endpoint": endpoint, "karst.store.region": "us-east-1",
+		"karst.store.access.key": "karsttest", "karst.store.secret.key": "karsttestsecret",
+	}
+}
+
+// Store returns a client for the test itself: its requests meet no fault and are not counted. more
+// replaces settings, such as karst.store.key.
+func (s *Server) Store(more map[string]string) objects.Store {
+	s.t.Helper()
+	all := settings(listen(s.t, s.s3))
+	maps.Copy(all, more)
+	return Open(s.t, all)
+}
+
+// Open returns a client of the store that the settings name.
+func Open(t testing.TB, settings map[string]string) *objects.Client {
+	t.Helper()
+	c, err := config.StoreOf(settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	store, err := open.Store(c, objects.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(store.Close)
+	return store
+}
+
+// ServeHTTP passes a request to the bucket, as the rule says.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		panic(http.ErrAbortHandler)
+	}
+	request, answer := r.Clone(r.Context()), httptest.NewRecorder()
+	request.Body = io.NopCloser(bytes.NewReader(body))
+	err = s.Do(r.Context(), describe(r), func() int64 {
+		if s.s3.ServeHTTP(answer, request); answer.Code >= http.StatusMultipleChoices {
+			return 0
+		}
+		return int64(len(body) + answer.Body.Len())
+	})
+	switch {
+	case err == nil:
+		maps.Copy(w.Header(), answer.Header())
+		w.WriteHeader(answer.Code)
+		_, _ = w.Write(answer.Body.Bytes())
+	case errors.Is(err, objectstest.ErrLost) || r.Context().Err() != nil:
+		panic(http.ErrAbortHandler)
+	case errors.Is(err, objects.ErrDenied):
+		refuse(w, http.StatusForbidden, "AccessDenied")
+	case errors.Is(err, ErrThrottled):
+		refuse(w, http.StatusServiceUnavailable, "SlowDown")
+	default:
+		refuse(w, http.StatusInternalServerError, "InternalError")
+	}
+}
+
+func describe(r *http.Request) objectstest.Request {
+	name := strings.TrimPrefix(r.URL.Path, strings.TrimPrefix(URL, "s3:/")+"/")
+	switch {
+	case r.Method == http.MethodPut:
+		return objectstest.Request{Op: objects.Put, Name: name}
+	case r.Method != http.MethodGet:
+		return objectstest.Request{Op: objects.Delete}
+	case r.URL.Query().Has("list-type"):
+		_, dir, _ := strings.Cut(r.URL.Query().Get("prefix"), "/")
+		return objectstest.Request{Op: objects.List, Name: dir}
+	}
+	return objectstest.Request{Op: objects.Get, Name: name}
+}
+
+func refuse(w http.ResponseWriter, status int, code string) {
+	w.WriteHeader(status)
+	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>a fault of the test</Message></Error>", code)
+}

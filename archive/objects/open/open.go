@@ -1,0 +1,82 @@
+// Package open makes the client of a store from its settings.
+package open
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"strings"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/s3"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// Store reads the files that the settings name, and makes no request. It fills in o.Keys and
+// o.Timeout. Close the client when it is no longer needed.
+func Store(c config.Store, o objects.Options) (*objects.Client, error) {
+	at, err := config.ParseLocation(c.URL)
+	if err != nil {
+		return nil, err
+	}
+	if o.Keys, err = readKeys(c.Key); err != nil {
+		return nil, fmt.Errorf("karst.store.key: %w; make a key with: openssl rand -base64 32", err)
+	}
+	o.Timeout = c.Timeout
+	if at.Bucket == "" {
+		return objects.New(objects.NewDir(at.Path), o), nil
+	}
+	var ca []byte
+	if c.CA != "" {
+		if ca, err = readText(c.CA); err != nil {
+			return nil, fmt.Errorf("karst.store.ca: %w", err)
+		}
+	}
+	bucket, err := s3.New(s3.Options{Store: c, Location: at, CA: ca})
+	if err != nil {
+		return nil, err
+	}
+	return objects.New(bucket, o), nil
+}
+
+// From opens another store for reading. settings are options such as karst.store.endpoint; those
+// that are not about a store are ignored.
+func From(url string, settings map[string]string) (*objects.Client, error) {
+	all := map[string]string{}
+	maps.Copy(all, settings)
+	all["karst.store"] = url
+	c, err := config.StoreOf(all)
+	if err != nil {
+		return nil, err
+	}
+	return Store(c, objects.Options{ReadOnly: true})
+}
+
+// readKeys takes the keys themselves or the path of their file. No error repeats the value.
+func readKeys(value string) (objects.Keys, error) {
+	if value == "" {
+		return nil, nil
+	}
+	keys, err := objects.ParseKeys(strings.TrimPrefix(value, "\ufeff"))
+	if err == nil || strings.ContainsAny(value, "\n,") {
+		return keys, err
+	}
+	text, readErr := readText(value)
+	if failure, ok := errors.AsType[*fs.PathError](readErr); ok {
+		return nil, fmt.Errorf("it is neither 32 bytes in base64 or hex, nor a file that can be read (%w)", failure.Err)
+	} else if readErr != nil {
+		return nil, readErr
+	}
+	return objects.ParseKeys(string(text))
+}
+
+func readText(file string) ([]byte, error) {
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	return textfile.Decode(b)
+}

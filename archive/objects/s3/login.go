@@ -1,0 +1,92 @@
+package s3
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/config"
+)
+
+// login finds credentials: in the settings, the variables and the shared file, and with
+// karst.store.credentials=role at a service. Unlike minio-go's chain, it says why it found none, and
+// never goes on anonymously.
+type login struct {
+	store     config.Store
+	region    string
+	transport func() http.RoundTripper
+	found     credentials.Provider
+}
+
+func newLogin(s config.Store, region string, transport func() http.RoundTripper) *login {
+	return &login{store: s, region: region, transport: transport}
+}
+
+// roleTimeout bounds a request for credentials, which outlives the request that has caused it.
+const roleTimeout = 5 * time.Second
+
+func (l *login) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
+
+func (l *login) Retrieve() (credentials.Value, error) { return l.RetrieveWithCredContext(nil) }
+
+func (l *login) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+	l.found = nil
+	cc := &credentials.CredContext{Client: &http.Client{Transport: l, Timeout: roleTimeout}}
+	for _, p := range []credentials.Provider{
+		&credentials.Static{Value: credentials.Value{
+			AccessKeyID: l.store.AccessKey, SecretAccessKey: l.store.SecretKey, SignerType: credentials.SignatureV4,
+		}},
+		&credentials.EnvAWS{},
+		&credentials.FileAWSCredentials{},
+	} {
+		v, err := p.RetrieveWithCredContext(cc)
+		if err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "" {
+			l.found = p
+			return v, nil
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !l.store.Role {
+			// The parser's message may quote a line with a secret.
+			return v, noCredentials("the shared AWS file cannot be read, or has no keys for the profile")
+		}
+	}
+	return l.assumeRole(cc)
+}
+
+func (l *login) assumeRole(cc *credentials.CredContext) (credentials.Value, error) {
+	ofInstance := os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" &&
+		os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == ""
+	switch {
+	case !l.store.Role:
+		return credentials.Value{}, noCredentials("there are none in the settings, AWS_* variables or the shared AWS file")
+	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"): // minio-go ignores it
+		return credentials.Value{}, fmt.Errorf("%w: no credentials: there is no web identity or container role, "+
+			"and AWS_EC2_METADATA_DISABLED forbids asking for the instance's", objects.ErrRefused)
+	}
+	role := &credentials.IAM{Region: l.region}
+	v, err := role.RetrieveWithCredContext(cc)
+	if err != nil {
+		return v, fmt.Errorf("get the credentials of the role: %s", err) // not wrapped: it is no error of the store
+	}
+	l.found = role
+	return v, nil
+}
+
+func noCredentials(reason string) error {
+	return fmt.Errorf("%w: no credentials: %s; set karst.store.access.key and karst.store.secret.key, "+
+		"or karst.store.credentials=role", objects.ErrRefused, reason)
+}
+
+// RoundTrip lets only role ask a service. A profile in the shared file can name one too.
+func (l *login) RoundTrip(r *http.Request) (*http.Response, error) {
+	if !l.store.Role {
+		return nil, errors.New("karst.store.credentials is static")
+	}
+	return l.transport().RoundTrip(r)
+}

@@ -1,0 +1,264 @@
+// Package s3 is the objects.Backend of an S3-compatible bucket, over minio-go.
+//
+// It uses the four requests that every such server has: PUT with Content-MD5 and an unsigned payload,
+// GET with a range, ListObjectsV2 and DeleteObjects. It needs no conditional or multipart upload.
+package s3
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/config"
+)
+
+// Options configures a Bucket. What Store leaves open comes from the AWS_* variables.
+type Options struct {
+	Store     config.Store
+	Location  config.Location
+	CA        []byte            // PEM; further authorities beside those of the system
+	Transport http.RoundTripper // nil: the network
+}
+
+// Bucket is a prefix in a bucket.
+type Bucket struct {
+	name, prefix string // prefix is empty or ends in a slash
+	endpoint     *url.URL
+	region       string
+	sse          encrypt.ServerSide
+	credentials  *credentials.Credentials
+	transport    func() http.RoundTripper // made at the first use
+	network      *http.Transport          // nil with Options.Transport
+}
+
+// New makes no request.
+func New(o Options) (*Bucket, error) {
+	endpoint := cmp.Or(o.Store.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"),
+		"https://s3.amazonaws.com")
+	u, err := url.Parse(endpoint)
+	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" || strings.Trim(u.Path, "/") != "" {
+		return nil, errors.New("AWS_ENDPOINT_URL must be https://HOST[:PORT] or http://HOST[:PORT]")
+	}
+	b := &Bucket{name: o.Location.Bucket, prefix: strings.TrimPrefix(o.Location.Path+"/", "/"), endpoint: u}
+	b.region = cmp.Or(o.Store.Region, s3utils.GetRegionFromURL(*u), os.Getenv("AWS_REGION"),
+		os.Getenv("AWS_DEFAULT_REGION"), "us-east-1")
+	if key, kms := strings.CutPrefix(o.Store.SSE, "aws:kms"); kms {
+		b.sse, _ = encrypt.NewSSEKMS(strings.TrimPrefix(key, ":"), nil) // fails only with a context
+	} else if o.Store.SSE != "" {
+		b.sse = encrypt.NewSSE()
+	}
+	if o.CA != nil && !x509.NewCertPool().AppendCertsFromPEM(o.CA) {
+		return nil, errors.New("karst.store.ca: the file holds no PEM certificate")
+	}
+	b.transport = func() http.RoundTripper { return o.Transport }
+	if o.Transport == nil {
+		b.connect(o.CA)
+	}
+	b.credentials = credentials.New(newLogin(o.Store, b.region, b.transport))
+	return b, nil
+}
+
+// connect prepares the transport. The system's authorities are slow to load, so that waits.
+func (b *Bucket) connect(ca []byte) {
+	b.network = &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: 10 * time.Second,
+		MaxIdleConnsPerHost: 64,
+		IdleConnTimeout:     15 * time.Second, // S3 closes after about 20 s
+		DisableCompression:  true,
+		WriteBufferSize:     64 << 10,
+	}
+	b.transport = sync.OnceValue(func() http.RoundTripper {
+		if ca != nil {
+			roots, _ := x509.SystemCertPool() // without one, ca stands alone
+			roots = cmp.Or(roots, x509.NewCertPool())
+			roots.AppendCertsFromPEM(ca)
+			b.network.TLSClientConfig.RootCAs = roots
+		}
+		return b.network
+	})
+}
+
+// CloseIdleConnections ends the goroutines of the connections that are not in use.
+func (b *Bucket) CloseIdleConnections() {
+	if b.network != nil {
+		b.network.CloseIdleConnections()
+	}
+}
+
+// core returns a client for one request. It is a small struct over the shared transport and
+// credentials, and the only way to give a page of a listing a context.
+func (b *Bucket) core(ctx context.Context) (*minio.Core, error) {
+	c, err := minio.NewCore(b.endpoint.Host, &minio.Options{
+		Creds: b.credentials, Secure: b.endpoint.Scheme == "https", Region: b.region, MaxRetries: 1,
+		Transport: within{ctx, b.transport()},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", objects.ErrRefused, err)
+	}
+	c.SetS3EnableDualstack(false) // private endpoints and firewalls know the plain names
+	return c, nil
+}
+
+type within struct {
+	ctx  context.Context
+	next http.RoundTripper
+}
+
+func (w within) RoundTrip(r *http.Request) (*http.Response, error) {
+	return w.next.RoundTrip(r.WithContext(w.ctx))
+}
+
+// Put implements objects.Backend.
+func (b *Bucket) Put(ctx context.Context, name string, body objects.Body) error {
+	c, err := b.core(ctx)
+	if err != nil {
+		return err
+	}
+	sum := md5.New()
+	if _, err := io.CopyBuffer(sum, body.Open(), make([]byte, min(body.Size+1, 256<<10))); err != nil {
+		return err
+	}
+	_, err = c.PutObject(ctx, b.name, b.prefix+name, body.Open(), body.Size,
+		base64.StdEncoding.EncodeToString(sum.Sum(nil)), "",
+		minio.PutObjectOptions{DisableContentSha256: true, ServerSideEncryption: b.sse})
+	return b.explain(err)
+}
+
+// Open implements objects.Backend.
+func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	c, err := b.core(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	var o minio.GetObjectOptions
+	if length >= 0 {
+		o.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1))
+	} else if offset > 0 {
+		o.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	}
+	r, info, header, err := c.GetObject(ctx, b.name, b.prefix+name, o)
+	switch {
+	case minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable:
+		return http.NoBody, 0, nil
+	case err != nil:
+		return nil, 0, b.explain(err)
+	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
+		err = fmt.Errorf("%w: the server does not serve ranges", objects.ErrRefused)
+	case info.Size < 0:
+		err = fmt.Errorf("%w: the answer has no Content-Length", objects.ErrRefused)
+	case length >= 0:
+		return r, min(length, info.Size), nil
+	default:
+		return r, info.Size, nil
+	}
+	return nil, 0, errors.Join(err, r.Close())
+}
+
+// List implements objects.Backend.
+func (b *Bucket) List(ctx context.Context, dir, token string) (page []objects.Object, next string, err error) {
+	c, err := b.core(ctx)
+	if err != nil {
+		return nil, "", err
+	}
+	result, err := c.ListObjectsV2(b.name, b.prefix+dir, "", token, "", 1000)
+	if err != nil {
+		return nil, "", b.explain(err)
+	}
+	if result.Name == "" { // any XML decodes, and a web page must not pass for an empty bucket
+		return nil, "", fmt.Errorf("%s does not answer as an S3 server does", b.endpoint.Host)
+	}
+	for _, o := range result.Contents {
+		if name, ours := strings.CutPrefix(o.Key, b.prefix); ours && strings.HasPrefix(name, dir) {
+			page = append(page, objects.Object{Name: name, Size: o.Size})
+		}
+	}
+	if result.IsTruncated {
+		next = result.NextContinuationToken
+	}
+	return page, next, nil
+}
+
+// Delete implements objects.Backend.
+func (b *Bucket) Delete(ctx context.Context, names []string) error {
+	c, err := b.core(ctx)
+	if err != nil {
+		return err
+	}
+	results, err := c.RemoveObjectsWithIter(ctx, b.name, func(yield func(minio.ObjectInfo) bool) {
+		for _, name := range names {
+			if !yield(minio.ObjectInfo{Key: b.prefix + name}) {
+				return
+			}
+		}
+	}, minio.RemoveObjectsOptions{})
+	if err != nil {
+		return b.explain(err)
+	}
+	for r := range results { // to the end: minio-go may yield again after a break
+		if err == nil && minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
+			err = b.explain(r.Err)
+		}
+	}
+	return cmp.Or(err, ctx.Err())
+}
+
+// explain gives an error its kind, and names the setting that mends it.
+func (b *Bucket) explain(err error) error {
+	if failure, ok := errors.AsType[*url.Error](err); ok {
+		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
+			return fmt.Errorf("%w: %w; name its authority in karst.store.ca", objects.ErrRefused, failure.Err)
+		}
+		return fmt.Errorf("reach %s: %w", b.endpoint.Host, failure.Err)
+	}
+	e, ok := errors.AsType[minio.ErrorResponse](err)
+	if !ok {
+		return err
+	}
+	refused := func(format string, args ...any) error {
+		return fmt.Errorf("%w: %s", objects.ErrRefused, fmt.Sprintf(format, args...))
+	}
+	if e.StatusCode == http.StatusForbidden || e.Code == "ExpiredToken" {
+		b.credentials.Expire() // the file may have newer ones
+	}
+	said := e.Code + ": " + strings.Join(strings.Fields(e.Message), " ")
+	switch {
+	case e.StatusCode == http.StatusNotFound && e.XMLName.Local == "":
+		// A proxy without a server behind it says that of every object.
+		return fmt.Errorf("%s answers 404, but not as an S3 server does", b.endpoint.Host)
+	case e.Code == minio.NoSuchKey:
+		return objects.ErrNotFound
+	case e.Code == minio.NoSuchBucket:
+		return refused("%s has no bucket %s; create it first", b.endpoint.Host, b.name)
+	case e.Code == "InvalidAccessKeyId" || e.Code == "SignatureDoesNotMatch":
+		return refused("the access key or its secret is wrong (%s)", e.Code)
+	case e.Code == "RequestTimeTooSkewed":
+		return refused("this machine's clock is too far from the store's (%s)", e.Code)
+	case e.Region != "" && e.Region != b.region && e.StatusCode < http.StatusInternalServerError:
+		return refused("the bucket is not in %s; set karst.store.region=%s", b.region, e.Region)
+	case e.Code == minio.AccessDenied || e.StatusCode == http.StatusForbidden:
+		return fmt.Errorf("%w (%s)", objects.ErrDenied, said)
+	}
+	return errors.New(said)
+}
