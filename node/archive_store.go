@@ -1,0 +1,137 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/open"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// nodeStore is a broker's object store. Close it when its users have stopped.
+type nodeStore struct {
+	*objects.Client
+	n        *Node
+	checking sync.Mutex // the checks of one broker share an object
+}
+
+// openStore returns nil without karst.store. It makes no request, so a broker starts while its store
+// is away.
+func openStore(n *Node) (*nodeStore, error) {
+	c := n.o.Config.Store
+	if c.URL == "" {
+		return nil, nil
+	}
+	client, err := open.Store(c, objects.Options{Metrics: objects.NewMetrics(n.registry)})
+	if err != nil {
+		return nil, err
+	}
+	if c.Marker != "" {
+		f, err := n.o.FS.OpenFile(c.Marker, os.O_WRONLY|os.O_CREATE, 0o644)
+		if err == nil {
+			err = errors.Join(f.Close(), n.o.FS.SyncDir(n.o.Config.Data))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("remember that the store comes from rsm.config.*: %w", err)
+		}
+	}
+	return &nodeStore{Client: client, n: n}, nil
+}
+
+// check tries each kind of request. It then reads what the cluster has written, which shows a
+// directory that is not shared and a key that differs between brokers.
+func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
+	if !s.checking.TryLock() {
+		return []private.StoreStep{{Operation: "check", Error: "another check is running on this broker"}}
+	}
+	defer s.checking.Unlock()
+	im, answers := s.n.quorum.Image(), false
+	for _, step := range s.Check(ctx, fmt.Sprintf("%s-%d", im.ClusterID(), s.n.id)) {
+		steps = append(steps, s.describe(string(step.Op), step))
+		answers = answers || !step.Skipped && (step.Err == nil || errors.Is(step.Err, objects.ErrDenied))
+	}
+	for _, read := range []struct {
+		name string
+		try  func(context.Context, *metadata.Image) error
+	}{{"owner", s.checkOwner}, {"catalog", s.checkCatalog}} {
+		step, began := objects.Step{Op: objects.Get, Skipped: !answers}, time.Now()
+		if answers {
+			step.Err, step.Took = read.try(ctx, im), time.Since(began)
+		}
+		steps = append(steps, s.describe(read.name, step))
+	}
+	return steps
+}
+
+func (s *nodeStore) describe(name string, step objects.Step) private.StoreStep {
+	out := private.StoreStep{Operation: name, Ms: step.Took.Milliseconds(), Skipped: step.Skipped}
+	if step.Err != nil {
+		out.Error = step.Err.Error()
+	}
+	if errors.Is(step.Err, objects.ErrDenied) {
+		out.Permission = permissionFor(step.Op, strings.HasPrefix(s.n.o.Config.Store.URL, "s3:"))
+	}
+	return out
+}
+
+func permissionFor(op objects.Op, inBucket bool) string {
+	switch {
+	case inBucket:
+		return map[objects.Op]string{
+			objects.Put: "s3:PutObject", objects.Get: "s3:GetObject", objects.List: "s3:ListBucket",
+			objects.Delete: "s3:DeleteObject",
+		}[op]
+	case op == objects.Get || op == objects.List:
+		return "read access to the directory"
+	}
+	return "write access to the directory"
+}
+
+func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
+	held := metadata.ArchivesOf(im).Claim().State == metadata.ClaimHeld
+	content, err := s.Get(ctx, archive.OwnerKey)
+	switch {
+	case errors.Is(err, objects.ErrNotFound) && held:
+		return errors.New("the cluster has claimed its store, but this one has no owner: " +
+			"all brokers need the same bucket and prefix, or one shared directory")
+	case errors.Is(err, objects.ErrNotFound):
+		return nil
+	case err != nil:
+		return err
+	}
+	owner, err := archive.DecodeOwner(content)
+	switch {
+	case err != nil:
+		return err
+	case owner.Cluster != im.ClusterID():
+		return fmt.Errorf("cluster %s owns this store: choose another prefix, or replace that cluster with "+
+			"kctl backup restore --take-over", owner.Cluster)
+	case held && owner != archive.OwnerOf(im):
+		return fmt.Errorf("the store's owner has generation %d, and this cluster has %d", owner.Generation,
+			archive.OwnerOf(im).Generation)
+	}
+	return nil
+}
+
+// checkCatalog reads one byte of the catalog that was committed last, and so with the newest key.
+func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error {
+	var key string
+	var newest metadata.Stamp
+	for id, p := range metadata.ArchivesOf(im).Pointers() {
+		if p.Exists() && p.Committed.Compare(newest) > 0 {
+			key, newest = archive.CatalogKey(id, p.Catalog), p.Committed
+		}
+	}
+	if key == "" {
+		return nil
+	}
+	return s.GetRange(ctx, key, 0, make([]byte, 1))
+}
