@@ -1,0 +1,33 @@
+package archive
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Next returns the catalog that follows c, which is the zero Catalog if the archive begins anew. It
+// covers [start, end), adds the uploaded pieces, and drops those below start. epochs is the log's
+// history. Producers and Stable are still those of c: the caller replaces them if the end has moved.
+func (c *Catalog) Next(start, end int64, uploaded []Piece, epochs []files.EpochStart) *Catalog {
+	next := &Catalog{Start: start, End: end, Producers: c.Producers, Stable: c.Stable}
+	next.Pieces = slices.Concat(c.Pieces, uploaded)
+	next.Pieces = next.Pieces[next.Find(start):]
+
+	// The older history comes from c, because a log that has lost its epoch file knows only the epochs
+	// of its local batches.
+	all := slices.Clone(c.Epochs)
+	for _, e := range epochs {
+		if n := len(all); e.Start < end && (n == 0 || e.Epoch > all[n-1].Epoch) {
+			if n > 0 {
+				e.Start = max(e.Start, c.End)
+			}
+			all = append(all, e)
+		}
+	}
+	for len(all) > 1 && all[1].Start <= min(start, end-1) {
+		all = all[1:]
+	}
+	next.Epochs = all
+	return next
+}
