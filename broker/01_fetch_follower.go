@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/tick"
@@ -279,7 +281,11 @@ func (s *follower) answer(c *protocol.Call) {
 func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
 	var outside *commitlog.OffsetRangeError
+	var archived *commitlog.NotLocalError
 	switch {
+	case errors.As(r.Err, &archived): // consumers are served from the store instead
+		out.ErrorCode, out.LogStart = kerr.OffsetMovedToTieredStorage.Code, r.LogStart
+		return
 	case errors.As(r.Err, &outside):
 		out.LogStart, out.StableOffset = outside.Start, outside.End
 		fallthrough

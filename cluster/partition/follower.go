@@ -13,6 +13,9 @@ type LogState struct {
 	Undecided bool  // it has a transaction that is open, or whose marker is not committed
 	Compacted int64 // below it, compaction has dropped records in favour of later ones
 	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
+
+	LocalStart int64 // below it, only the archive has the records; it may be left at 0 if that is Start
+	Archive    Archived
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -49,6 +52,9 @@ const (
 	Ignore                     // a stale response
 	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
 	Recopy                     // set the whole log aside and begin at To: see Removals
+	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the epochs and
+	// producers there. Its start is LogStart.
+	RestartAtArchive
 )
 
 // Begin is called before the first fetch, until it returns Ignore. Only a log without epochs is truncated to the high watermark.
@@ -88,7 +94,7 @@ type FetchResponse struct {
 	// the leader has, and where it ends there (KIP-595).
 	Diverging     *EpochEnd
 	HighWatermark int64
-	LogStart      int64 // also with OutOfRange
+	LogStart      int64 // also with OutOfRange and MovedToArchive
 	LeaderEnd     int64 // with OutOfRange only
 	Removals      Removals
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
@@ -103,6 +109,8 @@ const (
 	None       Failure = iota
 	OutOfRange         // From lies outside the leader's log
 	Elsewhere          // not the leader, an older or newer epoch, an unknown topic, a broken disk
+	// MovedToArchive says that From lies between the leader's start and its local start.
+	MovedToArchive
 )
 
 // HandleResponse returns the action for a fetch response. endOf searches the follower's own log for the largest epoch at or below
@@ -116,6 +124,8 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		return Action{Kind: Wait}
 	case a.Failure == OutOfRange:
 		return protectCommitted(f.outOfRange(a, log), log)
+	case a.Failure == MovedToArchive:
+		return log.Archive.moved(a, log)
 	case a.Diverging != nil:
 		to := divergencePoint(*a.Diverging, log, endOf)
 		if a.Removals.cutsCompacted(to, log) {

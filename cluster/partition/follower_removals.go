@@ -24,7 +24,7 @@ type Removals struct {
 const Unreported = -1
 
 // blank reports whether the log holds nothing that a missed tombstone or marker could concern.
-func (log LogState) blank() bool { return log.End == log.Start && !log.Undecided }
+func (log LogState) blank() bool { return log.End == max(log.Start, log.LocalStart) && !log.Undecided }
 
 // missedBy reports whether the leader may have removed a tombstone or marker that log still needs.
 func (r Removals) missedBy(log LogState) bool {

@@ -9,6 +9,7 @@ import (
 // LeaderLog is the leader's own log at the moment of a request.
 type LeaderLog struct {
 	Start, End int64
+	LocalStart int64 // as in LogState
 	// EndOf gives the largest epoch at or below the one asked for, and its end; -1, -1 when there is none.
 	EndOf func(metadata.LeaderEpoch) EpochEnd
 }

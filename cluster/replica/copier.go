@@ -40,7 +40,7 @@ type CopyState struct {
 func (c Copier) State() (CopyState, error) {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.leading(); err != nil && !r.awaits {
 		return CopyState{}, err
 	}
 	s := CopyState{
@@ -55,6 +55,9 @@ func (c Copier) State() (CopyState, error) {
 
 func (c Copier) blocked(r *role) error {
 	p := c.p
+	if err := awaitedArchive(p); err != nil {
+		return err
+	}
 	if !r.meta.Copying.TakesBatches() {
 		return &NotCopyingError{}
 	}
@@ -200,13 +203,13 @@ func logConfigIn(s *Settings, c *metadata.Copy) commitlog.Config {
 
 // prepareCopy brings a log in line with the copy state and the rewind in m, before its partition
 // takes the role that m gives it.
-func (s *Set) prepareCopy(p *Partition, m metadata.Partition) {
+func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	if old.err != nil || m.LeaderEpoch < old.meta.LeaderEpoch {
 		return
 	}
 	if m.Copying != old.meta.Copying {
-		p.log.SetConfig(logConfigIn(p.Settings(), m.Copying))
+		p.log.SetConfig(s.logConfigAt(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
 	}
 	if m.Rewind == old.meta.Rewind {
 		return

@@ -114,3 +114,21 @@ func (e *NotCopyingError) Error() string { return "the partition is not being co
 type CopyBacklogError struct{}
 
 func (e *CopyBacklogError) Error() string { return "the copy waits for its in-sync followers" }
+
+// AwaitsArchiveError says that an elected leader lacks archived records, and serves nobody until it
+// has them.
+type AwaitsArchiveError struct {
+	End, ArchiveEnd int64
+	Err             error // of its last attempt to get them; nil if that has not failed
+}
+
+func (e *AwaitsArchiveError) Error() string {
+	text := fmt.Sprintf("the leader's log ends at offset %d and must first catch up with the archive, which ends at %d",
+		e.End, e.ArchiveEnd)
+	if e.Err != nil {
+		text += ": " + e.Err.Error()
+	}
+	return text
+}
+
+func (e *AwaitsArchiveError) Unwrap() error { return e.Err }

@@ -24,7 +24,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		asked = d.lastRequest
 	}
 	f.mu.Unlock()
-	if d == nil {
+	if d == nil || d.restarting.Load() {
 		return
 	}
 	a := partition.FetchResponse{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
@@ -38,6 +38,8 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	switch {
 	case res.ErrorCode == kerr.OffsetOutOfRange.Code:
 		a.Failure = partition.OutOfRange
+	case res.ErrorCode == kerr.OffsetMovedToTieredStorage.Code && d.p.env.remote != nil:
+		a.Failure = partition.MovedToArchive
 	case res.ErrorCode != 0:
 		a.Failure = partition.Elsewhere
 	case res.HasDiverging:
@@ -48,6 +50,10 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
 	}
 	action := d.machine.HandleResponse(a, d.p.logState(), d.p.endOf)
+	if action.Kind == partition.RestartAtArchive {
+		d.restartAtArchive(true, action.LogStart)
+		return
+	}
 	if action.Kind == partition.Refuse {
 		s.reportRefusedTruncation(d, action.To)
 	}

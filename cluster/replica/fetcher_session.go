@@ -189,6 +189,9 @@ func (s *session) start(d *followed) {
 		}
 		d.begun.Store(a.Kind == partition.Ignore)
 	}
+	if a := archivedOf(d.p); a.Tiered && d.p.env.remote != nil && !d.copiesAll.Load() && a.Skips(d.p.logState()) {
+		d.restartAtArchive(false, d.p.log.Start())
+	}
 }
 
 // addPartitions adds the partitions in building to the request.
@@ -198,7 +201,7 @@ func (s *session) addPartitions() {
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
 	for _, d := range s.building {
-		if d.gone || !d.begun.Load() {
+		if d.gone || !d.begun.Load() || d.restarting.Load() {
 			continue
 		}
 		d.lastRequest = d.machine.NextFetch(d.p.logState())

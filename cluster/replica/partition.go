@@ -48,6 +48,10 @@ type Partition struct {
 	doubted atomic.Bool
 	// unrewound is set if the partition went offline because its log could not be rewound.
 	unrewound atomic.Bool
+	// pointer is nil without an archive. awaits is set while this broker was elected, but its log lacks
+	// archived records. Both change under Set.applying.
+	pointer atomic.Pointer[metadata.Pointer]
+	awaits  atomic.Pointer[catchUp]
 
 	mu struct {
 		sync.Mutex
@@ -81,6 +85,9 @@ type env struct {
 	failed func(*Partition, error)
 	starts startSaver
 	copies copyQueue
+
+	remote   Remote // nil without a store
+	catchUps catchUpQueue
 }
 
 // role is this broker's role for a partition. It is immutable.
@@ -90,9 +97,14 @@ type role struct {
 	err   error // why nothing can be served: offline or deleted
 	// epochStart is where the log ended when this broker began to lead.
 	epochStart int64
+	// awaits is set instead of leads while the leader catches up with the archive.
+	awaits bool
 }
 
 func (r *role) notLeader() error {
+	if r.awaits {
+		return r.unconfirmed() // a client that was sent here would return without a pause
+	}
 	return &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
 }
 
@@ -109,7 +121,7 @@ func (r *role) leading() error {
 
 // serving returns an error unless this broker may serve a consumer: as the leader, or with anywhere also as a follower (KIP-392).
 func (r *role) serving(anywhere bool) error {
-	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 {
+	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaits {
 		return nil
 	}
 	return r.leading()
@@ -194,6 +206,9 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		return
 	}
 	next := &role{meta: m, leads: m.Leader == p.env.self, err: old.err}
+	if next.leads && p.awaits.Load() != nil {
+		next.leads, next.awaits = false, true
+	}
 	moved := m.LeaderEpoch != old.meta.LeaderEpoch || next.leads != old.leads
 	if moved && next.err == nil {
 		if err := p.log.SetEpoch(int32(m.LeaderEpoch)); err != nil {

@@ -16,6 +16,7 @@ func (p *Partition) logState() partition.LogState {
 		Eligible:  eligible(&p.role.Load().meta, p.env.self),
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
+		LocalStart: p.log.LocalStart(), Archive: archivedOf(p),
 	}
 }
 
@@ -46,7 +47,7 @@ func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
 // follows reports whether this broker follows in that leadership.
 func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	r := p.role.Load()
-	return r.err == nil && !r.leads && r.meta.LeaderEpoch == epoch
+	return r.err == nil && !r.leads && !r.awaits && r.meta.LeaderEpoch == epoch
 }
 
 // adoptLeaderOffsets applies the leader's high watermark and log start after a copy of the given size, and wakes local consumers.

@@ -143,7 +143,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		return false, err
 	}
 	p.keepLocked(c)
-	start, end := p.log.Start(), p.log.End()
+	start, localStart, end := p.log.Start(), p.log.LocalStart(), p.log.End()
 	p.mu.lead.Appended(end, p.counted(end))
 	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
@@ -153,9 +153,10 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	}
 	var effects partition.Effects
 	now := p.env.mono()
-	if !proven || q.From < start || p.mu.lead.DoubtsTail(f, q.FetchRequest) {
+	if !proven || q.From < localStart || p.mu.lead.DoubtsTail(f, q.FetchRequest) {
 		c.answer, effects = p.mu.lead.Serve(f, q.FetchRequest, partition.LeaderLog{
-			Start: start, End: end, EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
+			Start: start, LocalStart: localStart, End: end,
+			EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
 		}, now)
 		if p.mu.lead.Verifying(now) {
 			p.doubted.Store(true)
@@ -272,6 +273,8 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
 	case from < res.LogStart || from > end:
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
+	case from < p.log.LocalStart():
+		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
 	case c.answer.Failure != partition.None: // it was out of range when it was asked
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
 	}

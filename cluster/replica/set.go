@@ -60,6 +60,12 @@ type Options struct {
 	// RackAware sends clients that name their rack to a follower there (replica.selector.class).
 	RackAware bool
 	Fetch     FetchSettings
+
+	// Remote reads the archive. Nil: this broker has no store.
+	Remote Remote
+	// Owned reports whether the store's prefix is known to be this cluster's. Local retention deletes
+	// nothing otherwise. It must not block. Nil: never.
+	Owned func() bool
 }
 
 // Set is all partitions of which this broker has a replica. It follows the metadata image: Run applies what changes.
@@ -68,6 +74,7 @@ type Set struct {
 	dirs      *storage.Dirs
 	static    map[string]string
 	sub       func() Subscription
+	owned     func() bool
 	logger    *slog.Logger
 	restarted bool // an earlier run has used the log directories
 
@@ -95,7 +102,7 @@ type Set struct {
 // NewSet makes an empty set. Apply or Run fills it.
 func NewSet(o Options) *Set {
 	s := &Set{
-		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, logger: o.Logger,
+		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
 		byName: newIndex[string](), byID: newIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 	}
 	s.mu.changed = make(chan struct{})
@@ -127,6 +134,9 @@ func (s *Set) replicate(o Options) {
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
 	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newSparseLog(o.Logger, o.Mono)
 	s.env.leading.Burst, s.env.following.Burst = throttleBurst, throttleBurst
+	if o.Remote != nil {
+		s.env.remote, s.env.catchUps.more = o.Remote, make(chan struct{}, 1)
+	}
 	if o.RackAware {
 		s.env.rackOf = s.rackOf
 	}
@@ -161,6 +171,11 @@ func (s *Set) Run(ctx context.Context) error {
 	g.Go(func() { s.saveStarts(ctx) })
 	if s.env.copies.alter != nil {
 		g.Go(func() { s.env.copies.run(ctx, s.env.confirmer.log) })
+	}
+	if s.env.remote != nil {
+		for range catchUpWorkers {
+			g.Go(func() { s.runCatchUps(ctx) })
+		}
 	}
 	if s.changes != nil {
 		g.Go(func() { s.watch(ctx) })

@@ -22,7 +22,7 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
 				requests = append(requests, storage.OpenRequest{
 					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
-					Config: logConfigIn(settings(), t.Partitions[i].Copying),
+					Config: s.logConfigAt(im, settings(), partitionID(t.ID, int32(i)), t.Partitions[i].Copying),
 				})
 			}
 		}
@@ -52,6 +52,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 		}
 	}
 	s.reconfigure(im, delta.Configs)
+	s.followArchives(im, delta)
 	var opens []storage.OpenRequest
 	for _, c := range delta.Topics {
 		if c.After != nil {
@@ -71,8 +72,13 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 
 // become gives a partition its role, and a place at the fetcher of the broker it follows.
 func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
-	s.prepareCopy(p, m)
+	old := p.role.Load()
+	s.prepareCopy(p, im, m)
+	behind := s.checkArchive(p, old, &m)
 	p.Become(m, peers(im, m.Replicas)...)
+	if behind != nil {
+		s.env.catchUps.add(behind)
+	}
 	r := p.role.Load()
 	if r.err == nil && nearsEnd(r.meta.Copying) {
 		if p.log.SyncedEnd() < p.log.End() {
@@ -88,7 +94,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		notify(s.broken)
 	}
 	switch {
-	case r.err != nil || p.isBroken() || r.leads || r.meta.Leader < 0:
+	case r.err != nil || p.isBroken() || r.leads || r.awaits || r.meta.Leader < 0:
 		s.fetchers.drop(p)
 	default:
 		s.fetchers.follow(p, r.meta.Leader, r.meta.LeaderEpoch)
@@ -156,7 +162,7 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 		}
 		opens = append(opens, storage.OpenRequest{
 			TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
-			Config: logConfigIn(here.settings.Load(), m.Copying),
+			Config: s.logConfigAt(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Copying),
 			New:    !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
 		})
 	}
@@ -192,8 +198,6 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 			old.fail(&RemovedError{Leader: leader, Epoch: epoch})
 		}
 		if err == nil {
-			// Recover may have opened it under older settings.
-			log.SetConfig(logConfigIn(t.settings.Load(), m.Partitions[tp.Partition].Copying))
 			// No checksum covers a batch's epoch, and no later batch contradicts that of the last.
 			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
 				err = log.DisputeEpoch(epoch)
@@ -207,6 +211,7 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		})
 		if log != nil {
 			keepForFollowers(p)
+			s.configure(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
 		}
 		s.become(p, im, m.Partitions[tp.Partition])
 		t.set(tp.Partition, p)

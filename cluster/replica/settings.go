@@ -3,6 +3,7 @@ package replica
 import (
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -40,9 +41,14 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 	c, err := config.ParseTopic(l)
 	if err != nil {
 		s.logger.Error("topic settings are not usable, going on without them", "topic", topic, "err", err)
+		tiered := strings.EqualFold(strings.TrimSpace(l.Topic["remote.storage.enable"]), "true")
 		l.Topic = nil
 		if c, err = config.ParseTopic(l); err != nil {
 			c, _ = config.ParseTopic(config.Layers{})
+		}
+		if tiered { // the defaults would give up its archive
+			c.Archive = config.TopicArchive{Tiered: true, LocalAge: -1, LocalBytes: -1}
+			c.Retention.Age, c.Retention.Bytes, c.Retention.Compact = -1, -1, false
 		}
 	}
 	return newSettings(&c, expiryOf(&l))
@@ -90,11 +96,10 @@ func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 }
 
 func (s *Set) reloadSettings(im *metadata.Image, t *topic) {
-	next := s.settings(im, t.name)
-	t.settings.Store(next)
+	t.settings.Store(s.settings(im, t.name))
 	for _, slot := range *t.slots.Load() {
 		if p := slot.Load(); p != nil && p.log != nil {
-			p.log.SetConfig(logConfigIn(next, p.role.Load().meta.Copying))
+			s.configure(p, im, p.role.Load().meta.Copying)
 			p.settingsChanged()
 		}
 	}
@@ -125,6 +130,9 @@ func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Co
 		FileDeleteDelay:    c.Retention.FileDeleteDelay,
 		Preallocate:        c.Segment.Preallocate,
 		ProducerExpiry:     producerExpiry,
+		Archive: commitlog.Archive{
+			Tiered: c.Archive.Tiered, LocalBytes: c.Archive.LocalBytes, LocalAge: c.Archive.LocalAge,
+		},
 	}
 }
 

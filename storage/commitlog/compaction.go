@@ -21,6 +21,7 @@ type Compactor struct {
 	mu      sync.Mutex            // held by a pass or a move
 	failure atomic.Pointer[error] // why the last pass failed
 	reach   atomic.Int64          // the latest pass may drop records in favour of those below this offset
+	pauses  atomic.Int32          // see Pause
 }
 
 // Compactor returns the log's compactor.
@@ -33,6 +34,24 @@ func (cp *Compactor) SetFailure(err error) {
 		return
 	}
 	cp.failure.Store(&err)
+}
+
+// Pause keeps the log's segments as they are until resume is called, once. It does not wait, and
+// returns false while a pass or a move is under way.
+func (cp *Compactor) Pause() (resume func(), ok bool) {
+	if !cp.mu.TryLock() {
+		return nil, false
+	}
+	defer cp.mu.Unlock()
+	cp.pauses.Add(1)
+	return func() { cp.pauses.Add(-1) }, true
+}
+
+// Reach returns the offset below which this log may lack tombstones, or records that later ones
+// have replaced. The log must be loaded.
+func (cp *Compactor) Reach() int64 {
+	removed, _ := cp.removals.Get()
+	return max(removed, cp.cleaned.Load(), cp.reach.Load())
 }
 
 // CompactStats says what one pass over a log did.
@@ -153,8 +172,10 @@ func (c *cleanable) ratio() float64 {
 func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 	c := cleanable{segs: cp.segments.all()}
 	limit := min(cp.stableOffset(), cp.synced.Load())
-	if cp.config.Load().Hold {
+	if config := cp.config.Load(); config.Hold || cp.pauses.Load() > 0 {
 		limit = -1
+	} else if config.Archive.Exists {
+		limit = min(limit, config.Archive.End)
 	}
 	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
 	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {

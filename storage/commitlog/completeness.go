@@ -72,10 +72,27 @@ func (c *completeness) missing(from, to int64) *files.CorruptError {
 
 // leastStart is the offset from which the log must have its records.
 func (c *completeness) leastStart() int64 {
+	start := c.recordedStart()
+	if c.o.CleanEnd == nil {
+		start = max(start, c.gaps.deleted.get())
+	}
+	return max(start, c.gaps.archived.get())
+}
+
+// recordedStart is the log start according to the log directory.
+func (c *completeness) recordedStart() int64 {
 	if c.o.CleanEnd != nil {
 		return c.o.CleanEnd.Start
 	}
-	return max(c.o.LogStart, c.gaps.deleted.get())
+	return c.o.LogStart
+}
+
+// lowestStart is the lowest start that a log can have whose first segment begins at first.
+func (c *completeness) lowestStart(first int64) int64 {
+	if c.gaps.archived.get() < first {
+		return first
+	}
+	return min(first, c.gaps.deleted.get())
 }
 
 // recordedEnd is the offset that the log had reached, and the record that says so. A power cut may take records below

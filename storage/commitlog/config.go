@@ -34,8 +34,10 @@ type Config struct {
 	MaxProducers       int           // most producers remembered per log; beyond it the longest idle are forgotten
 
 	// These two come from the partition's copy state, not from the topic.
-	Hold               bool  // neither retention nor compaction removes anything
+	Hold               bool  // neither retention nor compaction removes a record; see Archive.Tiered
 	KeepProducersBelow int64 // producers with a lower id do not expire
+
+	Archive Archive
 }
 
 const (

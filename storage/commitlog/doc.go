@@ -8,6 +8,7 @@
 //	sync*.go, close.go              durability and the recovery point
 //	epochs.go, truncate.go          where a follower's log diverges, and its truncation
 //	retention*.go, trash.go         deletion of old segments
+//	archive.go                      the part of a tiered log that only the store has
 //	compaction*.go                  the last record of each key
 //	open.go, recovery*.go           opening after a clean shutdown or a crash
 //	segment*.go, filecache.go       segments, their indexes and their descriptors

@@ -24,7 +24,7 @@ func (l *Log) DisputeEpoch(newest int32) error {
 		return err
 	}
 	// If the batch before is ahead too, the metadata is older than the log, and a repair would not help.
-	if last.epoch > newest && (last.base <= l.Start() || l.epochs.Load().at(last.base-1) <= newest) {
+	if last.epoch > newest && (last.base <= l.LocalStart() || l.epochs.Load().at(last.base-1) <= newest) {
 		err = files.WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}
 	return errors.Join(err, &files.CorruptError{

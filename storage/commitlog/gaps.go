@@ -16,6 +16,7 @@ import (
 // gapMarks say where a log lacks offsets on purpose. A gap that no mark explains is damage.
 type gapMarks struct {
 	deleted   gapMark // the first segment may begin here or below: retention
+	archived  gapMark // it may also begin here or below, above the log's start; 0: never tiered
 	compacted gapMark // segments that begin here or below need not touch the previous one
 	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
 	// rewound is no offset but the leader epoch of the last Log.Rewind. It is stored and moved alike.
@@ -35,6 +36,7 @@ type gapMark struct {
 func newGapMarks() *gapMarks {
 	return &gapMarks{
 		deleted:   gapMark{prefix: "karst.deleted-below-"},
+		archived:  gapMark{prefix: "karst.archived-below-"},
 		compacted: gapMark{prefix: "karst.compacted-below-"},
 		skipped:   gapMark{prefix: "karst.skipped-below-"},
 		rewound:   gapMark{prefix: "karst.rewound-in-epoch-"},
@@ -42,7 +44,7 @@ func newGapMarks() *gapMarks {
 }
 
 func (g *gapMarks) all() []*gapMark {
-	return []*gapMark{&g.deleted, &g.compacted, &g.skipped, &g.rewound}
+	return []*gapMark{&g.deleted, &g.archived, &g.compacted, &g.skipped, &g.rewound}
 }
 
 // read takes the marks from the listing of a partition's directory.
@@ -80,6 +82,7 @@ func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
 			err = g.compacted.set(fsys, dir, last)
 		}
 	}
+	err = errors.Join(err, g.archived.set(fsys, dir, min(g.archived.get(), max(1, first))))
 	return files.IgnoreDiskFull(errors.Join(err, g.deleted.set(fsys, dir, min(g.deleted.get(), first))))
 }
 

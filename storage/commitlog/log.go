@@ -16,7 +16,7 @@ import (
 // replaced as a whole, and an end offset moves only after the bytes below it were written.
 //
 // Invariants:
-//  1. Start <= HighWatermark <= End, and SyncedEnd <= End.
+//  1. Start <= LocalStart <= HighWatermark <= End, and SyncedEnd <= End.
 //  2. Bytes below a segment's size never change; a truncation replaces the segment.
 //  3. The recovery point moves only after a sync that covered everything below it.
 //  4. After a failed sync nothing is written, and the directory goes offline (Options.Offline).
@@ -49,7 +49,7 @@ func (l *Log) TopicPartition() files.TopicPartition {
 	return files.TopicPartition{Topic: l.o.Topic, Partition: l.o.Partition}
 }
 
-// Start is the first offset that can be read.
+// Start is the first offset that clients can read. Below LocalStart that takes the archive.
 func (l *Log) Start() int64 { return l.start.Load() }
 
 // End is one past the last offset.

@@ -192,7 +192,8 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
 		return err
 	}
-	if err := errors.Join(m.snapshot(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp)); err != nil {
+	err := errors.Join(m.snapshot(), m.copyHistory(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp))
+	if err != nil {
 		return err
 	}
 	if err := change(); err != nil {
@@ -228,6 +229,21 @@ func (m *Move) dropOthers() error {
 func (m *Move) snapshot() error {
 	end := m.l.end.Load()
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
+}
+
+// copyHistory copies what stands in for deleted segments: their producers and their leader epochs.
+func (m *Move) copyHistory() error {
+	from := m.l.dir()
+	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {
+		p, err := files.ReadIfExists(from.fs, path)
+		if err == nil && p != nil {
+			err = files.WriteSynced(m.to, filepath.Join(m.tmp, filepath.Base(path)), p)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // switchTo makes the log use the new directory. Reads in flight complete from the old files.

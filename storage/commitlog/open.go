@@ -18,7 +18,7 @@ func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if l.o.Clean && l.o.CleanEnd != nil {
 		l.loader.restoreEnds(*l.o.CleanEnd)
-		if unchangedSinceStop(&l.o) {
+		if l.loader.unchangedSinceStop() {
 			return l, nil
 		}
 	}
@@ -87,12 +87,16 @@ func (ld *loader) restoreEnds(e Ends) {
 }
 
 // unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.
-func unchangedSinceStop(o *Options) bool {
+func (ld *loader) unchangedSinceStop() bool {
+	o := &ld.log.o
 	entries, err := o.FS.ReadDir(o.Dir)
 	if err != nil {
 		return false
 	}
 	y, err := readLayout(entries)
+	if len(y.Bases) > 0 {
+		ld.log.segments.base.Store(y.Bases[0])
+	}
 	return err == nil && y.Size == o.CleanEnd.Size && !y.disputed
 }
 
@@ -157,7 +161,7 @@ func (ld *loader) install(r *recovery) error {
 		start := r.logStart()
 		l.start.Store(start)
 		l.setEnd(r.tail.next)
-		l.hw.Store(min(max(l.o.HighWatermark, start), r.tail.next))
+		l.hw.Store(min(max(l.o.HighWatermark, start, r.segs[0].base), r.tail.next))
 		l.synced.Store(r.tail.next)
 		if epochsDirty {
 			l.synced.Store(min(r.fromPoint, r.tail.next))

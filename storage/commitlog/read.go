@@ -19,7 +19,8 @@ type ReadOptions struct {
 // Read returns bytes from the batch that holds o.From on, all from one segment. It is empty when there is nothing to read
 // below o.Before; without o.WholeFirst also when readers hold too many files already. The caller releases the Slice.
 //
-// Errors: *OffsetRangeError when From lies outside [Start, End]; *OfflineError; *CorruptError; I/O errors.
+// Errors: *OffsetRangeError when From lies outside [Start, End]; *NotLocalError below LocalStart;
+// *OfflineError; *CorruptError; I/O errors.
 func (l *Log) Read(o ReadOptions) (Slice, error) {
 	if err := l.Load(); err != nil {
 		return Slice{}, err
@@ -54,6 +55,9 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	before := min(o.Before, end)
 	if o.From >= before {
 		return Slice{}, nil
+	}
+	if o.From < segs[0].base {
+		return Slice{}, &NotLocalError{Offset: o.From, LocalStart: segs[0].base}
 	}
 	if r.repeats.note(o.From) {
 		r.recheck(o.From)

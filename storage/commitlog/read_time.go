@@ -20,7 +20,7 @@ type TimeOffset struct {
 const maxUnpacked = 0
 
 // OffsetForTime finds the first record below before whose timestamp is at least timestamp; false when there is none.
-// The result is that record, not the batch it is in.
+// The result is that record, not the batch it is in. Like MaxTimestamp it searches from LocalStart on.
 func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
 	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
@@ -138,7 +138,7 @@ func (s *segment) searchTimeIn(f vfs.File, timestamp, start, before int64) (Time
 			if err != nil {
 				return TimeOffset{}, false, err
 			}
-			if t, ok, err := firstRecord(b, timestamp, start, before); ok || err != nil {
+			if t, ok, err := FirstRecord(b, timestamp, start, before); ok || err != nil {
 				return t, ok, err
 			}
 			h = b
@@ -167,8 +167,8 @@ func (s *segment) timePosition(timestamp, start int64) (int64, error) {
 	return b.pos, nil
 }
 
-// firstRecord finds the record in a batch.
-func firstRecord(b batch.Batch, timestamp, start, before int64) (TimeOffset, bool, error) {
+// FirstRecord finds the first record of b in [start, before) with at least that timestamp.
+func FirstRecord(b batch.Batch, timestamp, start, before int64) (TimeOffset, bool, error) {
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {

@@ -256,46 +256,61 @@ func (r *recovery) loadProducers() error {
 	return r.rebuildTxnIndexes(from, derived)
 }
 
-// loadEpochs reads the epoch file, adds the epochs found during recovery and verifies the result against the batches. A
-// damaged or missing file is rebuilt from the batch headers.
+// loadEpochs reads the epoch file and the epochs of the archived records, and brings them in line
+// with the batches.
 func (r *recovery) loadEpochs() error {
 	last, err := r.lastEpoch()
 	if err != nil {
 		return err
 	}
-	stored, err := files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
-	whole := err == nil
-	if err != nil && !files.IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	stored, readErr := files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
+	if readErr != nil && !files.IsCorrupt(readErr) && !errors.Is(readErr, fs.ErrNotExist) {
+		return readErr
 	}
-	start := r.logStart()
-	list := &epochList{starts: stored, lead: files.EpochStart{Epoch: -1}, last: -1}
-	if whole {
-		list = list.truncateEnd(min(r.fromPoint, r.tail.next))
-		for _, e := range r.epochs {
-			list = list.with(e.Epoch, e.Start)
-		}
-		list = list.truncateStart(start)
-		if whole, err = epochsMatch(list.starts, r.segs, start, last); err != nil {
+	start, first := r.logStart(), r.segs[0].base
+	var starts []files.EpochStart
+	if start >= first || last >= 0 {
+		if starts, err = r.localEpochs(stored, readErr, max(start, first), last); err != nil {
 			return err
 		}
 	}
-	if !whole {
-		if stored != nil || files.IsCorrupt(err) {
-			r.o.Logger.Warn("rebuilding the leader epochs from the batches", "file", r.dir.epochPath())
-		}
-		starts, err := epochsFromHeaders(r.segs, start)
+	if start < first {
+		list, err := r.archivedEpochs(stored)
 		if err != nil {
 			return err
 		}
-		if len(starts) == 0 && last >= 0 { // all batches lie below the log start
-			starts = []files.EpochStart{{Epoch: last, Start: start}}
+		for _, e := range starts {
+			list = list.with(e.Epoch, e.Start)
 		}
-		list = &epochList{starts: starts}
+		starts, last = list.truncateStart(start).starts, max(last, list.last)
 	}
-	r.epochsNew = !slices.Equal(list.starts, stored)
-	r.epochs, r.tail.epoch = list.starts, last
+	r.epochsNew = !slices.Equal(starts, stored)
+	r.epochs, r.tail.epoch = starts, last
 	return nil
+}
+
+// localEpochs returns the epochs from start on: the stored ones and those found during recovery, if
+// the batches agree. Otherwise, and after a readErr, they are rebuilt from the batch headers.
+func (r *recovery) localEpochs(stored []files.EpochStart, readErr error, start int64, last int32,
+) ([]files.EpochStart, error) {
+	if readErr == nil {
+		list := (&epochList{starts: stored}).truncateEnd(min(r.fromPoint, r.tail.next))
+		for _, e := range r.epochs {
+			list = list.with(e.Epoch, e.Start)
+		}
+		starts := list.truncateStart(start).starts
+		if whole, err := epochsMatch(starts, r.segs, start, last); whole || err != nil {
+			return starts, err
+		}
+	}
+	if stored != nil || files.IsCorrupt(readErr) {
+		r.o.Logger.Warn("rebuilding the leader epochs from the batches", "file", r.dir.epochPath())
+	}
+	starts, err := epochsFromHeaders(r.segs, start)
+	if len(starts) == 0 && last >= 0 { // all batches lie below the log start
+		starts = []files.EpochStart{{Epoch: last, Start: start}}
+	}
+	return starts, err
 }
 
 // lastEpoch is the leader epoch of the log's last batch, -1 for none.
@@ -333,7 +348,7 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 
 // logStart returns the recorded log start offset, limited to the offsets that the log has.
 func (r *recovery) logStart() int64 {
-	first := r.segs[0].base
+	first := r.lowestStart(r.segs[0].base)
 	if r.o.CleanEnd != nil {
 		return max(first, min(r.o.CleanEnd.Start, r.tail.next))
 	}

@@ -40,6 +40,11 @@ func (r *recovery) checkClosed(n int) error {
 	if bad := r.checkStart(); bad != nil {
 		return bad
 	}
+	if bad, err := r.checkArchivedProducers(); bad != nil {
+		return bad
+	} else if err != nil {
+		return err
+	}
 	if e := r.o.CleanEnd; e != nil && e.Size == r.Size && r.o.Tracked {
 		return nil
 	}
@@ -119,5 +124,6 @@ func (r *recovery) track() error {
 		}
 		err = errors.Join(err, r.gaps.compacted.raise(fsys, dir, r.lastSegmentGap), r.gaps.skipped.raise(fsys, dir, r.lastJump))
 	}
-	return errors.Join(err, r.gaps.deleted.raise(fsys, dir, first), r.gaps.lowerTo(fsys, dir, first, last))
+	err = errors.Join(err, r.gaps.deleted.raise(fsys, dir, r.lowestStart(first)))
+	return errors.Join(err, r.gaps.lowerTo(fsys, dir, first, last))
 }

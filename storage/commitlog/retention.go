@@ -59,6 +59,7 @@ func (w *writer) raiseStartLocked(to int64) {
 //
 // A segment's age follows its largest timestamp, or its modification time if that timestamp is in the future (KAFKA-6482).
 // Nothing at or above the high watermark is deleted, and retention.bytes never deletes the active segment.
+// A tiered log has other limits and keeps its start; see Archive.
 func (l *Log) ApplyRetention(now time.Time) error {
 	if !l.segments.loaded() && l.segments.bytes.Load() == 0 {
 		return l.health.check()
@@ -96,7 +97,18 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 			return err
 		}
 	}
-	x, err := r.findExpired(now)
+	if r.config.Load().Archive.Dropped {
+		r.writer.mu.Lock()
+		r.writer.raiseStartLocked(r.localStart())
+		r.writer.mu.Unlock()
+	}
+	limits := r.limits()
+	if limits.local { // from now on a repair must not raise the start either
+		if err := files.IgnoreDiskFull(r.gaps.archived.raise(r.fs(), r.path(), 1)); err != nil {
+			return err
+		}
+	}
+	x, err := r.findExpired(limits, now)
 	if err != nil || x.segments == 0 {
 		return err
 	}
@@ -113,18 +125,53 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	if err := r.finishRolls(segs); err != nil {
 		return err
 	}
+	if limits.local && r.start.Load() < segs[n].base {
+		return r.deleteArchived(segs, n, x.reasons, now)
+	}
 	return r.deleteOldest(segs, n, x.reasons, now)
+}
+
+// deleteArchived deletes the first n segments and keeps the log start. Unlike deleteOldest it needs
+// room for what stands in for them. The disk's reserve is for that.
+func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now time.Time) error {
+	for _, s := range segs[1 : n+1] { // a crash may leave any of them as the first
+		if err := r.writeSnapshot(segs, s.base); err != nil {
+			return err
+		}
+	}
+	base := segs[n].base
+	if err := errors.Join(r.saveArchivedEpochs(base), r.dir().sync()); err != nil {
+		return err
+	}
+	if err := r.gaps.deleted.raise(r.fs(), r.path(), min(base, r.start.Load())); err != nil {
+		return err
+	}
+	if err := r.gaps.archived.raise(r.fs(), r.path(), base); err != nil {
+		return err
+	}
+	r.writer.mu.Lock()
+	r.segments.replace(slices.Clone(r.segments.all()[n:])) // it may have grown
+	r.writer.mu.Unlock()
+	for _, s := range segs[:n] {
+		s.retireFully()
+	}
+	return r.discard(segs[:n], reasons, now)
+}
+
+// writeSnapshot is secureSnapshot, and writes a snapshot that is missing.
+func (r *retention) writeSnapshot(segs []*segment, base int64) error {
+	snapshot, err := r.secureSnapshot(segs, base)
+	if snapshot != nil {
+		err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
+	}
+	return err
 }
 
 // deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
 // and a missing snapshot is written when their space is free.
 func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
 	for _, s := range segs[1:n] { // a crash may leave any of them as the first
-		snapshot, err := r.secureSnapshot(segs, s.base)
-		if snapshot != nil {
-			err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(s.base), snapshot)
-		}
-		if files.IsDiskFull(err) {
+		if err := r.writeSnapshot(segs, s.base); files.IsDiskFull(err) {
 			break
 		} else if err != nil && !files.IsCorrupt(err) { // damaged segments must still expire
 			return err
@@ -170,11 +217,9 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 // only by time. If the file is missing or damaged, it returns the content for the caller to write.
 func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
-	p, err := files.ReadIfExists(r.fs(), path)
-	if err != nil {
+	if intact, err := snapshotIntact(r.fs(), path); err != nil {
 		return nil, err
-	}
-	if _, _, ok := producer.DecodeSnapshot(p, defaultMaxProducers); ok {
+	} else if intact {
 		return nil, files.Sync(r.fs(), path)
 	}
 	names, err := r.dir().names()
@@ -195,13 +240,43 @@ type expired struct {
 	reasons  []string
 }
 
-// findExpired selects the oldest segments that lie below the log start or exceed retention.bytes or retention.ms.
-func (r *retention) findExpired(now time.Time) (x expired, err error) {
+// limits are the bounds that retention enforces in one round.
+type limits struct {
+	bytes int64         // negative for no bound
+	age   time.Duration // likewise
+	below int64         // they delete only segments that end here or earlier
+	local bool          // they are local.retention.*, and the log start stays
+}
+
+func (r *retention) limits() limits {
+	switch c := r.config.Load(); {
+	case c.Archive.Tiered: // no record is lost, so Hold does not matter
+		return limits{bytes: c.Archive.LocalBytes, age: c.Archive.LocalAge, below: r.archivedEnd(&c.Archive), local: true}
+	case c.Hold || !c.Delete:
+		return limits{}
+	case r.start.Load() < r.localStart():
+		// The settings may be those of an old image. Only AdvanceStart and Dropped give up
+		// archived records.
+		return limits{}
+	default:
+		return limits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
+	}
+}
+
+func (l limits) name() string {
+	if l.local {
+		return "local.retention"
+	}
+	return "retention"
+}
+
+// findExpired selects the oldest segments that lie below the log start or exceed the limits.
+func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) {
 	logEnd := r.end.Load() // first: it must not include records that are not looked at
-	segs, c := r.segments.all(), r.config.Load()
+	segs := r.segments.all()
 	excess := int64(-1)
-	if c.Delete && c.RetentionBytes >= 0 {
-		excess = r.segments.bytes.Load() - c.RetentionBytes
+	if l.bytes >= 0 {
+		excess = r.segments.bytes.Load() - l.bytes
 	}
 	for i, s := range segs {
 		last, end := i+1 == len(segs), logEnd
@@ -215,17 +290,17 @@ func (r *retention) findExpired(now time.Time) (x expired, err error) {
 		switch excess -= s.size.Load(); {
 		case end <= r.start.Load():
 			reason = "below the log start offset"
-		case c.Hold:
+		case end > l.below:
 			return x, nil
 		case !last && excess >= 0:
-			reason = fmt.Sprintf("retention.bytes=%d", c.RetentionBytes)
-		case !c.Delete || c.RetentionAge < 0:
+			reason = fmt.Sprintf("%s.bytes=%d", l.name(), l.bytes)
+		case l.age < 0:
 			return x, nil
 		default:
-			if old, err := s.olderThan(c.RetentionAge, now); err != nil || !old {
+			if old, err := s.olderThan(l.age, now); err != nil || !old {
 				return x, err
 			}
-			reason = fmt.Sprintf("retention.ms=%d", c.RetentionAge.Milliseconds())
+			reason = fmt.Sprintf("%s.ms=%d", l.name(), l.age.Milliseconds())
 		}
 		x = expired{i + 1, end, slices.Compact(append(x.reasons, reason))}
 	}

@@ -39,7 +39,7 @@ func (r *retention) updateBlockage(now time.Time) {
 	c, segs := r.config.Load(), r.segments.all()
 	var h *Blockage
 	var err error
-	if c.Delete {
+	if c.Delete && !c.Archive.Tiered { // there the lag of the uploads says why a log does not shrink
 		h, err = r.blockage(segs, now)
 	}
 	if h == nil && err == nil && c.Compact {

@@ -10,11 +10,16 @@ import (
 type segmentList struct {
 	list  atomic.Pointer[[]*segment] // nil until the log is loaded
 	bytes atomic.Int64               // of all segments; known before the log is loaded
+	base  atomic.Int64               // of the first segment; likewise, and it changes before the list
 }
 
-func (sl *segmentList) loaded() bool            { return sl.list.Load() != nil }
-func (sl *segmentList) all() []*segment         { return *sl.list.Load() }
-func (sl *segmentList) replace(segs []*segment) { sl.list.Store(&segs) }
+func (sl *segmentList) loaded() bool    { return sl.list.Load() != nil }
+func (sl *segmentList) all() []*segment { return *sl.list.Load() }
+
+func (sl *segmentList) replace(segs []*segment) {
+	sl.base.Store(segs[0].base)
+	sl.list.Store(&segs)
+}
 
 func (sl *segmentList) active() *segment {
 	segs := sl.all()

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
@@ -57,6 +58,12 @@ func (d *partitionDir) snapshotPath(offset int64) string {
 	return files.SegmentPath(d.path, offset, files.SuffixSnapshot)
 }
 
+func snapshotIntact(fsys vfs.FS, path string) (bool, error) {
+	p, err := files.ReadIfExists(fsys, path)
+	_, _, intact := producer.DecodeSnapshot(p, defaultMaxProducers)
+	return intact, err
+}
+
 // snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
 func (d *partitionDir) snapshotFiles(from, to int64) ([]string, error) {
 	names, err := d.names()
@@ -80,6 +87,14 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 		}
 	}
 	return at[:n], nil
+}
+
+func (d *partitionDir) dropAllSnapshots() error {
+	names, err := d.names()
+	if err == nil {
+		_, err = d.dropSnapshots(snapshotsIn(names), -1)
+	}
+	return err
 }
 
 // replayProducers rebuilds the producer state as of offset to, from the newest valid snapshot at or below atMost and the

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
@@ -62,7 +63,11 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	if bad := s.checkStart(); bad != nil && !s.swapping {
 		s.add(bad, -1, tail{next: s.leastStart()}, s.Bases[0], 0)
 	}
-	return s, nil
+	bad, err := s.checkArchivedProducers()
+	if bad != nil {
+		s.add(bad, -1, tail{next: s.Bases[0]}, s.Bases[0], 0)
+	}
+	return s, err
 }
 
 // add records damage of n bytes at t in the segment at base. The log continues at offset to.
@@ -238,9 +243,23 @@ func (s *Survey) Finish() {
 
 // MarkGaps makes Open accept the gaps that remain.
 func (s *Survey) MarkGaps(first int64) error {
-	err := errors.Join(s.gaps.deleted.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))
+	mark := &s.gaps.deleted
+	var err error
+	if s.gaps.archived.get() > 0 { // a higher start would expire the archive, which may have the records
+		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
+	}
+	err = errors.Join(err, mark.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))
 	if s.compacted {
 		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))
 	}
 	return err
+}
+
+// ensureSnapshot gives up the producers below offset first, unless their snapshot is intact.
+func (s *Survey) ensureSnapshot(first int64) error {
+	path := files.SegmentPath(s.o.Dir, first, files.SuffixSnapshot)
+	if intact, err := snapshotIntact(s.o.FS, path); intact || err != nil {
+		return err
+	}
+	return files.WriteAtomic(s.o.FS, path, producer.EncodeSnapshot(producer.NewState(1)))
 }

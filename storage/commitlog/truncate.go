@@ -25,7 +25,7 @@ type truncator struct {
 // it with the leader epoch that it follows. If SetEpoch has announced a newer one, the error is a *StaleEpochError.
 //
 // Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
-// starts at the end is removed (KAFKA-10706). An offset below the log start empties the log. The result is durable on
+// starts at the end is removed (KAFKA-10706). An offset below LocalStart empties the log. The result is durable on
 // return. A reader that holds a Slice reads the old bytes until it releases it. Bytes that sendfile has queued in a socket
 // by then can still change, because it lends the file's pages; the receiver sees a wrong checksum and fetches again.
 func (l *Log) TruncateTo(epoch int32, to int64) error {
@@ -35,12 +35,12 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
-	if to < l.Start() {
-		return l.TruncateFully(epoch, to)
-	}
 	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
+	if to < l.LocalStart() { // the producers there are unknown, and the start must not rise
+		return l.truncator.run(epoch, 0, func() error { return l.truncator.emptyLocked(min(to, l.Start())) })
+	}
 	c, err := l.truncator.findPoint(to)
 	if err != nil {
 		return err
@@ -110,12 +110,14 @@ func (s *segment) endBefore(pos, offset int64) (int64, error) {
 // TruncateFully empties the log and restarts it at any offset. A follower calls it when its leader's log starts after
 // its own end (KAFKA-9491). The epoch is checked as in TruncateTo.
 func (l *Log) TruncateFully(epoch int32, newStart int64) error {
-	return l.restartAt(epoch, newStart, func(start int64) error {
-		if err := l.truncator.truncateAllLocked(start); err != nil {
-			return err
-		}
-		return l.removals.truncated()
-	})
+	return l.restartAt(epoch, newStart, l.truncator.emptyLocked)
+}
+
+func (t *truncator) emptyLocked(start int64) error {
+	if err := t.truncateAllLocked(start); err != nil {
+		return err
+	}
+	return t.removals.truncated()
 }
 
 // restartAt calls empty with the locks that a truncation needs.
@@ -325,14 +327,8 @@ func (t *truncator) truncateEpochsLocked(end int64) error {
 }
 
 func (t *truncator) truncateAllLocked(newStart int64) error {
-	old := append(slices.Clone(t.retention.leftover), t.segments.all()...)
-	t.retention.leftover = nil
-	t.lowerEnds(min(newStart, t.end.Load()))
-	for n := len(old) - 1; n >= 0; n-- {
-		old[n].retireFully()
-		if err := errors.Join(removeFiles(t.fs(), t.path(), old[n].base), t.fs().SyncDir(t.path())); err != nil {
-			return err
-		}
+	if err := t.removeAllLocked(newStart); err != nil {
+		return err
 	}
 	if err := t.gaps.deleted.raise(t.fs(), t.path(), newStart); err != nil {
 		return err
@@ -341,22 +337,36 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	if err != nil {
 		return err
 	}
-	names, err := t.dir().names()
-	if err != nil {
+	if err := t.dir().dropAllSnapshots(); err != nil {
 		return err
 	}
-	if _, err := t.dir().dropSnapshots(snapshotsIn(names), -1); err != nil {
-		return err
+	t.beginLocked(s, newStart, producer.NewState(t.config.Load().MaxProducers))
+	return t.truncateEpochsLocked(0)
+}
+
+// removeAllLocked removes all segments, the last one first. The next one will begin at next.
+func (t *truncator) removeAllLocked(next int64) error {
+	old := append(slices.Clone(t.retention.leftover), t.segments.all()...)
+	t.retention.leftover = nil
+	t.lowerEnds(min(next, t.end.Load()))
+	for n := len(old) - 1; n >= 0; n-- {
+		old[n].retireFully()
+		if err := errors.Join(removeFiles(t.fs(), t.path(), old[n].base), t.fs().SyncDir(t.path())); err != nil {
+			return err
+		}
 	}
-	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = producer.NewState(t.config.Load().MaxProducers), -1, 0
-	t.txns.Store(t.writer.mu.producers.Txns)
-	segs := []*segment{s}
-	t.segments.replace(segs)
+	return nil
+}
+
+// beginLocked publishes a log that consists of the empty segment s.
+func (t *truncator) beginLocked(s *segment, start int64, ps *producer.State) {
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, -1, 0
+	t.txns.Store(ps.Txns)
+	t.start.Store(start) // before the segments, or the offsets below s would look archived
+	t.segments.replace([]*segment{s})
 	t.damage.Store(nil)
 	t.segments.bytes.Store(0)
-	t.start.Store(newStart)
-	t.setEnd(newStart)
-	t.hw.Store(newStart)
-	t.synced.Store(newStart)
-	return t.truncateEpochsLocked(0)
+	t.setEnd(s.base)
+	t.hw.Store(s.base)
+	t.synced.Store(s.base)
 }

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -151,6 +152,31 @@ func ReadEpochFile(fs vfs.FS, path string) ([]EpochStart, error) {
 // WriteEpochFile replaces the file atomically and durably.
 func WriteEpochFile(fs vfs.FS, path string, es []EpochStart) error {
 	return WriteAtomic(fs, path, EncodeEpochs(nil, es))
+}
+
+// ArchivedEpochsFile has the leader epochs of the records that only the archive has, in a
+// partition's directory. It is a CRC-32C, followed by the content of a leader-epoch-checkpoint.
+const ArchivedEpochsFile = "karst.archived-epochs"
+
+// WriteSealedEpochs replaces an ArchivedEpochsFile atomically and durably.
+func WriteSealedEpochs(fs vfs.FS, path string, es []EpochStart) error {
+	b := EncodeEpochs(make([]byte, 4), es)
+	binary.BigEndian.PutUint32(b, Checksum(b[4:]))
+	return WriteAtomic(fs, path, b)
+}
+
+// ReadSealedEpochs reads an ArchivedEpochsFile. Damage is a *CorruptError.
+func ReadSealedEpochs(fs vfs.FS, path string) ([]EpochStart, error) {
+	b, err := Read(fs, path, MaxCheckpointBytes)
+	if err != nil {
+		return nil, err
+	}
+	if len(b) > 4 && binary.BigEndian.Uint32(b) == Checksum(b[4:]) {
+		if es, err := parseEpochs(b[4:]); err == nil {
+			return es, nil
+		}
+	}
+	return nil, &CorruptError{Path: path, Pos: -1, Reason: "checksum does not match"}
 }
 
 // EncodeEpochs appends the content of a leader-epoch-checkpoint to b.
