@@ -375,6 +375,7 @@ var errorTable = []errorRow{
 	typed[*archive.UnknownError](codeResourceNotFound),
 	typed[*archive.RefusedError](codePolicyViolation),
 	typed[*archive.LateError](codeRequestTimedOut),
+	typed[*archive.DamageError](codeStorage),
 	typed[*metadata.LevelError](codeInvalidRequest),
 	typed[*controller.NoReassignmentError](codeNoReassignment),
 	typed[*controller.PreferredLeaderError](codePreferredLeader),

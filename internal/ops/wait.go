@@ -76,6 +76,22 @@ func (c Client) WaitForTopics(ctx context.Context, names []string, partitions in
 	})
 }
 
+// WaitForLeaders waits until every broker shows the topics with their leaders, but for those that
+// the user may not describe.
+func (c Client) WaitForLeaders(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	missing := func(t kmsg.MetadataResponseTopic) bool {
+		return t.ErrorCode != 0 && t.ErrorCode != kerr.TopicAuthorizationFailed.Code ||
+			slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 })
+	}
+	return c.WaitEverywhere(ctx, "the topics", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := MetadataOf(ctx, b, names)
+		return err == nil && !slices.ContainsFunc(resp.Topics, missing), err
+	})
+}
+
 // WaitForAbsence waits until no broker knows the topics. A topic made anew under the same name counts as gone.
 func (c Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) error {
 	const what = "that the topic is gone"

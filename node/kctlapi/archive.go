@@ -182,7 +182,7 @@ func (h *Handlers) asController(work func(*Archive) error) private.Failure {
 
 // checkController returns nil on the controller of a cluster whose level allows a store.
 func (h *Handlers) checkController() error {
-	const need = metadata.MirrorLevel
+	const need = metadata.ArchiveLevel
 	if !h.o.Quorum.IsLeader() {
 		return &quorum.NotLeaderError{}
 	}

@@ -34,7 +34,6 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 	}
 	c.Servers = h.servers(ctx, leader)
 	c.Partitions, c.Mirrors = h.countPartitions(im), metadata.MirrorsOf(im).Len()
-	c.Archive = h.o.Archive != nil || h.o.Restores.Status() != nil
 	for _, b := range im.Brokers() {
 		c.Brokers = append(c.Brokers, h.describeBroker(im, b, call.Conn().Listener, c.Servers))
 	}
@@ -151,6 +150,7 @@ func (h *Handlers) DescribeNode() private.Node {
 		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,
 		Applied: h.o.Quorum.Image().Index(), Snapshot: stats.LastIndex,
 		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Cluster.Level()),
+		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil,
 	}
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()

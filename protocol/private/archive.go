@@ -3,11 +3,18 @@ package private
 // The requests about the store. Each broker answers for itself, so a client asks all of them.
 // Releases up to level 2 lack them.
 var (
-	DescribeArchive = Method[ArchiveRequest, Archive]{10070}
+	DescribeArchive = Method[ArchiveRequest, Archive]{DescribeArchiveKey}
 	// CheckStore tries each operation on the store.
 	CheckStore = Method[Empty, StoreCheck]{10071}
 	// ClaimStore goes to the controller.
 	ClaimStore = Method[ClaimRequest, Claimed]{10072}
+)
+
+const (
+	// DescribeArchiveKey is the API key of DescribeArchive.
+	DescribeArchiveKey = 10070
+	// ArchiveLevel is the first cluster level whose brokers answer these requests.
+	ArchiveLevel = 3
 )
 
 // ArchiveRequest asks a broker about its store. It causes no request to the store.

@@ -8,12 +8,9 @@ var (
 	CreateBackup  = Method[CreateBackupRequest, CreatedBackup]{10074}
 	VerifyBackup  = Method[VerifyRequest, Verified]{10075}
 	DeleteBackup  = Method[DeleteBackupRequest, DeletedBackup]{10076}
-	StartRestore  = Method[RestoreRequest, RestorePlan]{StartRestoreKey}
+	StartRestore  = Method[RestoreRequest, RestorePlan]{10077}
 	CancelRestore = Method[CancelRestoreRequest, CancelledRestore]{10078}
 )
-
-// StartRestoreKey is the API key of StartRestore.
-const StartRestoreKey = 10077
 
 // Point is a backup: the state of the cluster at one time.
 type Point struct {

@@ -42,8 +42,6 @@ type Cluster struct {
 	Servers    []Server   `json:"raft_servers"`
 	Partitions Partitions `json:"partitions"`
 	Mirrors    int        `json:"mirrors,omitempty"` // DescribeMirrors tells more
-	// Archive says that the answering broker has a store or a restore. DescribeArchive tells more.
-	Archive bool `json:"archive,omitempty"`
 }
 
 // Broker is a registered broker.
@@ -109,6 +107,8 @@ type Node struct {
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// Keys is nil for a broker that runs alone. Releases up to level 2 send none.
 	Keys *ClusterKeys `json:"keys,omitempty"`
+	// Archive says that it has a store, or reports a restore. DescribeArchive tells more.
+	Archive bool `json:"archive,omitempty"`
 }
 
 // Certificate is the one that a listener uses.
@@ -187,6 +187,9 @@ func (f Failure) Err() error {
 	}
 	return errors.New(f.Reason)
 }
+
+// Refusal gives generic code the Failure of any answer that embeds one.
+func (f Failure) Refusal() Failure { return f }
 
 // Method is a private API with request type Q and response type A.
 type Method[Q, A any] struct{ key int16 }

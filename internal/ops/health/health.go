@@ -88,7 +88,7 @@ func Checks() []Check {
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
 		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
-	}, MirrorChecks(), securityChecks(), []Check{
+	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{NotChecked, "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})
 }

@@ -233,14 +233,10 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 }
 
 func firstNote(m private.Mirror, notes []private.MirrorNote, severity Severity) Finding {
-	f := Finding{
-		Severity: severity, Topic: notes[0].Topic, Evidence: strings.TrimSuffix(notes[0].Text, "."),
+	return Finding{
+		Severity: severity, Topic: notes[0].Topic, Evidence: strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes)),
 		Fix: "`kctl mirror status " + m.Name + "` has the whole list",
 	}
-	if len(notes) > 1 {
-		f.Evidence += fmt.Sprintf(" (and %d more)", len(notes)-1)
-	}
-	return f
 }
 
 func millis(ms int64) string { return humanize.Duration(time.Duration(ms) * time.Millisecond) }

@@ -17,8 +17,9 @@ const (
 	Disks                          // Disks; Karst's brokers report them in the Cluster anyway
 	Transactions                   // Hanging
 	Mirrors                        // MirrorStatus
+	Store                          // Archive
 
-	Everything = Topics | Logs | Disks | Transactions | Mirrors
+	Everything = Topics | Logs | Disks | Transactions | Mirrors | Store
 )
 
 // Snapshot is what was gathered about a cluster. A part that was not gathered causes no finding.
@@ -34,6 +35,7 @@ type Snapshot struct {
 	Gaps    []Gap
 
 	MirrorStatus []private.Mirror
+	Archive      Archive
 	// Later is a second look after a pause, or nil. It rules out what passes by itself.
 	Later *Snapshot
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
@@ -73,17 +72,7 @@ func (c Client) WaitForTopics(ctx context.Context, plan private.MirrorPlan) erro
 			names = append(names, t.Name)
 		}
 	}
-	if len(names) == 0 {
-		return nil
-	}
-	missing := func(t kmsg.MetadataResponseTopic) bool {
-		return t.ErrorCode != 0 && t.ErrorCode != kerr.TopicAuthorizationFailed.Code ||
-			slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 })
-	}
-	return c.WaitEverywhere(ctx, "the topics", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
-		resp, err := ops.MetadataOf(ctx, b, names)
-		return err == nil && !slices.ContainsFunc(resp.Topics, missing), err
-	})
+	return c.WaitForLeaders(ctx, names)
 }
 
 // Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.

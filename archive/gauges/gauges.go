@@ -1,0 +1,91 @@
+// Package gauges shows a broker's part of the status of tiering and backups as Prometheus metrics.
+//
+// The values are those of `kctl store status` and `kctl backup status`. An unknown value has no
+// series: a lag of 0 would be read as "all uploaded".
+package gauges
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Collector is a function that returns this broker's report. It describes no metrics in advance,
+// so a broker without a store does no work for it at its start.
+type Collector func() private.Archive
+
+// Describe implements prometheus.Collector.
+func (Collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (report Collector) Collect(out chan<- prometheus.Metric) {
+	a, g := report(), gauges(out)
+	if a.Store != "" {
+		g.set("archive_halted", "1 if the broker may not write to its store.", oneIf(a.Halted != ""))
+		g.topics(a)
+	}
+	if b := a.Backups; b != nil {
+		g.set("backup_sweep_failing", "1 if the last sweep failed.", oneIf(b.SweepError != ""))
+	}
+	if b := a.Backups; b != nil && b.Enabled {
+		g.set("backup_last_good_timestamp_seconds", "Time of the newest complete backup; 0 if there is none.",
+			seconds(b.LastGoodMs))
+		g.set("backup_interval_seconds", "Time between two backups; 0 if they are made on request.", seconds(b.IntervalMs))
+		g.set("backup_failing", "1 if the last backup failed or is partial.", oneIf(len(b.Failed) > 0))
+	}
+	if r := a.Restore; r != nil {
+		g.set("restore_failed", "1 if the last restore has failed.", oneIf(r.State == private.RestoreFailed))
+		if r.State == private.RestoreRunning {
+			g.set("restore_left_bytes", "Bytes that a running restore has yet to copy.", float64(r.LeftBytes))
+		}
+	}
+}
+
+// gauges reports values, unless they are negative.
+type gauges chan<- prometheus.Metric
+
+func (g gauges) set(name, help string, value float64) {
+	if value >= 0 {
+		g <- prometheus.MustNewConstMetric(prometheus.NewDesc("karst_"+name, help, nil, nil), prometheus.GaugeValue, value)
+	}
+}
+
+// topics reports what this broker leads, so that a sum over the brokers is right. All brokers know
+// the archived bytes, and only the controller reports them.
+func (g gauges) topics(a private.Archive) {
+	byTopic := func(name, help string) func(string, float64) {
+		d := prometheus.NewDesc("karst_archive_"+name, help, []string{"topic"}, nil)
+		return func(topic string, value float64) {
+			if value >= 0 {
+				g <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, topic)
+			}
+		}
+	}
+	var (
+		archived = byTopic("bytes", "Bytes of a topic in the store.")
+		local    = byTopic("local_bytes", "Bytes on disk of the archived partitions that this broker leads.")
+		lag      = byTopic("lag_bytes", "Bytes of those partitions that are not archived yet.")
+		due      = byTopic("lag_seconds", "Longest time for which an upload of those partitions has been due.")
+		failing  = byTopic("failing", "1 if the last upload of one of those partitions failed.")
+	)
+	for _, t := range a.Topics {
+		if a.Backups != nil {
+			archived(t.Name, float64(t.ArchivedBytes))
+		}
+		if t.Led > 0 {
+			local(t.Name, float64(t.LocalBytes))
+			lag(t.Name, float64(t.LagBytes))
+			due(t.Name, seconds(t.LagMs))
+			failing(t.Name, oneIf(t.Error != ""))
+		}
+	}
+}
+
+func seconds(ms int64) float64 { return float64(ms) / 1000 }
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,197 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// No finding about the store makes the cluster unhealthy. Producers and local readers work without
+// it, and a rolling restart may be what brings it back.
+
+// uploadLagLimit is how long an upload may be due before it is reported.
+const uploadLagLimit = 5 * time.Minute
+
+const checkStore = "`kctl store check` tries each operation from every broker"
+
+// ArchiveChecks lists the checks of the store, backups and restores.
+func ArchiveChecks() []Check {
+	check := func(id, doc string, rule func(*Snapshot) []Finding) Check {
+		return Check{ID: id, Doc: doc, Needs: Store, run: rule}
+	}
+	// A claim takes a moment to reach the brokers, and one failed request proves nothing.
+	lasting := func(id, doc string, rule func(*Snapshot) []Finding) Check {
+		c := check(id, doc, func(s *Snapshot) []Finding {
+			if len(rule(s)) == 0 {
+				return nil
+			}
+			return rule(s.latest())
+		})
+		c.pause = func(s *Snapshot) time.Duration { return settleIf(len(rule(s)) > 0) }
+		return c
+	}
+	return []Check{
+		check("store-missing", "brokers that lack the store which others have", storeMissing),
+		lasting("store-halted", "brokers that may not write to their store", storeHalted),
+		lasting("upload-failing", "partitions whose uploads fail", uploadsFailing),
+		check("upload-behind", "uploads that have been due for more than five minutes", uploadsBehind),
+		check("backup-overdue", "no complete backup in three intervals", ofBackups(backupOverdue)),
+		check("backup-failing", "the last backup failed or is partial", ofBackups(backupFailing)),
+		check("backup-unencrypted", "backups that hold password hashes in the clear", ofBackups(backupUnencrypted)),
+		check("sweep-failing", "objects that are no longer needed stay in the store", ofBackups(sweepFailing)),
+		check("restore-unfinished", "a restore that runs or has failed", restoreUnfinished),
+	}
+}
+
+func storeMissing(s *Snapshot) (out []Finding) {
+	store := s.Archive.Store()
+	for _, r := range s.Archive {
+		if r.Store == "" && store != "" {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(r.Broker),
+				Evidence: "has no store, so it neither uploads nor reads archived records",
+				Fix:      "start it with --store " + store,
+			})
+		}
+	}
+	return out
+}
+
+func storeHalted(s *Snapshot) (out []Finding) {
+	for _, r := range s.Archive {
+		if r.Halted != "" {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: checkStore,
+				Evidence: "uploads nothing and keeps its local segments: " + r.Halted,
+			})
+		}
+	}
+	return out
+}
+
+func uploadsFailing(s *Snapshot) []Finding {
+	return perBroker(s, func(t private.ArchivedTopic) string {
+		if t.Error == "" {
+			return ""
+		}
+		return "topic " + t.Name + ": " + t.Error
+	}, checkStore)
+}
+
+// uploadsBehind leaves uploads that fail to their own check.
+func uploadsBehind(s *Snapshot) []Finding {
+	return perBroker(s, func(t private.ArchivedTopic) string {
+		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
+			return ""
+		}
+		return fmt.Sprintf("an upload of topic %s has been due for %s", t.Name, millis(t.LagMs))
+	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the store")
+}
+
+// perBroker reports the first topic of each broker for which problem has a text. An outage of the
+// store concerns all topics, and a finding for each would bury the others.
+func perBroker(s *Snapshot, problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
+	for _, r := range s.Archive {
+		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
+		if len(topics) > 0 && r.Halted == "" {
+			out = append(out, Finding{
+				Severity: Warning, Subject: BrokerSubject(r.Broker), Topic: topics[0].Name,
+				Evidence: problem(topics[0]) + andMore(len(topics)), Fix: fix,
+			})
+		}
+	}
+	return out
+}
+
+func andMore(all int) string {
+	if all < 2 {
+		return ""
+	}
+	return fmt.Sprintf(" (and %d more)", all-1)
+}
+
+// ofBackups applies a rule that returns the zero Finding if all is well.
+func ofBackups(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
+	return func(s *Snapshot) []Finding {
+		if b := s.Archive.Backups(); b != nil {
+			if f := rule(b, s.Taken); f != (Finding{}) {
+				f.Subject = "backups"
+				return []Finding{f}
+			}
+		}
+		return nil
+	}
+}
+
+// backupOverdue allows a minute at least, since a short interval is no promise.
+func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
+	f := Finding{Severity: Warning, Fix: "`kctl backup create` makes one, or says what is in the way"}
+	switch age := now.UnixMilli() - b.LastGoodMs; {
+	case !b.Enabled:
+		return Finding{}
+	case b.LastGoodMs < 0:
+		f.Evidence, f.Fix = "the age of the last one is unknown: the controller has not read the store", checkStore
+	case b.LastGoodMs == 0:
+		f.Evidence = "there is no complete backup yet"
+	case b.IntervalMs > 0 && age/3 > b.IntervalMs && age > time.Minute.Milliseconds():
+		f.Severity = Critical
+		f.Evidence = fmt.Sprintf("the last complete one is %s old, and one is due every %s",
+			millis(age), millis(b.IntervalMs))
+	default:
+		return Finding{}
+	}
+	return f
+}
+
+func backupFailing(b *private.BackupStatus, _ time.Time) Finding {
+	if len(b.Failed) == 0 {
+		return Finding{}
+	}
+	return Finding{
+		Severity: Warning, Topic: b.Failed[0].Topic, Evidence: "the last attempt: " + firstOf(b.Failed),
+		Fix: "remove the cause, then run `kctl backup create`",
+	}
+}
+
+func firstOf(notes []private.Note) string {
+	return strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes))
+}
+
+func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
+	if !b.Unsealed {
+		return Finding{}
+	}
+	return Finding{
+		Severity: Warning, Setting: true, Fix: "set karst.store.key on every broker",
+		Evidence: "they hold the password hashes of users, and are not encrypted",
+	}
+}
+
+func sweepFailing(b *private.BackupStatus, _ time.Time) Finding {
+	if b.SweepError == "" {
+		return Finding{}
+	}
+	return Finding{Severity: Warning, Evidence: "the last sweep failed: " + b.SweepError, Fix: checkStore}
+}
+
+func restoreUnfinished(s *Snapshot) []Finding {
+	r := s.Archive.Restore()
+	if r == nil || r.State != private.RestoreRunning && r.State != private.RestoreFailed {
+		return nil
+	}
+	f := Finding{
+		Severity: Warning, Subject: "restore", Evidence: "it runs, and its topics are read-only until it ends",
+		Fix: "`kctl backup status --wait` follows it",
+	}
+	if r.State == private.RestoreFailed {
+		f.Severity, f.Evidence = Critical, "it has failed, and its topics stay read-only"
+		f.Fix = "remove the cause and run the same `kctl backup restore` again, or run `kctl backup cancel`"
+	}
+	if len(r.Errors) > 0 {
+		f.Topic, f.Evidence = r.Errors[0].Topic, f.Evidence+": "+firstOf(r.Errors)
+	}
+	return []Finding{f}
+}

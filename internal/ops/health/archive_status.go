@@ -1,0 +1,138 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Archive is the status of tiering, backups and restores: the reports of the brokers that answered.
+type Archive []private.Archive
+
+// HasArchive reports whether a broker that answered has a store, or reports a restore.
+func (c Cluster) HasArchive() bool {
+	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Node.Archive })
+}
+
+// Store is the URL of the store; "": no broker has one.
+func (a Archive) Store() string {
+	for _, r := range a {
+		if r.Store != "" {
+			return r.Store
+		}
+	}
+	return ""
+}
+
+// Backups is the controller's report; nil if it has not answered.
+func (a Archive) Backups() *private.BackupStatus {
+	for _, r := range a {
+		if r.Backups != nil {
+			return r.Backups
+		}
+	}
+	return nil
+}
+
+// Restore is the last restore; nil if there is none, or the controller has not answered.
+func (a Archive) Restore() *private.Restore {
+	for _, r := range a {
+		if r.Restore != nil {
+			return r.Restore
+		}
+	}
+	return nil
+}
+
+// Topics sums up the leaders' reports, by name. The Upload of a topic is unknown unless each of its
+// partitions has exactly one leader that reported. Hidden topics are left out.
+func (a Archive) Topics() (topics []private.ArchivedTopic) {
+	sums := map[string]private.ArchivedTopic{}
+	for _, r := range a {
+		for _, t := range r.Topics {
+			if sum, ok := sums[t.Name]; ok {
+				t.Led, t.Upload = sum.Led+t.Led, addUploads(sum.Upload, t.Upload)
+				t.Partitions = slices.Concat(sum.Partitions, t.Partitions)
+			}
+			sums[t.Name] = t
+		}
+	}
+	delete(sums, private.Hidden)
+	for _, name := range slices.Sorted(maps.Keys(sums)) {
+		t := sums[name]
+		if t.Led != t.PartitionCount {
+			t.LocalBytes, t.LagBytes, t.LagMs = -1, -1, -1
+		}
+		slices.SortFunc(t.Partitions, func(p, q private.ArchivedPartition) int {
+			return cmp.Compare(p.Partition, q.Partition)
+		})
+		topics = append(topics, t)
+	}
+	return topics
+}
+
+// Total sums up Topics.
+func (a Archive) Total() (archivedBytes int64, u private.Upload) {
+	for _, t := range a.Topics() {
+		archivedBytes, u = archivedBytes+t.ArchivedBytes, addUploads(u, t.Upload)
+	}
+	return archivedBytes, u
+}
+
+func addUploads(a, b private.Upload) private.Upload {
+	ifKnown := func(x, y, result int64) int64 {
+		if x < 0 || y < 0 {
+			return -1
+		}
+		return result
+	}
+	return private.Upload{
+		LocalBytes: ifKnown(a.LocalBytes, b.LocalBytes, a.LocalBytes+b.LocalBytes),
+		LagBytes:   ifKnown(a.LagBytes, b.LagBytes, a.LagBytes+b.LagBytes),
+		LagMs:      ifKnown(a.LagMs, b.LagMs, max(a.LagMs, b.LagMs)),
+		Error:      cmp.Or(a.Error, b.Error),
+	}
+}
+
+// Summary is the status in one line; "" without a store.
+func (a Archive) Summary(now time.Time) string {
+	if a.Store() == "" {
+		return ""
+	}
+	archived, u := a.Total()
+	return fmt.Sprintf("store %s: %s; last good backup: %s",
+		a.Store(), UploadText(archived, u), LastBackupText(a.Backups(), now))
+}
+
+// UploadText says in a few words where the records of some partitions are.
+func UploadText(archivedBytes int64, u private.Upload) string {
+	size := func(n int64) string {
+		if n < 0 {
+			return "unknown"
+		}
+		return humanize.Size(n)
+	}
+	text := fmt.Sprintf("local %s, archived %s, to upload %s", size(u.LocalBytes), size(archivedBytes), size(u.LagBytes))
+	if u.LagMs >= time.Minute.Milliseconds() {
+		text += " (due for " + millis(u.LagMs) + ")"
+	}
+	return text
+}
+
+// LastBackupText is the age of the newest complete point.
+func LastBackupText(b *private.BackupStatus, now time.Time) string {
+	switch {
+	case b == nil || b.LastGoodMs < 0:
+		return "unknown"
+	case b.LastGoodMs > 0:
+		return millis(max(0, now.UnixMilli()-b.LastGoodMs)) + " ago"
+	case b.Enabled:
+		return "none yet"
+	}
+	return "none, backups are off"
+}
