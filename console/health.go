@@ -43,6 +43,16 @@ func showFindings(v *visit, found []health.Finding) {
 	}
 }
 
+// showSomeFindings is for a page about one subject. It passes no verdict on the cluster.
+func showSomeFindings(v *visit, found []health.Finding) {
+	var rows [][]any
+	for _, f := range found {
+		f = censored(v, f)
+		rows = append(rows, []any{badge(tones[f.Severity], string(f.Severity)), f.ID, subjectLink(f), f.Evidence, f.Fix})
+	}
+	tableIfAny(v, "Findings", "Severity, Finding, Subject, Evidence, Fix", rows)
+}
+
 func releasedName(v *visit, f health.Finding) string {
 	switch f.ID {
 	case "replicas-differ":
@@ -88,6 +98,8 @@ func subjectLink(f health.Finding) any {
 		return mirrorLink(f.Subject, f.Mirror)
 	case f.Topic != "":
 		return link(f.Subject, named("/topic", f.Topic))
+	case f.Subject == "backups" || f.Subject == "restore":
+		return link(f.Subject, "/backups")
 	case f.ID == "no-controller":
 		return link(f.Subject, "/quorum")
 	case f.ID == "leaderless" || strings.HasPrefix(f.ID, "under-"):
@@ -148,6 +160,7 @@ func overviewPage(v *visit) error {
 	view := v.view
 	snapshot := &health.Snapshot{Cluster: clusterOf(view), Taken: time.Now()}
 	addMirrors(v, snapshot)
+	snapshot.Archive = archiveStatus(v)
 	showFindings(v, health.Examine(snapshot, health.Checks()))
 	v.Tile("Brokers", fmt.Sprintf("%d of %d", len(reporting(v)), len(view.Brokers)))
 	v.Tile("Partitions", view.Health.Partitions)
@@ -159,6 +172,9 @@ func overviewPage(v *visit) error {
 	}
 	v.Tile("Groups", groups)
 	v.Tile("Stored", page.Bytes(view.Size))
+	if snapshot.Archive.Store() != "" {
+		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
+	}
 	v.charts([]readmodel.Series{
 		{Of: readmodel.BytesIn, Cluster: true}, {Of: readmodel.BytesOut, Cluster: true}, {Of: readmodel.Lag, Cluster: true},
 	}, view.BytesIn, view.BytesOut, view.Lag)

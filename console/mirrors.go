@@ -94,15 +94,10 @@ func progressCells(l private.MirrorLag, ended bool) []any {
 }
 
 func showMirrorFindings(v *visit, mirrors []private.Mirror) {
-	var rows [][]any
-	for _, f := range health.Examine(&health.Snapshot{MirrorStatus: mirrors}, health.MirrorChecks()) {
-		if f.Severity == health.Info && v.param("mirror") != "" {
-			continue // that page has the whole lists
-		}
-		f = censored(v, f)
-		rows = append(rows, []any{badge(tones[f.Severity], string(f.Severity)), f.ID, subjectLink(f), f.Evidence, f.Fix})
-	}
-	tableIfAny(v, "Findings", "Severity, Finding, Subject, Evidence, Fix", rows)
+	found := health.Examine(&health.Snapshot{MirrorStatus: mirrors}, health.MirrorChecks())
+	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
+		return f.Severity == health.Info && v.param("mirror") != "" // that page has the whole lists
+	}))
 }
 
 // tableIfAny leaves an empty table out of the page, but not out of an export.

@@ -93,6 +93,7 @@ func routes() []route {
 		{"/clients", "Clients", true, clientsPage},
 		{"/quorum", "Quorum", true, quorumPage},
 		{"/storage", "Storage", true, storagePage},
+		{"/backups", "Backups", true, backupsPage},
 		{"/moves", "Moves", true, movesPage},
 		{"/mirrors", "Mirrors", true, mirrorsPage},
 		{"/config", "Config", true, configPage},
@@ -178,8 +179,11 @@ func (s *site) handler(rt route) http.HandlerFunc {
 	}
 }
 
+// operator reports whether the user may describe the cluster.
+func (v *visit) operator() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
+
 func show(v *visit, rt route) (err error) {
-	operator, last := v.may(acl.Describe, acl.Cluster, acl.ClusterName), ""
+	operator, last := v.operator(), ""
 	for _, entry := range routes() {
 		if entry.section != last && v.site.serves(entry) && (operator || !entry.cluster) {
 			v.Menu, last = append(v.Menu, link(entry.section, entry.path)), entry.section

@@ -131,6 +131,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 		}
 	}
 	v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", partitions)
+	showArchivedTopic(v, t.Name)
 	v.Table("Groups", "Group, Members, Lag, Time lag", groups)
 	return nil
 }

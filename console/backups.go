@@ -1,0 +1,134 @@
+package console
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var (
+	pointTones   = map[string]page.Tone{"complete": page.Good, "partial": page.Warn, "unreadable": page.Bad}
+	restoreTones = map[string]page.Tone{private.RestoreDone: page.Good, private.RestoreFailed: page.Bad}
+)
+
+// archiveStatus asks for what `kctl store status` shows. A cluster without a store is not asked.
+func archiveStatus(v *visit) health.Archive {
+	ctx, cancel := v.briefly()
+	defer cancel()
+	status, gaps := v.ops().ArchiveOf(ctx, clusterOf(v.view))
+	for _, g := range gaps {
+		v.Incomplete("No report about " + g.What + ": " + g.Why)
+	}
+	return status
+}
+
+func backupsPage(v *visit) error {
+	status, now := archiveStatus(v), time.Now()
+	if status.Store() == "" && status.Restore() == nil {
+		v.Note(page.Info, "This cluster has no store. Tiering and backups need a bucket or a shared directory: "+
+			"start every broker with --store.")
+		v.Command = "kctl serve --help"
+		return nil
+	}
+	v.Command = "kctl store status"
+	archived, upload := status.Total()
+	v.Tile("Last good backup", health.LastBackupText(status.Backups(), now))
+	v.Tile("Backups", archiveops.Schedule(status.Backups()))
+	v.Tile("Local", page.Bytes(upload.LocalBytes))
+	uploadTiles(v, archived, upload)
+	showSomeFindings(v, health.Examine(&health.Snapshot{Archive: status, Taken: now}, health.ArchiveChecks()))
+	showRestore(v, status.Restore(), now)
+	var topics [][]any
+	for _, t := range status.Topics() {
+		if v.seesTopic(t.Name) {
+			topics = append(topics, []any{
+				topicLink(t.Name), archiveops.Use(t), page.Bytes(t.LocalBytes), page.Bytes(t.ArchivedBytes),
+				page.Bytes(t.LagBytes), page.Millis(t.LagMs), t.Error,
+			})
+		}
+	}
+	v.Table("Topics", "Topic, Use, Local, Archived, To upload, Due for, Error", topics)
+	if status.Store() != "" {
+		v.Note(page.Info, "The store is "+status.Store()+".")
+		showPoints(v)
+	}
+	return nil
+}
+
+func uploadTiles(v *visit, archivedBytes int64, u private.Upload) {
+	v.Tile("Archived", page.Bytes(archivedBytes))
+	v.Tile("To upload", page.Bytes(u.LagBytes))
+}
+
+func showRestore(v *visit, r *private.Restore, now time.Time) {
+	var rows [][]any
+	if r != nil {
+		shown := *r
+		if shown.Topic != "" && !v.seesTopic(shown.Topic) {
+			shown.Topic = private.Hidden
+		}
+		row := []any{
+			archiveops.Subject(shown), badge(cmp.Or(restoreTones[r.State], page.Info), r.State), r.Point,
+			time.UnixMilli(r.StartedMs), page.Bytes(r.Bytes), nil, nil, nil,
+		}
+		if p := archiveops.RestoreProgress(*r, now); r.State == private.RestoreRunning {
+			row[5], row[6], row[7] = r.Step, page.Progress(p.Percent()), page.Millis(p.LeftMs())
+		}
+		rows = append(rows, row)
+	}
+	tableIfAny(v, "Last restore", "Subject, State, Point, Started, Size, Step, Copied, Time left", rows)
+}
+
+// showPoints is the only part of the page that waits for the store.
+func showPoints(v *visit) {
+	ctx, cancel := v.briefly()
+	defer cancel()
+	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.Empty{})
+	if err = cmp.Or(err, list.Err()); err != nil {
+		v.Incomplete("The backups could not be listed: " + err.Error())
+		return
+	}
+	var rows [][]any
+	for _, p := range slices.Backward(list.Points) {
+		state := archiveops.PointState(p)
+		row := []any{p.Name, badge(pointTones[state], state), nil, nil, nil, nil, p.Error}
+		if p.Error == "" {
+			row[2], row[3], row[4], row[5] = time.UnixMilli(p.TimeMs), p.Topics, page.Bytes(p.Bytes), "never"
+		}
+		if p.ExpiresMs > 0 {
+			row[5] = time.UnixMilli(p.ExpiresMs)
+		}
+		rows = append(rows, row)
+	}
+	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows)
+}
+
+// showArchivedTopic completes a topic's page for a user who may describe the cluster.
+func showArchivedTopic(v *visit, name string) {
+	if !clusterOf(v.view).HasArchive() || !v.operator() {
+		return
+	}
+	ctx, cancel := v.briefly()
+	defer cancel()
+	t := archiveops.Topic(ctx, v.ops(), name)
+	if t == nil {
+		return
+	}
+	uploadTiles(v, t.ArchivedBytes, t.Upload)
+	if t.Error != "" {
+		v.Note(page.Warn, "Uploads fail: "+t.Error)
+	}
+	var rows [][]any
+	for _, p := range t.Partitions {
+		rows = append(rows, []any{
+			page.ID(p.Partition), page.ID(p.LocalStart), optional(p.ArchivedEnd), page.Bytes(p.LocalBytes),
+			page.Bytes(p.ArchivedBytes), page.Bytes(p.LagBytes), page.Millis(p.LagMs), p.Error,
+		})
+	}
+	v.Table("Archive", "Partition, Local start, Archived end, Local, Archived, To upload, Due for, Error", rows)
+}
