@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/applycmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/backupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/bench"
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/clustercmd"
@@ -64,6 +65,8 @@ func commands(s *ui.Session) []*cli.Command {
 		txncmd.Command(s),
 		partitioncmd.Command(s),
 		mirrorcmd.Command(s),
+		backupcmd.Command(s),
+		backupcmd.StoreCommand(s),
 		configcmd.Command(s),
 		securitycmd.UserCommand(s),
 		securitycmd.ACLCommand(s),

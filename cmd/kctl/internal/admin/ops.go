@@ -45,3 +45,10 @@ func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 		Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker runs there; `kctl check health` asks the one on this machine"),
 	}
 }
+
+// SayStore says in one line how tiering and backups are, if the cluster has a store.
+func (l *Client) SayStore(s *health.Snapshot) {
+	if line := s.Archive.Summary(s.Taken); line != "" {
+		l.Session.Say("%s", line)
+	}
+}

@@ -86,7 +86,7 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 }
 
 // withOtherFindings returns doctor's warnings and critical findings, and the reasons that they do not
-// cover. It looks only once, because probes wait for it.
+// cover. It looks only once, because probes wait for it. It also says how the store is.
 func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	reasons []health.Finding,
 ) []health.Finding {
@@ -96,6 +96,7 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	if err != nil {
 		return reasons
 	}
+	l.SayStore(whole)
 	found := slices.DeleteFunc(health.Examine(whole, health.Checks()), func(f health.Finding) bool {
 		return f.Severity == health.Info
 	})

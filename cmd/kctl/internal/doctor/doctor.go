@@ -171,10 +171,11 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 		return nil, err
 	}
 	defer closeClient()
-	_, found, err := chosen.run(ctx, l, c.String("data"))
+	snapshot, found, err := chosen.run(ctx, l, c.String("data"))
 	if err != nil {
 		return nil, err
 	}
+	l.SayStore(snapshot)
 	bad := 0
 	for _, f := range found {
 		if f.Severity != health.Info || c.Bool("security") && health.AboutSecurity(f.ID) {

@@ -37,6 +37,9 @@ var panels = []panel{
 	{"CPU cores", "none", "{{instance}}", `rate(process_cpu_seconds_total{JOB}[RANGE])`},
 	{"Memory", "bytes", "{{instance}}", `process_resident_memory_bytes{JOB}`},
 	{"Open files", "none", "{{instance}}", `process_open_fds{JOB}`},
+	{"Archived", "bytes", "{{topic}}", `topk(10, max by (topic) (karst_archive_bytes{JOB}))`},
+	{"To upload", "bytes", "{{topic}}", `topk(10, sum by (topic) (karst_archive_lag_bytes{JOB}))`},
+	{"Age of the last good backup", "s", "age", `time() - (max(karst_backup_last_good_timestamp_seconds{JOB}) > 0)`},
 }
 
 type object = map[string]any

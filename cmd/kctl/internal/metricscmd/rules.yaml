@@ -140,3 +140,47 @@ groups:
         expr: max without (instance) (karst_mirror_late_records) > 0
         labels: {severity: critical}
         annotations: {summary: "Producers wrote to {{ $labels.topic }} at the source after the cut-over of {{ $labels.mirror }}"}
+      - alert: KarstStoreHalted
+        expr: karst_archive_halted > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} may not write to its store, so its disks fill; run kctl doctor"}
+      - alert: KarstUploadsFailing
+        expr: max without (topic) (karst_archive_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Uploads of {{ $labels.instance }} fail; run kctl store check"}
+      - alert: KarstUploadsBehind
+        expr: max without (topic) (karst_archive_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "An upload of {{ $labels.instance }} has been due for {{ $value | humanizeDuration }}"}
+      # The controller reports backups. The last good one is 0 if there is none.
+      - alert: KarstBackupOverdue
+        expr: >-
+          time() - max without (instance) (karst_backup_last_good_timestamp_seconds)
+          > 3 * (max without (instance) (karst_backup_interval_seconds) > 0)
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "There was no complete backup in three intervals; run kctl backup status"}
+      - alert: KarstBackupAgeUnknown
+        expr: >-
+          max without (instance) (karst_backup_interval_seconds)
+          unless max without (instance) (karst_backup_last_good_timestamp_seconds)
+        for: 10m
+        labels: {severity: critical}
+        annotations: {summary: "The controller cannot read the backups in the store; run kctl store check"}
+      - alert: KarstBackupFailing
+        expr: max without (instance) (karst_backup_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The last backup failed or is partial; run kctl backup status"}
+      - alert: KarstSweepFailing
+        expr: max without (instance) (karst_backup_sweep_failing) > 0
+        for: 3h
+        labels: {severity: warning}
+        annotations: {summary: "Objects that nothing needs stay in the store; run kctl doctor"}
+      - alert: KarstRestoreFailed
+        expr: max without (instance) (karst_restore_failed) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A restore has failed, and its topics are read-only; run kctl backup status"}

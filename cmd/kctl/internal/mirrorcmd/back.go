@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/internal/ops/mirrorops/back"
 	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
@@ -107,11 +108,11 @@ func goBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err er
 	}
 	if deleted > 0 {
 		s.Warn("retention or a trim has deleted %s since the cut-over, which the source does not get; -o wide says where",
-			count(deleted, "offset"))
+			units.Count(deleted, "offset"))
 	}
 	if err == nil && !job.DryRun {
-		s.Say("the source has got %s of %s; start the clients with bootstrap.servers=%s", count(sent, "record"),
-			count(len(job.Topics), "topic"), b.status.Settings[dial.Bootstrap])
+		s.Say("the source has got %s of %s; start the clients with bootstrap.servers=%s", units.Count(sent, "record"),
+			units.Count(len(job.Topics), "topic"), b.status.Settings[dial.Bootstrap])
 	}
 	return rows, err
 }
@@ -140,12 +141,12 @@ func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 
 func cancelBack(s *ui.Session, c *cli.Context, job back.Job) error {
 	if job.DryRun {
-		s.Say("would open %s for writes", count(len(job.Topics), "topic"))
+		s.Say("would open %s for writes", units.Count(len(job.Topics), "topic"))
 		return nil
 	}
 	if err := job.Cancel(c.Context); err != nil {
 		return err
 	}
-	s.Say("open for writes again: %s; the source is not frozen again", count(len(job.Topics), "topic"))
+	s.Say("open for writes again: %s; the source is not frozen again", units.Count(len(job.Topics), "topic"))
 	return nil
 }

@@ -66,7 +66,7 @@ func createCommand(s *ui.Session) *cli.Command {
 			"kctl mirror create old --mirror-config mm2.properties"),
 		Flags: cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.DryRunFlag(), cmdline.NoWaitFlag()},
 			output.Flags(), admin.Flags()),
-		Action: report(s, planColumns(), create, printPlan),
+		Action: output.Report(s, planColumns(), create, printPlan),
 	}
 }
 
@@ -95,7 +95,9 @@ func (p plan) topics() []plannedTopic {
 			action = "adopt"
 		}
 		rows = append(rows,
-			plannedTopic{t.Name, t.Partitions, known(t.Records), known(t.Bytes), action, output.TextOrNull(t.Refused)})
+			plannedTopic{
+				t.Name, t.Partitions, output.Known(t.Records), output.Known(t.Bytes), action, output.TextOrNull(t.Refused),
+			})
 	}
 	return rows
 }
@@ -174,8 +176,8 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 		err := output.PrintTable(printer, []output.Column[row]{
 			{Key: "topic", Value: func(t row) any { return t.Name }},
 			{Key: "partitions", Right: true, Value: func(t row) any { return t.Partitions }},
-			{Key: "records", Right: true, Text: func(t row) string { return orUnknown(t.Records, units.FormatCount) }},
-			{Key: "size", Right: true, Text: func(t row) string { return orUnknown(t.Bytes, units.FormatSize) }},
+			{Key: "records", Right: true, Text: func(t row) string { return output.OrUnknown(t.Records, units.FormatCount) }},
+			{Key: "size", Right: true, Text: func(t row) string { return output.OrUnknown(t.Bytes, units.FormatSize) }},
 			{Key: "action", Text: row.actionText},
 		}, p.topics())
 		if err != nil {
@@ -217,7 +219,8 @@ func (p plan) total() string {
 			size = func(int64) string { return "size unknown" }
 		}
 	}
-	return fmt.Sprintf("%s (%s, %s), %s from %s", count(topics, "topic"), count(partitions, "partition"), size(bytes),
+	return fmt.Sprintf("%s (%s, %s), %s from %s",
+		units.Count(topics, "topic"), units.Count(partitions, "partition"), size(bytes),
 		extrasText(p.MirrorExtras), ui.Printable(p.source))
 }
 

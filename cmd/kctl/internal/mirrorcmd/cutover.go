@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -118,7 +119,7 @@ func warnOfOmissions(s *ui.Session, m private.Mirror) {
 
 // end runs a cut-over or a failover until the topics take writes, and says where clients go now.
 func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
-	tell := every(s)
+	tell := s.Progress()
 	ended, err := ch.End(c.Context, ch.q, func(m private.Mirror) {
 		switch len(m.Waiting) {
 		case 0:
@@ -136,7 +137,7 @@ func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
 		return ended, err
 	}
 	warnOfOmissions(s, ended.Mirror)
-	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", count(len(ended.Open), "topic"),
+	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", units.Count(len(ended.Open), "topic"),
 		ended.Mirror.Address)
 	return ended, nil
 }

@@ -45,8 +45,8 @@ func failoverCommand(s *ui.Session) *cli.Command {
 	columns := lossColumns(output.Column[loss]{
 		Key: "lag_records", Head: "LAST KNOWN LAG", Right: true,
 		Doc:   "offsets that the source had and the copy lacks, when it last answered; null: unknown",
-		Value: func(l loss) any { return known(l.LagRecords) },
-		Text:  func(l loss) string { return orUnknown(known(l.LagRecords), units.FormatCount) },
+		Value: func(l loss) any { return output.Known(l.LagRecords) },
+		Text:  func(l loss) string { return output.OrUnknown(output.Known(l.LagRecords), units.FormatCount) },
 	}, output.Column[loss]{
 		Key: "aborted_transactions", Doc: "the open transactions, which are aborted: producer_id and start_offset",
 		Value: func(l loss) any { return l.aborted() }, Text: loss.abortedText,
@@ -109,14 +109,14 @@ func failoverSummary(planned private.MirrorChanged) []string {
 		}
 	}
 	lines := []string{
-		fmt.Sprintf("the copy of %s ends now", count(len(planned.Topics), "topic")),
-		fmt.Sprintf("never copied: %s, and whatever the source has got since it last answered", count(lag, "record")),
+		fmt.Sprintf("the copy of %s ends now", units.Count(len(planned.Topics), "topic")),
+		fmt.Sprintf("never copied: %s, and whatever the source has got since it last answered", units.Count(lag, "record")),
 	}
 	if unknown > 0 {
-		lines = append(lines, "the lag is unknown for "+count(unknown, "partition"))
+		lines = append(lines, "the lag is unknown for "+units.Count(unknown, "partition"))
 	}
 	if aborted > 0 {
-		lines = append(lines, "aborted: "+count(aborted, "open transaction"))
+		lines = append(lines, "aborted: "+units.Count(aborted, "open transaction"))
 	}
 	return lines
 }
@@ -162,7 +162,7 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	var lines []string
 	for _, l := range planned.Losses {
 		lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d loses %s from %d on: %s",
-			l.Topic, l.Partition, count(l.To-l.From, "offset"), l.From, l.Reason)))
+			l.Topic, l.Partition, units.Count(l.To-l.From, "offset"), l.From, l.Reason)))
 	}
 	if err := s.Confirm(c, lines, ch.q.Name); err != nil {
 		return nil, err

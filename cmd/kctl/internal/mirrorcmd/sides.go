@@ -31,7 +31,7 @@ func withCopy[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]T, error)
 			return nil, err
 		}
 		defer closeClient()
-		b, tell := &bothSides{Sides: rawlog.Sides{Local: local.Client}}, every(s)
+		b, tell := &bothSides{Sides: rawlog.Sides{Local: local.Client}}, s.Progress()
 		b.Progress = func(done, all int) {
 			if done < all {
 				tell(fmt.Sprintf("%d of %d partitions are done", done, all))

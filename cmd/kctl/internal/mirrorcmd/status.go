@@ -73,7 +73,8 @@ func (m status) topics() []topicRow {
 		for _, p := range t.Partitions {
 			if m.partitions {
 				row.Details = append(row.Details, partitionRow{
-					t.Name, p.Partition, p.State, p.Leader, known(p.Start), known(p.HighWatermark), known(p.SourceEnd),
+					t.Name, p.Partition, p.State, p.Leader,
+					output.Known(p.Start), output.Known(p.HighWatermark), output.Known(p.SourceEnd),
 					progressOf(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.TextOrNull(p.Error),
 				})
 			}
@@ -177,7 +178,7 @@ func statusCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the mirror has caught up"},
 			&cli.Int64Flag{Name: "max-lag", Usage: "with --wait, a lag of `N` records is enough"},
 		}, output.Flags(), admin.Flags()),
-		Action: report(s, statusColumns(), findStatus, printStatus),
+		Action: output.Report(s, statusColumns(), findStatus, printStatus),
 	}
 }
 
@@ -223,7 +224,7 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	tell := every(s)
+	tell := s.Progress()
 	_, err = m.Follow(ctx, name, func(found private.Mirror) (bool, error) {
 		if found.SourceError != "" {
 			tell("the source does not answer: " + found.SourceError)
@@ -239,21 +240,6 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 		}
 	}
 	return err
-}
-
-// every returns a function that passes a line of progress on from time to time. It is silent for
-// as long as the cut-over of a quiet source takes.
-func every(s *ui.Session) func(line string) {
-	interval, next := 10*time.Second, s.Now().Add(3*time.Second)
-	if s.ErrTTY {
-		interval = watchInterval
-	}
-	return func(line string) {
-		if s.Now().After(next) {
-			s.Say("%s", ui.Printable(line))
-			next = s.Now().Add(interval)
-		}
-	}
 }
 
 // watch prints the whole status once. A table then goes on with a line of progress and the new
@@ -274,7 +260,7 @@ func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 		case err != nil:
 			s.Warn("%s", exit.Text(err))
 			now, err = last, nil
-		case !isTable(p):
+		case !p.IsTable():
 			err = output.PrintRows(p, statusColumns(), []status{*now})
 		case last == nil:
 			err = printStatus(s, p, *now)
@@ -303,7 +289,7 @@ func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 func printStatus(s *ui.Session, p *output.Printer, m status) error {
 	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
 		ui.Printable(m.Settings[dial.Bootstrap]),
-		m.progress().line(), count(len(m.Topics), "topic"), extrasText(m.MirrorExtras))
+		m.progress().line(), units.Count(len(m.Topics), "topic"), extrasText(m.MirrorExtras))
 	var errs []error
 	if p.Format == "wide" {
 		lines := [][]string{{"  source cluster id", ui.Printable(m.SourceID)}}
@@ -341,7 +327,7 @@ func printPartitions(p *output.Printer, topics []topicRow) error {
 		{Key: "topic", Value: func(r row) any { return r.topic }},
 		{Key: "partition", Head: "P", Right: true, Value: func(r row) any { return r.Partition }},
 		{Key: "state", Value: func(r row) any { return r.State }},
-		{Key: "leader", Right: true, Value: func(r row) any { return known(int64(r.Leader)) }},
+		{Key: "leader", Right: true, Value: func(r row) any { return output.Known(int64(r.Leader)) }},
 		{Key: "start", Right: true, Value: func(r row) any { return r.Start }},
 		{Key: "end", Right: true, Value: func(r row) any { return r.End }},
 		{Key: "source_end", Right: true, Value: func(r row) any { return r.SourceEnd }},

@@ -3,9 +3,6 @@ package mirrorcmd
 import (
 	"fmt"
 	"strings"
-	"time"
-
-	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -14,68 +11,15 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// report is the action of a command whose result is one object, with a text of its own in place of
-// a table. A result that comes with an error is printed before it.
-func report[T any](s *ui.Session, columns []output.Column[T], find func(*ui.Session, *cli.Context) (*T, error),
-	text func(*ui.Session, *output.Printer, T) error,
-) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		p, err := output.NewPrinter(s, c)
-		if err != nil {
-			return err
-		}
-		if p.Format == "schema" {
-			return output.PrintSchema(p, columns)
-		}
-		result, failure := find(s, c)
-		switch p.Single = true; {
-		case result == nil:
-		case isTable(p):
-			err = text(s, p, *result)
-		default:
-			err = output.PrintRows(p, columns, []T{*result})
-		}
-		if failure != nil {
-			return failure
-		}
-		return err
-	}
-}
-
-func isTable(p *output.Printer) bool { return p.Format == "table" || p.Format == "wide" }
-
-// known turns the -1 of a broker's answer into null.
-func known(n int64) *int64 {
-	if n < 0 {
-		return nil
-	}
-	return &n
-}
-
-func orUnknown(n *int64, format func(int64) string) string {
-	if n == nil {
-		return "unknown"
-	}
-	return format(*n)
-}
-
-func millisText(ms int64) string { return units.ShortDuration(time.Duration(ms) * time.Millisecond) }
-
-func count[N int | int64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return units.FormatCount(int64(n)) + " " + noun
-}
-
 func extrasText(x private.MirrorExtras) string {
-	return fmt.Sprintf("%s, %s and %s", count(x.Groups, "group"), count(x.ACLs, "ACL"), count(x.Quotas, "quota"))
+	return fmt.Sprintf("%s, %s and %s",
+		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
 }
 
 // settingText keeps certificates out of tables.
 func settingText(value string) string {
 	if n := strings.Count(value, "-----BEGIN "); n > 0 {
-		return "(" + count(n, "certificate") + ")"
+		return "(" + units.Count(n, "certificate") + ")"
 	}
 	return value
 }
@@ -120,14 +64,14 @@ type progress struct {
 
 func progressOf(state string, l private.MirrorLag) progress {
 	return progress{
-		max(0, l.Records), known(l.LagRecords), known(l.LagMs), max(0, l.RecordsPerSecond), max(0, l.BytesPerSecond),
-		known(l.LeftMs), mirrorops.HasEnded(state),
+		max(0, l.Records), output.Known(l.LagRecords), output.Known(l.LagMs), max(0, l.RecordsPerSecond),
+		max(0, l.BytesPerSecond), output.Known(l.LeftMs), mirrorops.HasEnded(state),
 	}
 }
 
 // percent rounds down, so that 100% means that nothing is missing.
 func (p progress) percent() string {
-	return orUnknown(p.LagRecords, func(lag int64) string {
+	return output.OrUnknown(p.LagRecords, func(lag int64) string {
 		if lag == 0 {
 			return "100%"
 		}
@@ -147,8 +91,8 @@ func (p progress) line() string {
 	case *p.LagRecords == 0:
 		return "caught up, " + p.rate()
 	}
-	return fmt.Sprintf("%s copied, lag %s and %s, %s, time left %s", p.percent(), count(*p.LagRecords, "record"),
-		orUnknown(p.LagMs, millisText), p.rate(), orUnknown(p.LeftMs, millisText))
+	return fmt.Sprintf("%s copied, lag %s and %s, %s, time left %s", p.percent(), units.Count(*p.LagRecords, "record"),
+		output.OrUnknown(p.LagMs, units.FormatSpan), p.rate(), output.OrUnknown(p.LeftMs, units.FormatSpan))
 }
 
 // progressColumns are the columns of a progress in the rows of any type.
@@ -169,15 +113,16 @@ func progressColumns[T any](of func(T) progress) []output.Column[T] {
 			func(p progress) any { return p.Records }, progress.percent),
 		column("lag_records", "LAG", "offsets that are not copied yet; null: unknown",
 			func(p progress) any { return p.LagRecords },
-			func(p progress) string { return orUnknown(p.LagRecords, units.FormatCount) }),
+			func(p progress) string { return output.OrUnknown(p.LagRecords, units.FormatCount) }),
 		column("lag_ms", "BEHIND", "the lag in milliseconds; null: unknown",
-			func(p progress) any { return p.LagMs }, func(p progress) string { return orUnknown(p.LagMs, millisText) }),
+			func(p progress) any { return p.LagMs },
+			func(p progress) string { return output.OrUnknown(p.LagMs, units.FormatSpan) }),
 		column("records_per_second", "-", "offsets copied per second",
 			func(p progress) any { return p.RecordsPerSecond }, nil),
 		column("bytes_per_second", "RATE", "bytes copied per second",
 			func(p progress) any { return p.BytesPerSecond }, progress.rate),
 		column("left_ms", "TIME LEFT", "milliseconds until the lag is gone; null: unknown, or it does not shrink",
 			func(p progress) any { return p.LeftMs },
-			func(p progress) string { return orUnknown(p.LeftMs, millisText) }),
+			func(p progress) string { return output.OrUnknown(p.LeftMs, units.FormatSpan) }),
 	}
 }

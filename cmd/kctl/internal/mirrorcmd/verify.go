@@ -44,7 +44,7 @@ func verifyColumns() []output.Column[verify.Row] {
 		{Key: "topic", Doc: "its name", Value: func(r verify.Row) any { return r.Topic }},
 		{
 			Key: "partition", Head: "P", Right: true, Doc: "its number; null: the whole topic",
-			Value: func(r verify.Row) any { return known(int64(r.Partition)) },
+			Value: func(r verify.Row) any { return output.Known(int64(r.Partition)) },
 		},
 		{
 			Key: "result", Doc: "equal; empty: nothing to compare; incomplete: a part was not compared; different",
@@ -100,18 +100,19 @@ func sumUp(s *ui.Session, name string, rows []verify.Row) error {
 	case verdicts[verify.Different] > 0:
 		return &exit.Error{
 			Status: exit.Unhealthy, Advice: advice,
-			Text: "the copy differs from the source in " + count(verdicts[verify.Different], "partition"),
+			Text: "the copy differs from the source in " + units.Count(verdicts[verify.Different], "partition"),
 		}
 	case verdicts[verify.Incomplete] > 0:
 		return &exit.Error{
 			Status: exit.Precondition, Advice: advice + "; --wait gives the copy more time",
 			Text: fmt.Sprintf("no difference in %s, but %d of %s could not be compared to the end",
-				count(records, "record"), verdicts[verify.Incomplete], count(len(rows), "partition")),
+				units.Count(records, "record"), verdicts[verify.Incomplete], units.Count(len(rows), "partition")),
 		}
 	case records == 0:
 		s.Say("nothing was compared: no record is on both sides")
 	default:
-		s.Say("equal on both sides: %s in %s", count(records, "record"), count(verdicts[verify.Equal], "partition"))
+		s.Say("equal on both sides: %s in %s",
+			units.Count(records, "record"), units.Count(verdicts[verify.Equal], "partition"))
 	}
 	return nil
 }

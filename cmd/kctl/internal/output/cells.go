@@ -41,3 +41,27 @@ func TextOrNull(s string) *string {
 	}
 	return &s
 }
+
+// Known turns the -1 of a broker's answer into null.
+func Known(n int64) *int64 {
+	if n < 0 {
+		return nil
+	}
+	return &n
+}
+
+// OrUnknown formats a number that may be null.
+func OrUnknown(n *int64, format func(int64) string) string {
+	if n == nil {
+		return "unknown"
+	}
+	return format(*n)
+}
+
+// SizeColumn is a column of bytes. A negative number is unknown.
+func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
+	return Column[T]{
+		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return Known(bytes(r)) },
+		Text: func(r T) string { return OrUnknown(Known(bytes(r)), units.FormatSize) },
+	}
+}

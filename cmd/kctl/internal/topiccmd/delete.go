@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 )
 
@@ -36,8 +37,16 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 		Action: output.Listing(s, changeColumns(
 			detail("partitions", "", "number of partitions", output.PlainText),
 			detail("size_bytes", "SIZE", "bytes on the leaders' disks", sizeText),
+			archivedDetail(),
 		), topicDelete),
 	}
+}
+
+// archivedDetail is not in the usual table, since most clusters have no store.
+func archivedDetail() output.Column[change] {
+	c := detail("archived_bytes", "ARCHIVED", "bytes of a tiered topic in the store", sizeText)
+	c.Wide = true
+	return c
 }
 
 func sizeText(v any) string { return units.FormatSize(v.(int64)) }
@@ -87,6 +96,7 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 	err error,
 ) {
 	rows, err := topicRows(ctx, l, topics, "")
+	archived := archiveops.TieredBytes(ctx, l.Ops())
 	var names []string
 	for _, r := range rows {
 		names = append(names, r.name)
@@ -95,6 +105,10 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		if r.size != nil {
 			details = append(details, output.Member{Key: "size_bytes", Value: *r.size})
 			loss += ", " + units.FormatSize(*r.size)
+		}
+		if n, ok := archived[r.name]; ok {
+			details = append(details, output.Member{Key: "archived_bytes", Value: n})
+			loss += ", and " + units.FormatSize(n) + " in the store"
 		}
 		plan = append(plan, change{r.name, "delete", cmdline.Status(dryRun), details})
 		losses = append(losses, loss)

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // topicDetail is everything about one topic. The json tags of its parts are the keys that users see.
@@ -27,6 +28,7 @@ type topicDetail struct {
 	configs    []ops.ConfigRow
 	partitions []partitionDetail
 	mirror     *mirrorops.Copy
+	archive    *private.ArchivedTopic
 }
 
 type partitionDetail struct {
@@ -69,6 +71,7 @@ func topicDetailColumns() []output.Column[topicDetail] {
 			Key: "mirror", Doc: "the mirror that keeps it read-only: name and state; null: none, or not allowed to see",
 			Value: func(t topicDetail) any { return t.mirror },
 		},
+		archiveColumn(),
 	)
 }
 
@@ -118,13 +121,15 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 			fmt.Fprintln(s.Out)
 		}
 		fmt.Fprintln(s.Out, d.summary())
+		printArchive(s, d.archive)
 		if c.Bool("configs") {
 			if err := d.printConfigs(p); err != nil {
 				return err
 			}
 		}
 		if c.Bool("partitions") {
-			if err := output.PrintRows(p, partitionColumns(s.Now()), d.partitions); err != nil {
+			columns := append(partitionColumns(s.Now()), archivedPartitionColumns(d.archive)...)
+			if err := output.PrintRows(p, columns, d.partitions); err != nil {
 				return err
 			}
 		}
@@ -155,6 +160,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		for _, p := range t.Partitions {
 			d.partitions = append(d.partitions, facts.of(*t.Topic, p))
 		}
+		d.archive = archiveOf(ctx, l, *t.Topic, d.configs)
 		d.configs = ops.ChangedOnly(d.configs)
 		out = append(out, d)
 	}

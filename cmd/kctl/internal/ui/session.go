@@ -73,6 +73,21 @@ func (s *Session) Say(format string, args ...any) {
 	fmt.Fprintln(s.Stderr, text)
 }
 
+// Progress returns a function that says a line from time to time: first after 3 s, then every 2 s
+// on a terminal and every 10 s elsewhere.
+func (s *Session) Progress() func(line string) {
+	interval, next := 10*time.Second, s.Now().Add(3*time.Second)
+	if s.ErrTTY {
+		interval = 2 * time.Second
+	}
+	return func(line string) {
+		if s.Now().After(next) {
+			s.Say("%s", Printable(line))
+			next = s.Now().Add(interval)
+		}
+	}
+}
+
 func (s *Session) Warn(format string, args ...any) {
 	s.Say("%s %s", s.Paint("33", "warning:"), fmt.Sprintf(format, args...))
 }

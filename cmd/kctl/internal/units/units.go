@@ -125,3 +125,14 @@ func WholeNumber[T int32 | int64](cell string) (T, error) {
 	}
 	return T(n), nil
 }
+
+// Count writes a number with its noun: "1 topic", "1,200 topics".
+func Count[N int | int64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return FormatCount(int64(n)) + " " + noun
+}
+
+// FormatSpan is ShortDuration for milliseconds.
+func FormatSpan(ms int64) string { return ShortDuration(time.Duration(ms) * time.Millisecond) }

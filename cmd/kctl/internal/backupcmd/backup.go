@@ -1,0 +1,114 @@
+// Package backupcmd implements `kctl backup` and `kctl store`.
+package backupcmd
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Command is `kctl backup`.
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "backup", Usage: "make, check and restore backups in the store",
+		Subcommands: []*cli.Command{
+			statusCommand(s),
+			listCommand(s),
+			createCommand(s),
+			verifyCommand(s),
+			restoreCommand(s),
+			cancelCommand(s),
+			deleteCommand(s),
+		},
+	}
+}
+
+func flags(own ...cli.Flag) []cli.Flag { return cmdline.FlagSet(own, output.Flags(), admin.Flags()) }
+
+// connected runs do with a client of the cluster.
+func connected[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T, error),
+) func(*ui.Session, *cli.Context) (T, error) {
+	return func(s *ui.Session, c *cli.Context) (none T, _ error) {
+		if err := checkLine(c); err != nil {
+			return none, err
+		}
+		l, err := admin.Connect(s, c)
+		if err != nil {
+			return none, err
+		}
+		defer l.Close()
+		cluster, err := archiveops.Open(l.Ops())
+		if err != nil {
+			return none, err
+		}
+		defer cluster.Close()
+		return do(s, c, cluster)
+	}
+}
+
+// checkLine counts the arguments by the command's ArgsUsage. It refuses empty values, as from an
+// unset variable: without --topic a restore takes the whole cluster.
+func checkLine(c *cli.Context) error {
+	least, most := 0, 0
+	if usage := c.Command.ArgsUsage; usage != "" {
+		if most = 1; usage[0] != '[' {
+			least = 1
+		}
+	}
+	if err := cmdline.NeedArgs(c, least, most, "the point; `kctl backup list` shows the names"); err != nil {
+		return err
+	}
+	if c.NArg() > 0 && c.Args().First() == "" {
+		return exit.Usagef("the point's name is empty")
+	}
+	for _, name := range []string{"topic", "as", "at", "point", "from"} {
+		if c.IsSet(name) && c.String(name) == "" {
+			return exit.Usagef("--%s is empty", name)
+		}
+	}
+	return nil
+}
+
+// askAtTerminal is for a step that deletes nothing, and that the command line already names. A
+// person gets a last look at it, and a script is not stopped.
+func askAtTerminal(s *ui.Session, c *cli.Context, effects []string, word string) error {
+	if !s.InTTY {
+		return nil
+	}
+	return s.Confirm(c, effects, word)
+}
+
+func progress(s *ui.Session) func(archiveops.Progress) {
+	tell := s.Progress()
+	return func(p archiveops.Progress) { tell(p.String()) }
+}
+
+func texts(notes []private.Note) []string {
+	all := []string{}
+	for _, n := range notes {
+		all = append(all, n.Text)
+	}
+	return all
+}
+
+// sayNotes prints the first notes. JSON has them all.
+func sayNotes(s *ui.Session, notes []private.Note) {
+	const most = 20
+	for _, n := range notes[:min(len(notes), most)] {
+		s.Say("%s", ui.Printable(n.Text))
+	}
+	if len(notes) > most {
+		s.Say("and %d more, which -o json lists", len(notes)-most)
+	}
+}
+
+// notesColumn is not in tables, since sayNotes prints the notes.
+func notesColumn[T any](key, doc string, notes func(T) []private.Note) output.Column[T] {
+	return output.Column[T]{Key: key, Head: "-", Doc: doc, Value: func(r T) any { return texts(notes(r)) }}
+}

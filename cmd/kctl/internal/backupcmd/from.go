@@ -1,0 +1,53 @@
+package backupcmd
+
+import (
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/launch"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/node/settings"
+)
+
+func fromFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "from", Usage: "read the store at `URL` directly: s3://BUCKET/PREFIX or file:///DIR"},
+		&cli.StringFlag{Name: "config", Usage: "with --from: a broker's properties `FILE`, for its karst.store.* settings"},
+		&cli.StringSliceFlag{Name: "set", Usage: "with --from: `KEY=VALUE`, such as karst.store.endpoint=URL; repeatable"},
+	}
+}
+
+// withPoints runs do on the store that --from names, or else on that of the cluster. The settings
+// of the store come from the same places as a broker's.
+func withPoints[T any](do func(*ui.Session, *cli.Context, archiveops.Points) (T, error),
+) func(*ui.Session, *cli.Context) (T, error) {
+	return func(s *ui.Session, c *cli.Context) (none T, _ error) {
+		if !c.IsSet("from") && (c.IsSet("config") || c.IsSet("set")) {
+			return none, exit.Usagef("--config and --set need --from; brokers use their own settings")
+		}
+		if !c.IsSet("from") {
+			return connected(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (T, error) {
+				return do(s, c, cluster)
+			})(s, c)
+		}
+		if err := checkLine(c); err != nil {
+			return none, err
+		}
+		loaded, err := launch.LoadBroker(s, settings.Options{
+			Flags: map[string]string{"karst.store": c.String("from")}, Sets: c.StringSlice("set"), File: c.String("config"),
+			Environ: os.Environ(), Embedded: true,
+		})
+		if err != nil {
+			return none, err
+		}
+		store, err := archiveops.OpenDirect(loaded.Broker.Store)
+		if err != nil {
+			return none, err
+		}
+		defer store.Close()
+		return do(s, c, store)
+	}
+}

@@ -1,0 +1,183 @@
+package backupcmd
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// timeOrNull takes 0 and -1 for no time.
+func timeOrNull(ms int64) *string {
+	if ms <= 0 {
+		return nil
+	}
+	return new(units.FormatMillis(ms))
+}
+
+func pointColumns(s *ui.Session) []output.Column[private.Point] {
+	type point = private.Point
+	count := func(key, doc string, wide bool, of func(point) int64) output.Column[point] {
+		return output.Column[point]{Key: key, Doc: doc, Right: true, Wide: wide, Value: func(p point) any {
+			if p.Error != "" {
+				return nil
+			}
+			return of(p)
+		}}
+	}
+	size := count("bytes", "bytes of the records that it restores", false, func(p point) int64 { return p.Bytes })
+	size.Head, size.Text = "SIZE", func(p point) string {
+		if p.Error != "" {
+			return ""
+		}
+		return units.FormatSize(p.Bytes)
+	}
+	return []output.Column[point]{
+		{Key: "name", Head: "POINT", Doc: "its name", Value: func(p point) any { return p.Name }},
+		{Key: "time", Doc: "the moment that it restores", Value: func(p point) any { return timeOrNull(p.TimeMs) }},
+		{
+			Key: "state", Doc: "complete; partial: no consistent cut, restored only with --partial; unreadable",
+			Value: func(p point) any { return archiveops.PointState(p) },
+		},
+		count("topics", "number of topics of users", false, func(p point) int64 { return int64(p.Topics) }),
+		count("partitions", "number of partitions", true, func(p point) int64 { return int64(p.Partitions) }),
+		size,
+		{
+			Key: "expires", Doc: "when the sweep may delete it; null: never",
+			Value: func(p point) any { return timeOrNull(p.ExpiresMs) },
+			Text:  func(p point) string { return expiry(p, s.Now()) },
+		},
+		{Key: "cluster_id", Wide: true, Doc: "the cluster that made it", Value: func(p point) any { return p.ClusterID }},
+		count("generation", "rises with each claim and take-over", true, func(p point) int64 { return p.Generation }),
+		notesColumn("lagging", "what a partial point lacks", func(p point) []private.Note { return p.Lagging }),
+		{Key: "error", Head: "-", Doc: "why it is unreadable", Value: func(p point) any {
+			return output.TextOrNull(p.Error)
+		}},
+	}
+}
+
+func expiry(p private.Point, now time.Time) string {
+	switch left := time.UnixMilli(p.ExpiresMs).Sub(now); {
+	case p.Error != "":
+		return ""
+	case p.ExpiresMs == 0:
+		return "never"
+	case left > 0:
+		return "in " + units.ShortDuration(left)
+	}
+	return "expired"
+}
+
+func listCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "list", Usage: "list the backups, oldest first",
+		Description: cmdline.Describe("A backup is called a point. With --from, kctl reads the store itself and "+
+			"needs no cluster. It exits with 10 if a point cannot be read.",
+			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
+		Flags:  flags(fromFlags()...),
+		Action: output.Listing(s, pointColumns(s), withPoints(list)),
+	}
+}
+
+func list(s *ui.Session, c *cli.Context, from archiveops.Points) ([]private.Point, error) {
+	points, err := from.List(c.Context)
+	if err != nil {
+		return nil, err
+	}
+	if len(points) == 0 {
+		s.Say("the store has no backups")
+	}
+	unreadable := slices.DeleteFunc(slices.Clone(points), func(p private.Point) bool { return p.Error == "" })
+	if len(unreadable) > 0 {
+		return points, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d of %s cannot be read: %s",
+			len(unreadable), units.Count(len(points), "point"), unreadable[0].Error)}
+	}
+	return points, nil
+}
+
+func createCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "create", Usage: "make a backup now, and wait until it is in the store",
+		Description: cmdline.Describe("It covers the topics with karst.backup=true. It exits with 7 if the point is "+
+			"only partial. Ctrl-C does not stop the backup.",
+			"kctl backup create", "kctl backup create --keep"),
+		Flags: flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"},
+			cmdline.DryRunFlag()),
+		Action: output.Listing(s, pointColumns(s), connected(create)),
+	}
+}
+
+func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
+	if c.Bool("dry-run") {
+		return nil, previewBackup(s, c, cluster)
+	}
+	made, err := cluster.Create(c.Context, c.Bool("keep"), progress(s))
+	sayNotes(s, made.Notes)
+	if err != nil {
+		return nil, err
+	}
+	if made.Point.Partial {
+		sayNotes(s, made.Point.Lagging)
+		err = &exit.Error{
+			Status: exit.Precondition, Text: "the backup is only partial",
+			Advice: "`kctl doctor` shows what holds the partitions up",
+		}
+	}
+	return []private.Point{*made.Point}, err
+}
+
+func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) error {
+	status, err := statusOfStore(c, cluster)
+	if err != nil {
+		return err
+	}
+	topics := slices.DeleteFunc(status.Topics(), func(t private.ArchivedTopic) bool { return !t.Backup })
+	s.Say("a backup would cover %s; %s", units.Count(len(topics), "topic"), status.Summary(s.Now()))
+	return nil
+}
+
+func deleteCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "POINT",
+		Description: cmdline.Describe("The next sweep deletes the records that no topic and no other point needs.",
+			`kctl backup delete "$POINT" --dry-run`, `kctl backup delete "$POINT"`),
+		Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
+		Action: output.Listing(s, pointColumns(s), connected(deletePoint)),
+	}
+}
+
+func deletePoint(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
+	p, err := cluster.Delete(c.Context, c.Args().First(), true)
+	if err != nil {
+		return nil, err
+	}
+	if c.Bool("dry-run") {
+		s.Say("dry run: this point would be deleted")
+		return []private.Point{p}, nil
+	}
+	if err := s.Confirm(c, []string{describePoint(p, s.Now()) + " can no longer be restored"}, "delete"); err != nil {
+		return nil, err
+	}
+	if _, err = cluster.Delete(c.Context, p.Name, false); err != nil {
+		return nil, err
+	}
+	s.Say("the point is deleted")
+	return []private.Point{p}, nil
+}
+
+func describePoint(p private.Point, now time.Time) string {
+	if p.Error != "" {
+		return "point " + p.Name
+	}
+	return fmt.Sprintf("point %s of %s (%s)",
+		p.Name, units.FormatMillis(p.TimeMs), units.FormatAgo(time.UnixMilli(p.TimeMs), now))
+}

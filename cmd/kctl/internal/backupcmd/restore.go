@@ -1,0 +1,227 @@
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func restoreCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "restore", Usage: "bring back a topic, or the whole cluster",
+		Description: cmdline.Describe("A restore overwrites nothing: a topic needs a free name, and the whole cluster "+
+			"needs one without topics. It uses the newest complete point unless you choose one. The brokers do the "+
+			"work, so Ctrl-C does not stop it. Run the command again to follow it, or to resume it after a failure.",
+			"kctl backup restore --topic orders --as orders-noon --at 2026-12-24T12:00Z",
+			"kctl backup restore --from file:///mnt/karst --dry-run",
+			"kctl backup restore --take-over"),
+		Flags: flags(
+			&cli.StringFlag{Name: "topic", Usage: "restore only the topic `NAME` (default: the whole cluster)"},
+			&cli.StringFlag{Name: "as", Usage: "give the topic this `NAME`"},
+			&cli.StringFlag{Name: "at", Usage: "use the newest point up to `TIME`, such as 2026-01-31T14:00Z or -2h"},
+			&cli.StringFlag{Name: "point", Usage: "use the point `NAME`"},
+			&cli.BoolFlag{Name: "exact", Usage: "stop each partition at --at by its timestamps; this may split transactions"},
+			&cli.BoolFlag{Name: "partial", Usage: "accept a partial point"},
+			&cli.BoolFlag{Name: "take-over", Usage: "become the store's owner in place of a lost cluster"},
+			&cli.StringFlag{Name: "from", Usage: "only read another store, at `URL`, with the brokers' credentials"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl backup status shows the outcome"},
+			ui.YesFlag(), cmdline.DryRunFlag()),
+		Action: output.Report(s, restoreColumns(), restore, printRestored),
+	}
+}
+
+// restored is a plan, and what became of it.
+type restored struct {
+	private.RestorePlan
+	status string
+}
+
+func restoreColumns() []output.Column[restored] {
+	return []output.Column[restored]{
+		{Key: "point", Doc: "the point that is restored", Value: func(r restored) any { return r.Point.Name }},
+		{Key: "time", Doc: "its time", Value: func(r restored) any { return timeOrNull(r.Point.TimeMs) }},
+		{Key: "store", Doc: "where it is", Value: func(r restored) any { return r.Store }},
+		{Key: "status", Doc: "planned, started or done", Value: func(r restored) any { return r.status }},
+		{
+			Key: "topics", Doc: "each topic: name, partitions, replication_factor, bytes, and copy_bytes of those",
+			Value: func(r restored) any { return output.NotNil(r.Topics) },
+		},
+		{Key: "users", Doc: "number of users that it adds", Value: func(r restored) any { return r.Users }},
+		{Key: "acls", Doc: "likewise", Value: func(r restored) any { return r.ACLs }},
+		{Key: "quotas", Doc: "likewise", Value: func(r restored) any { return r.Quotas }},
+		{Key: "tokens", Doc: "likewise", Value: func(r restored) any { return r.Tokens }},
+		notesColumn("notes", "what differs from the backup", func(r restored) []private.Note { return r.Notes }),
+	}
+}
+
+func printRestored(_ *ui.Session, p *output.Printer, r restored) error {
+	type row = private.RestoredTopic
+	return output.PrintTable(p, []output.Column[row]{
+		{Key: "topic", Value: func(t row) any { return t.Name }},
+		{Key: "partitions", Right: true, Value: func(t row) any { return t.Partitions }},
+		{Key: "rf", Right: true, Value: func(t row) any { return t.Replicas }},
+		output.SizeColumn("size", "", "", func(t row) int64 { return t.Bytes }),
+		output.SizeColumn("copy", "", "", func(t row) int64 { return t.CopyBytes }),
+		{Key: "status", Value: func(row) any { return r.status }},
+	}, r.Topics)
+}
+
+func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ error) {
+	q = private.RestoreRequest{
+		Topic: c.String("topic"), As: c.String("as"), Point: c.String("point"), From: c.String("from"),
+		Exact: c.Bool("exact"), Partial: c.Bool("partial"), TakeOver: c.Bool("take-over"),
+	}
+	for _, pair := range [][2]string{{"as", "topic"}, {"exact", "at"}} {
+		if c.IsSet(pair[0]) && !c.IsSet(pair[1]) {
+			return q, exit.Usagef("--%s needs --%s", pair[0], pair[1])
+		}
+	}
+	for _, pair := range [][2]string{{"at", "point"}, {"take-over", "topic"}, {"take-over", "from"}} {
+		if c.IsSet(pair[0]) && c.IsSet(pair[1]) {
+			return q, exit.Usagef("give --%s or --%s, not both", pair[0], pair[1])
+		}
+	}
+	if _, err := config.ParseLocation(q.From); q.From != "" && err != nil {
+		return q, exit.Usagef("--from: %s", err)
+	}
+	if c.String("at") == "" {
+		return q, nil
+	}
+	at, err := units.ParseTime(c.String("at"), s.Now())
+	if q.AtMs = at.UnixMilli(); err == nil && q.AtMs <= 0 { // 0 would ask for the newest point
+		err = exit.Usagef("--at %s is before 1970", c.String("at"))
+	}
+	return q, err
+}
+
+func restore(s *ui.Session, c *cli.Context) (*restored, error) {
+	q, err := restoreRequest(s, c)
+	if err != nil {
+		return nil, err
+	}
+	return connected(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*restored, error) {
+		r, err := startRestore(s, c, cluster, q)
+		if err != nil || r.status == "planned" || c.Bool("no-wait") {
+			return r, err
+		}
+		return r, finishRestore(s, c, cluster, r)
+	})(s, c)
+}
+
+// startRestore shows the plan first, and then asks for the very point that it has shown.
+func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
+) (*restored, error) {
+	q.DryRun = true
+	plan, err := cluster.StartRestore(c.Context, q)
+	if err != nil {
+		return nil, err
+	}
+	sayPlan(s, plan)
+	if c.Bool("dry-run") {
+		return &restored{plan, "planned"}, nil
+	}
+	if q.TakeOver && !plan.Resumed {
+		effect := fmt.Sprintf("this cluster becomes the owner of %s; cluster %s, if it still runs, makes no more backups",
+			plan.Store, plan.Point.ClusterID)
+		if err := askAtTerminal(s, c, []string{effect}, "take-over"); err != nil {
+			return nil, err
+		}
+	}
+	q.DryRun, q.Point = false, plan.Point.Name
+	if plan, err = cluster.StartRestore(c.Context, q); err != nil {
+		return nil, err
+	}
+	return &restored{plan, "started"}, nil
+}
+
+func sayPlan(s *ui.Session, p private.RestorePlan) {
+	if p.Resumed {
+		s.Say("this restore has begun before")
+	}
+	what := units.Count(len(p.Topics), "topic")
+	if p.Users+p.ACLs+p.Quotas+p.Tokens > 0 {
+		what += fmt.Sprintf(", %s, %s, %s and %s", units.Count(p.Users, "user"), units.Count(p.ACLs, "ACL"),
+			units.Count(p.Quotas, "quota"), units.Count(p.Tokens, "token"))
+	}
+	s.Say("%s in %s: %s", describePoint(p.Point, s.Now()), p.Store, what)
+	sayNotes(s, p.Notes)
+}
+
+// finishRestore sets the status to done once clients can use the topics on every broker.
+func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r *restored) error {
+	ended, err := follow(s, c, cluster, r.ID)
+	if r.Notes = append(r.Notes, ended.Notes...); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, cluster.Timeout)
+	defer cancel()
+	var names []string
+	for _, t := range r.Topics {
+		names = append(names, t.Name)
+	}
+	if err := cluster.WaitForLeaders(ctx, names); err != nil {
+		return err
+	}
+	r.status = "done"
+	return nil
+}
+
+func follow(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
+	ended, err := cluster.FollowRestore(c.Context, id, progress(s))
+	sayNotes(s, ended.Notes)
+	if errors.Is(err, context.Canceled) {
+		s.Say("the brokers go on with it; `kctl backup status --wait` follows it, and `kctl backup cancel` ends it")
+	}
+	return ended, err
+}
+
+func cancelCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "cancel", Usage: "end a restore that runs or has failed, and delete the topics that it made",
+		Description: cmdline.Describe("The backup stays as it is.", "kctl backup cancel --dry-run", "kctl backup cancel"),
+		Flags:       flags(ui.YesFlag(), cmdline.DryRunFlag()),
+		Action:      output.Listing(s, cancelColumns(), connected(cancelRestore)),
+	}
+}
+
+type cancelled struct{ topic, status string }
+
+func cancelColumns() []output.Column[cancelled] {
+	return []output.Column[cancelled]{
+		{Key: "topic", Doc: "its name", Value: func(r cancelled) any { return r.topic }},
+		{Key: "action", Doc: "always delete", Value: func(cancelled) any { return "delete" }},
+		{Key: "status", Doc: "planned or done", Value: func(r cancelled) any { return r.status }},
+	}
+}
+
+func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []cancelled, _ error) {
+	id, err := cluster.LastRestore(c.Context) // another restore may begin during the question
+	if err != nil {
+		return nil, err
+	}
+	topics, err := cluster.CancelRestore(c.Context, id, true)
+	if err == nil && !c.Bool("dry-run") {
+		loss := "the restore ends, and deletes the " + units.Count(len(topics), "topic") + " that it has made"
+		if err = s.Confirm(c, []string{loss}, "cancel"); err == nil {
+			topics, err = cluster.CancelRestore(c.Context, id, false)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range topics {
+		rows = append(rows, cancelled{t, cmdline.Status(c.Bool("dry-run"))})
+	}
+	return rows, nil
+}

@@ -1,0 +1,147 @@
+package backupcmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func statusCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "status", Usage: "show the age of the last good backup, and the last restore",
+		Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits with 10 "+
+			"if one is critical. With --wait, the exit status is that of the restore.",
+			"kctl backup status", "kctl backup status --wait -o json"),
+		Flags:  flags(&cli.BoolFlag{Name: "wait", Usage: "follow the last restore until it has ended"}),
+		Action: output.Report(s, statusColumns(s), connected(backupStatus), nil),
+	}
+}
+
+func statusColumns(s *ui.Session) []output.Column[health.Archive] {
+	type status = health.Archive
+	ofBackups := func(value func(*private.BackupStatus) any) func(status) any {
+		return func(a status) any {
+			if a.Backups() == nil {
+				return nil
+			}
+			return value(a.Backups())
+		}
+	}
+	return []output.Column[status]{
+		{Key: "store", Doc: "its URL", Value: func(a status) any { return output.TextOrNull(a.Store()) }},
+		{
+			Key: "enabled", Head: "-", Doc: "whether any topic is backed up; null: unknown",
+			Value: ofBackups(func(b *private.BackupStatus) any { return b.Enabled }),
+		},
+		{
+			Key: "interval_ms", Head: "BACKUPS", Doc: "milliseconds between two backups; 0: only on request",
+			Value: ofBackups(func(b *private.BackupStatus) any { return b.IntervalMs }),
+			Text:  func(a status) string { return archiveops.Schedule(a.Backups()) },
+		},
+		{
+			Key: "last_good_time", Head: "LAST GOOD", Doc: "the time of the newest complete point; null: none, or unknown",
+			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.LastGoodMs) }),
+			Text:  func(a status) string { return health.LastBackupText(a.Backups(), s.Now()) },
+		},
+		{
+			Key: "last_good_point", Head: "POINT", Doc: "its name",
+			Value: ofBackups(func(b *private.BackupStatus) any { return output.TextOrNull(b.LastGood) }),
+		},
+		{
+			Key: "restore",
+			Doc: "the last restore: state (RUNNING, DONE, FAILED, CANCELLED), step, topic (null: all), point, started, " +
+				"ended, bytes, left_bytes, left_ms, errors, notes",
+			Value: func(a status) any { return restoreObject(a.Restore(), s.Now()) },
+			Text:  func(a status) string { return restoreText(a.Restore(), s.Now()) },
+		},
+	}
+}
+
+func restoreObject(r *private.Restore, now time.Time) any {
+	if r == nil {
+		return nil
+	}
+	return output.Object{
+		{Key: "state", Value: r.State},
+		{Key: "step", Value: output.TextOrNull(r.Step)},
+		{Key: "topic", Value: output.TextOrNull(r.Topic)},
+		{Key: "point", Value: r.Point},
+		{Key: "started", Value: timeOrNull(r.StartedMs)},
+		{Key: "ended", Value: timeOrNull(r.EndedMs)},
+		{Key: "bytes", Value: r.Bytes},
+		{Key: "left_bytes", Value: output.Known(r.LeftBytes)},
+		{Key: "left_ms", Value: output.Known(archiveops.RestoreProgress(*r, now).LeftMs())},
+		{Key: "errors", Value: texts(r.Errors)},
+		{Key: "notes", Value: texts(r.Notes)},
+	}
+}
+
+func restoreText(r *private.Restore, now time.Time) string {
+	if r == nil {
+		return ""
+	}
+	text := fmt.Sprintf("%s from point %s: %s", archiveops.Subject(*r), r.Point, r.State)
+	if r.State == private.RestoreRunning {
+		text += ", " + archiveops.RestoreProgress(*r, now).String()
+	} else if r.EndedMs > 0 {
+		text += " " + units.FormatAgo(time.UnixMilli(r.EndedMs), now)
+	}
+	return text
+}
+
+func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*health.Archive, error) {
+	status, err := cluster.Status(c.Context)
+	if err != nil {
+		return nil, err
+	}
+	r := status.Restore()
+	switch {
+	case r == nil && status.Store() == "":
+		return nil, archiveops.ErrNoStore
+	case r == nil && c.Bool("wait"):
+		return &status, &exit.Error{Status: exit.NotFound, Text: "no controller reports a restore to wait for"}
+	case c.Bool("wait"):
+		if _, err := follow(s, c, cluster, r.ID); err != nil {
+			return nil, err
+		}
+		if status, err = cluster.Status(c.Context); err != nil {
+			return nil, err
+		}
+		return &status, nil
+	case status.Backups() == nil && status.Store() != "":
+		return &status, &exit.Error{Status: exit.Timeout, Text: "no controller reports on backups", Advice: "kctl doctor"}
+	}
+	return &status, sayFindings(s, status)
+}
+
+// sayFindings prints doctor's findings about the store, and fails if one is critical.
+func sayFindings(s *ui.Session, status health.Archive) (err error) {
+	for _, f := range health.Examine(&health.Snapshot{Archive: status, Taken: s.Now()}, health.ArchiveChecks()) {
+		text := ui.Printable(f.Subject + ": " + f.Evidence)
+		if f.Severity == health.Critical && err == nil {
+			err = &exit.Error{Status: exit.Unhealthy, Text: text, Advice: f.Fix}
+		} else {
+			s.Warn("%s", text)
+		}
+	}
+	return err
+}
+
+// statusOfStore fails for a cluster without a store.
+func statusOfStore(c *cli.Context, cluster *archiveops.Client) (health.Archive, error) {
+	status, err := cluster.Status(c.Context)
+	if err == nil && status.Store() == "" {
+		err = archiveops.ErrNoStore
+	}
+	return status, err
+}

@@ -1,0 +1,189 @@
+package backupcmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// StoreCommand is `kctl store`.
+func StoreCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "store", Usage: "look after the bucket or directory of tiering and backups",
+		Subcommands: []*cli.Command{
+			{
+				Name: "status", Usage: "show local and archived bytes and the upload lag of each topic",
+				Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits "+
+					"with 10 if one is critical.", "kctl store status", "kctl store status -o json"),
+				Flags:  flags(),
+				Action: output.Listing(s, topicColumns(), connected(storeStatus)),
+			},
+			{
+				Name: "check", Usage: "try each operation on the store from every broker",
+				Description: cmdline.Describe("Each broker writes, reads, lists and deletes one small object. It exits "+
+					"with 10 if an operation fails or a broker does not answer, and names a missing permission.",
+					"kctl store check", "kctl store check -o json"),
+				Flags:  flags(),
+				Action: output.Listing(s, checkColumns(), connected(check)),
+			},
+			{
+				Name: "claim", Usage: "make the cluster the owner of its store again, after `kctl cluster recover`",
+				Description: cmdline.Describe("It adopts the newest catalogs in the store, and uploads go on. A new "+
+					"cluster takes the store of a lost one with `kctl backup restore --take-over` instead.",
+					"kctl store claim --dry-run", "kctl store claim"),
+				Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
+				Action: output.Single(s, claimColumns(), connected(claim)),
+			},
+		},
+	}
+}
+
+func topicColumns() []output.Column[private.ArchivedTopic] {
+	type topic = private.ArchivedTopic
+	return []output.Column[topic]{
+		{Key: "topic", Doc: "its name", Value: func(t topic) any { return t.Name }},
+		{Key: "tiered", Doc: "remote.storage.enable", Value: func(t topic) any { return t.Tiered }},
+		{Key: "backup", Doc: "karst.backup", Value: func(t topic) any { return t.Backup }},
+		output.SizeColumn("local_bytes", "LOCAL", "bytes on the leaders' disks; null: unknown",
+			func(t topic) int64 { return t.LocalBytes }),
+		output.SizeColumn("archived_bytes", "ARCHIVED", "bytes in the store, without those that only backups keep",
+			func(t topic) int64 { return t.ArchivedBytes }),
+		output.SizeColumn("lag_bytes", "TO UPLOAD", "bytes that are not archived yet; null: unknown",
+			func(t topic) int64 { return t.LagBytes }),
+		{
+			Key: "lag_ms", Head: "DUE FOR", Right: true, Doc: "milliseconds for which an upload has been due; null: unknown",
+			Value: func(t topic) any { return output.Known(t.LagMs) },
+			Text: func(t topic) string {
+				if t.LagMs == 0 {
+					return ""
+				}
+				return output.OrUnknown(output.Known(t.LagMs), units.FormatSpan)
+			},
+		},
+		{Key: "error", Doc: "why an upload failed", Value: func(t topic) any { return output.TextOrNull(t.Error) }},
+	}
+}
+
+func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.ArchivedTopic, error) {
+	status, err := statusOfStore(c, cluster)
+	if err != nil {
+		return nil, err
+	}
+	s.Say("%s", status.Summary(s.Now()))
+	return status.Topics(), sayFindings(s, status)
+}
+
+// checked is one operation of one broker.
+type checked struct {
+	broker int32
+	store  string
+	private.StoreStep
+}
+
+func (r checked) result() string {
+	switch {
+	case r.Permission != "":
+		return "denied"
+	case r.Skipped:
+		return "skipped"
+	case r.Error != "":
+		return "failed"
+	}
+	return "ok"
+}
+
+func checkColumns() []output.Column[checked] {
+	return []output.Column[checked]{
+		{Key: "broker", Right: true, Doc: "its id", Value: func(r checked) any { return r.broker }},
+		{Key: "store", Wide: true, Doc: "its store", Value: func(r checked) any { return output.TextOrNull(r.store) }},
+		{Key: "operation", Doc: "what it tried; null: nothing", Value: func(r checked) any {
+			return output.TextOrNull(r.Operation)
+		}},
+		{Key: "result", Doc: "ok, denied, failed or skipped", Value: func(r checked) any { return r.result() }},
+		{Key: "ms", Right: true, Doc: "milliseconds that it took", Value: func(r checked) any { return r.Ms }},
+		{Key: "permission", Doc: "the permission that is missing", Value: func(r checked) any {
+			return output.TextOrNull(r.Permission)
+		}},
+		{Key: "error", Doc: "why it failed", Value: func(r checked) any { return output.TextOrNull(r.Error) }},
+	}
+}
+
+func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []checked, _ error) {
+	checks, err := cluster.CheckStore(c.Context)
+	if err != nil {
+		return nil, err
+	}
+	var failed []int32
+	var missing []string
+	for _, k := range checks {
+		if k.Err() != nil {
+			k.Steps = append(k.Steps, private.StoreStep{Error: k.Reason})
+		}
+		for _, step := range k.Steps {
+			r := checked{k.Broker, k.Store, step}
+			if rows = append(rows, r); r.result() != "ok" {
+				failed = append(failed, k.Broker)
+			}
+			if step.Permission != "" && !slices.Contains(missing, step.Permission) {
+				missing = append(missing, step.Permission)
+			}
+		}
+	}
+	if failed = slices.Compact(failed); len(failed) == 0 {
+		s.Say("%s can use %s", units.Count(len(checks), "broker"), checks[0].Store)
+		return rows, nil
+	}
+	failure := &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("the check failed on %d of %s: %s",
+		len(failed), units.Count(len(checks), "broker"), output.JoinInts(failed))}
+	if len(missing) > 0 {
+		failure.Advice = "grant " + strings.Join(missing, ", ") + " to the brokers' credentials"
+	}
+	return rows, failure
+}
+
+// claimed is a claim with its status.
+type claimed struct {
+	private.Claimed
+	status string
+}
+
+func claimColumns() []output.Column[claimed] {
+	return []output.Column[claimed]{
+		{Key: "store", Doc: "its URL", Value: func(r claimed) any { return r.Store }},
+		{Key: "generation", Doc: "rises with each claim and take-over", Value: func(r claimed) any { return r.Generation }},
+		{Key: "partitions", Doc: "partitions whose newest catalog is adopted", Value: func(r claimed) any {
+			return r.Partitions
+		}},
+		{Key: "status", Doc: "planned, done, or unchanged for the owner", Value: func(r claimed) any { return r.status }},
+		notesColumn("notes", "what you should know", func(r claimed) []private.Note { return r.Notes }),
+	}
+}
+
+func claim(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimed, error) {
+	plan, err := cluster.Claim(c.Context, true)
+	sayNotes(s, plan.Notes)
+	switch {
+	case err != nil:
+		return claimed{}, err
+	case plan.Already:
+		return claimed{plan, "unchanged"}, nil
+	case c.Bool("dry-run"):
+		return claimed{plan, "planned"}, nil
+	}
+	effect := "this cluster becomes the owner of " + plan.Store + ", and brokers of its old quorum stop uploading"
+	if err := askAtTerminal(s, c, []string{effect}, "claim"); err != nil {
+		return claimed{}, err
+	}
+	done, err := cluster.Claim(c.Context, false)
+	return claimed{done, "done"}, err
+}

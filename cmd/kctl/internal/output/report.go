@@ -1,0 +1,38 @@
+package output
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// Report is the action of a command whose result is one object, with a text of its own in place of
+// a table. A result that comes with an error is printed before it.
+func Report[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
+	text func(*ui.Session, *Printer, T) error,
+) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		p, err := NewPrinter(s, c)
+		if err != nil {
+			return err
+		}
+		if p.Format == "schema" {
+			return PrintSchema(p, columns)
+		}
+		result, failure := find(s, c)
+		switch p.Single = true; {
+		case result == nil:
+		case p.IsTable() && text != nil:
+			err = text(s, p, *result)
+		default:
+			err = PrintRows(p, columns, []T{*result})
+		}
+		if failure != nil {
+			return failure
+		}
+		return err
+	}
+}
+
+// IsTable reports whether the output is for people.
+func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wide" }

@@ -1,0 +1,107 @@
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// archiveOf asks the brokers only about a topic whose settings archive it. If they do not tell, the
+// figures are unknown.
+func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops.ConfigRow) *private.ArchivedTopic {
+	on := func(key string) bool {
+		return slices.ContainsFunc(configs, func(r ops.ConfigRow) bool {
+			return r.Key == key && output.OrEmpty(r.Value) == "true"
+		})
+	}
+	t := private.ArchivedTopic{
+		Tiered: on("remote.storage.enable"), Backup: on("karst.backup"),
+		ArchivedBytes: -1, Upload: private.Upload{LocalBytes: -1, LagBytes: -1, LagMs: -1},
+	}
+	if !t.Tiered && !t.Backup {
+		return nil
+	}
+	if reported := archiveops.Topic(ctx, l.Ops(), topic); reported != nil {
+		return reported
+	}
+	return &t
+}
+
+func printArchive(s *ui.Session, t *private.ArchivedTopic) {
+	if t == nil {
+		return
+	}
+	fmt.Fprintf(s.Out, "%s: %s\n", archiveops.Use(*t), health.UploadText(t.ArchivedBytes, t.Upload))
+	if t.Error != "" {
+		fmt.Fprintln(s.Out, "UPLOADS FAIL:", ui.Printable(t.Error))
+	}
+}
+
+func archiveColumn() output.Column[topicDetail] {
+	return output.Column[topicDetail]{
+		Key: "archive",
+		Doc: "null unless it is tiered or backed up: tiered, backup, local_bytes, archived_bytes, lag_bytes, lag_ms and " +
+			"error as in `kctl store status`, and the same with local_start and archived_end for partitions",
+		Value: func(d topicDetail) any {
+			t := d.archive
+			if t == nil {
+				return nil
+			}
+			partitions := []output.Object{}
+			for _, p := range t.Partitions {
+				partitions = append(partitions, append(output.Object{
+					{Key: "partition", Value: p.Partition},
+					{Key: "local_start", Value: output.Known(p.LocalStart)},
+					{Key: "archived_end", Value: output.Known(p.ArchivedEnd)},
+				}, uploadMembers(p.ArchivedBytes, p.Upload)...))
+			}
+			return slices.Concat(output.Object{{Key: "tiered", Value: t.Tiered}, {Key: "backup", Value: t.Backup}},
+				uploadMembers(t.ArchivedBytes, t.Upload), output.Object{{Key: "partitions", Value: partitions}})
+		},
+	}
+}
+
+func uploadMembers(archivedBytes int64, u private.Upload) output.Object {
+	return output.Object{
+		{Key: "local_bytes", Value: output.Known(u.LocalBytes)},
+		{Key: "archived_bytes", Value: output.Known(archivedBytes)},
+		{Key: "lag_bytes", Value: output.Known(u.LagBytes)},
+		{Key: "lag_ms", Value: output.Known(u.LagMs)},
+		{Key: "error", Value: output.TextOrNull(u.Error)},
+	}
+}
+
+// archivedPartitionColumns extends the table of partitions. t may be nil.
+func archivedPartitionColumns(t *private.ArchivedTopic) []output.Column[partitionDetail] {
+	if t == nil {
+		return nil
+	}
+	reported := map[int32]private.ArchivedPartition{}
+	for _, p := range t.Partitions {
+		reported[p.Partition] = p
+	}
+	column := func(head string, format func(int64) string, of func(private.ArchivedPartition) int64,
+	) output.Column[partitionDetail] {
+		return output.Column[partitionDetail]{Head: head, Right: true, Text: func(d partitionDetail) string {
+			if p, ok := reported[d.Partition]; ok {
+				return output.OrUnknown(output.Known(of(p)), format)
+			}
+			return "unknown"
+		}}
+	}
+	offset := func(n int64) string { return fmt.Sprint(n) }
+	return []output.Column[partitionDetail]{
+		column("LOCAL START", offset, func(p private.ArchivedPartition) int64 { return p.LocalStart }),
+		column("ARCHIVED", units.FormatSize, func(p private.ArchivedPartition) int64 { return p.ArchivedBytes }),
+		column("TO UPLOAD", units.FormatSize, func(p private.ArchivedPartition) int64 { return p.LagBytes }),
+	}
+}
