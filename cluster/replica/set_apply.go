@@ -20,9 +20,12 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
+				config := logConfigIn(settings(), t.Partitions[i].Copying)
+				// im may predate a pointer, or the topic's tiering. Apply brings the current one.
+				config.Hold = config.Hold || s.env.remote != nil
 				requests = append(requests, storage.OpenRequest{
 					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
-					Config: s.logConfigAt(im, settings(), partitionID(t.ID, int32(i)), t.Partitions[i].Copying),
+					Config: config,
 				})
 			}
 		}
