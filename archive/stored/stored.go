@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -57,16 +56,35 @@ func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []arc
 ) ([]byte, error) {
 	key, from, last := archive.PieceKey(p.ID, piece.Name), blocks[0].Position, blocks[len(blocks)-1]
 	size := int(last.Position + last.Bytes - from)
-	buffer = slices.Grow(buffer[:0], size)[:size]
-	if err := p.Store.GetRange(ctx, key, from, buffer); err != nil {
+	if cap(buffer) < size {
+		buffer = make([]byte, size)
+	}
+	if err := p.Store.GetRange(ctx, key, from, buffer[:size]); err != nil {
 		return nil, err
 	}
+	return checked(key, blocks, buffer[:size])
+}
+
+// Whole reads all batches of a piece, in one request with their index.
+func (p Partition) Whole(ctx context.Context, piece archive.Piece) ([]byte, error) {
+	key, object := archive.PieceKey(p.ID, piece.Name), make([]byte, piece.ObjectBytes())
+	if err := p.Store.GetRange(ctx, key, 0, object); err != nil {
+		return nil, err
+	}
+	index, err := archive.DecodeIndex(p.ID, piece, object[piece.Bytes:])
+	if err != nil {
+		return nil, err
+	}
+	return checked(key, index.Blocks, object[:piece.Bytes])
+}
+
+func checked(key string, blocks []archive.Block, batches []byte) ([]byte, error) {
 	for _, b := range blocks {
-		if err := b.Check(key, buffer[b.Position-from:][:b.Bytes]); err != nil {
+		if err := b.Check(key, batches[b.Position-blocks[0].Position:][:b.Bytes]); err != nil {
 			return nil, err
 		}
 	}
-	return buffer, nil
+	return batches, nil
 }
 
 // From returns batches from the first one that ends above offset.

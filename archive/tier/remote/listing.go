@@ -1,0 +1,147 @@
+package remote
+
+import (
+	"context"
+	"errors"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// decodedRatio is about the most memory that a catalog or an index takes, per byte of its object.
+const decodedRatio = 4
+
+var errNoPointer = errors.New("the cluster's metadata names no catalog for the partition")
+
+// listingKey names a piece's index, or with the zero name a partition's catalog.
+type listingKey struct {
+	id    metadata.PartitionID
+	piece metadata.ObjectName
+}
+
+// listing is a catalog or an index.
+type listing struct {
+	entry
+	pointer metadata.Pointer // of a catalog
+	catalog *archive.Catalog
+	index   *archive.Index
+}
+
+// catalog returns a catalog that reaches localStart, if any does. The pointer of a busy partition
+// changes every second, so a cached one serves for as long as it can. old reports such a one.
+func (r *Reader) catalog(ctx context.Context, id metadata.PartitionID, localStart int64,
+) (c *archive.Catalog, old bool, err error) {
+	pointer := r.o.Pointer(id)
+	if !pointer.Exists() {
+		return nil, false, errNoPointer
+	}
+	l, err := r.list(ctx, listingKey{id: id}, listingLoad{
+		objectBytes: pointer.CatalogBytes, pointer: pointer,
+		serves: func(p metadata.Pointer) bool {
+			return p.Catalog == pointer.Catalog || p.End >= localStart && p.Start <= pointer.Start && p.End <= pointer.End
+		},
+		read: func(ctx context.Context, l *listing) (err error) {
+			if l.catalog, err = r.partition(id).Catalog(ctx, pointer.Catalog); err == nil {
+				l.catalog.Producers = nil
+			}
+			return err
+		},
+	})
+	if err != nil {
+		return nil, false, err
+	}
+	return l.catalog, l.pointer.Catalog != pointer.Catalog, nil
+}
+
+// outdated forgets a partition's catalog if an object is missing, which a merge may have replaced.
+// It reports whether the current pointer is worth another attempt.
+func (r *Reader) outdated(id metadata.PartitionID, old bool, err error) bool {
+	if !old || !errors.Is(err, objects.ErrNotFound) {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if l := r.listing[listingKey{id: id}]; l != nil && l.place != nil {
+		l.drop()
+	}
+	return true
+}
+
+func (r *Reader) index(ctx context.Context, id metadata.PartitionID, piece archive.Piece) (*archive.Index, error) {
+	l, err := r.list(ctx, listingKey{id, piece.Name}, listingLoad{
+		objectBytes: piece.IndexBytes,
+		read: func(ctx context.Context, l *listing) (err error) {
+			l.index, err = r.partition(id).Index(ctx, piece)
+			return err
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return l.index, nil
+}
+
+// listingLoad says how to get a listing that the cache lacks.
+type listingLoad struct {
+	objectBytes int64
+	pointer     metadata.Pointer
+	serves      func(metadata.Pointer) bool // whether a cached catalog will do; nil for an index
+	read        func(context.Context, *listing) error
+}
+
+// list returns a listing from the cache, or waits for its load. The load has a goroutine of its own,
+// because others may wait for it after this caller's deadline.
+func (r *Reader) list(ctx context.Context, key listingKey, how listingLoad) (*listing, error) {
+	for {
+		r.mu.Lock()
+		l := r.listing[key]
+		serves := l == nil || how.serves == nil || how.serves(l.pointer)
+		if !serves && l.place != nil {
+			l.drop()
+			l, serves = nil, true
+		}
+		if l == nil {
+			l = r.startListingLocked(key, how)
+		}
+		r.listings.touch(&l.entry)
+		r.mu.Unlock()
+		select {
+		case <-l.ended.Done():
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if serves || l.err != nil {
+			return l, l.err
+		}
+	}
+}
+
+func (r *Reader) startListingLocked(key listingKey, how listingLoad) *listing {
+	l := &listing{pointer: how.pointer}
+	r.listing[key] = l
+	r.beginLocked(&l.entry, func() {
+		if r.listings.remove(&l.entry) {
+			delete(r.listing, key)
+		}
+	})
+	size := decodedRatio * how.objectBytes
+	started := r.tasks.Go(func(ctx context.Context) {
+		err := r.listings.admit(ctx, &l.entry, size)
+		if err == nil {
+			err = how.read(ctx, l)
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if l.err = err; err != nil {
+			l.drop()
+		} else {
+			r.listings.shelve(&l.entry, size, 0)
+		}
+	})
+	if !started {
+		l.err = context.Canceled
+		l.drop()
+	}
+	return l
+}

@@ -1,0 +1,168 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/storage/files"
+)
+
+const (
+	// errorInterval is the least time from the start of a load to its error. Clients retry at once,
+	// and an error also ends the wait of the fetch's other partitions.
+	errorInterval = time.Second
+	warnInterval  = time.Minute
+	txnBytes      = 24 // of a files.AbortedTxn
+)
+
+// errSuperseded ends a load that is not needed. Its readers, if it has any, ask again.
+var errSuperseded = errors.New("the load is not needed")
+
+func errHole(end, localStart int64) error {
+	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)
+}
+
+// loaded is the outcome of a load; see span.
+type loaded struct {
+	batches []byte
+	aborted []files.AbortedTxn
+	through int64
+}
+
+// load ends a span, which was started for the offset from.
+func (r *Reader) load(ctx context.Context, s *span, from int64) {
+	if s.ended.Err() != nil {
+		return
+	}
+	began := time.Now()
+	var got loaded
+	c, old, err := r.catalog(ctx, s.id, s.localStart)
+	if err == nil {
+		got, err = r.loadFrom(ctx, c, s, from)
+	}
+	retry := r.outdated(s.id, old, err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case s.dropped:
+	case err == nil:
+		kept := keepTime
+		if time.Since(s.used) > keepTime { // a fetch that still waits comes at once
+			kept = returnTime
+		}
+		s.batches, s.aborted, s.through = &got.batches, got.aborted, got.through
+		r.blocks.shelve(&s.entry, int64(cap(got.batches)+txnBytes*cap(got.aborted)), kept)
+	case retry || !s.wanted || errors.Is(err, errSuperseded) || ctx.Err() != nil:
+		r.dropLocked(s)
+	default:
+		r.failLocked(s, err, errorInterval+rand.N(errorInterval/4)-time.Since(began))
+	}
+}
+
+// failLocked gives a span's error to its next reader, after a delay.
+func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
+	r.metrics.failures.Inc()
+	if time.Since(r.warned) >= warnInterval {
+		r.warned = time.Now()
+		r.o.Logger.Error("cannot read archived records; consumers retry",
+			"topic_id", s.id.Topic, "partition", s.id.Partition, "offset", s.from, "err", err)
+	}
+	r.blocks.resize(&s.entry, 0)
+	r.blocks.wake()
+	time.AfterFunc(delay, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if s.err = err; !s.dropped {
+			r.blocks.shelve(&s.entry, 0, returnTime)
+		}
+	})
+}
+
+func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from int64) (got loaded, err error) {
+	if from < c.Start || from >= c.End {
+		return got, fmt.Errorf("the archive has the offsets from %d to %d, and lacks %d", c.Start, c.End-1, from)
+	}
+	i := c.Find(from)
+	if i == len(c.Pieces) {
+		r.place(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
+		return loaded{through: math.MaxInt64}, nil
+	}
+	piece := c.Pieces[i]
+	blocks, whole, err := r.plan(ctx, s, piece, from)
+	if err != nil {
+		return got, err
+	}
+	start, end := blocks[0].Start, blocks[len(blocks)-1].End
+	if got.through = c.End; end <= c.Stable {
+		got.through = math.MaxInt64
+	} else if c.End < s.localStart {
+		return got, errHole(c.End, s.localStart)
+	}
+	for p := range c.Aborting(start, end) {
+		index, err := r.index(ctx, s.id, p)
+		if err != nil {
+			return got, err
+		}
+		got.aborted = overlapping(got.aborted, index.Aborted, start, end)
+	}
+	_, size := stored.Leading(blocks, math.MaxInt64)
+	if err := r.admit(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
+		return got, err
+	}
+	if err := r.rate.Wait(ctx, size); err != nil {
+		return got, err
+	}
+	if whole {
+		got.batches, err = r.partition(s.id).Whole(ctx, piece)
+	} else {
+		got.batches, err = r.partition(s.id).Blocks(ctx, piece, blocks, nil)
+	}
+	r.metrics.loadedBytes.Add(float64(len(got.batches)))
+	return got, err
+}
+
+// plan chooses a span's blocks and places it. A small piece counts as one block and is read whole,
+// so it needs no request for its index, and read-ahead goes on to the next piece at once.
+func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from int64,
+) (blocks []archive.Block, whole bool, err error) {
+	r.mu.Lock()
+	limit := int64(archive.BlockBytes)
+	if s.window > 0 {
+		limit = rangeBytes
+	}
+	r.mu.Unlock()
+	limit = min(limit, r.blocks.size/8)
+	blocks = []archive.Block{{Start: piece.Start, End: piece.End, Bytes: piece.ObjectBytes()}}
+	if whole = piece.ObjectBytes() <= limit; !whole {
+		index, err := r.index(ctx, s.id, piece)
+		if err != nil {
+			return nil, false, err
+		}
+		blocks, _ = stored.Leading(index.Blocks[index.Find(from):], limit)
+	}
+	if blocks = r.place(s, blocks); blocks == nil {
+		return nil, false, errSuperseded
+	}
+	return blocks, whole, nil
+}
+
+// admit waits for room if a reader wants the span. Read-ahead takes only what is spare.
+func (r *Reader) admit(ctx context.Context, s *span, size int64) error {
+	r.mu.Lock()
+	wanted := s.wanted
+	taken := !wanted && r.blocks.hasSpare(size) && r.blocks.take(&s.entry, size) == 0
+	r.mu.Unlock()
+	switch {
+	case wanted:
+		return r.blocks.admit(ctx, &s.entry, size)
+	case !taken:
+		return errSuperseded
+	}
+	return nil
+}

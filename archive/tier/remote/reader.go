@@ -1,0 +1,228 @@
+// Package remote serves archived records to a broker's readers, through one cache in memory.
+//
+// A read never waits. It finds a span, a run of a partition's batches that was loaded by one range
+// request, or it starts a load and says when to come back. A span has all that a reader needs, its
+// aborted transactions included. Only loads use catalogs and indexes, so a reader makes progress
+// even if the cache holds nothing but its span, and however often the pointer changes.
+package remote
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+const (
+	// Loads and searches together fit into the store's slots for reads.
+	loadWorkers, searchWorkers = 48, 16
+	maxLoads, maxSearches      = 4096, 1 << 16 // that wait for a worker
+
+	// smallBytes of records are served even while unread responses fill their pool.
+	smallBytes = 32 << 10
+	// pauseTime is how long a reader waits when there is no load that it could wait for.
+	pauseTime = 50 * time.Millisecond
+)
+
+// Options configures a Reader.
+type Options struct {
+	Store stored.Store
+	// Pointer returns a partition's pointer. It must be at least as new as the one that its log has.
+	Pointer  func(metadata.PartitionID) metadata.Pointer
+	Memory   *memory.Budget // with a StoreCache
+	Logger   *slog.Logger
+	Registry prometheus.Registerer // nil: metrics are not registered
+}
+
+// Reader implements replica.Remote. It has no goroutine or timer while its cache is empty.
+type Reader struct {
+	o               Options
+	metrics         *metrics
+	rate            pace.Pacer
+	tasks           *tasks.Group
+	loads, searches *workers
+
+	mu      sync.Mutex // guards what follows, and the entries
+	spans   map[metadata.PartitionID]spanList
+	listing map[listingKey]*listing
+	// blocks has the spans, and listings the catalogs and indexes. They are apart so that a crowd of
+	// readers does not push out what each of its loads needs.
+	blocks, listings *shelf
+	expiry           *time.Timer // nil while both are empty
+	pause            context.Context
+	warned           time.Time
+}
+
+// New makes a Reader, which works until Run ends.
+func New(o Options) *Reader {
+	r := &Reader{
+		o: o, tasks: tasks.New(), spans: map[metadata.PartitionID]spanList{}, listing: map[listingKey]*listing{},
+	}
+	r.rate.Burst = time.Second
+	r.loads, r.searches = newWorkers(r.tasks, loadWorkers, maxLoads), newWorkers(r.tasks, searchWorkers, maxSearches)
+	pool := o.Memory.StoreCache
+	r.blocks, r.listings = newShelf(&r.mu, pool, pool.Size()/4*3), newShelf(&r.mu, pool, pool.Size()/4)
+	r.metrics = newMetrics(o.Registry, r)
+	return r
+}
+
+// Run waits for ctx to end, and then ends all loads.
+func (r *Reader) Run(ctx context.Context) error {
+	err := r.tasks.Run(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.expiry != nil {
+		r.expiry.Stop()
+	}
+	return err
+}
+
+// SetRate sets remote.log.manager.fetch.max.bytes.per.second, which limits what readers load.
+func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPerSecond)) }
+
+// Read implements replica.Remote.
+func (r *Reader) Read(id metadata.PartitionID, q replica.RemoteRead) (replica.RemoteResult, error) {
+	s, pending, err := r.find(id, q)
+	if s == nil {
+		return replica.RemoteResult{Pending: pending}, err
+	}
+	short := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
+	if short {
+		q.MaxBytes, q.WholeFirst = min(q.MaxBytes, smallBytes), false
+	}
+	res, last, err := s.serve(q.ReadOptions)
+	if err != nil {
+		return res, err
+	}
+	if q.Committed {
+		res.Aborted, res.Through = overlapping(nil, s.aborted, q.From, res.End), s.through
+	}
+	r.metrics.servedBytes.Add(float64(res.Slice.Len()))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case last:
+		r.blocks.keep(&s.entry, time.Time{})
+		r.readAheadLocked(s, res.End, q.LocalStart)
+	case res.Slice.Len() > 0:
+		r.blocks.keep(&s.entry, time.Now().Add(returnTime))
+	case short:
+		return replica.RemoteResult{Pending: r.pauseLocked()}, nil
+	}
+	return res, nil
+}
+
+// find returns the loaded span that has q.From, or what to wait for, or why its load has failed.
+func (r *Reader) find(id metadata.PartitionID, q replica.RemoteRead) (*span, context.Context, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.spans[id].at(q.From)
+	if s != nil && s.batches != nil && q.Committed && s.through < q.LocalStart {
+		r.dropLocked(s) // the abort markers that it left to the log have left the log
+		s = nil
+	}
+	if s == nil {
+		if s = r.startLocked(&span{id: id, from: q.From, localStart: q.LocalStart}); s == nil {
+			return nil, r.pauseLocked(), nil
+		}
+	}
+	s.wanted, s.used = true, time.Now()
+	switch {
+	case s.err != nil:
+		r.dropLocked(s) // so each error takes another load, and errorInterval
+		return nil, nil, s.err
+	case s.batches == nil:
+		r.metrics.misses.Inc()
+		return nil, s.ended, nil
+	}
+	r.blocks.touch(&s.entry)
+	return s, nil, nil
+}
+
+// serve cuts whole batches out of a loaded span. last reports that none is left after them.
+func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bool, err error) {
+	all, err := stored.From(*s.batches, o.From)
+	if err != nil || len(all) == 0 {
+		return replica.RemoteResult{End: s.end}, true, err
+	}
+	n := 0
+	for n < len(all) {
+		b, _, err := batch.Next(all[n:])
+		if err != nil {
+			return res, false, err
+		}
+		if b.NextOffset() > o.Before || n+len(b) > o.MaxBytes && (n > 0 || !o.WholeFirst) {
+			break
+		}
+		n, res.End = n+len(b), b.NextOffset()
+	}
+	switch {
+	case n > cap(*s.batches)/4:
+		res.Slice = commitlog.MemorySlice(s.batches, len(*s.batches)-len(all), n)
+	case n > 0: // a small response must not hold the whole span
+		res.Slice = commitlog.MemorySlice(new(bytes.Clone(all[:n])), 0, n)
+	}
+	return res, n == len(all), nil
+}
+
+// pauseLocked returns a context that ends within pauseTime. Readers share it.
+func (r *Reader) pauseLocked() context.Context {
+	if r.pause == nil || r.pause.Err() != nil {
+		ctx, end := context.WithCancel(context.Background())
+		r.pause = ctx
+		time.AfterFunc(pauseTime, end)
+	}
+	return r.pause
+}
+
+func (r *Reader) partition(id metadata.PartitionID) stored.Partition {
+	return stored.Partition{Store: r.o.Store, ID: id}
+}
+
+// State implements replica.Remote.
+func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (replica.RemoteState, error) {
+	c, err := r.partition(id).Catalog(ctx, at.Catalog)
+	if err != nil {
+		return replica.RemoteState{}, err
+	}
+	return replica.RemoteState{Epochs: c.Epochs, Producers: c.Producers}, nil
+}
+
+// Batches implements replica.Remote. It bypasses the cache and the rate limit: a partition has no
+// leader until it returns.
+func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64,
+	f func([]byte) error,
+) error {
+	c, err := r.partition(id).Catalog(ctx, at.Catalog)
+	if err != nil {
+		return err
+	}
+	cursor := r.partition(id).Open(c, from)
+	cursor.RangeBytes = rangeBytes
+	for {
+		batches, err := cursor.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = f(batches)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

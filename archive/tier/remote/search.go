@@ -1,0 +1,144 @@
+package remote
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// Queue implements replica.Remote.
+func (r *Reader) Queue(search func()) bool {
+	return r.searches.add(func(context.Context) { search() })
+}
+
+// OffsetForTime implements replica.Remote. A time after all archived records needs no request.
+func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts int64,
+) (at commitlog.TimeOffset, found bool, err error) {
+	err = r.search(ctx, q, ts, func(c *archive.Catalog) error {
+		for from := q.Start; from < q.Before && !found; {
+			i := c.FindTime(from, ts)
+			if i == len(c.Pieces) || c.Pieces[i].Start >= q.Before {
+				break
+			}
+			index, err := r.index(ctx, q.PartitionID, c.Pieces[i])
+			if err != nil {
+				return err
+			}
+			for _, block := range index.Blocks[index.Find(from):] {
+				if block.MaxMillis >= ts && block.Start < q.Before && !found {
+					if at, found, err = r.firstRecord(ctx, q, block, ts); err != nil {
+						return err
+					}
+				}
+			}
+			from = c.Pieces[i].End
+		}
+		return nil
+	})
+	return at, found, err
+}
+
+func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block archive.Block, ts int64,
+) (at commitlog.TimeOffset, found bool, err error) {
+	err = r.walk(ctx, q, block, func(b batch.Batch) error {
+		if found || b.MaxTimestamp() < ts {
+			return nil
+		}
+		claim, err := r.o.Memory.Reading.WaitToWork(ctx, batch.StoredDecodeBytes, len(b))
+		if err != nil {
+			return err
+		}
+		defer claim.Release()
+		at, found, err = commitlog.FirstRecord(b, ts, q.Start, q.Before)
+		return err
+	})
+	return at, found, err
+}
+
+// MaxTimestamp implements replica.Remote. It reads a piece only if the log starts inside it.
+func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
+	err := r.search(ctx, q, floor+1, func(c *archive.Catalog) error {
+		pieces := c.Pieces[c.Find(q.Start):]
+		for _, p := range pieces {
+			if p.Start >= q.Start {
+				floor = max(floor, p.MaxMillis)
+			}
+		}
+		if len(pieces) == 0 || pieces[0].MaxMillis <= floor {
+			return nil
+		}
+		index, err := r.index(ctx, q.PartitionID, pieces[0])
+		if err != nil {
+			return err
+		}
+		blocks := index.Blocks[index.Find(q.Start):]
+		for _, b := range blocks[1:] {
+			floor = max(floor, b.MaxMillis)
+		}
+		if blocks[0].MaxMillis <= floor {
+			return nil
+		}
+		return r.walk(ctx, q, blocks[0], func(b batch.Batch) error {
+			floor = max(floor, b.MaxTimestamp())
+			return nil
+		})
+	})
+	return floor, err
+}
+
+// search runs f on the partition's catalog, unless the pointer shows that all timestamps are below ts.
+func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
+	switch p := r.o.Pointer(q.PartitionID); {
+	case p.Exists() && p.End < q.LocalStart:
+		return errHole(p.End, q.LocalStart)
+	case p.Exists() && p.NewestMillis < ts:
+		return nil
+	}
+	for {
+		c, old, err := r.catalog(ctx, q.PartitionID, q.LocalStart)
+		if err == nil {
+			err = f(c)
+		}
+		if !r.outdated(q.PartitionID, old, err) {
+			return err
+		}
+	}
+}
+
+// walk passes a block's batches from q.Start on to f. It waits for their load.
+func (r *Reader) walk(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error) error {
+	read := replica.RemoteRead{LocalStart: q.LocalStart}
+	for read.From = max(q.Start, block.Start); read.From < block.End; {
+		s, pending, err := r.find(q.PartitionID, read)
+		if err != nil {
+			return err
+		}
+		if s == nil {
+			select {
+			case <-pending.Done():
+				continue
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		r.mu.Lock()
+		r.blocks.keep(&s.entry, time.Time{})
+		r.mu.Unlock()
+		rest, err := stored.From(*s.batches, read.From)
+		for read.From = s.end; err == nil && len(rest) > 0; {
+			var b batch.Batch
+			if b, rest, err = batch.Next(rest); err == nil {
+				err = f(b)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
