@@ -14,6 +14,7 @@ import (
 
 // Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
 // Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
+// Archived records wake it when they are loaded, and are then sent whatever min bytes says, as in Kafka.
 // v0-v1 message sets of magic 0
 // v2-v3 of magic 1 (KIP-31, KIP-32)
 // v3 max bytes, the first batch whole (KIP-74)
@@ -112,7 +113,7 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
 	if f.version <= lastConverted {
-		f.maxBytes = min(f.maxBytes, convertedBytes(c.Memory()))
+		f.maxBytes = min(f.maxBytes, bytesInMemory(c.Memory()))
 	}
 	f.minBytes = min(int(r.MinBytes), f.maxBytes)
 	f.deadline = c.Received().Add(r.MaxWait)
@@ -155,7 +156,7 @@ func (f *fetch) attempt() (reuse bool) {
 
 // read reads each partition in order, within the remaining byte limits. due means that the response must not wait.
 func (f *fetch) read() (bytes int, due bool) {
-	left := f.maxBytes
+	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
 	// Every attempt authorizes again, so that a revoked right also stops a session and a parked fetch.
 	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
@@ -175,15 +176,16 @@ func (f *fetch) read() (bytes int, due bool) {
 			WholeFirst:   whole || bytes == 0 && f.wantsMore(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
 			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(),
+			LocalOnly: held > 0 && held >= bytesInMemory(f.call.Memory()),
 		})
 		due = due || it.err != nil || it.res.Diverging != nil || it.res.HasPreferred
 		if n := it.res.Slice.Len(); n > 0 {
 			whole = false
-			bytes += n
+			bytes, held = bytes+n, held+it.res.Slice.Held()
 			left = max(left-n, 0)
 		}
 	}
-	return bytes, due
+	return bytes, due || held > 0
 }
 
 // authorize requires Read on the topic, or ClusterAction from a client that claims to be a broker.
@@ -273,6 +275,9 @@ func (f *fetch) park(have int) {
 		it := &f.items[i]
 		if it.res.Slice.Len() > 0 {
 			it.res.Slice.Release()
+		}
+		if it.res.Pending != nil {
+			f.wait.FireAfter(it.res.Pending)
 		}
 		it.res = replica.ReadResult{}
 		it.part.Park(&f.wait, it.seen)

@@ -2,15 +2,19 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // ListOffsets, key 2, versions 0-11.
@@ -21,6 +25,7 @@ import (
 // v7 max timestamp (KIP-734)
 // v8 earliest local (KIP-405)
 // v9 latest tiered (KIP-1005)
+// v10 a timeout for searches in the archive (KIP-1075)
 // v11 earliest pending upload (KIP-1023)
 
 // Special timestamps that select an offset instead of a time.
@@ -31,6 +36,13 @@ const (
 	tsEarliestLocal   = -4 // v8
 	tsLatestTiered    = -5 // v9
 	tsEarliestPending = -6 // v11
+)
+
+const (
+	// searchTimeout is Kafka's default of remote.list.offsets.request.timeout.ms.
+	searchTimeout = 30 * time.Second
+	// lookupBytes is the memory of one partition in a request that waits for the archive.
+	lookupBytes = 400
 )
 
 // offsetsAPI looks up offsets and producers of partitions, and deletes records.
@@ -56,63 +68,179 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 			twice[fetchKey{name: r.Topics[i].Topic, partition: r.Topics[i].Partitions[j].Partition}]++
 		}
 	}
+	var slow []offsetLookup
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewListOffsetsResponseTopic()
-		out.Topic = t.Topic
+		out.Topic, out.Partitions = t.Topic, make([]listedOffset, len(t.Partitions))
 		denied := h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
 		for j := range t.Partitions {
 			q := &t.Partitions[j]
-			var a kmsg.ListOffsetsResponseTopicPartition
+			l := offsetLookup{version: r.Version, index: q.Partition, timestamp: q.Timestamp, out: &out.Partitions[j]}
 			err := cmp.Or(denied, errDuplicatePartition)
 			if denied == nil && twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
-				a, err = h.listOffset(c, r, t.Topic, q)
+				err = l.open(h.set, r, t.Topic, q)
 			}
-			if err != nil {
-				a = kmsg.NewListOffsetsResponseTopicPartition()
-				a.ErrorCode = listOffsetsCode(err, r.Version)
+			switch {
+			case err != nil:
+				*l.out = l.failed(err)
+			case r.Version == 0:
+				*l.out = l.empty()
+				l.out.OldStyleOffsets = oldStyleOffsets(l.part, l.ends, q)
+			case l.searchesArchive():
+				slow = append(slow, l)
+			default:
+				*l.out = l.answer(c.Ctx(), c.Memory())
 			}
-			a.Partition = q.Partition
-			out.Partitions = append(out.Partitions, a)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	c.Reply(resp)
+	if len(slow) == 0 {
+		c.Reply(resp)
+		return
+	}
+	timeout := searchTimeout
+	if r.Version >= 10 && r.TimeoutMillis > 0 {
+		timeout = time.Duration(r.TimeoutMillis) * time.Millisecond
+	}
+	c.Hold(len(twice) * lookupBytes)
+	replyAfterSearches(c, resp, slow, timeout)
 }
 
-func (h *offsetsAPI) listOffset(c *protocol.Call, r *kmsg.ListOffsetsRequest, topic string,
-	q *kmsg.ListOffsetsRequestTopicPartition,
-) (a kmsg.ListOffsetsResponseTopicPartition, err error) {
-	a = kmsg.NewListOffsetsResponseTopicPartition()
-	if err := checkSpecial(r.Version, q.Timestamp); err != nil {
-		return a, err
+// replyAfterSearches replies when all lookups have ended, or at the timeout. The connection's next
+// requests are served meanwhile.
+func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLookup, timeout time.Duration) {
+	for i := range lookups {
+		*lookups[i].out = lookups[i].failed(errTimedOut)
 	}
-	p, err := h.set.Get(topic, q.Partition)
-	if err != nil {
-		return a, err
-	}
-	_ = p.AwaitConfirmed() // ConfirmedEnds refuses in the right order
-	ends, err := p.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
-	if err != nil {
-		return a, err
-	}
-	if r.Version == 0 {
-		a.OldStyleOffsets = oldStyleOffsets(p, ends, q)
-		return a, nil
-	}
-	visible := ends.HighWatermark
-	if r.IsolationLevel == 1 {
-		visible = ends.Stable
-	}
-	if q.Timestamp >= 0 || q.Timestamp == tsMax { // the search decompresses one batch
-		need := batch.StoredDecodeBytes + min(p.Rules().MaxBytes, c.Memory().RecordBytes)
-		claim, err := c.Memory().Reading.WaitToWork(c.Ctx(), need, smallBatchBytes)
-		if err != nil {
-			return a, errTimedOut
+	c.ReleaseBody()
+	ctx, cancel := context.WithTimeout(c.Ctx(), timeout)
+	var mu sync.Mutex // guards resp and left
+	left, budget := len(lookups), c.Memory()
+	done := func(l *offsetLookup, a listedOffset) {
+		mu.Lock()
+		defer mu.Unlock()
+		if ctx.Err() == nil {
+			*l.out = a
 		}
-		defer claim.Release()
+		if left--; left == 0 {
+			cancel()
+		}
 	}
-	return a, h.resolve(p, ends, visible, q.Timestamp, &a)
+	for _, l := range lookups {
+		if err := replica.QueueSearch(l.part, func() { done(&l, l.answer(ctx, budget)) }); err != nil {
+			done(&l, l.failed(err))
+		}
+	}
+	context.AfterFunc(ctx, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		c.Reply(resp)
+	})
+}
+
+type listedOffset = kmsg.ListOffsetsResponseTopicPartition
+
+// offsetLookup is one partition of a ListOffsets request.
+type offsetLookup struct {
+	version   int16
+	index     int32
+	timestamp int64
+	out       *listedOffset
+
+	part    *replica.Partition
+	ends    replica.Ends
+	visible int64 // the end at the client's isolation level
+}
+
+func (l *offsetLookup) open(set *replica.Set, r *kmsg.ListOffsetsRequest, topic string,
+	q *kmsg.ListOffsetsRequestTopicPartition,
+) (err error) {
+	if err := checkSpecial(r.Version, q.Timestamp); err != nil {
+		return err
+	}
+	if l.part, err = set.Get(topic, q.Partition); err != nil {
+		return err
+	}
+	_ = l.part.AwaitConfirmed() // ConfirmedEnds refuses in the right order
+	l.ends, err = l.part.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
+	if l.visible = l.ends.HighWatermark; r.IsolationLevel == 1 {
+		l.visible = l.ends.Stable
+	}
+	return err
+}
+
+// searchesArchive reports whether the answer is likely to need the store.
+func (l *offsetLookup) searchesArchive() bool {
+	return l.ends.Start < l.ends.LocalStart &&
+		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= replica.PointerOf(l.part).NewestMillis)
+}
+
+func (l *offsetLookup) empty() listedOffset {
+	a := kmsg.NewListOffsetsResponseTopicPartition()
+	a.Partition = l.index
+	return a
+}
+
+func (l *offsetLookup) failed(err error) listedOffset {
+	a := l.empty()
+	a.ErrorCode = listOffsetsCode(err, l.version)
+	return a
+}
+
+// answer is for version 1 and later. Fields stay -1 if no offset is found.
+func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listedOffset {
+	if l.timestamp < 0 && l.timestamp != tsMax {
+		return l.position()
+	}
+	var at commitlog.TimeOffset
+	var found bool
+	var err error
+	if l.timestamp == tsMax {
+		at, found, err = l.part.MaxTimestamp(ctx, budget)
+	} else {
+		at, found, err = l.part.OffsetForTime(ctx, l.timestamp, l.visible, budget)
+	}
+	a := l.empty()
+	switch {
+	case ctx.Err() != nil:
+		return l.failed(errTimedOut)
+	case err != nil:
+		return l.failed(err)
+	case found && at.Offset < l.visible:
+		a.Offset, a.Timestamp, a.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
+	case l.ends.Behind != nil:
+		return l.failed(l.ends.Behind)
+	}
+	return a
+}
+
+// position answers the special timestamps that need no search, as Kafka's UnifiedLog does.
+func (l *offsetLookup) position() listedOffset {
+	a := l.empty()
+	tiered := l.part.Settings().Topic.Archive.Tiered // clients see nothing of a mere backup
+	switch pointer := replica.PointerOf(l.part); {
+	case l.timestamp == tsLatest && l.ends.Behind != nil:
+		return l.failed(l.ends.Behind)
+	case l.timestamp == tsLatest:
+		a.Offset, a.LeaderEpoch = l.visible, int32(l.ends.Epoch)
+		return a
+	case l.timestamp == tsEarliest:
+		a.Offset = l.ends.Start
+	case l.timestamp == tsEarliestLocal:
+		a.Offset = l.ends.LocalStart
+	case l.timestamp == tsLatestTiered && tiered && pointer.Exists():
+		a.Offset = pointer.End - 1
+	case l.timestamp == tsEarliestPending && tiered:
+		a.Offset = max(pointer.End, l.ends.Start)
+	}
+	switch {
+	case a.Offset >= l.ends.End:
+		a.LeaderEpoch = int32(l.ends.Epoch)
+	case a.Offset >= l.ends.Start:
+		a.LeaderEpoch = int32(l.part.EpochAt(a.Offset))
+	}
+	return a
 }
 
 // checkSpecial refuses a timestamp below 0 that the request's version does not know.
@@ -137,38 +265,6 @@ func checkSpecial(version int16, ts int64) error {
 	return nil
 }
 
-// resolve fills in the response for version 1 and later. Fields stay -1 if no offset is found.
-func (h *offsetsAPI) resolve(p *replica.Partition, ends replica.Ends, visible, ts int64,
-	a *kmsg.ListOffsetsResponseTopicPartition,
-) error {
-	switch ts {
-	case tsLatest:
-		if ends.Behind != nil {
-			return ends.Behind
-		}
-		a.Offset, a.LeaderEpoch = visible, int32(ends.Epoch)
-	case tsEarliest, tsEarliestLocal: // nothing is tiered
-		a.Offset, a.LeaderEpoch = ends.Start, int32(ends.Epoch)
-		if ends.Start < ends.End {
-			a.LeaderEpoch = int32(p.EpochAt(ends.Start))
-		}
-	case tsLatestTiered, tsEarliestPending:
-	case tsMax:
-		at, ok, err := p.MaxTimestamp()
-		if err != nil || !ok || at.Offset >= visible {
-			return cmp.Or(err, ends.Behind)
-		}
-		a.Offset, a.Timestamp, a.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
-	default:
-		at, ok, err := p.OffsetForTime(ts, visible)
-		if err != nil || !ok {
-			return cmp.Or(err, ends.Behind)
-		}
-		a.Offset, a.Timestamp, a.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
-	}
-	return nil
-}
-
 // oldStyleOffsets answers version 0 with the base offsets of segments, newest first. The high watermark comes first if all
 // records are older than the requested time. Kafka uses each file's modification time; Karst uses its largest timestamp.
 func oldStyleOffsets(p *replica.Partition, ends replica.Ends, q *kmsg.ListOffsetsRequestTopicPartition) []int64 {
@@ -177,6 +273,9 @@ func oldStyleOffsets(p *replica.Partition, ends replica.Ends, q *kmsg.ListOffset
 		list = []int64{ends.Start}
 	} else {
 		whole := true // everything that comes later is older than asked
+		if ends.Start < ends.LocalStart {
+			list = append(list, ends.Start) // the archive counts as one segment
+		}
 		for _, s := range p.Segments() {
 			if q.Timestamp != tsLatest && s.MaxTimestamp > q.Timestamp {
 				whole = false

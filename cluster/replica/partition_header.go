@@ -6,7 +6,7 @@ import (
 )
 
 // Header returns the header of the batch that holds an offset below the high watermark, without its records; false when
-// there is none. Only the leader answers.
+// there is none on this broker's disk. Only the leader answers.
 func (p *Partition) Header(offset int64) (batch.Batch, bool) {
 	if p.role.Load().leading() != nil {
 		return nil, false

@@ -1,7 +1,9 @@
 package replica
 
 import (
+	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -23,6 +25,7 @@ type ReadRequest struct {
 	Anywhere     bool                 // a follower may answer (KIP-392)
 	Rack         string               // the client's, if it asks which replica to read from; empty: it does not
 	Asked        time.Time            // when the request arrived; zero: now
+	LocalOnly    bool                 // the response has no more room for archived records, which take memory
 }
 
 // ReadResult is one partition of a fetch response. Release Slice after sending it.
@@ -35,14 +38,16 @@ type ReadResult struct {
 	Diverging     *commitlog.EpochEnd // set: the client's log differs from here on; no records
 	Preferred     metadata.BrokerID   // with HasPreferred: read from this follower, which is in the client's rack; no records
 	HasPreferred  bool
+	// Pending, if set, is done when the read should be repeated: its records are being loaded.
+	Pending context.Context
 }
 
 // Read returns records below the high watermark, or below the last stable offset. An offset between that and the log end
 // gives no records and no error; outside the log *commitlog.OffsetRangeError. An unconfirmed leader gives committed
-// records. For any other answer it waits as AwaitConfirmed does.
+// records. For any other answer it waits as AwaitConfirmed does. It never waits for the store.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError, *metadata.UnknownTopicIDError,
-// and of a follower that is behind *HighWatermarkBehindError.
+// *RemoteError, and of a follower that is behind *HighWatermarkBehindError.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
 	if err := r.serving(q.Anywhere); err != nil {
@@ -79,17 +84,71 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		}
 		return res, nil
 	}
-	var err error
-	if res.Slice, err = p.slice(q, before); err != nil {
+	if err := readRecords(p, &q, before, &res); err != nil {
 		return ReadResult{}, p.readFailed(err)
 	}
-	if q.Committed && res.Slice.Len() > 0 {
-		if res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before)); err != nil {
+	return res, nil
+}
+
+// readRecords fills in the records below before, from the log or else from the archive. Local
+// retention may remove segments at any moment, so each answer is checked against the local start
+// afterwards. A list of aborted transactions with a hole would expose their records.
+func readRecords(p *Partition, q *ReadRequest, before int64, res *ReadResult) (err error) {
+	for again := true; again; {
+		if q.From < p.log.LocalStart() {
+			again, err = readArchived(p, q, before, res)
+		} else {
+			again, err = readLocal(p, q, before, res)
+		}
+		if again || err != nil {
 			res.Slice.Release()
-			return ReadResult{}, p.readFailed(err)
+			res.Aborted = nil
 		}
 	}
-	return res, nil
+	return err
+}
+
+func readLocal(p *Partition, q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
+	res.Slice, err = p.slice(*q, before)
+	if err == nil && q.Committed && res.Slice.Len() > 0 {
+		res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before))
+	}
+	return q.From < p.log.LocalStart(), err
+}
+
+// readArchived moves q.From over a gap, and then asks to be repeated.
+func readArchived(p *Partition, q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
+	localStart := p.log.LocalStart()
+	switch start := p.log.Start(); {
+	case q.From < start:
+		return false, &commitlog.OffsetRangeError{Offset: q.From, Start: start, End: p.log.End()}
+	case q.LocalOnly || q.MaxBytes <= 0 && !q.WholeFirst || q.From >= before:
+		return false, nil
+	case p.env.remote == nil:
+		return false, &RemoteError{errNoStore}
+	}
+	got, err := p.env.remote.Read(partitionID(p.topic.id, p.index), RemoteRead{
+		ReadOptions: commitlog.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst},
+		LocalStart:  localStart, Committed: q.Committed,
+	})
+	res.Slice, res.Pending = got.Slice, got.Pending
+	switch {
+	case err != nil:
+		return false, &RemoteError{err}
+	case got.Slice.Len() == 0:
+		again = got.End > q.From
+		q.From = max(q.From, got.End)
+		return again, nil
+	case !q.Committed:
+		return false, nil
+	}
+	res.Aborted = got.Aborted
+	if got.Through == math.MaxInt64 {
+		return false, nil
+	}
+	later, err := p.log.AbortedTxns(got.Through, got.End)
+	res.Aborted = append(res.Aborted, later...)
+	return got.Through < p.log.LocalStart(), err
 }
 
 // outOfRange refuses an offset outside the log. "Out of range" makes a client reset its position, so only a broker that is
@@ -191,6 +250,9 @@ func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, er
 }
 
 func (p *Partition) readFailed(err error) error {
+	if _, remote := err.(*RemoteError); remote { // whatever it wraps, the log is sound
+		return err
+	}
 	var outside *commitlog.OffsetRangeError
 	if errors.As(err, &outside) { // retention moved the start meanwhile
 		return &commitlog.OffsetRangeError{Start: outside.Start, End: outside.End}
@@ -242,6 +304,7 @@ func (p *Partition) Sent(bytes int64) {
 // Ends is a snapshot of where a partition begins and ends.
 type Ends struct {
 	Start, Stable, HighWatermark, End int64
+	LocalStart                        int64                // records below it are only in the archive
 	Epoch                             metadata.LeaderEpoch // of the current leader
 	// Behind, if set, is why the high watermark must not be reported yet: an earlier leader may have reported a higher one (KIP-207).
 	// Records below HighWatermark are committed in any case.
@@ -259,7 +322,7 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	}
 	e := Ends{
 		Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
-		Epoch: r.meta.LeaderEpoch,
+		LocalStart: p.log.LocalStart(), Epoch: r.meta.LeaderEpoch,
 	}
 	if e.HighWatermark < r.epochStart {
 		e.Behind = &HighWatermarkBehindError{HighWatermark: e.HighWatermark, EpochStart: r.epochStart}
@@ -279,24 +342,6 @@ func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
 // EpochAt returns the leader epoch in which the record at offset was appended, -1 when it is not known.
 func (p *Partition) EpochAt(offset int64) metadata.LeaderEpoch {
 	return metadata.LeaderEpoch(p.log.EpochAt(offset))
-}
-
-// OffsetForTime returns the first record below before whose timestamp is at least ts (ms); false when there is none.
-func (p *Partition) OffsetForTime(ts, before int64) (commitlog.TimeOffset, bool, error) {
-	at, ok, err := p.log.OffsetForTime(ts, before)
-	if err != nil {
-		return at, ok, p.readFailed(err)
-	}
-	return at, ok, nil
-}
-
-// MaxTimestamp returns the first record that has the largest timestamp; false when the log is empty.
-func (p *Partition) MaxTimestamp() (commitlog.TimeOffset, bool, error) {
-	at, ok, err := p.log.MaxTimestamp()
-	if err != nil {
-		return at, ok, p.readFailed(err)
-	}
-	return at, ok, nil
 }
 
 // Segments describes the files of the log, oldest first.

@@ -33,7 +33,7 @@ type commitSignal chan error
 func (c commitSignal) Committed(_ *CommitWait, err error) { c <- err }
 
 // Scan verifies the committed batches that hold offsets in [from, end) and passes them to f, which must not keep them. It
-// reads bufferBytes at a time and skips what retention has deleted.
+// reads bufferBytes at a time and skips what retention has deleted. It waits for archived batches.
 func Scan(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, from, end int64, bufferBytes int,
 	f func(batch.Batch) error,
 ) error {
@@ -46,6 +46,13 @@ func Scan(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, from, e
 		}
 		if err != nil {
 			return err
+		}
+		if res.Pending != nil {
+			select {
+			case <-res.Pending.Done():
+			case <-ctx.Done():
+			}
+			continue
 		}
 		buf, err = res.Slice.Append(buf[:0])
 		res.Slice.Release()

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -104,6 +105,7 @@ type Waiter struct {
 	need  atomic.Int64 // bytes still missing
 	armed atomic.Bool
 	spots []spot
+	loads []func() bool // each ends a FireAfter
 }
 
 // spot is a Waiter's place on one partition's list.
@@ -132,6 +134,11 @@ func (w *Waiter) Fire() {
 	}
 }
 
+// FireAfter also wakes an armed w when a ReadResult's Pending is done.
+func (w *Waiter) FireAfter(pending context.Context) {
+	w.loads = append(w.loads, context.AfterFunc(pending, w.Fire))
+}
+
 // Disarm makes sure that w does not wake any more. It reports false when it was woken before.
 func (w *Waiter) Disarm() bool { return w.armed.CompareAndSwap(true, false) }
 
@@ -143,6 +150,10 @@ func (w *Waiter) Unpark() {
 	}
 	clear(w.spots)
 	w.spots = w.spots[:0]
+	for _, stop := range w.loads {
+		stop()
+	}
+	w.loads = nil
 }
 
 // spotList is the parked fetches of one partition, in no particular order.

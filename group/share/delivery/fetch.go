@@ -15,6 +15,7 @@ type source struct {
 	seen    int64 // the partition's counter of readable bytes before the attempt
 	ready   bool
 	failure error
+	pending context.Context // see replica.ReadResult
 }
 
 // fetch acquires records, and waits for some until the deadline.
@@ -37,6 +38,9 @@ func (x *exchange) fetch(ctx context.Context) {
 			appends.Arm(1, len(sources))
 			for _, src := range sources {
 				src.part.Park(&appends, src.seen)
+				if src.pending != nil {
+					appends.FireAfter(src.pending)
+				}
 			}
 			select {
 			case <-wake:
@@ -77,6 +81,7 @@ func (x *exchange) watch(wake signal) (sources []source, failed bool) {
 }
 
 // hasMinBytes reports whether the logs have enough bytes from their first available records on.
+// Archived records are always enough.
 func (x *exchange) hasMinBytes(sources []source) bool {
 	missing := x.Fetch.MinBytes
 	if missing <= 1 {
@@ -85,8 +90,9 @@ func (x *exchange) hasMinBytes(sources []source) bool {
 	for _, src := range sources {
 		res, _, err := src.readNext(0, missing)
 		missing -= res.Slice.Len()
+		archived := res.Pending != nil || res.Slice.Held() > 0
 		res.Slice.Release()
-		if missing <= 0 || err != nil {
+		if missing <= 0 || archived || err != nil {
 			return true
 		}
 	}
@@ -99,7 +105,7 @@ func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (
 	defer x.session.fetching.Unlock()
 	var reads []*read
 	records, bytes := x.Fetch.MaxRecords, x.Fetch.MaxBytes
-	for _, src := range sources {
+	for i, src := range sources {
 		if !src.ready || records <= 0 || bytes <= 0 || x.waiting.Err() != nil {
 			continue
 		}
@@ -107,10 +113,10 @@ func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (
 		r := &read{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
 		r.Acquisition = share.Acquisition{Member: x.Member, Left: records, Exact: x.Fetch.Exact, BatchSize: x.Fetch.BatchSize}
 		more, err := r.run(x.waiting, x.Fetch.Memory)
-		r.saved = src.flush()
+		r.saved, sources[i].pending = src.flush(), r.pending
 		switch {
 		case len(r.Batches) > 0:
-			reads, records, bytes = append(reads, r), r.Left, bytes-r.bytes
+			reads, records, bytes = append(reads, r), r.Left, r.maxBytes-r.bytes
 		case err != nil:
 			x.result(src.key.TopicPartition).Err, answer = err, true
 		case more:

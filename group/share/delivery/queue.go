@@ -229,7 +229,8 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 	case conf.OffsetReset == "earliest":
 		reset = ends.Start
 	case conf.OffsetReset == "by_duration":
-		at, found, err := q.part.OffsetForTime(max(0, q.s.o.Wall().Add(-conf.ResetDuration).UnixMilli()), reset)
+		since := max(0, q.s.o.Wall().Add(-conf.ResetDuration).UnixMilli())
+		at, found, err := q.part.OffsetForTime(ctx, since, reset, nil)
 		if err != nil {
 			return nil, err
 		}

@@ -25,6 +25,8 @@ const (
 	usualBatchBytes = 2 << 20
 	// yieldBytes is how much is read before other goroutines may run.
 	yieldBytes = 1 << 20
+	// maxArchivedBytes bounds a response once it has archived records, because it holds those in memory.
+	maxArchivedBytes = 2 << 20
 )
 
 // Buffers for chunks, and for single batches that are larger.
@@ -44,6 +46,7 @@ type read struct {
 	last       *commitlog.Slice // of records
 	bytes      int              // of records
 	saved      *save
+	pending    context.Context // set if the next records are being loaded from the archive
 }
 
 // readNext reads the log from the first available offset at or after from. The result is empty if there is none.
@@ -83,7 +86,11 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 		res, at, err := q.readNext(from, chunkBytes)
 		n := res.Slice.Len()
 		if err != nil || n == 0 {
+			r.pending = res.Pending
 			return false, err
+		}
+		if res.Slice.Held() > 0 {
+			r.maxBytes = min(r.maxBytes, maxArchivedBytes)
 		}
 		if total += n; total > chunkBytes && n > claimed {
 			claim.Release()

@@ -1,0 +1,102 @@
+package replica
+
+import (
+	"context"
+	"math"
+
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// A search by time takes the archive first and then the log. It begins again if local retention has
+// moved records from one to the other meanwhile.
+
+// searchWork is a search's place in the line for memory: that of a small batch.
+const searchWork = 64 << 10
+
+// OffsetForTime returns the first record below before whose timestamp is at least ts (ms); false
+// when there is none. It may wait for the store. budget may be nil.
+func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget *memory.Budget,
+) (at commitlog.TimeOffset, found bool, err error) {
+	for {
+		q := remoteRange(p, before)
+		if q.Start < q.LocalStart {
+			if p.env.remote == nil {
+				return at, false, &RemoteError{errNoStore}
+			}
+			if at, found, err = p.env.remote.OffsetForTime(ctx, q, ts); err != nil {
+				return at, false, &RemoteError{err}
+			}
+		}
+		if found {
+			return at, true, nil
+		}
+		at, found, err = searchLog(ctx, p, budget, func() (commitlog.TimeOffset, bool, error) {
+			return p.log.OffsetForTime(ts, before)
+		})
+		if err != nil || p.log.LocalStart() == q.LocalStart {
+			return at, found, err
+		}
+		found = false
+	}
+}
+
+// MaxTimestamp returns the first record that has the largest timestamp; false when the log is empty.
+// It may wait for the store. budget may be nil.
+func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
+	at, found, err := searchLog(ctx, p, budget, p.log.MaxTimestamp)
+	q := remoteRange(p, math.MaxInt64) // afterwards, so that it covers what the log has lost meanwhile
+	if err != nil || q.Start >= q.LocalStart {
+		return at, found, err
+	}
+	if p.env.remote == nil {
+		return at, false, &RemoteError{errNoStore}
+	}
+	largest := int64(-1)
+	if found {
+		largest = at.Timestamp
+	}
+	if largest, err = p.env.remote.MaxTimestamp(ctx, q, largest); err != nil {
+		return at, false, &RemoteError{err}
+	}
+	if largest < 0 {
+		return at, false, nil
+	}
+	return p.OffsetForTime(ctx, largest, math.MaxInt64, budget)
+}
+
+// QueueSearch runs a search on another goroutine, for a caller that must not wait for the store.
+func QueueSearch(p *Partition, search func()) error {
+	if p.env.remote == nil {
+		search() // nothing to wait for
+	} else if !p.env.remote.Queue(search) {
+		return &RemoteError{errTooManySearches}
+	}
+	return nil
+}
+
+func remoteRange(p *Partition, before int64) RemoteRange {
+	localStart := p.log.LocalStart() // first: without an archive it is never above a later start
+	id := partitionID(p.topic.id, p.index)
+	return RemoteRange{PartitionID: id, Start: p.log.Start(), LocalStart: localStart, Before: before}
+}
+
+// searchLog claims the memory to decompress one batch.
+func searchLog(ctx context.Context, p *Partition, budget *memory.Budget,
+	search func() (commitlog.TimeOffset, bool, error),
+) (commitlog.TimeOffset, bool, error) {
+	if budget != nil {
+		need := batch.StoredDecodeBytes + min(p.Rules().MaxBytes, budget.RecordBytes)
+		claim, err := budget.Reading.WaitToWork(ctx, need, searchWork)
+		if err != nil {
+			return commitlog.TimeOffset{}, false, err
+		}
+		defer claim.Release()
+	}
+	at, found, err := search()
+	if err != nil {
+		return at, false, p.readFailed(err)
+	}
+	return at, found, nil
+}
