@@ -130,7 +130,6 @@ type PbRestoreProgress struct {
 	Copied        bool                   `protobuf:"varint,5,opt,name=copied,proto3" json:"copied,omitempty"`                        // the log has all batches and markers
 	Synced        bool                   `protobuf:"varint,6,opt,name=synced,proto3" json:"synced,omitempty"`                        // and so have the disks of all in-sync replicas
 	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                       // what holds it up
-	Failed        bool                   `protobuf:"varint,8,opt,name=failed,proto3" json:"failed,omitempty"`                        // the problem will not pass by itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,13 +213,6 @@ func (x *PbRestoreProgress) GetProblem() string {
 	return ""
 }
 
-func (x *PbRestoreProgress) GetFailed() bool {
-	if x != nil {
-		return x.Failed
-	}
-	return false
-}
-
 var File_restore_proto protoreflect.FileDescriptor
 
 const file_restore_proto_rawDesc = "" +
@@ -233,7 +225,7 @@ const file_restore_proto_rawDesc = "" +
 	"\x0fPbRestoreAnswer\x12=\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1d.karst.wire.PbRestoreProgressR\n" +
-	"partitions\"\xeb\x01\n" +
+	"partitions\"\xd3\x01\n" +
 	"\x11PbRestoreProgress\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\x05R\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -242,8 +234,7 @@ const file_restore_proto_rawDesc = "" +
 	"left_bytes\x18\x04 \x01(\x03R\tleftBytes\x12\x16\n" +
 	"\x06copied\x18\x05 \x01(\bR\x06copied\x12\x16\n" +
 	"\x06synced\x18\x06 \x01(\bR\x06synced\x12\x18\n" +
-	"\aproblem\x18\a \x01(\tR\aproblem\x12\x16\n" +
-	"\x06failed\x18\b \x01(\bR\x06failedB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
+	"\aproblem\x18\a \x01(\tR\aproblemB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
 
 var (
 	file_restore_proto_rawDescOnce sync.Once

@@ -1,0 +1,166 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// The restore of a topic cannot replace the internal topics. The controller reads the topic's offsets
+// out of the backup's, and commits them before it opens the topic.
+
+func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *metadata.Image) error {
+	if a.groups == nil {
+		src := a.source.Load()
+		if src == nil {
+			return errors.New("the controller has not read the backup yet")
+		}
+		groups, err := src.groups(ctx, r.Topics[0])
+		if err != nil {
+			return fmt.Errorf("read the offsets of groups: %w", err)
+		}
+		a.groups = &groups
+	}
+	var notes []string
+	for i, result := range a.o.Groups.CommitRestored(ctx, r.Version, *a.groups) {
+		text := fmt.Sprintf("The group %q %s.", (*a.groups)[i].ID, result.GetReason())
+		if result.GetOutcome() == wire.PbGroupCopied_RETRY {
+			return errors.New(text)
+		} else if result.GetReason() != "" {
+			notes = append(notes, text)
+		}
+	}
+	return a.openTopics(ctx, im, r.Topics, notes)
+}
+
+// groups returns the offsets that groups had in a topic, under its new name.
+func (s *source) groups(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
+	topic, ok := s.Main().Image.TopicByID(restored.Source)
+	if !ok {
+		topic, _ = s.Last().Image.TopicByID(restored.Source)
+	}
+	found := offsets{name: restored.Name, byGroup: map[groupKey]map[group.TopicPartition]mirror.Position{}}
+	for _, name := range []string{metadata.OffsetsTopic, metadata.ShareStateTopic} {
+		read := found.readCommitted
+		if name == metadata.ShareStateTopic {
+			read = found.readShared
+		}
+		if t, ok := s.Topic(name); ok {
+			if err := points.Each(len(t.Partitions), func(i int) error {
+				return read(topic, func(each func(batch.Batch) error) error { return s.replay(ctx, s.Part(t.ID, int32(i)), each) })
+			}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	var groups []extras.RestoredGroup
+	for _, k := range slices.SortedFunc(maps.Keys(found.byGroup), func(a, b groupKey) int { return cmp.Compare(a.id, b.id) }) {
+		groups = append(groups, extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: found.byGroup[k]})
+	}
+	return groups, nil
+}
+
+// replay calls each with the batches that a restored log would have, without its aborts.
+func (s *source) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
+	open := map[int64]producer.Info{}
+	for _, span := range []plan.Span{part.Cut, part.Later} {
+		if _, err := s.scan(ctx, part.ID, span, 0, func(batches []byte) error {
+			for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+				if _, begun := open[b.ProducerID()]; b.Control() {
+					delete(open, b.ProducerID())
+				} else if b.Transactional() && !begun {
+					open[b.ProducerID()] = producer.Info{ID: b.ProducerID(), Epoch: b.ProducerEpoch(), TxnFirst: b.BaseOffset()}
+				}
+				if err := each(b); err != nil {
+					return err
+				}
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	for _, marker := range s.Commits(part, slices.Collect(maps.Values(open)), 0) {
+		if err := each(marker); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+type groupKey struct {
+	id    string
+	share bool
+}
+
+// offsets collects the positions of groups in one topic.
+type offsets struct {
+	name    string // the new one
+	mu      sync.Mutex
+	byGroup map[groupKey]map[group.TopicPartition]mirror.Position
+}
+
+func (o *offsets) add(k groupKey, partition int32, p mirror.Position) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.byGroup[k] == nil {
+		o.byGroup[k] = map[group.TopicPartition]mirror.Position{}
+	}
+	o.byGroup[k][group.TopicPartition{Topic: o.name, Partition: partition}] = p
+}
+
+func (o *offsets) readCommitted(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
+	groups, err := coordinator.ReadOffsets(t, scan)
+	for id, committed := range groups {
+		for _, c := range committed {
+			o.add(groupKey{id: id}, c.Partition,
+				mirror.Position{Offset: c.Offset.Offset, LeaderEpoch: c.LeaderEpoch, Metadata: c.Metadata})
+		}
+	}
+	return err
+}
+
+// maxStateBytes bounds what a batch of share states may decompress to.
+const maxStateBytes = 128 << 20
+
+// readShared takes only the start offsets. What was acknowledged beyond them is delivered again.
+func (o *offsets) readShared(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
+	states, reader := map[share.Key]*share.State{}, batch.NewReader(maxStateBytes)
+	defer reader.Close()
+	err := scan(func(b batch.Batch) error {
+		if b.Control() || b.RecordCount() == 0 {
+			return nil
+		}
+		if err := reader.Reset(b); err != nil {
+			return err
+		}
+		for reader.Next() { // the coordinator skips unreadable records too
+			if r, err := share.DecodeStateRecord(reader.Record().Key, reader.Record().Value); err == nil && r.Key.Topic == t.ID {
+				r.Replay(states)
+			}
+		}
+		return reader.Err()
+	})
+	for k, state := range states {
+		if state.Start != share.NoStart {
+			o.add(groupKey{k.Group, true}, k.Partition, mirror.Position{Offset: state.Start, LeaderEpoch: -1})
+		}
+	}
+	return err
+}

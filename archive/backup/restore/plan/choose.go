@@ -1,0 +1,87 @@
+// Package plan makes the decisions of a restore: which points it reads, what it creates, what each
+// partition copies, and how the transactions in it end.
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Check refuses a request that contradicts itself.
+func Check(q private.RestoreRequest) error {
+	reason := ""
+	switch {
+	case q.As != "" && q.Topic == "":
+		reason = "--as needs --topic"
+	case metadata.IsInternal(q.Topic) || metadata.IsInternal(q.As):
+		reason = "an internal topic is restored only with the whole cluster"
+	case q.TakeOver && q.Topic != "":
+		reason = "--take-over restores the whole cluster, so it takes no --topic"
+	case q.TakeOver && q.From != "":
+		reason = "--from never writes to its store, so it cannot take it over: start the brokers with it as --store"
+	case q.AtMs < 0 || q.Exact && q.AtMs == 0:
+		reason = "--exact needs --at, and that a time after 1970"
+	default:
+		return nil
+	}
+	return &controller.RequestError{Reason: reason}
+}
+
+// Choice names the points of a Source. The zero name stands for none.
+type Choice struct{ Point, Next metadata.ObjectName }
+
+// Choices lists what a request may restore, the best first. The restore of a topic takes the first
+// that has it. heads are those of all points, oldest first.
+func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
+	if q.Point != "" && !q.Exact {
+		return named(heads, q)
+	}
+	usable := slices.DeleteFunc(slices.Clone(heads), func(h archive.PointHead) bool { return h.Partial && !q.Partial })
+	var choices []Choice
+	var next metadata.ObjectName
+	for _, h := range slices.Backward(usable) {
+		if q.AtMs == 0 || h.TimeMillis <= q.AtMs {
+			if q.Exact && len(choices) == 0 && next.Generation != h.Name.Generation {
+				return nil, archive.Refusedf("--exact needs a backup that continues the one of %s: "+
+					"run `kctl backup create` on its cluster, or leave --exact out", timeOf(h.TimeMillis))
+			}
+			choices = append(choices, Choice{Point: h.Name})
+			if q.Exact && next.Generation == h.Name.Generation { // a take-over may begin another history
+				choices[len(choices)-1].Next = next
+			}
+		}
+		next = h.Name
+	}
+	switch {
+	case len(choices) > 0:
+		return choices, nil
+	case q.Exact && len(usable) > 0:
+		return []Choice{{Next: next}}, nil
+	case len(usable) > 0:
+		return nil, archive.Unknownf("there is no backup up to %s: the oldest is of %s; --exact cuts it at that time",
+			timeOf(q.AtMs), timeOf(usable[0].TimeMillis))
+	case len(heads) > 0:
+		return nil, archive.Refusedf("the store has only partial backups, which may lack records or hold half " +
+			"a transaction: add --partial to accept that")
+	}
+	return nil, archive.Unknownf("the store has no backup")
+}
+
+func named(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
+	i := slices.IndexFunc(heads, func(h archive.PointHead) bool { return archive.FormatName(h.Name) == q.Point })
+	switch {
+	case i < 0:
+		return nil, archive.Unknownf("there is no backup %q: `kctl backup list` names them", q.Point)
+	case heads[i].Partial && !q.Partial:
+		return nil, archive.Refusedf("the backup %s is partial, so it may lack records or hold half a transaction: "+
+			"add --partial to accept that", q.Point)
+	}
+	return []Choice{{Point: heads[i].Name}}, nil
+}
+
+func timeOf(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) }

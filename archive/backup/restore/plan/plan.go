@@ -1,0 +1,319 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Copy is the state of a partition that is being restored. Nothing in it is deleted or compacted.
+func Copy(phase metadata.CopyPhase) metadata.Copy {
+	return metadata.Copy{Phase: phase, Owner: "a restore", Hold: true}
+}
+
+// Input is all that a plan depends on.
+type Input struct {
+	View    controller.View
+	Request private.RestoreRequest
+	Source  Source
+	// Newest is the image of the store's newest point. Clients may have seen its leader epochs.
+	Newest *metadata.Image
+	// Generation is the highest one that the store's owner object and points have.
+	Generation uint32
+	HasStore   bool // this cluster has a store of its own
+	NowMillis  int64
+	Draw       func() controller.Draw
+}
+
+// Plan is the command that begins a restore, and what it will do.
+type Plan struct {
+	Begin metadata.AlterRestore
+	private.RestorePlan
+}
+
+// planner applies each command to its View, so that the next decision sees the result.
+type planner struct {
+	Input
+	Plan
+	ageMillis int64
+	adoptions []metadata.ArchiveAdoption
+}
+
+// Make plans a restore. The request has passed Check, and the source has the topic that it names.
+func Make(in Input) (Plan, error) {
+	p := planner{Input: in, ageMillis: max(0, in.NowMillis-in.Source.Main().TimeMillis)}
+	q, r := in.Request, &p.Begin.Restore
+	*r = metadata.Restore{ID: q.ID, RestoreSource: in.Source.Names(q.From), Whole: q.Topic == "", StartedMillis: in.NowMillis}
+	if last := metadata.RestoreOf(in.View.Image); last != nil {
+		r.Version, r.GroupsMillis = last.Version, last.GroupsMillis
+	}
+	if in.Source.Point == nil {
+		p.ageMillis = max(0, in.NowMillis-q.AtMs)
+	}
+	var err error
+	if r.Whole {
+		err = p.cluster()
+	} else {
+		err = p.oneTopic()
+	}
+	if err != nil {
+		return Plan{}, err
+	}
+	if p.ageMillis >= time.Second.Milliseconds() {
+		p.notef("", "The backup's age of %s is added to retention.ms, so that no record expires on arrival.",
+			(time.Duration(p.ageMillis) * time.Millisecond).Round(time.Second))
+	}
+	if q.Exact {
+		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.", timeOf(q.AtMs))
+	}
+	return p.Plan, nil
+}
+
+// Names returns what the image keeps of a source.
+func (s Source) Names(from string) metadata.RestoreSource {
+	names := metadata.RestoreSource{From: from}
+	if s.Point != nil {
+		names.Point = archive.FormatName(s.Point.Name)
+	}
+	if s.Next != nil {
+		names.Next, names.UntilMillis = archive.FormatName(s.Next.Name), s.UntilMillis
+	}
+	return names
+}
+
+func (p *planner) add(cs ...metadata.Command) (err error) {
+	for _, c := range cs {
+		if p.View.Image, _, err = p.View.Image.Apply(p.View.Image.Index(), c); err != nil {
+			return err
+		}
+		p.Begin.With = append(p.Begin.With, c)
+	}
+	return nil
+}
+
+func (p *planner) notef(topic, format string, args ...any) {
+	p.Notes = append(p.Notes, private.Note{Topic: topic, Text: fmt.Sprintf(format, args...)})
+}
+
+// warnf is notef for what the result lacks. It stays in the restore's status.
+func (p *planner) warnf(topic, format string, args ...any) {
+	p.notef(topic, format, args...)
+	AddNote(&p.Begin.Restore, topic, fmt.Sprintf(format, args...))
+}
+
+// maxNotes bounds the notes in the image.
+const maxNotes = 100
+
+// AddNote adds a note to r, which must be a copy of the image's restore.
+func AddNote(r *metadata.Restore, topic, text string) {
+	if len(r.Notes) == maxNotes {
+		topic, text = "", "Further notes are left out."
+	}
+	if len(r.Notes) <= maxNotes {
+		r.Notes = append(slices.Clip(r.Notes), metadata.RestoreNote{Topic: topic, Text: text})
+	}
+}
+
+func (p *planner) oneTopic() error {
+	q := p.Request
+	t, _ := p.Source.Topic(q.Topic)
+	name := cmp.Or(q.As, q.Topic)
+	if _, exists := p.View.Image.Topic(name); exists {
+		return fmt.Errorf("%w; restore it under a free name with --as", &metadata.TopicExistsError{Name: name})
+	}
+	if !t.BackedUp() && !q.Partial {
+		return archive.Refusedf("the topic %s was only tiered, so its newest records are missing: "+
+			"add --partial to accept that", q.Topic)
+	}
+	if groups, ok := p.Source.Topic(metadata.OffsetsTopic); ok && !groups.Stored() {
+		p.warnf("", noGroups)
+	}
+	return p.topic(t, name)
+}
+
+const noGroups = "The offsets of groups are not in the backup: that needs karst.backup=true as the brokers' default."
+
+func (p *planner) cluster() error {
+	from, here := p.Source.Main().Image, p.View.Image
+	if err := checkEmpty(here); err != nil {
+		return err
+	}
+	if err := p.add(clusterSettings(from, here, p.HasStore)...); err != nil {
+		return err
+	}
+	if err := p.addSecurity(from.Security(), here.Security()); err != nil {
+		return err
+	}
+	for m := range metadata.MirrorsOf(from).All() {
+		p.warnf("", "The mirror %q is not restored. Its topics become ordinary ones.", m.Name)
+	}
+	for _, name := range p.Source.names() {
+		if err := p.clusterTopic(name); err != nil {
+			return fmt.Errorf("topic %s: %w", name, err)
+		}
+	}
+	if !p.Request.TakeOver {
+		return nil
+	}
+	if defaults, _ := config.ParseTopic(p.View.Layers()); !defaults.Archive.Backup &&
+		p.Source.Main().Defaults["karst.backup"] == "true" {
+		p.warnf("", "This cluster's default is not karst.backup=true, so the backups do not go on.")
+	}
+	// The controller writes the owner object before it makes this a held claim.
+	claim := metadata.ArchivesOf(here).Claim()
+	generation := max(p.Generation, claim.Generation) + 1
+	p.Begin.Restore.Generation = generation
+	return p.add(
+		metadata.SetClaim{Previous: claim, Claim: metadata.Claim{State: metadata.ClaimPending, Generation: generation}},
+		metadata.AdoptArchives{Generation: generation, Entries: p.adoptions})
+}
+
+func checkEmpty(im *metadata.Image) error {
+	var names []string
+	for t := range im.Topics() {
+		if !metadata.IsOwn(t.Name) {
+			names = append(names, t.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return archive.Refusedf("a whole cluster is restored only into one without topics, and this one has %d, "+
+		"such as %s: restore single topics with --topic", len(names), strings.Join(names[:min(3, len(names))], ", "))
+}
+
+func (p *planner) clusterTopic(name string) error {
+	t, ok := p.Source.Topic(name)
+	switch {
+	case !ok:
+		p.warnf(name, "The topic %s is left out: it was itself being restored.", name)
+		return nil
+	case name == metadata.OffsetsTopic && !t.Stored():
+		p.warnf("", noGroups)
+		return nil
+	case metadata.IsOwn(name) && !t.Stored():
+		return nil
+	}
+	if old, exists := p.View.Image.Topic(name); exists { // an internal one
+		if err := p.add(metadata.DeleteTopic{ID: old.ID}); err != nil {
+			return err
+		}
+	}
+	return p.topic(t, name)
+}
+
+// topic adds the command that creates a topic.
+func (p *planner) topic(t Topic, name string) error {
+	create, err := p.create(t, name)
+	if err != nil {
+		return err
+	}
+	layers := p.View.Layers()
+	layers.Topic = create.Configs
+	settings, err := config.ParseTopic(layers)
+	if err != nil {
+		return archive.Refusedf("the settings of %s do not fit this cluster's: %v", t.Name, err)
+	}
+	shown := private.RestoredTopic{Name: name, Partitions: len(t.Partitions), Replicas: len(create.Partitions[0])}
+	adopts := p.Request.TakeOver && create.ID == t.ID && (settings.Archive.Tiered || settings.Archive.Backup)
+	for i := range t.Partitions {
+		part, stays := p.Source.Part(t.ID, int32(i)), int64(0)
+		if adopts && part.Cut.Pointer.Exists() {
+			p.adoptions = append(p.adoptions, metadata.ArchiveAdoption{PartitionID: part.ID, Pointer: part.Cut.Pointer})
+			if settings.Archive.Tiered {
+				stays = part.Cut.End
+			}
+		}
+		shown.Bytes, shown.CopyBytes = shown.Bytes+part.LeftBytes(0), shown.CopyBytes+part.LeftBytes(stays)
+		p.warnAbout(t, name, part)
+	}
+	if !t.BackedUp() {
+		p.warnf(name, "The topic %s is not in the backup's cut. It gets only what had been uploaded, if anything.", name)
+	}
+	p.Topics = append(p.Topics, shown)
+	p.Begin.Restore.Topics = append(p.Begin.Restore.Topics,
+		metadata.RestoredTopic{Name: name, ID: create.ID, Source: t.ID, Bytes: shown.CopyBytes})
+	return p.add(create)
+}
+
+func (p *planner) warnAbout(t Topic, name string, part Part) {
+	if c, _ := t.In.Cut(part.ID); c.Lagging {
+		p.warnf(name, "%s-%d lacks its newest records, from offset %d on.", name, part.ID.Partition, part.Cut.End)
+	}
+	if !p.Request.Exact || p.Source.Point == nil {
+		return
+	}
+	if _, later := p.Source.Last().Cut(part.ID); part.Broken || !later || p.Source.Next == nil {
+		p.warnf(name, "%s-%d ends as it did at %s: what followed was deleted before the next backup.",
+			name, part.ID.Partition, timeOf(p.Source.Point.TimeMillis))
+	}
+}
+
+// create places a topic. Only the topics of a whole cluster keep their ids. An internal topic gets a
+// new one even then, because the topic that it replaces may have the old one.
+func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
+	first := &t.Partitions[0]
+	had := len(first.Replicas) - len(first.Adding)
+	factor := min(had, len(p.View.Image.Brokers()))
+	if factor < had && !metadata.IsOwn(name) { // those gain replicas as brokers join
+		p.warnf(name, "The topic %s had %d replicas, and gets %d: this cluster has no more brokers.", name, had, factor)
+	}
+	c, err := p.View.CreateTopic(controller.NewTopic{
+		Name: name, ReplicationFactor: int16(factor),
+		Partitions: int32(min(len(t.Partitions), controller.MaxPartitionsPerRequest)),
+	}, p.Draw())
+	if err != nil {
+		return c, err
+	}
+	for i := 0; len(c.Partitions) < len(t.Partitions); i++ {
+		c.Partitions = append(c.Partitions, c.Partitions[i])
+	}
+	if p.Begin.Restore.Whole && !metadata.IsOwn(name) {
+		c.ID = t.ID
+	}
+	defaults := c.Configs
+	c.Configs = map[string]string{}
+	maps.Copy(c.Configs, defaults)
+	maps.Copy(c.Configs, topicSettings(t, p.View.Layers(), p.HasStore, p.ageMillis))
+	c.Copy, c.LeaderEpoch = new(Copy(metadata.CopyRunning)), p.highestEpoch(t)+metadata.EpochGap
+	return c, nil
+}
+
+// highestEpoch covers the newest point too: the old cluster went on after the one that is restored.
+func (p *planner) highestEpoch(t Topic) (epoch metadata.LeaderEpoch) {
+	partitions := t.Partitions
+	if newest, ok := p.Newest.TopicByID(t.ID); ok {
+		partitions = slices.Concat(partitions, newest.Partitions)
+	}
+	for i := range partitions {
+		epoch = max(epoch, partitions[i].LeaderEpoch)
+	}
+	return epoch
+}
+
+// Describe lists the topics of a restore that has begun.
+func (s Source) Describe(r *metadata.Restore, im *metadata.Image) (topics []private.RestoredTopic) {
+	for _, restored := range r.Topics {
+		t, ok := im.TopicByID(restored.ID)
+		if !ok {
+			continue
+		}
+		shown := private.RestoredTopic{
+			Name: t.Name, Partitions: len(t.Partitions), Replicas: len(t.Partitions[0].Replicas), CopyBytes: restored.Bytes,
+		}
+		for i := range t.Partitions {
+			shown.Bytes += s.Part(restored.Source, int32(i)).LeftBytes(0)
+		}
+		topics = append(topics, shown)
+	}
+	return topics
+}

@@ -1,0 +1,116 @@
+package plan
+
+import (
+	"maps"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+)
+
+const retentionMs = "retention.ms"
+
+// inherited are the settings that a topic keeps even if it had them from its brokers. Those may be
+// gone with their files, and this cluster's seven days would delete what was kept for ever.
+var inherited = []string{
+	"cleanup.policy", retentionMs, "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms",
+	"max.message.bytes", "message.timestamp.type",
+}
+
+// needsStore reports whether a setting of a topic or of all brokers is refused without a store.
+func needsStore(name string) bool { return name == "remote.storage.enable" || name == "karst.backup" }
+
+// topicSettings returns the settings of a restored topic. here are those around it in this cluster.
+func topicSettings(t Topic, here config.Layers, hasStore bool, ageMillis int64) map[string]string {
+	set := map[string]string{}
+	maps.Copy(set, t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}))
+	maps.DeleteFunc(set, func(name, _ string) bool { // the replicas that a throttle names were others
+		return strings.HasSuffix(name, ".throttled.replicas") || !hasStore && needsStore(name)
+	})
+	if metadata.IsOwn(t.Name) {
+		return set
+	}
+	for _, name := range inherited {
+		was, known := t.In.Defaults[name]
+		now, _ := here.TopicValue(name)
+		if _, own := set[name]; !own && known && was != now.Value {
+			set[name] = was
+		}
+	}
+	here.Topic = set
+	retention, _ := here.TopicValue(retentionMs)
+	if ms, err := strconv.ParseInt(retention.Value, 10, 64); err == nil && ms >= 0 {
+		set[retentionMs] = strconv.FormatInt(ms+min(ageMillis, math.MaxInt64-ms), 10)
+	}
+	return set
+}
+
+// clusterSettings returns the commands that add the settings of all brokers, of groups and of
+// metrics, and the revocations. What this cluster has set stays.
+func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.Command) {
+	for r := range from.ConfigResources() {
+		_, noID := strconv.Atoi(r.Name)
+		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker && noID == nil {
+			continue
+		}
+		set := maps.Clone(from.Configs(r))
+		maps.DeleteFunc(set, func(name, _ string) bool {
+			_, have := here.Configs(r)[name]
+			return have || name == metadata.LevelSetting || !hasStore && needsStore(name)
+		})
+		if len(set) > 0 {
+			cs = append(cs, metadata.SetConfigs{Resource: r, Set: set})
+		}
+	}
+	// Older releases cannot read what these have left in the internal topics and the settings.
+	for _, f := range []metadata.Feature{
+		metadata.ConsumerGroups, metadata.ShareGroups, metadata.StreamsGroups, metadata.Revocations,
+	} {
+		if from.Security().InUse(f) {
+			cs = append(cs, metadata.UseFeature{Feature: f})
+		}
+	}
+	return cs
+}
+
+// addSecurity adds the users, ACLs, quotas and tokens that this cluster lacks. A user that it has
+// gets no old password, also not for another mechanism.
+func (p *planner) addSecurity(from, here *metadata.Security) error {
+	users, kept := map[string]bool{}, map[string]bool{}
+	for c := range here.Users.All() {
+		kept[c.User] = false
+	}
+	var add metadata.AlterSecurity
+	for c := range from.Users.All() {
+		if noted, exists := kept[c.User]; !exists {
+			add.Put, users[c.User] = append(add.Put, c), true
+		} else if !noted {
+			kept[c.User] = true
+			p.notef("", "The user %q exists here, and keeps its password.", c.User)
+		}
+	}
+	p.Users = len(users)
+	for b := range from.ACLs.All() {
+		if !here.ACLs.Has(b) {
+			add.Put = append(add.Put, metadata.ACL(b))
+			p.ACLs++
+		}
+	}
+	quotas, tokens := lacking(from.Quotas, here.Quotas), lacking(from.Tokens, here.Tokens)
+	p.Quotas, p.Tokens = len(quotas), len(tokens)
+	if add.Put = append(append(add.Put, quotas...), tokens...); len(add.Put) == 0 {
+		return nil
+	}
+	return p.add(add)
+}
+
+func lacking[T metadata.Record](from, here metadata.Table[T]) (records []metadata.Record) {
+	for r := range from.All() {
+		if _, ok := here.Get(r); !ok {
+			records = append(records, r)
+		}
+	}
+	return records
+}

@@ -1,0 +1,167 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// source is an open store with the points that a restore reads.
+type source struct {
+	plan.Source
+	store objects.Store
+	close func()
+}
+
+// open opens a foreign prefix, or the cluster's own store if from is empty.
+func (s *Service) open(from string) (*source, error) {
+	switch {
+	case from != "":
+		client, err := s.o.Open(from)
+		if err != nil {
+			return nil, archive.Refusedf("%s cannot be opened: %v", from, err)
+		}
+		return &source{store: client, close: client.Close}, nil
+	case s.o.Store == nil:
+		return nil, archive.Refusedf("broker %d has no store: start every broker with the same --store, "+
+			"or name the backup's with --from", s.o.Self)
+	}
+	return &source{store: s.o.Store, close: func() {}}, nil
+}
+
+// reopen returns the source of a restore that has begun.
+func (s *Service) reopen(ctx context.Context, r *metadata.Restore) (*source, error) {
+	src, err := s.open(r.From)
+	if err != nil {
+		return nil, err
+	}
+	var c plan.Choice
+	c.Point, _ = archive.ParseName(r.Point) // an empty one gives the zero name
+	c.Next, _ = archive.ParseName(r.Next)
+	if err := src.read(ctx, c, r.UntilMillis); err != nil {
+		src.close()
+		return nil, err
+	}
+	return src, nil
+}
+
+func (s *source) read(ctx context.Context, c plan.Choice, untilMillis int64) (err error) {
+	s.Source = plan.Source{UntilMillis: untilMillis}
+	if c.Point != (metadata.ObjectName{}) {
+		s.Point, err = points.Read(ctx, s.store, c.Point)
+	}
+	if c.Next != (metadata.ObjectName{}) && err == nil {
+		s.Next, err = points.Read(ctx, s.store, c.Next)
+	}
+	return err
+}
+
+// choose reads the points that a request asks for. The restore of a topic goes back until a point
+// has it, since it may have been deleted a while ago.
+func (s *source) choose(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
+	choices, err := plan.Choices(l.Heads, q)
+	if err != nil {
+		return unreadable(l, q, metadata.Stamp{}, err)
+	}
+	for _, c := range choices {
+		if err := s.read(ctx, c, q.AtMs); errors.Is(err, context.DeadlineExceeded) && c != choices[0] {
+			return archive.Refusedf("the newest backups lack the topic %s: give a time when it existed with --at", q.Topic)
+		} else if err != nil {
+			return err
+		}
+		if t, ok := s.Topic(q.Topic); q.Topic == "" || ok && t.Stored() {
+			return unreadable(l, q, s.Main().Name.Stamp, nil)
+		}
+	}
+	return unreadable(l, q, metadata.Stamp{},
+		archive.Unknownf("no backup has the topic %s: it did not exist, or lacked karst.backup=true", q.Topic))
+}
+
+// unreadable refuses to pass over a point that cannot be read and may be the one that was asked for.
+// If there is none, it returns otherwise.
+func unreadable(l points.Listing, q private.RestoreRequest, chosen metadata.Stamp, otherwise error) error {
+	for _, u := range l.Unreadable {
+		name := archive.FormatName(u.Name)
+		if q.Point == name || q.Point == "" && u.Name.Compare(chosen) >= 0 && !later(l.Heads, u.Name, q.AtMs) {
+			return archive.Refusedf("the backup %s cannot be read (%v): mend that, or name another one", name, u.Err)
+		}
+	}
+	return otherwise
+}
+
+// later reports whether a point follows one that is already too late.
+func later(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) bool {
+	for _, h := range heads {
+		if atMillis != 0 && h.TimeMillis > atMillis && h.Name.Compare(name.Stamp) < 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// scan calls each with a span's batches from an offset on, many at a time. It reports whether a batch
+// was too late.
+func (s *source) scan(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
+) (stopped bool, _ error) {
+	if from = max(from, span.Start); from >= span.End {
+		return false, nil
+	}
+	at := stored.Partition{Store: s.store, ID: id}
+	catalog, err := at.Catalog(ctx, span.Pointer.Catalog)
+	if err != nil {
+		return false, err
+	}
+	if catalog.Start > span.Start || catalog.End != span.End {
+		return false, &archive.DamageError{
+			Key:    archive.CatalogKey(id, span.Pointer.Catalog),
+			Reason: fmt.Sprintf("it does not hold the offsets %d to %d", span.Start, span.End-1),
+		}
+	}
+	for cursor := at.Open(catalog, from); !stopped; {
+		batches, err := cursor.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return false, err
+		}
+		if batches, stopped = span.Take(batches); len(batches) > 0 {
+			if err := each(batches); err != nil {
+				return false, err
+			}
+		}
+	}
+	return stopped, nil
+}
+
+// checkPieces finds the pieces that are missing or cut short in a span that stays in the store.
+func (s *source) checkPieces(ctx context.Context, id metadata.PartitionID, span plan.Span) error {
+	catalog, err := stored.Partition{Store: s.store, ID: id}.Catalog(ctx, span.Pointer.Catalog)
+	if err != nil {
+		return err
+	}
+	sizes := map[string]int64{}
+	if err := s.store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
+		sizes[o.Name] = o.Size
+		return nil
+	}); err != nil {
+		return err
+	}
+	for _, piece := range catalog.Pieces[catalog.Find(span.Start):] {
+		if key := archive.PieceKey(id, piece.Name); sizes[key] != piece.ObjectBytes() {
+			// A listing may be stale, so a read of the last byte decides, and names the object.
+			if err := s.store.GetRange(ctx, key, piece.ObjectBytes()-1, make([]byte, 1)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,245 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Start begins a restore, or joins the one that asks for the same, and returns its plan.
+func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan, err error) {
+	if q.From, err = s.foreign(q.From); err != nil {
+		return a, err
+	}
+	if err := plan.Check(q); err != nil {
+		return a, err
+	}
+	if err := s.o.Quorum.Barrier(ctx); err != nil {
+		return a, err
+	}
+	if last := metadata.RestoreOf(s.o.Quorum.Image()); last.UnderWay() || last != nil && last.ID == q.ID {
+		a, err = s.join(ctx, last, q)
+	} else {
+		a, err = s.begin(ctx, q)
+	}
+	a.Store = cmp.Or(q.From, s.o.StoreURL)
+	return a, err
+}
+
+// foreign checks the URL of a request, and returns "" if it is that of the cluster's own store.
+func (s *Service) foreign(url string) (string, error) {
+	if url == "" {
+		return "", nil
+	}
+	at, err := config.ParseLocation(url)
+	if err != nil {
+		return "", &controller.RequestError{Reason: "--from: " + err.Error()}
+	}
+	if own, err := config.ParseLocation(s.o.StoreURL); err == nil && own == at {
+		return "", nil
+	}
+	return url, nil
+}
+
+func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
+	src, err := s.open(q.From)
+	if err != nil {
+		return private.RestorePlan{}, err
+	}
+	defer src.close()
+	q.ID = cmp.Or(q.ID, rand.Text())
+	in := plan.Input{Request: q, HasStore: s.o.Store != nil, NowMillis: s.o.Wall().UnixMilli(), Draw: draw}
+	if err := src.fill(ctx, &in); err != nil {
+		return private.RestorePlan{}, err
+	}
+	var p plan.Plan
+	err = s.o.Cluster.Decide(ctx, func(v controller.View) (_ metadata.Command, err error) {
+		if last := metadata.RestoreOf(v.Image); last.UnderWay() {
+			return nil, busy(last)
+		}
+		in.View = v
+		if p, err = plan.Make(in); err != nil || q.DryRun {
+			return nil, err
+		}
+		return p.Begin, nil
+	})
+	if err == nil && !q.DryRun {
+		s.o.Logger.Info("restore begins", "point", archive.FormatName(src.Last().Name), "topics", len(p.Topics))
+	}
+	p.ID, p.Point = q.ID, points.Describe(src.Last().PointHead)
+	return p.RestorePlan, err
+}
+
+// fill reads what a plan needs to know of the store.
+func (s *source) fill(ctx context.Context, in *plan.Input) error {
+	l, err := points.Scan(ctx, s.store)
+	if err != nil {
+		return err
+	}
+	if err := s.choose(ctx, l, in.Request); err != nil {
+		return err
+	}
+	in.Source, in.Newest = s.Source, s.Last().Image
+	newest := l.Heads[len(l.Heads)-1].Name
+	if newest != s.Last().Name && in.Request.Topic == "" { // a single topic gets a new id
+		p, err := points.Read(ctx, s.store, newest)
+		if err == nil {
+			in.Newest = p.Image
+		} else if !points.Lost(err) { // a damaged one must not keep an older one from being restored
+			return err
+		}
+	}
+	if !in.Request.TakeOver {
+		return nil
+	}
+	owner, err := readOwner(ctx, s)
+	in.Generation = max(owner.Generation, newest.Generation)
+	for _, u := range l.Unreadable {
+		in.Generation = max(in.Generation, u.Name.Generation)
+	}
+	return err
+}
+
+func readOwner(ctx context.Context, s *source) (archive.Owner, error) {
+	owner, err := points.ReadOwner(ctx, s.store)
+	if points.Lost(err) {
+		err = archive.Refusedf("%v; delete that object, and the take-over writes a new one", err)
+	}
+	return owner, err
+}
+
+func draw() controller.Draw {
+	id, _ := uuid.New(rand.Reader) // it does not fail
+	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
+}
+
+func busy(r *metadata.Restore) error {
+	what, state := "the cluster", "is under way: wait for it"
+	if !r.Whole {
+		what = "the topic " + r.Topics[0].Name
+	}
+	if !r.Runs() {
+		state = "has failed: repeat its command to resume it"
+	}
+	return archive.Refusedf("the restore of %s %s, or cancel it", what, state)
+}
+
+// join answers a request that asks for the restore r again, and resumes r if it has failed.
+func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) (private.RestorePlan, error) {
+	src, err := s.reopen(ctx, r)
+	if err != nil {
+		return private.RestorePlan{}, err
+	}
+	defer src.close()
+	if r.ID != q.ID && !src.answers(ctx, r, q) {
+		return private.RestorePlan{}, busy(r)
+	}
+	a := private.RestorePlan{ID: r.ID, Point: points.Describe(src.Last().PointHead), Resumed: r.ID != q.ID}
+	a.Topics, a.Notes = src.Describe(r, s.o.Quorum.Image()), notesOf(r.Notes...)
+	if q.DryRun || r.Runs() || !r.UnderWay() {
+		return a, nil
+	}
+	next := *r
+	next.Failure, next.Attempt = metadata.RestoreNote{}, r.Attempt+1
+	return a, s.o.Quorum.Propose(ctx, metadata.AlterRestore{Restore: next})
+}
+
+// answers reports whether r, which reads s, is what q asks for. Newer points do not count.
+func (s *source) answers(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) bool {
+	if r.Whole != (q.Topic == "") || (r.Generation != 0) != q.TakeOver || r.From != q.From {
+		return false
+	}
+	if t, ok := s.Topic(q.Topic); !r.Whole && (!ok || t.ID != r.Topics[0].Source || cmp.Or(q.As, q.Topic) != r.Topics[0].Name) {
+		return false
+	}
+	if q.Point == "" && q.AtMs == 0 {
+		return r.Next == ""
+	}
+	asked := source{store: s.store}
+	l, err := points.Scan(ctx, s.store)
+	return err == nil && asked.choose(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
+}
+
+// Cancel ends a restore that has opened no topic yet, and deletes its topics. A take-over gives up
+// the store: this cluster's backups would otherwise displace the ones that are still needed.
+func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a private.CancelledRestore, err error) {
+	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
+		r := metadata.RestoreOf(v.Image)
+		switch named := r != nil && (q.ID == "" || q.ID == r.ID); {
+		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled: // the answer was lost
+			return nil, nil
+		case !named || !r.UnderWay():
+			return nil, archive.Unknownf("no such restore is under way")
+		case r.Phase != metadata.RestoreCopying:
+			return nil, archive.Refusedf("the restore has copied everything, and its topics may have new records")
+		}
+		c := metadata.AlterRestore{Restore: *r}
+		c.Restore.Phase, c.Restore.EndedMillis = metadata.RestoreCancelled, s.o.Wall().UnixMilli()
+		a.Topics = nil
+		for _, t := range r.Topics {
+			if _, ok := v.Image.TopicByID(t.ID); ok {
+				c.With, a.Topics = append(c.With, metadata.DeleteTopic{ID: t.ID}), append(a.Topics, t.Name)
+			}
+		}
+		if r.Generation != 0 {
+			c.With = append(c.With, metadata.ReleaseClaim{})
+		}
+		if q.DryRun {
+			return nil, nil
+		}
+		return c, nil
+	})
+	return a, err
+}
+
+// Status describes the last restore. It is nil if there is none, or this is not the controller.
+func (s *Service) Status() *private.Restore {
+	im := s.o.Quorum.Image()
+	r := metadata.RestoreOf(im)
+	if r == nil || !s.o.Quorum.IsLeader() {
+		return nil
+	}
+	a := &private.Restore{
+		ID: r.ID, Point: cmp.Or(r.Next, r.Point), StartedMs: r.StartedMillis, EndedMs: r.EndedMillis,
+		Notes: notesOf(r.Notes...),
+	}
+	for _, restored := range r.Topics {
+		if t, ok := im.TopicByID(restored.ID); ok {
+			a.Bytes, a.Partitions = a.Bytes+restored.Bytes, a.Partitions+len(t.Partitions)
+		}
+	}
+	if !r.Whole {
+		a.Topic = r.Topics[0].Name
+	}
+	switch {
+	case r.Phase == metadata.RestoreDone:
+		a.State = private.RestoreDone
+	case r.Phase == metadata.RestoreCancelled:
+		a.State = private.RestoreCancelled
+	case !r.Runs():
+		a.State, a.Errors, a.LeftBytes, a.Copying = private.RestoreFailed, notesOf(r.Failure), -1, a.Partitions
+	default:
+		a.State, a.Step, a.LeftBytes, a.Copying = private.RestoreRunning, stepCopy, -1, a.Partitions
+		if at := s.running.Load(); at != nil && at.in(im) != nil {
+			at.view.Load().fill(a)
+		}
+	}
+	return a
+}
+
+func notesOf(notes ...metadata.RestoreNote) (shown []private.Note) {
+	for _, n := range notes {
+		shown = append(shown, private.Note(n))
+	}
+	return shown
+}

@@ -1,0 +1,296 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The steps as people see them.
+const (
+	stepClaim  = "taking the store over"
+	stepCopy   = "copying records"
+	stepSync   = "syncing the replicas"
+	stepGroups = "committing group offsets"
+	stepOpen   = "opening the topics"
+	stepPoint  = "writing the first point"
+)
+
+const (
+	reportTimeout = 3 * time.Second // for one broker's report
+	maxProblems   = 20
+)
+
+// progress is what the controller has found in one round.
+type progress struct {
+	step      string
+	leftBytes int64 // -1: unknown
+	// These count the partitions that take batches: those that lack some, those that are not on the
+	// disks of their replicas, and those that do not sync at once.
+	copying, unsynced, running int
+	problems                   []private.Note
+}
+
+// fill adds to a status. p may be nil.
+func (p *progress) fill(a *private.Restore) {
+	if p != nil {
+		a.Step, a.LeftBytes, a.Copying, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.copying, slices.Clone(p.problems)
+	}
+}
+
+// steer makes the controller's steps while this broker is the controller.
+func (a *attempt) steer(ctx context.Context) {
+	repeat(ctx, func() (err error) {
+		for acted := true; acted && err == nil; {
+			acted, err = a.step(ctx)
+		}
+		return err
+	})
+}
+
+func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
+	im := a.o.Quorum.Image()
+	r := a.in(im)
+	if r == nil || !a.o.Quorum.IsLeader() {
+		a.view.Store(nil)
+		return false, nil
+	}
+	p := a.gather(ctx, r, im)
+	var act func(context.Context) error
+	p.step, act = a.next(r, im, &p)
+	if last := a.view.Load(); act == nil || last == nil || last.step != p.step { // an error stays in sight
+		a.view.Store(new(p))
+	}
+	if act == nil {
+		return false, nil
+	}
+	err := act(ctx)
+	if err != nil && ctx.Err() == nil {
+		p.problems = append(slices.Clip(p.problems), private.Note{Text: err.Error()})
+		a.failIfLasting(ctx, "", err)
+	}
+	a.view.Store(&p)
+	return true, err
+}
+
+// next returns the step that the restore is in, and what the controller has to do in it, if anything.
+// The internal topics are opened last, so that coordinators load their groups after all other topics.
+func (a *attempt) next(r *metadata.Restore, im *metadata.Image, p *progress) (string, func(context.Context) error) {
+	users, internal, usersEnd, anyEnds := unopened(r, im)
+	claim := metadata.ArchivesOf(im).Claim()
+	switch {
+	case claim == metadata.Claim{State: metadata.ClaimPending, Generation: r.Generation}:
+		return stepClaim, a.seize
+	case p.copying > 0:
+		return stepCopy, nil
+	case p.running > 0:
+		return stepSync, func(ctx context.Context) error { return a.drain(ctx, slices.Concat(users, internal)) }
+	case p.unsynced > 0:
+		return stepSync, nil
+	case len(users) > 0 && !r.Whole:
+		return stepGroups, func(ctx context.Context) error { return a.openWithGroups(ctx, r, im) }
+	case len(users) > 0:
+		return stepOpen, func(ctx context.Context) error { return a.openTopics(ctx, im, users, nil) }
+	case len(internal) > 0 && !usersEnd:
+		return stepOpen, func(ctx context.Context) error { return a.openTopics(ctx, im, internal, nil) }
+	case anyEnds:
+		return stepOpen, nil
+	case claim == metadata.Claim{State: metadata.ClaimHeld, Generation: r.Generation}:
+		return stepPoint, func(ctx context.Context) error { return a.writePoint(ctx, r) }
+	}
+	return stepOpen, a.finish
+}
+
+// unopened returns the restore's topics that take batches, and says which kinds are being opened.
+func unopened(r *metadata.Restore, im *metadata.Image) (users, internal []metadata.RestoredTopic, usersEnd, anyEnds bool) {
+	for at, p := range partitionsOf(r, im) {
+		switch t := r.Topics[at.topic]; {
+		case p.Copying.Ending():
+			usersEnd, anyEnds = usersEnd || !metadata.IsOwn(t.Name), true
+		case at.partition > 0: // all partitions of a topic end with one command
+		case metadata.IsOwn(t.Name):
+			internal = append(internal, t)
+		default:
+			users = append(users, t)
+		}
+	}
+	return users, internal, usersEnd, anyEnds
+}
+
+// gather asks all brokers. It takes a partition's report only from its present leadership.
+func (a *attempt) gather(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
+	reports := a.reports(ctx, im)
+	for at, partition := range partitionsOf(r, im) {
+		report, problem := reports[leadership{at, partition.Leader, partition.LeaderEpoch}], "it has no leader"
+		if partition.Leader != metadata.NoBroker {
+			problem = report.GetProblem()
+		}
+		if name := r.Topics[at.topic].Name; problem != "" && len(p.problems) < maxProblems {
+			p.problems = append(p.problems, private.Note{Topic: name, Text: fmt.Sprintf("%s-%d: %s", name, at.partition, problem)})
+		}
+		if partition.Copying.TakesBatches() {
+			p.add(partition.Copying, report)
+		}
+	}
+	return p
+}
+
+// add counts a partition. report may be nil.
+func (p *progress) add(c *metadata.Copy, report *wire.PbRestoreProgress) {
+	if p.leftBytes < 0 || report == nil || report.GetLeftBytes() < 0 {
+		p.leftBytes = -1
+	} else {
+		p.leftBytes += report.GetLeftBytes()
+	}
+	if !report.GetCopied() {
+		p.copying++
+	}
+	if !report.GetSynced() {
+		p.unsynced++
+	}
+	if c.Phase == metadata.CopyRunning {
+		p.running++
+	}
+}
+
+type leadership struct {
+	place
+	leader metadata.BrokerID
+	epoch  metadata.LeaderEpoch
+}
+
+func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadership]*wire.PbRestoreProgress {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	q, brokers := &wire.PbRestoreQuery{Id: []byte(a.first.ID), Attempt: a.first.Attempt}, im.Brokers()
+	answers := make([]*wire.PbRestoreAnswer, len(brokers))
+	var calls sync.WaitGroup
+	for i, b := range brokers {
+		if b.ID == a.o.Self {
+			answers[i] = a.report(q)
+		} else if !b.Fenced {
+			calls.Go(func() { answers[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) }) // nil: unreached
+		}
+	}
+	calls.Wait()
+	reports := map[leadership]*wire.PbRestoreProgress{}
+	for i, answer := range answers {
+		for _, p := range answer.GetPartitions() {
+			at := place{int(p.GetTopic()), p.GetPartition()}
+			reports[leadership{at, brokers[i].ID, metadata.LeaderEpoch(p.GetLeaderEpoch())}] = p
+		}
+	}
+	return reports
+}
+
+// seize writes the owner object, which stops the old cluster's uploads and sweeps.
+func (a *attempt) seize(ctx context.Context) error {
+	src, err := a.open("")
+	if err != nil {
+		return err
+	}
+	mine := archive.Owner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.first.Generation}
+	owner, err := readOwner(ctx, src)
+	if err != nil {
+		return err
+	}
+	if owner != mine && owner.Generation >= mine.Generation {
+		return archive.Refusedf("cluster %s has taken the store over meanwhile", owner.Cluster)
+	}
+	if err := points.Seize(ctx, src.store, owner, mine); err != nil {
+		return err
+	}
+	return a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+		c.With = []metadata.Command{metadata.SetClaim{
+			Previous: metadata.Claim{State: metadata.ClaimPending, Generation: mine.Generation},
+			Claim:    metadata.Claim{State: metadata.ClaimHeld, Generation: mine.Generation},
+		}}
+		return nil
+	})
+}
+
+func copyChanges(topics []metadata.RestoredTopic, change metadata.CopyChange) []metadata.Command {
+	var c metadata.AlterCopies
+	for _, t := range topics {
+		change.TopicID, change.Partition = t.ID, metadata.AllPartitions
+		c.Changes = append(c.Changes, change)
+	}
+	return []metadata.Command{c}
+}
+
+// drain makes the replicas sync at once.
+func (a *attempt) drain(ctx context.Context, topics []metadata.RestoredTopic) error {
+	return a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.UpdateCopy, Copy: plan.Copy(metadata.CopyDraining)})
+		return nil
+	})
+}
+
+var errElection = errors.New("a leader has changed, and checks its log again")
+
+// openTopics ends the copies, if their leaders are still those that have reported in the image then.
+// Nothing is copied after that.
+func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
+) error {
+	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
+		r := &c.Restore
+		for at, p := range partitionsOf(r, im) {
+			if t, ok := then.TopicByID(r.Topics[at.topic].ID); !ok || t.Partitions[at.partition].LeaderEpoch != p.LeaderEpoch {
+				return errElection
+			}
+		}
+		for _, text := range notes {
+			plan.AddNote(r, topics[0].Name, text)
+		}
+		if r.Phase = metadata.RestoreOpening; r.Whole {
+			r.GroupsMillis = a.o.Wall().UnixMilli()
+		}
+		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.EndCopy})
+		return nil
+	})
+}
+
+// writePoint records the adopted pointers in a point of the new generation. Until then only the old
+// cluster's points keep their objects from the sweep.
+func (a *attempt) writePoint(ctx context.Context, r *metadata.Restore) error {
+	if r.Phase != metadata.RestorePoint {
+		if err := a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+			c.Restore.Phase = metadata.RestorePoint
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	if err := a.o.WritePoint(ctx); err != nil {
+		return err
+	}
+	return a.finish(ctx)
+}
+
+func (a *attempt) finish(ctx context.Context) error {
+	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
+		r, left := &c.Restore, 0
+		for _, t := range r.Topics {
+			if _, ok := im.TopicByID(t.ID); ok {
+				left++
+			} else {
+				plan.AddNote(r, t.Name, fmt.Sprintf("The topic %s was deleted during the restore.", t.Name))
+			}
+		}
+		r.Phase, r.EndedMillis = metadata.RestoreDone, a.o.Wall().UnixMilli()
+		if left == 0 && !r.Whole {
+			r.Phase = metadata.RestoreCancelled
+		}
+		return nil
+	})
+}
