@@ -58,6 +58,9 @@ type Recovery struct {
 	Index      uint64   // of the last entry that is kept
 	Brokers    int      // in the image
 	Topics     int
+	// ReleasesStore says that the cluster gives up its claim on its object store, because the pointers
+	// into it may be old. It then neither uploads nor deletes, until it has claimed the store again.
+	ReleasesStore bool
 }
 
 // Recover makes the server of a directory the only member of its quorum, when too many of the others are lost for good. No process
@@ -95,8 +98,16 @@ func (q *Quorum) recover(server Server, dry bool) (Recovery, error) {
 			r.GivenUp = append(r.GivenUp, s)
 		}
 	}
+	r.ReleasesStore = metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone
 	if dry {
 		return r, nil
+	}
+	if r.ReleasesStore {
+		released, _, err := im.Apply(im.Index(), metadata.ReleaseClaim{})
+		if err != nil {
+			return r, err
+		}
+		q.machine.image.Store(released)
 	}
 	q.machine.generation.Store(r.Generation)
 	// Raft replays the log, which this machine skips as already applied, and takes a snapshot.

@@ -1,0 +1,65 @@
+package backup
+
+import (
+	"context"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// adoptAtATime is the number of pointers in one command.
+const adoptAtATime = 1000
+
+// claimEmpty claims a prefix in which nobody has stored anything.
+func (t *term) claimEmpty(ctx context.Context) error {
+	im, err := t.image(ctx)
+	if err != nil || metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
+		return err
+	}
+	if err := points.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
+		return err
+	}
+	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+}
+
+// claim begins a new generation with the newest catalogs in the store. Nothing is uploaded or
+// deleted until its last step, so after a crash it is simply run again.
+func (t *term) claim(ctx context.Context, dry bool, a *private.Claimed) error {
+	im, err := t.image(ctx)
+	if err != nil {
+		return err
+	}
+	if metadata.RestoreOf(im).UnderWay() {
+		return archive.Refusedf("a restore is under way: wait for it, or cancel it")
+	}
+	plan, err := points.PlanClaim(ctx, t.o.Store, im)
+	a.Already, a.Generation = plan.Held, int64(plan.Next.Generation)
+	a.Partitions, a.Notes = len(plan.Adopt), plan.Notes
+	if err != nil || plan.Held || dry {
+		return err
+	}
+	pending := metadata.Claim{State: metadata.ClaimPending, Generation: plan.Next.Generation}
+	reserve := metadata.SetClaim{Previous: metadata.ArchivesOf(im).Claim(), Claim: pending}
+	if err := t.o.Quorum.Propose(ctx, reserve); err != nil {
+		return err
+	}
+	if err := points.Seize(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
+		return err
+	}
+	for entries := range slices.Chunk(plan.Adopt, adoptAtATime) {
+		adopt := metadata.AdoptArchives{Generation: pending.Generation, Entries: entries}
+		if err := t.o.Quorum.Propose(ctx, adopt); err != nil {
+			return err
+		}
+	}
+	held := metadata.Claim{State: metadata.ClaimHeld, Generation: pending.Generation}
+	if err := t.o.Quorum.Propose(ctx, metadata.SetClaim{Previous: pending, Claim: held}); err != nil {
+		return err
+	}
+	t.fail(nil)
+	t.o.Logger.Info("claimed the store", "generation", held.Generation, "partitions", len(plan.Adopt))
+	return nil
+}

@@ -1,0 +1,219 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	// holdTime is the longest that a cut holds back the ends of transactions.
+	holdTime = time.Second
+	// callTime is the deadline of a step outside the hold.
+	callTime = 5 * time.Second
+	// maxNotes is how many lagging partitions are named.
+	maxNotes = 10
+)
+
+// cut is one attempt at a consistent cut, on the controller. Package archive says why it is one.
+type cut struct {
+	t       *term
+	id      uint64
+	brokers []*cutBroker
+}
+
+// cutBroker is a leader in a cut. After a failure it is asked nothing more.
+type cutBroker struct {
+	id            metadata.BrokerID
+	failure       error
+	left, largest atomic.Int64
+	reports       []*wire.PbCutReport
+}
+
+// newCut involves every broker that leads a partition.
+func newCut(t *term, im *metadata.Image) *cut {
+	leaders := map[metadata.BrokerID]bool{}
+	for topic := range im.Topics() {
+		for i := range topic.Partitions {
+			leaders[topic.Partitions[i].Leader] = true
+		}
+	}
+	delete(leaders, metadata.NoBroker)
+	c := &cut{t: t, id: rand.Uint64()}
+	for _, id := range slices.Sorted(maps.Keys(leaders)) {
+		c.brokers = append(c.brokers, &cutBroker{id: id})
+	}
+	return c
+}
+
+// take returns the point without its name and expiry, and the reasons why it is partial.
+func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
+	c.ask(ctx, stepBegin, from.Index())
+	im, disturbed := c.window(ctx)
+	point := &archive.Point{Image: im, PointHead: archive.PointHead{TimeMillis: c.t.o.Wall().UnixMilli()}}
+	var notes []private.Note
+	if disturbed != nil {
+		notes = append(notes, private.Note{Text: "no consistent cut was possible: " + disturbed.Error()})
+	}
+	c.t.progress("leaders upload to the cut", -1)
+	c.ask(ctx, stepUpload, im.Index())
+	if ctx.Err() != nil {
+		return nil, nil, ctx.Err()
+	}
+	notes = append(notes, c.collect(point)...)
+	point.Partial = len(notes) > 0
+	return point, notes, nil
+}
+
+// window has the leaders cut their partitions while no transaction ends. It returns the image for
+// the point, and an error if the cut may not be consistent.
+func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
+	ctx, release := context.WithTimeout(ctx, holdTime)
+	defer release()
+	defer func(began time.Time) { c.t.metrics.held.Observe(time.Since(began).Seconds()) }(time.Now())
+	var before, after *metadata.Image
+	err := c.t.o.Gate.hold(ctx)
+	if err == nil {
+		before, err = c.t.image(ctx)
+	}
+	if err == nil {
+		for _, step := range []int32{stepInternal, stepOthers} {
+			// A leader that does not answer leaves time for the others, and for the barrier.
+			asking, cancel := context.WithTimeout(ctx, holdTime*2/5)
+			c.ask(asking, step, metadata.LastEnding(before))
+			cancel()
+		}
+		after, err = c.t.image(ctx)
+	}
+	if err != nil {
+		return c.t.o.Quorum.Image(), fmt.Errorf("the metadata log did not answer within %v: %w", holdTime, err)
+	} else if !archive.Undisturbed(before, after) {
+		return after, errors.New("an earlier controller ended a transaction meanwhile")
+	}
+	return after, nil
+}
+
+// ask takes all brokers through a step, side by side.
+func (c *cut) ask(ctx context.Context, step int32, index uint64) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	for _, b := range c.brokers {
+		if b.failure != nil {
+			continue
+		}
+		asking.Go(func() {
+			q := &wire.PbCutStep{Step: step, Cut: c.id, Index: index}
+			for again := true; again; {
+				a, err := c.t.call(ctx, b.id, q)
+				b.failure, b.reports = err, a.GetReports()
+				b.left.Store(a.GetBacklogBytes())
+				b.largest.Store(a.GetLargestBacklogBytes())
+				if again = err == nil && step == stepUpload && !a.GetUploaded(); again {
+					left, _ := c.backlog()
+					c.t.progress("leaders upload to the cut", left)
+				}
+			}
+		})
+	}
+}
+
+func (c *cut) backlog() (total, largest int64) {
+	for _, b := range c.brokers {
+		total, largest = total+b.left.Load(), max(largest, b.largest.Load())
+	}
+	return total, largest
+}
+
+// abandon lets the brokers that have failed go on uploading before their lease ends.
+func (c *cut) abandon(ctx context.Context) {
+	c.brokers = slices.DeleteFunc(c.brokers, func(b *cutBroker) bool { return b.failure == nil })
+	for _, b := range c.brokers {
+		b.failure = nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, holdTime)
+	defer cancel()
+	c.ask(ctx, stepAbandon, 0)
+}
+
+// collect gives the point a cut of each partition that is backed up, and names those that lag.
+func (c *cut) collect(point *archive.Point) (notes []private.Note) {
+	im, lagging := point.Image, 0
+	reports, reported, failures := c.reports()
+	skip, backedUp := beingRestored(im), c.t.backedUp(im)
+	for t := range im.Topics() {
+		if skip[t.ID] || !reported[t.ID] && !backedUp(t.Name) {
+			continue
+		}
+		for i := range t.Partitions {
+			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+			r, ok := reports[id]
+			if !ok {
+				r.PartitionID, r.Failure = id, silence(t.Partitions[i].Leader, failures)
+			}
+			part, reason := r.Cut(im)
+			point.Cuts = append(point.Cuts, part)
+			if !part.Lagging {
+				continue
+			}
+			if lagging++; lagging <= maxNotes {
+				notes = append(notes, private.Note{Topic: t.Name, Text: fmt.Sprintf("%s-%d lags: %s", t.Name, i, reason)})
+			}
+		}
+	}
+	if lagging > maxNotes {
+		notes = append(notes, private.Note{Text: fmt.Sprintf("%d more partitions lag", lagging-maxNotes)})
+	}
+	return notes
+}
+
+// reports returns what the leaders have reported, the topics of that, and who has failed.
+func (c *cut) reports() (
+	reports map[metadata.PartitionID]archive.Report, topics map[uuid.UUID]bool, failures map[metadata.BrokerID]error,
+) {
+	reports, topics = map[metadata.PartitionID]archive.Report{}, map[uuid.UUID]bool{}
+	failures = map[metadata.BrokerID]error{}
+	for _, b := range c.brokers {
+		failures[b.id] = b.failure
+		for _, m := range b.reports {
+			r := reportFromProto(m)
+			if other, twice := reports[r.PartitionID]; !twice || r.Epoch > other.Epoch {
+				reports[r.PartitionID], topics[r.Topic] = r, true
+			}
+		}
+	}
+	return reports, topics, failures
+}
+
+// silence says why a leader has not reported a partition.
+func silence(leader metadata.BrokerID, failures map[metadata.BrokerID]error) string {
+	switch {
+	case leader == metadata.NoBroker:
+		return "it has no leader"
+	case failures[leader] != nil:
+		return fmt.Sprintf("broker %d took no part in the cut: %v", leader, failures[leader])
+	}
+	return fmt.Sprintf("broker %d began to lead it during the cut, or does not back it up", leader)
+}
+
+// beingRestored returns the topics that a restore is filling. No point has them.
+func beingRestored(im *metadata.Image) map[uuid.UUID]bool {
+	topics := map[uuid.UUID]bool{}
+	if r := metadata.RestoreOf(im); r.UnderWay() {
+		for _, t := range r.Topics {
+			topics[t.ID] = true
+		}
+	}
+	return topics
+}

@@ -1,0 +1,92 @@
+package backup
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// Proposer appends commands to the metadata log.
+type Proposer func(context.Context, []metadata.Command) []error
+
+// Gate stands between the transaction coordinator and the metadata log. During a cut it holds back
+// the commands that decide or complete a transaction. The zero Gate is open.
+type Gate struct {
+	mu struct {
+		sync.Mutex
+		opened  chan struct{} // nil while the gate is open; closed when it opens
+		passing int           // proposals that have passed and are not answered yet
+		drained chan struct{} // closed when passing falls to 0; nil: nobody waits for that
+	}
+}
+
+// Pass proposes commands, after waiting for the gate if one of them ends a transaction.
+func (g *Gate) Pass(ctx context.Context, cs []metadata.Command, propose Proposer) []error {
+	if !slices.ContainsFunc(cs, ends) {
+		return propose(ctx, cs)
+	}
+	for opened := g.enter(); opened != nil; opened = g.enter() {
+		select {
+		case <-opened:
+		case <-ctx.Done():
+			return slices.Repeat([]error{ctx.Err()}, len(cs))
+		}
+	}
+	defer g.leave()
+	return propose(ctx, cs)
+}
+
+func ends(c metadata.Command) bool {
+	switch c.(type) {
+	case metadata.PrepareTxn, metadata.CompleteTxn:
+		return true
+	}
+	return false
+}
+
+// enter returns nil if the caller has passed, or else what it must wait for.
+func (g *Gate) enter() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.mu.opened == nil {
+		g.mu.passing++
+	}
+	return g.mu.opened
+}
+
+func (g *Gate) leave() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.mu.passing--; g.mu.passing == 0 && g.mu.drained != nil {
+		close(g.mu.drained)
+		g.mu.drained = nil
+	}
+}
+
+// hold closes the gate until ctx ends, whatever its caller is doing then. It returns when the
+// proposals that had passed are answered.
+func (g *Gate) hold(ctx context.Context) error {
+	opened, drained := make(chan struct{}), make(chan struct{})
+	g.mu.Lock()
+	if g.mu.opened = opened; g.mu.passing == 0 {
+		close(drained)
+	} else {
+		g.mu.drained = drained
+	}
+	g.mu.Unlock()
+	context.AfterFunc(ctx, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if close(opened); g.mu.opened == opened { // the next hold may have begun
+			g.mu.opened = nil
+		}
+	})
+	select {
+	case <-drained:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

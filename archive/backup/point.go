@@ -1,0 +1,166 @@
+package backup
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	// attempts is how many cuts are tried before a partial point is written. The pauses between them
+	// begin at firstPause and grow fourfold, which outlasts the election of new leaders.
+	attempts   = 4
+	firstPause = 250 * time.Millisecond
+	// backlogPatience is how long a cut waits for a large backlog that does not shrink.
+	backlogPatience = time.Minute
+)
+
+// create makes a backup. It is an error only if no point is written.
+func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) error {
+	if err := t.prepare(ctx); err != nil {
+		return err
+	}
+	switch im, err := t.owned(ctx); {
+	case err != nil:
+		return err
+	case replacing(im):
+		return archive.Refusedf("the cluster is being restored")
+	case !t.enabled(im):
+		return archive.Refusedf("no topic is backed up: set karst.backup=true on the brokers, or on a topic")
+	}
+	if err := t.awaitBacklog(ctx); err != nil {
+		return err
+	}
+	for n, pause := 1, firstPause; ; n, pause = n+1, 4*pause {
+		if err := t.attempt(ctx, keep, n == attempts, a); err != nil || a.Point != nil {
+			return err
+		}
+		if !tick.Sleep(ctx.Done(), pause) {
+			return ctx.Err()
+		}
+	}
+}
+
+// owned returns a current image, if the cluster may write to the store.
+func (t *term) owned(ctx context.Context) (*metadata.Image, error) {
+	im, err := t.image(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld {
+		return nil, archive.Refusedf("the cluster has no claim on its store: run kctl store claim")
+	}
+	return im, points.CheckOwner(ctx, t.o.Store, archive.OwnerOf(im))
+}
+
+// awaitBacklog waits until no partition has more than a piece to upload. A cut pauses the other
+// uploads and fails with each change of a leader, so it must not take long.
+func (t *term) awaitBacklog(ctx context.Context) error {
+	least, since := int64(math.MaxInt64), time.Now()
+	for {
+		im := t.o.Quorum.Image()
+		c := newCut(t, im)
+		c.ask(ctx, stepBacklog, 0)
+		total, largest := c.backlog()
+		if total < least {
+			least, since = total, time.Now()
+		}
+		t.progress("leaders upload their backlog", total)
+		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogPatience {
+			return nil
+		}
+		if !tick.Sleep(ctx.Done(), firstPause) {
+			return ctx.Err()
+		}
+	}
+}
+
+// attempt takes a cut, and writes its point unless that is partial and another attempt follows.
+func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
+	unlock, err := t.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	im, err := t.image(ctx)
+	if err != nil {
+		return err
+	}
+	c := newCut(t, im)
+	defer c.abandon(ctx)
+	point, notes, err := c.take(ctx, im)
+	if err != nil {
+		return err
+	}
+	if point.Partial && !last {
+		t.o.Logger.Debug("the cut is taken again", "reason", notes[0].Text)
+		t.progress("the cut is taken again", -1)
+		return nil
+	}
+	if err := t.write(ctx, point, keep); err != nil {
+		return err
+	}
+	t.fail(notes)
+	if a.Point = new(points.Describe(point.PointHead)); point.Partial {
+		a.Point.Lagging = notes
+	}
+	if t.exposes(point.Image) {
+		a.Notes = append(a.Notes, private.Note{Text: unsealedWarning})
+	}
+	return nil
+}
+
+func (t *term) writeInterim(ctx context.Context) error {
+	unlock, err := t.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	im, err := t.image(ctx)
+	if err != nil {
+		return err
+	}
+	head := archive.PointHead{TimeMillis: t.o.Wall().UnixMilli(), Partial: true, Interim: true}
+	return t.write(ctx, &archive.Point{PointHead: head, Image: im}, false)
+}
+
+// write names a point and stores it. The caller holds t.writing.
+func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
+	im, err := t.owned(ctx)
+	if err != nil {
+		return err
+	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
+		return archive.Refusedf("the store was claimed anew during the backup")
+	}
+	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.defaults(p.Image)
+	if !keep {
+		p.ExpiresMillis = t.o.Steady().UnixMilli() + t.settings(im).BackupRetention.Milliseconds()
+	}
+	object, err := p.Encode()
+	if err != nil {
+		return err
+	}
+	t.sweeper.Know(p.Name) // a PUT that fails may have stored it
+	if err := t.o.Store.Put(ctx, archive.PointKey(p.Name), objects.Bytes(object)); err != nil {
+		return err
+	}
+	t.sweeper.Know(p.Name) // a scan may have missed and forgotten it meanwhile
+	t.mu.Lock()
+	t.noteLocked(p.PointHead)
+	t.mu.Unlock()
+	if t.exposes(im) && !t.warned.Swap(true) {
+		t.o.Logger.Warn(unsealedWarning)
+	}
+	if !p.Interim {
+		t.o.Logger.Info("wrote a backup", "backup", archive.FormatName(p.Name), "partial", p.Partial)
+	}
+	return nil
+}

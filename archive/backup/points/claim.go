@@ -1,0 +1,230 @@
+package points
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ClaimEmpty makes a cluster the owner of a prefix in generation 1, unless Karst has stored anything
+// there. It also succeeds if that was done before, and nothing was uploaded since.
+func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) error {
+	first := archive.Owner{Cluster: cluster, Generation: 1}
+	owner, err := ReadOwner(ctx, store)
+	if err != nil {
+		return err
+	} else if owner != (archive.Owner{}) && owner.Cluster != cluster {
+		return Foreign(owner)
+	}
+	used := owner.Generation > first.Generation
+	for _, dir := range []string{archive.PointsPrefix, archive.TopicsPrefix} {
+		if !used {
+			if used, err = Occupied(ctx, store, dir); err != nil {
+				return err
+			}
+		}
+	}
+	switch {
+	case used && owner.Cluster == cluster:
+		return archive.Refusedf("the store is newer than the metadata of this cluster: run kctl store claim")
+	case used:
+		return errOwnerless
+	}
+	return Seize(ctx, store, archive.Owner{}, first)
+}
+
+var errOwnerless = archive.Refusedf(
+	"the store has no owner object, but holds data that may be another cluster's: give this cluster an empty prefix")
+
+// ClaimPlan is how a cluster gets its store back.
+type ClaimPlan struct {
+	Held           bool // it has the store, so nothing is to be done
+	Previous, Next archive.Owner
+	Adopt          []metadata.ArchiveAdoption
+	Notes          []private.Note
+}
+
+// PlanClaim finds the newest whole catalog of each partition whose pointer in im may be old. It
+// refuses another cluster's store, and one that lacks the records of a tiered topic.
+func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (ClaimPlan, error) {
+	claim := metadata.ArchivesOf(im).Claim()
+	owner, err := ReadOwner(ctx, store)
+	switch {
+	case err != nil:
+		return ClaimPlan{}, err
+	case owner != archive.Owner{} && owner.Cluster != im.ClusterID():
+		return ClaimPlan{}, Foreign(owner)
+	}
+	s := survey{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
+	if err := s.readPoints(ctx, owner); err != nil {
+		return ClaimPlan{}, err
+	}
+	if claim.State == metadata.ClaimHeld && owner == archive.OwnerOf(im) && !s.ahead {
+		return ClaimPlan{Held: true, Next: owner}, nil
+	}
+	if err := s.list(ctx); err != nil {
+		return ClaimPlan{}, err
+	}
+	if claim.State == metadata.ClaimNone && owner == (archive.Owner{}) && len(s.sizes) > 0 {
+		return ClaimPlan{}, errOwnerless
+	}
+	plan := ClaimPlan{Previous: owner, Next: archive.Owner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
+	return plan, s.adopt(ctx, &plan)
+}
+
+// survey is what a claim finds in the store.
+type survey struct {
+	store      objects.Store
+	im         *metadata.Image
+	generation uint32         // the highest in use
+	newest     *archive.Point // of this cluster; nil: there is none
+	ahead      bool           // newest is newer than im
+	sizes      map[archive.Key]int64
+	catalogs   map[metadata.PartitionID][]metadata.ObjectName
+}
+
+func (s *survey) readPoints(ctx context.Context, owner archive.Owner) error {
+	l, err := Scan(ctx, s.store)
+	if err != nil {
+		return err
+	}
+	var newest archive.PointHead
+	for _, h := range l.Heads {
+		s.generation = max(s.generation, h.Name.Generation)
+		if h.Cluster == s.im.ClusterID() {
+			newest = h
+		} else if owner == (archive.Owner{}) && h.Name.Generation >= metadata.StampOf(s.im).Generation {
+			return errOwnerless
+		}
+	}
+	for _, u := range l.Unreadable {
+		if u.Name.Compare(newest.Name.Stamp) > 0 {
+			return fmt.Errorf("the newest backup cannot be read: %w", u.Err)
+		}
+	}
+	if newest.Cluster.IsZero() {
+		return nil
+	}
+	s.ahead = newest.Name.Compare(metadata.StampOf(s.im)) > 0
+	s.newest, err = Read(ctx, s.store, newest.Name)
+	return err
+}
+
+func (s *survey) list(ctx context.Context) error {
+	s.sizes, s.catalogs = map[archive.Key]int64{}, map[metadata.PartitionID][]metadata.ObjectName{}
+	return Walk(ctx, s.store, archive.TopicsPrefix, func(k archive.Key, size int64) error {
+		s.sizes[k], s.generation = size, max(s.generation, k.Name.Generation)
+		if k.Kind == archive.KindCatalog {
+			s.catalogs[k.Partition] = append(s.catalogs[k.Partition], k.Name)
+		}
+		return nil
+	})
+}
+
+// adopt fills the plan's adoptions and notes.
+func (s *survey) adopt(ctx context.Context, plan *ClaimPlan) error {
+	var ids []metadata.PartitionID
+	for t := range s.im.Topics() {
+		for i := range t.Partitions {
+			ids = append(ids, metadata.PartitionID{Topic: t.ID, Partition: int32(i)})
+		}
+	}
+	found := make([]metadata.Pointer, len(ids))
+	if err := Each(len(ids), func(i int) (err error) {
+		found[i], err = s.newestWhole(ctx, ids[i])
+		return err
+	}); err != nil {
+		return err
+	}
+	cleared := 0
+	for i, id := range ids {
+		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
+		if found[i].Catalog != have.Catalog {
+			plan.Adopt = append(plan.Adopt, metadata.ArchiveAdoption{PartitionID: id, Pointer: found[i]})
+		}
+		if have.Exists() && !found[i].Exists() {
+			cleared++
+		}
+		delete(s.catalogs, id)
+	}
+	if cleared > 0 {
+		plan.Notes = append(plan.Notes, private.Note{
+			Text: fmt.Sprintf("the store lacks the backups of %d partitions; they are uploaded again", cleared),
+		})
+	}
+	plan.Notes = append(plan.Notes, s.unknown()...)
+	return nil
+}
+
+// newestWhole returns the pointer that a partition is to have.
+//
+// The last pointer that is known to have been committed is the image's or the newest point's. Each
+// catalog named after it may have been committed too, and local segments deleted because of that. So
+// the one that ends highest wins. An earlier name is garbage, which a sweep may be deleting.
+func (s *survey) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
+	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
+	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
+		known = s.newest.Pointer(id)
+	}
+	var best metadata.Pointer
+	for _, name := range s.catalogs[id] {
+		if name != known.Catalog && name.Compare(known.Committed) < 0 {
+			continue
+		}
+		object, err := s.store.Get(ctx, archive.CatalogKey(id, name))
+		if err != nil {
+			return best, err
+		}
+		c, err := archive.DecodeCatalog(id, name, object)
+		if err != nil {
+			return best, err
+		}
+		p := c.Pointer(name, int64(len(object)))
+		better := !best.Exists() || cmp.Or(cmp.Compare(p.End, best.End), name.Compare(best.Catalog.Stamp)) > 0
+		if better && s.hasPieces(id, c) {
+			best = p
+		}
+	}
+	t, _ := s.im.TopicByID(id.Topic)
+	settings := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+	if known.Exists() && !best.Exists() && strings.EqualFold(settings["remote.storage.enable"], "true") {
+		return best, archive.Refusedf("the store lacks %s or its pieces, which hold the tiered records of %s-%d: "+
+			"bring them back, or give them up by turning the topic's tiering off",
+			archive.CatalogKey(id, known.Catalog), t.Name, id.Partition)
+	}
+	return best, nil
+}
+
+func (s *survey) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool {
+	return !slices.ContainsFunc(c.Pieces, func(p archive.Piece) bool {
+		return s.sizes[archive.Key{Kind: archive.KindPiece, Partition: id, Name: p.Name}] != p.ObjectBytes()
+	})
+}
+
+// unknown names the topics of the newest point with partitions that are left in s.catalogs.
+func (s *survey) unknown() (notes []private.Note) {
+	if s.newest == nil {
+		return nil
+	}
+	names := map[string]bool{}
+	for id := range s.catalogs {
+		if t, ok := s.newest.Image.TopicByID(id.Topic); ok {
+			names[t.Name] = true
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		notes = append(notes, private.Note{Topic: name, Text: fmt.Sprintf(
+			"backup %s has partitions of %s that the cluster lacks; if you need them, restore the topic before it expires",
+			archive.FormatName(s.newest.Name), name)})
+	}
+	return notes
+}

@@ -1,0 +1,233 @@
+// Package backup makes the backups of a cluster. The controller claims the store, takes consistent
+// cuts on a schedule or on request, writes them as points, and sweeps. Every broker takes part in
+// cuts as the leader of partitions.
+//
+// A controller keeps nothing that its successor needs: the store has the points, and the image the
+// claim.
+package backup
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Options configures a Service.
+type Options struct {
+	Self    metadata.BrokerID
+	Quorum  *quorum.Quorum
+	Level   func() metadata.Level // in force
+	Set     *replica.Set
+	Peers   wire.Caller
+	Gate    *Gate // through which the transaction coordinator proposes
+	Uploads Uploads
+	Store   objects.Store
+	Sealed  bool // the store's objects are encrypted
+	// Wall gives a point its time. Steady is the same clock without its jumps, for expiry.
+	Wall, Steady func() time.Time
+	Logger       *slog.Logger
+	Registry     prometheus.Registerer
+}
+
+// Service is one broker's part in backups. List and Verify work on any broker. The other requests
+// fail with *quorum.NotLeaderError unless it is the controller.
+type Service struct {
+	o       Options
+	metrics *metrics
+	leader  leader
+	term    atomic.Pointer[term] // nil: this broker is not the controller
+}
+
+type metrics struct {
+	held    prometheus.Histogram
+	deleted prometheus.Counter
+}
+
+// New makes a Service. It starts nothing.
+func New(o Options) *Service {
+	s := &Service{o: o, metrics: &metrics{
+		held: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "karst_backup_hold_seconds", Help: "How long a backup's cut held back the ends of transactions.",
+			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1},
+		}),
+		deleted: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "karst_backup_deleted_objects_total", Help: "Objects that this broker has deleted from the store.",
+		}),
+	}}
+	s.leader.o, s.leader.begun = &s.o, make(chan *leaderCut)
+	o.Registry.MustRegister(s.metrics.held, s.metrics.deleted)
+	return s
+}
+
+// Run takes part in cuts, and does the controller's work in each term in which this broker is that.
+func (s *Service) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { s.leader.run(ctx) })
+	for ctx.Err() == nil {
+		changed := s.o.Quorum.LeadershipChanged()
+		if s.o.Quorum.IsLeader() {
+			s.control(ctx)
+			continue
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// control returns when the term has ended, and all its work.
+func (s *Service) control(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t := newTerm(s, ctx.Done())
+	s.term.Store(t)
+	defer s.term.Store(nil)
+	running.Go(func() { t.backUp(ctx) })
+	running.Go(func() { t.sweep(ctx) })
+	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.lasts(); {
+		select {
+		case <-changed:
+			changed = s.o.Quorum.LeadershipChanged()
+		case <-ctx.Done():
+		}
+	}
+}
+
+// API is the row for the cluster port.
+func (s *Service) API() protocol.API {
+	return wire.CutStep.Route(func(c *protocol.Call, q *wire.PbCutStep) {
+		wire.CutStep.Reply(c, s.leader.serve(c.Ctx(), q))
+	})
+}
+
+// call takes a broker, which may be this one, through a step of a cut.
+func (s *Service) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep) (a *wire.PbCutAnswer, err error) {
+	if to == s.o.Self {
+		a = s.leader.serve(ctx, q)
+	} else {
+		ctx, cancel := context.WithTimeout(ctx, callTime)
+		defer cancel()
+		a, err = wire.CutStep.Call(ctx, s.o.Peers, to, q)
+	}
+	if a.GetFailure() != "" {
+		return nil, errors.New(a.GetFailure())
+	}
+	return a, err
+}
+
+// List returns the points in the store.
+func (s *Service) List(ctx context.Context) ([]private.Point, error) {
+	return points.List(ctx, s.o.Store)
+}
+
+// Verify is points.Verify.
+func (s *Service) Verify(ctx context.Context, q private.VerifyRequest) (private.Verified, error) {
+	return points.Verify(ctx, s.o.Store, q)
+}
+
+// Status does not wait.
+func (s *Service) Status() private.BackupStatus {
+	im := s.o.Quorum.Image()
+	status := private.BackupStatus{LastGoodMs: -1}
+	if t := s.term.Load(); t != nil {
+		status = t.status()
+	}
+	status.Enabled, status.IntervalMs = s.enabled(im), s.settings(im).BackupInterval.Milliseconds()
+	status.Unsealed = s.exposes(im)
+	return status
+}
+
+// Create begins a backup, or says how far the one with that ticket is.
+func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a private.CreatedBackup, err error) {
+	t, err := s.controlling()
+	if err != nil {
+		return a, err
+	}
+	j, err := t.submit("create "+q.Ticket, func(ctx context.Context, j *job) error {
+		return t.create(ctx, q.Keep, &j.created)
+	})
+	if err != nil {
+		return a, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*pollTime)
+	defer cancel()
+	if done, err := t.await(ctx, j); done {
+		return j.created, err
+	} else if err != nil {
+		return a, err
+	}
+	return t.waiting(), nil
+}
+
+// Claim makes the cluster the owner of its store again. If it takes longer than ctx allows, it goes
+// on, and the next call gets its result.
+func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.Claimed, err error) {
+	t, err := s.controlling()
+	if err != nil {
+		return a, err
+	}
+	key := "claim"
+	if q.DryRun {
+		key = "dry claim"
+	}
+	j, err := t.submit(key, func(ctx context.Context, j *job) error { return t.claim(ctx, q.DryRun, &j.claimed) })
+	if err != nil {
+		return a, err
+	}
+	if done, err := t.await(ctx, j); done {
+		t.forget(j)
+		return j.claimed, err
+	} else if err != nil {
+		return a, err
+	}
+	return a, &archive.LateError{Reason: "the claim goes on; ask again for its result"}
+}
+
+// Delete removes a point.
+func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
+	t, err := s.controlling()
+	if err != nil {
+		return private.Point{}, err
+	}
+	p, err := t.sweeper.Delete(ctx, q)
+	if !q.DryRun && t.status().LastGood == q.Point {
+		t.stale.Store(true)
+	}
+	return p, err
+}
+
+// WriteInterim writes a point of what has been uploaded, without a cut.
+func (s *Service) WriteInterim(ctx context.Context) error {
+	t, err := s.controlling()
+	if err != nil {
+		return err
+	}
+	return t.writeInterim(ctx)
+}
+
+func (s *Service) controlling() (*term, error) {
+	if t := s.term.Load(); t != nil {
+		return t, nil
+	}
+	return nil, &quorum.NotLeaderError{}
+}

@@ -1,0 +1,54 @@
+package backup
+
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+)
+
+// settings are those in force on this broker.
+func (s *Service) settings(im *metadata.Image) config.Archive {
+	return config.ArchiveOf(s.o.Set.Layers(im, ""))
+}
+
+// backedUp returns the test whether a topic is backed up, also one that has no replica here. The
+// name "" stands for the default.
+func (s *Service) backedUp(im *metadata.Image) func(topic string) bool {
+	l := s.o.Set.Layers(im, "")
+	return func(topic string) bool {
+		l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
+		v, _ := l.TopicValue("karst.backup")
+		return v.Value == "true"
+	}
+}
+
+// enabled reports whether a topic is backed up, or will be by default.
+func (s *Service) enabled(im *metadata.Image) bool {
+	backedUp := s.backedUp(im)
+	if backedUp("") {
+		return true
+	}
+	for r := range im.ConfigResources() {
+		if r.Type == metadata.ResourceTopic && im.Configs(r)["karst.backup"] != "" && backedUp(r.Name) {
+			return true
+		}
+	}
+	return false
+}
+
+// defaults are the settings of a topic that has none of its own.
+func (s *Service) defaults(im *metadata.Image) map[string]string {
+	l, values := s.o.Set.Layers(im, ""), map[string]string{}
+	for _, o := range config.Options(config.ScopeTopic) {
+		if v, ok := l.TopicValue(o.Name); ok && !v.Null {
+			values[o.Name] = v.Value
+		}
+	}
+	return values
+}
+
+const unsealedWarning = "backups hold the password hashes of users and are not encrypted: set karst.store.key"
+
+// exposes reports whether a point of this image would show password hashes to the store.
+func (s *Service) exposes(im *metadata.Image) bool {
+	return !s.o.Sealed && im.Security().Users.Len() > 0
+}
