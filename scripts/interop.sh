@@ -1,6 +1,7 @@
 #!/bin/bash
 # Runs clients in Go, C, Python, Node and Java against a broker process, then other people's test suites where they are
-# at hand. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules.
+# at hand. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules,
+# conda-forge.
 #   scripts/interop.sh [regexp of test names]
 #   scripts/interop.sh --prepare     only install and compile
 #   SUITES=dir     the suites (default ../shared/suites beside this tree; absent: said in one line)
@@ -22,6 +23,7 @@ need chromium chromium fonts-dejavu-core
 export CHROMIUM=$(command -v chromium)
 need python3 python3 python3-venv
 export KCAT=$(command -v kcat)
+need_seaweed
 # Database servers for the SQL sink, which the tests start themselves. Debian's PostgreSQL would start its own, too.
 postgres_bin() { compgen -G '/usr/lib/postgresql/*/bin/initdb' | tail -n 1 | xargs -r dirname; }
 if [ -z "$(postgres_bin)" ]; then

@@ -29,6 +29,18 @@ need_go() {
   fi
 }
 
+# need_seaweed sets WEED to SeaweedFS, an S3 server, from conda-forge.
+need_seaweed() {
+  if ! command -v weed >/dev/null; then
+    command -v micromamba >/dev/null || { echo "install micromamba, or put SeaweedFS's weed on the PATH"; return 1; }
+    mkdir -p "$TOOLS/bin"
+    micromamba create -q -y -p "$TOOLS/weed" -c conda-forge seaweedfs=4.18 >/dev/null
+    ln -sf ../weed/bin/weed "$TOOLS/bin/weed"
+  fi
+  WEED=$(command -v weed)
+  export WEED
+}
+
 need_release_tools() {
   need_go helm helm.sh/helm/v4/cmd/helm 4.2.0 kubernetes-helm
   need_go syft github.com/anchore/syft/cmd/syft 1.44.0 syft

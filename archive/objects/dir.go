@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // Dir is the Backend of a directory, which several brokers may share. An upload is written to .tmp,
@@ -24,6 +26,7 @@ import (
 // A call into a network file system can hang and cannot be interrupted. So files are touched only by
 // goroutines that have buffers of their own, and that the caller can leave behind.
 type Dir struct {
+	fs      vfs.FS
 	root    string
 	calls   chan struct{} // one element for each such goroutine
 	buffers sync.Pool
@@ -40,7 +43,7 @@ const (
 
 // NewDir does not touch root, which the first upload creates.
 func NewDir(root string) *Dir {
-	d := &Dir{root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
+	d := &Dir{fs: vfs.OS(), root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
 	d.buffers.New = func() any { return new([step]byte) }
 	return d
 }
@@ -94,7 +97,7 @@ func (d *Dir) Put(ctx context.Context, name string, body Body) error {
 			err = d.publish(tmp, name)
 		}
 		if err != nil {
-			_ = os.Remove(tmp)
+			_ = d.fs.Remove(tmp)
 		}
 		return err
 	}))
@@ -104,14 +107,14 @@ func (d *Dir) write(tmp string, body Body) error {
 	if err := d.prepare(); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+	f, err := d.fs.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
 	if errors.Is(err, fs.ErrNotExist) {
 		d.cleaned.Store(0) // the directory was removed or unmounted; the next attempt prepares it again
 	}
 	if err != nil {
 		return err
 	}
-	if err = d.copy(f, body.Open()); err == nil {
+	if err = d.copy(io.NewOffsetWriter(f, 0), body.Open()); err == nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
@@ -123,16 +126,16 @@ func (d *Dir) prepare() error {
 	if now.Sub(time.Unix(d.cleaned.Load(), 0)) < leftoverAge {
 		return nil
 	}
-	if err := os.MkdirAll(tmp, 0o750); err != nil {
+	if err := d.fs.MkdirAll(tmp, 0o750); err != nil {
 		return err
 	}
 	for dir := d.root; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		_ = syncDir(filepath.Dir(dir)) // one that cannot be opened was not made here
+		_ = d.syncDir(filepath.Dir(dir)) // one that cannot be opened was not made here
 	}
-	entries, err := os.ReadDir(tmp)
+	entries, err := d.fs.ReadDir(tmp)
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && now.Sub(info.ModTime()) > leftoverAge {
-			_ = os.Remove(filepath.Join(tmp, e.Name())) // another broker may be faster
+			_ = d.fs.Remove(filepath.Join(tmp, e.Name())) // another broker may be faster
 		}
 	}
 	d.cleaned.Store(now.Unix())
@@ -142,30 +145,27 @@ func (d *Dir) prepare() error {
 // publish syncs every directory up to the root: another upload may have created one and not synced
 // it yet.
 func (d *Dir) publish(tmp, name string) error {
-	if err := os.MkdirAll(d.file(path.Dir(name)), 0o750); err != nil {
+	if err := d.fs.MkdirAll(d.file(path.Dir(name)), 0o750); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp, d.file(name)); err != nil {
+	if err := d.fs.Rename(tmp, d.file(name)); err != nil {
 		return err
 	}
 	for dir := name; dir != "."; {
 		dir = path.Dir(dir)
-		if err := syncDir(d.file(dir)); err != nil {
+		if err := d.syncDir(d.file(dir)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	if err = f.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+func (d *Dir) syncDir(dir string) error {
+	err := d.fs.SyncDir(dir)
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		err = nil // SMB and some FUSE file systems rename durably, and cannot sync a directory
 	}
-	return errors.Join(err, f.Close())
+	return err
 }
 
 // Open implements Backend.
@@ -175,7 +175,7 @@ func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.R
 	var n int64
 	opened := make(chan error, 1)
 	d.start(ctx, func() error {
-		f, size, err := openFile(d.file(name))
+		f, size, err := d.openFile(d.file(name))
 		if n = max(0, size-offset); length >= 0 {
 			n = min(n, length)
 		}
@@ -191,18 +191,18 @@ func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.R
 	return r, n, nil
 }
 
-func openFile(name string) (*os.File, int64, error) {
-	f, err := os.Open(name)
+func (d *Dir) openFile(name string) (vfs.File, int64, error) {
+	f, err := d.fs.OpenFile(name, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, ErrNotFound
 	} else if err != nil {
 		return nil, 0, err
 	}
-	info, err := f.Stat()
+	size, err := f.Size()
 	if err != nil {
 		return nil, 0, errors.Join(err, f.Close())
 	}
-	return f, info.Size(), nil
+	return f, size, nil
 }
 
 // List implements Backend. The token is the last directory of the previous page, in the order of the
@@ -235,7 +235,7 @@ func (w *walk) visit(dir string) error {
 	if listed && !slices.Equal(parts, w.after[:min(len(parts), len(w.after))]) {
 		return nil // and so was everything below it
 	}
-	entries, err := os.ReadDir(w.d.file(dir))
+	entries, err := w.d.fs.ReadDir(w.d.file(dir))
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -277,12 +277,12 @@ func (d *Dir) Delete(ctx context.Context, names []string) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := os.Remove(d.file(name)); ignoreMissing(err) != nil {
+			if err := d.fs.Remove(d.file(name)); ignoreMissing(err) != nil {
 				return err
 			} else if err != nil {
 				continue
 			}
-			for dir := path.Dir(name); strings.Contains(dir, "/") && os.Remove(d.file(dir)) == nil; {
+			for dir := path.Dir(name); strings.Contains(dir, "/") && d.fs.Remove(d.file(dir)) == nil; {
 				dir = path.Dir(dir)
 			}
 		}

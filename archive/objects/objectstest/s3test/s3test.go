@@ -1,5 +1,4 @@
-// Package s3test runs an S3 server in the test's process, on loopback, with the faults of objectstest.
-// It checks no signature.
+// Package s3test runs an S3 server on loopback, with the faults of objectstest.
 package s3test
 
 import (
@@ -26,6 +25,8 @@ import (
 const (
 	Bucket = "acme"
 	URL    = "s3://" + Bucket + "/karst"
+
+	region, accessKey, secretKey = "us-east-1", "karsttest", "karsttestsecret"
 )
 
 // ErrThrottled is a Fault.Err that the server answers with 503 SlowDown. It answers objects.ErrDenied
@@ -40,7 +41,7 @@ type Server struct {
 	s3       http.Handler
 }
 
-// Start runs a server until the test ends.
+// Start runs gofakes3, which checks no signature, until the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	backend := s3mem.New()
@@ -66,8 +67,8 @@ func (s *Server) Settings() map[string]string { return settings(s.Endpoint) }
 
 func settings(endpoint string) map[string]string {
 	return map[string]string{
-		"karst.store": URL, "karst.store.endpoint": endpoint, "karst.store.region": "us-east-1",
-		"karst.store.access.key": "karsttest", "karst.store.secret.key": "karsttestsecret",
+		"karst.store": URL, "karst.store.endpoint": endpoint, "karst.store.region": region,
+		"karst.store.access.key": accessKey, "karst.store.secret.key": secretKey,
 	}
 }
 

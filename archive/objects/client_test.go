@@ -1,0 +1,204 @@
+package objects_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+var hello = objects.Bytes([]byte("hello"))
+
+func TestMemoryKeepsTheContract(t *testing.T) { objectstest.Contract(t, objectstest.NewMemory(), 1100) }
+
+func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {
+	for _, c := range []struct {
+		name               string
+		fault              objectstest.Fault
+		times              int32
+		requests, failures int
+		want               string
+	}{
+		{"away twice", objectstest.Fault{Err: objectstest.ErrAway}, 2, 3, 2, "<nil>"},
+		{"a lost answer", objectstest.Fault{Lose: true}, 1, 2, 1, "<nil>"},
+		{"away", objectstest.Fault{Err: objectstest.ErrAway}, 9, 3, 3, "put a.piece: the store is away"},
+		{"denied", objectstest.Fault{Err: objects.ErrDenied}, 9, 1, 1, "put a.piece: access denied"},
+		{"hangs", objectstest.Fault{Delay: time.Hour}, 9, 3, 3, "put a.piece: the store did not answer within 20s"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m, registry, seen := objectstest.NewMemory(), prometheus.NewRegistry(), atomic.Int32{}
+			m.SetFaults(func(objectstest.Request) objectstest.Fault {
+				if seen.Add(1) > c.times {
+					return objectstest.Fault{}
+				}
+				return c.fault
+			})
+			s := objects.New(m.Backend(), objects.Options{Metrics: objects.NewMetrics(registry)})
+			err := s.Put(t.Context(), "a.piece", hello)
+			got := fmt.Sprint(err, m.Requests(objects.Put), sum(t, registry, "karst_store_requests_total"),
+				sum(t, registry, "karst_store_errors_total"))
+			if want := fmt.Sprint(c.want, " ", c.requests, c.requests, c.failures); got != want {
+				t.Errorf("%s: %s; want %s", c.name, got, want)
+			}
+		})
+	}
+}
+
+func sum(t *testing.T, r *prometheus.Registry, name string) (total int) {
+	families, err := r.Gather()
+	must(t, err)
+	for _, f := range families {
+		for _, m := range f.Metric {
+			if f.GetName() == name {
+				total += int(m.Counter.GetValue())
+			}
+		}
+	}
+	return total
+}
+
+// slow serves each read of a response after a second, with at most perSecond bytes.
+type slow struct {
+	objects.Backend
+	perSecond int
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+func (s slow) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	r, n, err := s.Backend.Open(ctx, name, offset, length)
+	return io.NopCloser(readerFunc(func(p []byte) (int, error) {
+		time.Sleep(time.Second)
+		if ctx.Err() != nil {
+			return 0, ctx.Err()
+		}
+		return r.Read(p[:min(len(p), s.perSecond)])
+	})), n, err
+}
+
+func TestTheDeadlineMovesWithProgressButNotWithATrickle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := objectstest.NewMemory()
+		m.SetRaw("a.piece", make([]byte, 4<<20))
+		if _, err := objects.New(slow{m.Backend(), 64 << 10}, objects.Options{}).Get(t.Context(), "a.piece"); err != nil {
+			t.Errorf("a download of 64 s: %v", err)
+		}
+		_, err := objects.New(slow{m.Backend(), 100}, objects.Options{}).Get(t.Context(), "a.piece")
+		if err == nil || !strings.Contains(err.Error(), "did not answer") {
+			t.Errorf("100 bytes a second: %v", err)
+		}
+	})
+}
+
+func TestStuckUploadsDelayNoReaderAndEndWithTheirContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := objectstest.NewMemory()
+		m.SetRaw("a.piece", []byte("x"))
+		m.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
+		ctx, cancel := context.WithCancel(t.Context())
+		var uploads sync.WaitGroup
+		for range 3 * objects.UploadSlots {
+			uploads.Go(func() {
+				if err := m.Put(ctx, "b.piece", hello); !errors.Is(err, context.Canceled) {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		began := time.Now()
+		_, err := m.Get(ctx, "a.piece")
+		must(t, err)
+		if n := m.Requests(objects.Put); n != objects.UploadSlots {
+			t.Errorf("%d uploads are in flight", n)
+		}
+		cancel()
+		if uploads.Wait(); time.Since(began) != 0 {
+			t.Errorf("that took %v", time.Since(began))
+		}
+	})
+}
+
+// keeper keeps a body beyond its request, as an HTTP transport may.
+type keeper struct {
+	objects.Backend
+	kept *io.Reader
+}
+
+func (k keeper) Put(_ context.Context, _ string, b objects.Body) error {
+	*k.kept = b.Open()
+	return objects.ErrDenied
+}
+
+func TestABodyIsNotReadAfterItsPut(t *testing.T) {
+	var kept io.Reader
+	_ = objects.New(keeper{kept: &kept}, objects.Options{}).Put(t.Context(), "a.piece", hello)
+	if n, err := kept.Read(make([]byte, 5)); n != 0 || err == nil {
+		t.Errorf("read %d bytes, %v", n, err)
+	}
+}
+
+func TestRefusedRequestsReachNoStore(t *testing.T) {
+	m, ctx := objectstest.NewMemory(), t.Context()
+	reader := objects.New(m.Backend(), objects.Options{ReadOnly: true})
+	errs := []error{reader.Put(ctx, "a.piece", hello), reader.Delete(ctx, "a.piece"), m.List(ctx, "topics", nil)}
+	for _, name := range []string{"", ".", "../a", "/a", "a//b", "a/", "a/../../b", ".tmp/a"} {
+		_, err := m.Get(ctx, name)
+		errs = append(errs, err, m.Put(ctx, name, hello), m.Delete(ctx, "ok", name))
+	}
+	for i, err := range errs {
+		if !errors.Is(err, objects.ErrRefused) {
+			t.Errorf("request %d: %v", i, err)
+		}
+	}
+	if n := m.Requests(objects.Put) + m.Requests(objects.Delete) + m.Requests(objects.Get); n != 0 {
+		t.Errorf("%d requests", n)
+	}
+}
+
+func TestCheckNamesTheRequestThatFails(t *testing.T) {
+	for want, rule := range map[string]map[objects.Op]error{
+		"put get list delete":                              nil,
+		"put=denied get=skipped list delete":               {objects.Put: objects.ErrDenied},
+		"put get=denied list delete":                       {objects.Get: objects.ErrDenied},
+		"put get list=denied delete":                       {objects.List: objects.ErrDenied},
+		"put get list delete=denied":                       {objects.Delete: objects.ErrDenied},
+		"put=away get=skipped list=skipped delete=skipped": {objects.Put: objectstest.ErrAway},
+	} {
+		m := objectstest.NewMemory()
+		m.SetFaults(func(r objectstest.Request) objectstest.Fault { return objectstest.Fault{Err: rule[r.Op]} })
+		var got []string
+		for _, s := range m.Check(t.Context(), "broker") {
+			switch {
+			case s.Skipped:
+				got = append(got, string(s.Op)+"=skipped")
+			case s.Err != nil:
+				got = append(got, string(s.Op)+"="+s.Err.Error()[strings.LastIndexByte(s.Err.Error(), ' ')+1:])
+			default:
+				got = append(got, string(s.Op))
+			}
+		}
+		if left := m.Names(); strings.Join(got, " ") != want || len(left) > 0 != (rule[objects.Delete] != nil) {
+			t.Errorf("%v, and %v is left; want %s", got, left, want)
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package objects_test
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+func onDisk(fsys vfs.FS) *objects.Client {
+	return objects.New(objects.NewDirOn(fsys, "/mnt/karst"), objects.Options{Attempts: 1})
+}
+
+func TestDirectoryKeepsTheContract(t *testing.T) {
+	objectstest.Contract(t, objects.New(objects.NewDir(filepath.Join(t.TempDir(), "new")), objects.Options{}), 10)
+	objectstest.Contract(t, onDisk(vfs.NewMem(1)), 2500) // three pages
+}
+
+func TestAnUploadSurvivesAPowerCutOrLeavesNothing(t *testing.T) {
+	content := objectstest.Content(1, 600_000)
+	for failAt, done := 1, false; !done; failAt++ {
+		disk := vfs.NewMem(uint64(failAt))
+		faulty, ops := vfs.NewFaulty(disk), 0
+		faulty.SetHook(func(vfs.Op) *vfs.Fault {
+			if ops++; ops >= failAt {
+				return &vfs.Fault{Err: syscall.EIO}
+			}
+			return nil
+		})
+		done = onDisk(faulty).Put(t.Context(), "topics/t/0/a.piece", objects.Bytes(content)) == nil
+		disk.LoseUnsynced()
+		got, err := onDisk(disk).Get(t.Context(), "topics/t/0/a.piece")
+		if !bytes.Equal(got, content) && (done || !errors.Is(err, objects.ErrNotFound)) {
+			t.Fatalf("failing from operation %d on (uploaded: %t) leaves %d bytes, %v", failAt, done, len(got), err)
+		}
+	}
+}
+
+func TestLeftoversAreHiddenAndRemovedWhenOld(t *testing.T) {
+	root := t.TempDir()
+	old, young := filepath.Join(root, ".tmp", "old"), filepath.Join(root, ".tmp", "young")
+	must(t, errors.Join(os.Mkdir(filepath.Dir(old), 0o700), os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600),
+		os.Chtimes(old, time.Time{}, time.Now().Add(-2*time.Hour))))
+	s := objects.New(objects.NewDir(root), objects.Options{})
+	must(t, s.List(t.Context(), "", func(o objects.Object) error { return errors.New(o.Name + " is listed") }))
+	must(t, s.Put(t.Context(), "topics/t/0/a.piece", hello))
+	must(t, s.Delete(t.Context(), "topics/t/0/a.piece"))
+	if left, _ := filepath.Glob(filepath.Join(root, "*", "*")); len(left) != 1 || left[0] != young {
+		t.Errorf("left: %v; want only the upload of another broker", left)
+	}
+}
+
+func TestAHangingFileSystemTimesOutAndPublishesNothingLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		faulty, back := vfs.NewFaulty(vfs.NewMem(1)), make(chan struct{})
+		s, ctx := onDisk(faulty), t.Context()
+		must(t, s.Put(ctx, "a.piece", hello))
+		faulty.SetHook(func(vfs.Op) *vfs.Fault {
+			<-back
+			return nil
+		})
+		_, err := s.Get(ctx, "a.piece")
+		for _, err := range []error{err, s.Put(ctx, "b.piece", hello), s.List(ctx, "", nil)} {
+			if err == nil || !strings.Contains(err.Error(), "did not answer") {
+				t.Error(err)
+			}
+		}
+		close(back)
+		synctest.Wait()
+		if _, err := s.Get(ctx, "b.piece"); !errors.Is(err, objects.ErrNotFound) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAReadOnlyDirectoryIsDenied(t *testing.T) {
+	faulty := vfs.NewFaulty(vfs.NewMem(1))
+	faulty.SetHook(vfs.ReadOnly)
+	if err := onDisk(faulty).Put(t.Context(), "a.piece", hello); !errors.Is(err, objects.ErrDenied) {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,120 @@
+package s3test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/karstlog/karst/archive/objects/objectstest"
+)
+
+// StartReal is Start with SeaweedFS behind the faults, if the variable WEED names its program, as
+// it does under `make interop`. That server checks signatures and checksums.
+func StartReal(t testing.TB) *Server {
+	t.Helper()
+	program := os.Getenv("WEED")
+	if program == "" {
+		t.Log("WEED is not set: the S3 server is gofakes3")
+		return Start(t)
+	}
+	addr := startSeaweed(t, program)
+	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 64}
+	t.Cleanup(transport.CloseIdleConnections)
+	proxy := &httputil.ReverseProxy{
+		Transport: transport,
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: addr})
+			r.Out.Host = r.In.Host // it is signed
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+	}
+	s := &Server{Faults: &objectstest.Faults{}, t: t, s3: proxy}
+	s.Endpoint = listen(t, s)
+	return s
+}
+
+// startSeaweed returns the address of its S3 port once the bucket takes uploads.
+func startSeaweed(t testing.TB, program string) (addr string) {
+	// No client's socket gets a port on this host, so the free ones stay free.
+	dir, host := t.TempDir(), fmt.Sprintf("127.250.%d.%d", os.Getpid()/250%250, 1+os.Getpid()%250)
+	args := []string{
+		"server", "-dir=" + dir, "-ip=" + host, "-ip.bind=" + host, "-master.telemetry=false", "-master.peers=none",
+		"-s3", "-s3.port.iceberg=0", "-volume.max=100", "-master.volumeSizeLimitMB=1024", "-volume.preStopSeconds=0",
+		"-volume.minFreeSpace=1MiB", "-filer.localSocket=" + filepath.Join(dir, "f"),
+		"-s3.localSocket=" + filepath.Join(dir, "s"),
+	}
+	ports := freePorts(t, host, 8)
+	for i, part := range []string{"s3", "master", "volume", "filer"} {
+		args = append(args, "-"+part+".port="+ports[2*i], "-"+part+".port.grpc="+ports[2*i+1])
+	}
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(program, args...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
+	cmd.Env = []string{
+		"HOME=" + dir, "TMPDIR=" + dir, "AWS_EC2_METADATA_DISABLED=true",
+		"AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey,
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_, _, _ = cmd.Process.Kill(), cmd.Wait(), log.Close()
+		if text, _ := os.ReadFile(log.Name()); t.Failed() {
+			t.Logf("log of SeaweedFS:\n%s", text[max(0, len(text)-2000):])
+		}
+	})
+	addr = net.JoinHostPort(host, ports[0])
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		if err := createBucket(t.Context(), addr); err == nil {
+			return addr
+		} else if time.Now().After(deadline) {
+			t.Fatalf("SeaweedFS does not serve: %v", err)
+		}
+	}
+}
+
+func freePorts(t testing.TB, host string, n int) (ports []string) {
+	for range n {
+		l, err := net.Listen("tcp", host+":0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		_, port, _ := net.SplitHostPort(l.Addr().String())
+		ports = append(ports, port)
+	}
+	return ports
+}
+
+func createBucket(ctx context.Context, addr string) error {
+	c, err := minio.New(addr, &minio.Options{
+		Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: region, MaxRetries: 1,
+		Transport: &http.Transport{DisableKeepAlives: true},
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	err = c.MakeBucket(ctx, Bucket, minio.MakeBucketOptions{})
+	if err != nil && !strings.HasPrefix(minio.ToErrorResponse(err).Code, "BucketAlready") {
+		return err
+	}
+	_, err = c.PutObject(ctx, Bucket, "ready", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+	return err
+}

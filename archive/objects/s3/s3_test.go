@@ -1,0 +1,245 @@
+package s3_test
+
+import (
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/archive/objects/s3"
+	"github.com/karstlog/karst/config"
+)
+
+// TestMain removes what the machine could tell a client about AWS or a proxy.
+func TestMain(m *testing.M) {
+	for _, variable := range os.Environ() {
+		name, _, _ := strings.Cut(variable, "=")
+		if strings.HasPrefix(name, "AWS_") || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
+			_ = os.Unsetenv(name)
+		}
+	}
+	_, _ = os.Setenv("HOME", "/nonexistent"), os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	os.Exit(m.Run())
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+var hello = objects.Bytes([]byte("hello"))
+
+// `make interop` runs this test on SeaweedFS.
+func TestBucketKeepsTheContract(t *testing.T) {
+	server := s3test.StartReal(t)
+	objectstest.Contract(t, server.Store(nil), 1010)
+	objectstest.Contract(t, server.Store(map[string]string{
+		"karst.store": s3test.URL + " 2/ü+%", "karst.store.key": strings.Repeat("01", 32),
+	}), 5)
+	if os.Getenv("WEED") != "" {
+		err := server.Store(map[string]string{"karst.store.secret.key": "wrong"}).Put(t.Context(), "a", hello)
+		if !errors.Is(err, objects.ErrRefused) || !strings.Contains(err.Error(), "secret is wrong") {
+			t.Errorf("with a wrong secret: %v", err)
+		}
+	}
+}
+
+func TestEachRequestOutlastsAThrottleALostAnswerAndAHang(t *testing.T) {
+	for _, fault := range []objectstest.Fault{{Err: s3test.ErrThrottled}, {Lose: true}, {Hold: make(chan struct{})}} {
+		t.Run("", func(t *testing.T) {
+			t.Parallel()
+			server, requests := s3test.Start(t), atomic.Int32{}
+			server.SetFaults(func(objectstest.Request) objectstest.Fault {
+				if requests.Add(1)%2 == 1 {
+					return fault
+				}
+				return objectstest.Fault{}
+			})
+			store := config.Store{Endpoint: server.Endpoint, AccessKey: "a", SecretKey: "s"}
+			bucket, err := s3.New(s3.Options{Store: store, Location: config.Location{Bucket: s3test.Bucket}})
+			must(t, err)
+			s, listed := objects.New(bucket, objects.Options{Timeout: 100 * time.Millisecond, Attempts: 9}), 0
+			defer s.Close()
+			must(t, s.Put(t.Context(), "a.piece", hello))
+			got, err := s.Get(t.Context(), "a.piece")
+			must(t, errors.Join(err, s.List(t.Context(), "", func(objects.Object) error { listed++; return nil })))
+			must(t, s.Delete(t.Context(), "a.piece"))
+			if string(got) != "hello" || listed != 1 || requests.Load() < 8 {
+				t.Errorf("%q, %d listed, %d requests", got, listed, requests.Load())
+			}
+		})
+	}
+}
+
+// recorder answers every request itself, and never dials.
+type recorder struct {
+	mu     sync.Mutex
+	seen   []*http.Request
+	answer func(w http.ResponseWriter, r *http.Request)
+}
+
+func (rec *recorder) RoundTrip(r *http.Request) (*http.Response, error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.seen = append(rec.seen, r)
+	w := httptest.NewRecorder()
+	w.Header().Set("Last-Modified", "Thu, 24 Dec 2026 12:00:00 GMT")
+	if rec.answer != nil {
+		rec.answer(w, r)
+	}
+	return w.Result(), nil
+}
+
+func (rec *recorder) client(t *testing.T, store config.Store) *objects.Client {
+	bucket, err := s3.New(s3.Options{Store: store, Location: config.Location{Bucket: "acme", Path: "k"}, Transport: rec})
+	must(t, err)
+	return objects.New(bucket, objects.Options{Attempts: 1})
+}
+
+var withKeys = config.Store{AccessKey: "SETTING", SecretKey: "s"}
+
+func TestAnUploadIsOnePlainRequestWithItsChecksum(t *testing.T) {
+	rec, store := &recorder{}, withKeys
+	store.Region, store.SSE = "eu-west-1", "aws:kms:alias/karst"
+	must(t, rec.client(t, store).Put(t.Context(), "a.piece", hello))
+	r := rec.seen[0]
+	got := fmt.Sprint(len(rec.seen), " ", r.URL, " ", r.ContentLength)
+	for _, name := range []string{"Content-Md5", "X-Amz-Content-Sha256", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"} {
+		got += " " + r.Header.Get(name)
+	}
+	const want = "1 https://acme.s3.eu-west-1.amazonaws.com/k/a.piece 5 XUFAKrxLKna5cZ2REBfFkg== UNSIGNED-PAYLOAD alias/karst"
+	if got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestAnswersOfAServerAreExplained(t *testing.T) {
+	refusal := func(code, more string) string { return "<Error><Code>" + code + "</Code>" + more + "</Error>" }
+	for _, c := range []struct {
+		status     int
+		body, want string
+		kind       error
+	}{
+		{404, refusal("NoSuchKey", ""), "no such object", objects.ErrNotFound},
+		{404, refusal("NoSuchBucket", ""), "has no bucket acme", objects.ErrRefused},
+		{404, "default backend - 404", "not as an S3 server does", nil},
+		{403, refusal("AccessDenied", ""), "access denied", objects.ErrDenied},
+		{403, refusal("InvalidAccessKeyId", ""), "the access key or its secret is wrong", objects.ErrRefused},
+		{403, refusal("RequestTimeTooSkewed", ""), "clock", objects.ErrRefused},
+		{400, refusal("AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region=eu-west-1", objects.ErrRefused},
+		{503, refusal("SlowDown", ""), "SlowDown", nil},
+		{200, "the whole object", "does not serve ranges", objects.ErrRefused},
+	} {
+		s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(c.status)
+			_, _ = io.WriteString(w, c.body)
+		}}).client(t, withKeys)
+		err := s.GetRange(t.Context(), "a.piece", 1, make([]byte, 2))
+		if err == nil || !strings.Contains(err.Error(), c.want) || c.kind != nil && !errors.Is(err, c.kind) ||
+			errors.Is(err, objects.ErrNotFound) != (c.kind == objects.ErrNotFound) {
+			t.Errorf("%d %s: %v", c.status, c.body, err)
+		}
+	}
+}
+
+func TestAWebPageIsNoEmptyBucketAndARefusedKeyIsNotDeleted(t *testing.T) {
+	body := "<html><body>welcome</body></html>"
+	s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }}).client(t, withKeys)
+	if err := s.List(t.Context(), "points/", nil); err == nil {
+		t.Error("a web page is a listing")
+	}
+	body = "<DeleteResult><Error><Key>k/a.piece</Key><Code>AccessDenied</Code></Error></DeleteResult>"
+	if err := s.Delete(t.Context(), "a.piece"); !errors.Is(err, objects.ErrDenied) {
+		t.Error(err)
+	}
+}
+
+func TestAPrivateAuthorityMustBeNamed(t *testing.T) {
+	server := httptest.NewUnstartedServer(s3test.Start(t))
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	settings := map[string]string{
+		"karst.store": s3test.URL, "karst.store.endpoint": server.URL,
+		"karst.store.access.key": "a", "karst.store.secret.key": "s",
+	}
+	err := s3test.Open(t, settings).Put(t.Context(), "a.piece", hello)
+	if !errors.Is(err, objects.ErrRefused) || !strings.Contains(err.Error(), "karst.store.ca") {
+		t.Error(err)
+	}
+	settings["karst.store.ca"] = write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	must(t, s3test.Open(t, settings).Put(t.Context(), "a.piece", hello))
+}
+
+func write(t *testing.T, text string) string {
+	file := filepath.Join(t.TempDir(), "file")
+	must(t, os.WriteFile(file, []byte(text), 0o600))
+	return file
+}
+
+// No request of this test leaves the process: the recorder stands in for every service.
+func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
+	const ofRole = `"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"`
+	answer := func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Host, "sts.") {
+			_, _ = io.WriteString(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">`+
+				`<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>WEB</AccessKeyId><SecretAccessKey>s</SecretAccessKey>`+
+				`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
+		} else if strings.HasSuffix(r.URL.Path, "/karst") {
+			_, _ = io.WriteString(w, `{"Code":"Success",`+ofRole+`}`)
+		} else {
+			_, _ = io.WriteString(w, "karst")
+		}
+	}
+	role, variables := config.Store{Role: true}, "AWS_ACCESS_KEY_ID=VARIABLE AWS_SECRET_ACCESS_KEY=s"
+	web := "AWS_ROLE_ARN=karst AWS_WEB_IDENTITY_TOKEN_FILE=" + write(t, "token")
+	shared := "AWS_SHARED_CREDENTIALS_FILE=" + write(t, "[default]\naws_access_key_id=FILE\naws_secret_access_key=s\n")
+	for _, c := range []struct {
+		name     string
+		store    config.Store
+		env      string
+		want     string
+		requests int
+	}{
+		{"settings first", withKeys, variables, "=SETTING/", 1},
+		{"variables", config.Store{}, variables + " " + shared, "=VARIABLE/", 1},
+		{"the shared file", config.Store{}, shared, "=FILE/", 1},
+		{"a broken file", config.Store{}, "AWS_SHARED_CREDENTIALS_FILE=" + write(t, "hunter2"), "cannot be read", 0},
+		{"static asks no service", config.Store{}, web + " AWS_EC2_METADATA_DISABLED=", "no credentials", 0},
+		{"the instance is forbidden", role, "", "AWS_EC2_METADATA_DISABLED", 0},
+		{"web identity", role, web, "=WEB/", 2},
+		{"a container", role, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/karst", "=ROLE/", 2},
+		{"the instance", role, "AWS_EC2_METADATA_DISABLED=", "=ROLE/", 4},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			for _, variable := range strings.Fields(c.env) {
+				name, value, _ := strings.Cut(variable, "=")
+				t.Setenv(name, value)
+			}
+			rec := &recorder{answer: answer}
+			err := rec.client(t, c.store).Put(t.Context(), "a.piece", hello)
+			got := fmt.Sprint(err)
+			if err == nil {
+				got = rec.seen[len(rec.seen)-1].Header.Get("Authorization")
+			}
+			if !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") || len(rec.seen) != c.requests {
+				t.Errorf("%s after %d requests; want %s after %d", got, len(rec.seen), c.want, c.requests)
+			}
+		})
+	}
+}
