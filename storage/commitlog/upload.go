@@ -1,0 +1,166 @@
+package commitlog
+
+import (
+	"errors"
+	"io"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Source is a log as the uploader reads it. Offsets must lie in its local segments.
+type Source struct{ *Log }
+
+// Span is a range of offsets in one segment.
+type Span struct {
+	Start, End int64
+	Bytes      int64
+	Millis     int64 // the time from which retention counts the segment's age
+	Closed     bool  // it reaches the end of a closed segment
+}
+
+// retried loads the log, and repeats read while segments are replaced under it.
+func (l Source) retried(read func(segs []*segment) error) error {
+	if err := l.Load(); err != nil {
+		return err
+	}
+	defer l.health.report()
+	for {
+		if err := read(l.segments.all()); !errors.Is(err, errRetired) || l.health.check() != nil {
+			return err
+		}
+	}
+}
+
+// locateRange returns the positions in segment i of the batches from the one that holds from, as far as
+// they lie below before.
+func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, limit int64, err error) {
+	if limit, err = l.reader.limit(segs, i, before, l.End()); err != nil || from <= segs[i].base {
+		return 0, limit, err
+	}
+	b, ok, err := segs[i].find(from, limit)
+	if !ok {
+		return limit, limit, err
+	}
+	return b.pos, limit, err
+}
+
+// Spans divides [from, before) by segments. It reads a few headers at most.
+func (l Source) Spans(from, before int64) (spans []Span, err error) {
+	now := l.o.Wall().UnixMilli()
+	err = l.retried(func(segs []*segment) error {
+		spans = nil
+		for i := segmentOf(segs, from); i < len(segs) && max(from, segs[i].base) < before; i++ {
+			s := Span{Start: max(from, segs[i].base), End: before}
+			if i+1 < len(segs) && segs[i+1].base <= before {
+				s.End, s.Closed = segs[i+1].base, true
+			}
+			pos, limit, err := l.locateRange(segs, i, from, before)
+			if err == nil {
+				s.Millis, err = segs[i].ageMillis(now)
+			}
+			if err != nil {
+				return err
+			}
+			s.Bytes = limit - pos
+			spans = append(spans, s)
+		}
+		return nil
+	})
+	return spans, err
+}
+
+// Verify passes whole batches of one segment to visit, from the one that holds o.From on, and returns
+// their bytes. It stops at o.Before, or once it has o.MaxBytes. The slice is empty only if no batch is
+// left. The caller releases it.
+//
+// A wrong checksum or an unexplained gap marks the log as damaged, and is a *files.CorruptError.
+func (l Source) Verify(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {
+	err = l.retried(func(segs []*segment) error {
+		if o.From < segs[0].base {
+			return &OffsetRangeError{Offset: o.From, Start: segs[0].base, End: l.End()}
+		}
+		for i := segmentOf(segs, o.From); i < len(segs) && segs[i].base < o.Before; i++ {
+			pos, limit, err := l.locateRange(segs, i, o.From, o.Before)
+			if err != nil {
+				return err
+			}
+			if pos < limit {
+				s, err = l.verify(segs[i], pos, limit, o, visit)
+				return err
+			}
+		}
+		if o.From < o.Before && !l.explainsGap(o.Before) {
+			return &files.CorruptError{Path: l.Dir(), Reason: "offsets are missing", Want: o.From, Got: o.Before}
+		}
+		return nil
+	})
+	return s, err
+}
+
+func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(batch.Batch) error) (Slice, error) {
+	f, err := s.file.acquire()
+	if err != nil {
+		return Slice{}, err
+	}
+	sc := newScan(f, s.path, pos, limit, s.base, recoverChunk)
+	defer sc.close()
+	for next := o.From; err == nil && sc.pos-pos < int64(o.MaxBytes); next = sc.next {
+		var b batch.Batch
+		b, err = sc.checkedBelow(o.Before)
+		// The checksum does not cover the base offset.
+		if err == nil && b.BaseOffset() > next && !l.explainsGap(b.BaseOffset()) {
+			err = sc.bad("offsets are missing", next, b.BaseOffset())
+		}
+		if err == nil {
+			err = visit(b)
+			sc.skip(b)
+		}
+	}
+	if err == nil || err == io.EOF {
+		return Slice{file: s.file, pos: pos, n: int(sc.pos - pos)}, nil
+	}
+	if files.IsCorrupt(err) && !s.file.retired() && l.o.OnDamaged != nil {
+		l.reader.onDamaged(Damage{From: max(sc.next, o.From), To: l.segments.endOf(s, l.End()), Err: err})
+	}
+	s.file.release()
+	return Slice{}, err
+}
+
+// explainsGap reports whether the offsets before end may be missing on purpose.
+func (l Source) explainsGap(end int64) bool {
+	return !l.gaps.tracked.Load() || end <= l.removals.Compacted()
+}
+
+// Epochs returns the leader epoch history. Do not modify it.
+func (l Source) Epochs() ([]files.EpochStart, error) {
+	err := l.Load()
+	return l.epochs.Load().starts, err
+}
+
+// ProducersAt rebuilds the producer state as of an offset. It may replay the headers of a segment.
+func (l Source) ProducersAt(offset int64) (ps *producer.State, err error) {
+	err = l.retried(func(segs []*segment) error {
+		names, err := l.dir().names()
+		if err == nil {
+			ps, _, err = l.dir().replayProducers(segs, snapshotsIn(names), offset, offset, nil)
+		}
+		return err
+	})
+	return ps, err
+}
+
+// ageMillis is the segment's largest timestamp, or its modification time if there is none or it is in
+// the future.
+func (s *segment) ageMillis(now int64) (int64, error) {
+	t, _, err := s.maxTime()
+	if err != nil || t >= 0 && t <= now {
+		return t, err
+	}
+	written, err := s.modified()
+	if t < 0 || written < t {
+		t = written
+	}
+	return t, err
+}
