@@ -41,7 +41,7 @@ func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 
 // expires is false for a topic that is only backed up: its log applies retention by itself.
 func (l *Leader) expires() bool {
-	return l.Tiered && l.Retention.Delete && !l.Hold && l.End >= l.Pointer.End
+	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }
 
 // expired has the rules for local segments. rest is the bytes after s: retention.bytes leaves at

@@ -12,6 +12,8 @@ import (
 // GiveUpAfter is how long failing uploads may hold back the compaction of a log.
 const GiveUpAfter = 6 * time.Hour
 
+var errDiverged = errors.New("the log does not continue the archive")
+
 // Span is the part of one local segment that is not archived yet.
 type Span struct {
 	Start, End int64
@@ -39,6 +41,9 @@ type Leader struct {
 	Waiting           []Span // from Unarchived to End
 	// Reach is the offset below which compaction may have removed records in favour of later ones.
 	Reach int64
+	// Diverged says that the log does not continue the archive. A leader checks that when it is elected,
+	// but not while tiering and backup are off.
+	Diverged bool
 	// Hold is set while a restore keeps retention from deleting anything.
 	Hold     bool
 	DiskFull bool
@@ -73,6 +78,8 @@ func (l *Leader) Decide(now time.Time) (Plan, error) {
 	switch {
 	case l.clears():
 		return Plan{Clear: true}, nil
+	case l.Diverged:
+		return Plan{}, errDiverged
 	case !l.Tiered && !l.Backup, l.End < l.Unarchived(): // a new leader's high watermark may be behind
 		return Plan{}, nil
 	case !l.Copies():
@@ -89,6 +96,8 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	switch {
 	case !l.Backup:
 		return Plan{}, errors.New("the topic is no longer backed up")
+	case l.Diverged:
+		return Plan{}, errDiverged
 	case l.Pointer.End > end:
 		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond the cut at %d", l.Pointer.End, cut)
 	case l.Retention.Compact && l.Reach > end:
@@ -105,7 +114,7 @@ func (l *Leader) clears() bool {
 		return false
 	}
 	stuck := l.Failing >= GiveUpAfter || l.Failing > 0 && l.DiskFull
-	return !l.Tiered && !l.Backup || l.Retention.Compact && stuck
+	return !l.Tiered && !l.Backup || l.Diverged || l.Retention.Compact && stuck
 }
 
 // plan uploads all records below due, and full pieces up to end.

@@ -1,0 +1,116 @@
+package upload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// recheckAfter is the number of task intervals between two reads of an owner object that was right: a
+// minute by default.
+const recheckAfter = 12
+
+var (
+	errUnclaimed = errors.New("the cluster has not claimed the store yet")
+	errReleased  = errors.New("the cluster gave up its claim on the store when it was recovered: run kctl store claim")
+	errUnread    = errors.New("this broker has not yet read who owns the store")
+	errNoOwner   = errors.New("this broker finds no owner object in the store: " +
+		"all brokers need the same bucket and prefix, or a directory that they share")
+)
+
+// Owner compares the store's owner object with the cluster's claim. Unless they are known to agree, a
+// broker neither uploads nor deletes local segments: the objects may be another cluster's to delete,
+// or in a place that the other brokers cannot see.
+type Owner struct {
+	Store    objects.Store
+	Image    func() *metadata.Image
+	Interval time.Duration // remote.log.manager.task.interval.ms
+	Logger   *slog.Logger
+
+	last atomic.Pointer[verdict]
+}
+
+type verdict struct {
+	want archive.Owner
+	at   time.Time
+	err  error
+}
+
+// Halted returns nil if the store is this cluster's, and otherwise the reason. It does not wait.
+func (o *Owner) Halted() error {
+	im, last := o.Image(), o.last.Load()
+	switch err := unclaimed(im); {
+	case err != nil:
+		return err
+	case last == nil || last.want != archive.OwnerOf(im):
+		return errUnread
+	}
+	return last.err
+}
+
+func unclaimed(im *metadata.Image) error {
+	switch metadata.ArchivesOf(im).Claim().State {
+	case metadata.ClaimHeld:
+		return nil
+	case metadata.ClaimReleased:
+		return errReleased
+	}
+	return errUnclaimed
+}
+
+// Run reads the owner object from time to time, and in each interval while the broker is halted.
+func (o *Owner) Run(ctx context.Context) error {
+	for ok := true; ok; ok = tick.Sleep(ctx.Done(), tick.Until(time.Now(), o.Interval)) {
+		if o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval {
+			_ = o.check(ctx) // Halted has the result
+		}
+	}
+	return nil
+}
+
+// check reads the owner object now.
+func (o *Owner) check(ctx context.Context) error {
+	im := o.Image()
+	if err := unclaimed(im); err != nil {
+		return err
+	}
+	v := &verdict{want: archive.OwnerOf(im), at: time.Now()}
+	if v.err = o.compare(ctx, v.want); ctx.Err() != nil {
+		return ctx.Err()
+	}
+	before := o.last.Swap(v)
+	switch halted := before != nil && before.err != nil; {
+	case v.err != nil && !halted:
+		o.Logger.Error("uploads and the deletion of archived segments are halted", "err", v.err)
+	case v.err == nil && halted:
+		o.Logger.Info("uploads and the deletion of archived segments go on")
+	}
+	return v.err
+}
+
+func (o *Owner) compare(ctx context.Context, want archive.Owner) error {
+	object, err := o.Store.Get(ctx, archive.OwnerKey)
+	if errors.Is(err, objects.ErrNotFound) {
+		return errNoOwner
+	}
+	var have archive.Owner
+	if err == nil {
+		have, err = archive.DecodeOwner(object)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("cannot read who owns the store: %w", err)
+	case have != want:
+		return fmt.Errorf("the store belongs to cluster %s in generation %d, and this is cluster %s in generation %d",
+			have.Cluster, have.Generation, want.Cluster, want.Generation)
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package upload
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Status fills Halted and Topics. It touches neither a disk nor the store.
+func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
+	if err := u.o.Owner.Halted(); err != nil {
+		a.Halted = err.Error()
+	}
+	im := u.o.Replicas.Image()
+	topics := im.Topics()
+	if q.Topic != "" {
+		t, ok := im.Topic(q.Topic)
+		if !ok {
+			return a
+		}
+		topics = slices.Values([]*metadata.Topic{t})
+	}
+	for t := range topics {
+		if c := u.settingsOf(im, t); c.Tiered || c.Backup {
+			a.Topics = append(a.Topics, u.topicStatus(im, t, c, q.Topic != ""))
+		}
+	}
+	return a
+}
+
+// settingsOf parses the settings only of a topic that has no replica here.
+func (u *Uploader) settingsOf(im *metadata.Image, t *metadata.Topic) config.TopicArchive {
+	i := slices.IndexFunc(t.Partitions, func(p metadata.Partition) bool { return slices.Contains(p.Replicas, u.o.Self) })
+	if p, err := u.o.Replicas.ByID(t.ID, int32(i)); err == nil {
+		return p.Settings().Topic.Archive
+	}
+	c, _ := config.ParseTopic(u.o.Replicas.Layers(im, t.Name)) // its replicas log an error
+	return c.Archive
+}
+
+func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c config.TopicArchive, detailed bool,
+) private.ArchivedTopic {
+	s := private.ArchivedTopic{Name: t.Name, Tiered: c.Tiered, Backup: c.Backup, PartitionCount: len(t.Partitions)}
+	for i := range int32(len(t.Partitions)) {
+		s.ArchivedBytes += metadata.ArchivesOf(im).Pointer(t.ID, i).Bytes
+	}
+	for v := range u.ledOf(im, t) {
+		p := private.ArchivedPartition{
+			Partition: v.id.Partition, LocalStart: v.LocalStart, ArchivedEnd: -1, ArchivedBytes: v.Pointer.Bytes,
+			Upload: u.status(v),
+		}
+		if v.Pointer.Exists() {
+			p.ArchivedEnd = v.Pointer.End
+		}
+		s.Led, s.LocalBytes, s.LagBytes = s.Led+1, s.LocalBytes+p.LocalBytes, s.LagBytes+p.LagBytes
+		s.LagMs, s.Error = max(s.LagMs, p.LagMs), cmp.Or(s.Error, p.Error)
+		if detailed {
+			s.Partitions = append(s.Partitions, p)
+		}
+	}
+	return s
+}
+
+// status estimates the size of the records that came after the last scan by the log's average.
+func (u *Uploader) status(v *view) private.Upload {
+	if v.err != nil {
+		return private.Upload{Error: v.err.Error()}
+	}
+	var t track
+	u.mu.Lock()
+	if known := u.mu.tracks[v.id]; known != nil && known.epoch == v.epoch {
+		t = *known
+	}
+	u.mu.Unlock()
+	s := private.Upload{LocalBytes: v.Bytes, LagMs: since(t.dueSince).Milliseconds()}
+	if t.err != nil {
+		s.Error = t.err.Error()
+	}
+	at := v.Unarchived()
+	for _, span := range t.spans {
+		if span.End > at {
+			s.LagBytes += share(span.Bytes, span.End-at, span.End-span.Start)
+			at = span.End
+		}
+	}
+	if v.End > at {
+		s.LagBytes += max(1, share(v.Bytes, v.End-at, v.End-v.LocalStart))
+	}
+	return s
+}
+
+// share is the part of bytes that n of so many offsets have.
+func share(bytes, n, offsets int64) int64 {
+	return int64(float64(bytes) * min(1, float64(n)/float64(max(1, offsets))))
+}

@@ -1,0 +1,85 @@
+package upload
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// track is what the uploader remembers of a partition between scans. None of it needs to survive.
+type track struct {
+	epoch metadata.LeaderEpoch
+	job   chan struct{} // closed when the running job ends; nil without one
+
+	// spans are the waiting records as last measured. They are replaced, never changed.
+	spans []archive.Span
+
+	// These are zero unless records wait, an upload is due, or uploads fail.
+	waitingSince, dueSince, failingSince time.Time
+
+	err      error
+	failures int // of jobs in a row
+	retryAt  time.Time
+}
+
+// track changes a partition's track under the lock, and returns a copy.
+func (u *Uploader) track(v *view, change func(*track)) track {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	t := u.mu.tracks[v.id]
+	if t == nil {
+		t = &track{epoch: v.epoch}
+		u.mu.tracks[v.id] = t
+	}
+	if t.epoch != v.epoch { // the log may have been truncated in between
+		t.epoch, t.spans = v.epoch, nil
+	}
+	change(t)
+	return *t
+}
+
+// decided records whether work is due, and what keeps a job from starting.
+func (t *track) decided(now time.Time, due bool, err error) {
+	if !due {
+		t.dueSince = time.Time{}
+		t.succeeded()
+		return
+	}
+	t.dueSince = cmp.Or(t.dueSince, now)
+	if err != nil {
+		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
+	}
+}
+
+// ended records the outcome of a job. Retries back off from one interval to sixteen, with jitter.
+func (t *track) ended(now time.Time, j *job, err error, interval time.Duration) {
+	switch {
+	case err != nil:
+		pause := interval << min(t.failures, 4)
+		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
+		t.failures, t.retryAt = t.failures+1, now.Add(pause/2+rand.N(pause/2+1))
+	case j.complete:
+		t.dueSince = time.Time{}
+		if len(j.pieces) > 0 {
+			t.waitingSince = time.Time{}
+		}
+		fallthrough
+	case j.committed:
+		t.succeeded()
+	}
+}
+
+func (t *track) succeeded() {
+	t.err, t.failures, t.failingSince, t.retryAt = nil, 0, time.Time{}, time.Time{}
+}
+
+// since is 0 for the zero time.
+func since(t time.Time) time.Duration {
+	if t.IsZero() {
+		return 0
+	}
+	return max(1, time.Since(t))
+}

@@ -1,0 +1,216 @@
+// Package upload copies the partitions that a broker leads into the store. Package archive decides
+// what to do; this one reads the logs, writes the objects and commits the pointers.
+//
+// A periodic scan starts a job for each partition that has work. A job writes pieces and a catalog,
+// and hands the pointer to the committer, which proposes those of all jobs together. A job that fails
+// at any step leaves only garbage: the next one starts from the pointer in the image.
+package upload
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	// maxJobs bounds the jobs under way, and so the entries of a commit. Most of them wait for a slot or
+	// for the commit.
+	maxJobs = 1024
+	// maxWriters is how many jobs use the store at once: Kafka's default number of copier threads.
+	maxWriters = 10
+)
+
+// Options configures an Uploader.
+type Options struct {
+	Self     metadata.BrokerID
+	Config   config.Archive
+	Store    objects.Store
+	Owner    *Owner
+	Replicas *replica.Set
+	// Propose returns once the command is applied to Image, as quorum.Quorum does.
+	Propose  func(context.Context, metadata.Command) error
+	Image    func() *metadata.Image
+	Memory   *memory.Budget
+	Now      func() time.Time // the clock of retention
+	Logger   *slog.Logger
+	Registry prometheus.Registerer
+}
+
+// Uploader does the uploads of one broker.
+type Uploader struct {
+	o       Options
+	metrics metrics
+	commits committer
+	rate    pace.Pacer
+	pauses  atomic.Int32
+	wake    chan struct{}
+
+	jobs, writers slots
+	// verifying lets one job at a time read from the disks, so that it takes little from clients.
+	verifying slots
+
+	mu struct {
+		sync.Mutex
+		// tracks has the led partitions with records that wait, a job or a failure. Idle ones cost nothing.
+		tracks map[metadata.PartitionID]*track
+	}
+}
+
+// New makes an Uploader. Run runs it.
+func New(o Options) *Uploader {
+	u := &Uploader{
+		o: o, metrics: newMetrics(o.Registry), wake: make(chan struct{}, 1),
+		jobs: make(slots, maxJobs), writers: make(slots, maxWriters), verifying: make(slots, 1),
+	}
+	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
+	u.mu.tracks = map[metadata.PartitionID]*track{}
+	u.SetRate(o.Config.CopyBytesPerSecond)
+	return u
+}
+
+// SetRate applies remote.log.manager.copy.max.bytes.per.second.
+func (u *Uploader) SetRate(bytesPerSecond int64) { u.rate.SetRate(float64(bytesPerSecond)) }
+
+// Run uploads until ctx ends.
+func (u *Uploader) Run(ctx context.Context) error {
+	var g sync.WaitGroup
+	defer g.Wait()
+	g.Go(func() { u.commits.run(ctx) })
+	for ctx.Err() == nil {
+		u.scan(ctx, &g)
+		tick.SleepOr(ctx.Done(), u.wake, tick.Until(time.Now(), u.o.Config.TaskInterval))
+	}
+	return nil
+}
+
+// scan starts a job for each partition that needs one, and forgets those that need nothing.
+func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
+	tracked := map[metadata.PartitionID]bool{}
+	for v := range u.led(u.o.Replicas.Image()) {
+		if v.err != nil || v.idle(u.o.Now()) {
+			continue
+		}
+		tracked[v.id] = true
+		if u.needsJob(v) && u.jobs.take(ctx) == nil {
+			u.start(ctx, g, v)
+		}
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	maps.DeleteFunc(u.mu.tracks, func(id metadata.PartitionID, t *track) bool { return !tracked[id] && t.job == nil })
+}
+
+// needsJob also records why a partition that needs one cannot have it.
+func (u *Uploader) needsJob(v *view) bool {
+	now := time.Now()
+	if t := u.track(v, func(*track) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
+		return false
+	}
+	var plan archive.Plan
+	err := u.measure(v)
+	if err == nil {
+		plan, err = v.Decide(u.o.Now())
+	}
+	due := err != nil || plan != archive.Plan{} || v.MayExpire(u.o.Now())
+	if due && err == nil && !plan.Clear {
+		err = u.o.Owner.Halted()
+	}
+	t := u.track(v, func(t *track) { t.decided(now, due, err) })
+	return due && err == nil && !now.Before(t.retryAt)
+}
+
+// start runs the job for which the caller has taken a place in u.jobs.
+func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
+	if u.begin(v) != nil { // a cut came first
+		u.jobs.give()
+		return
+	}
+	g.Go(func() {
+		defer u.jobs.give()
+		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
+		if u.end(ctx, v, &j, j.run(ctx)); j.committed && !j.complete {
+			select {
+			case u.wake <- struct{}{}:
+			default:
+			}
+		}
+	})
+}
+
+// begin marks a partition as having a job. If it has one already, begin returns the channel that is
+// closed at its end.
+func (u *Uploader) begin(v *view) (running <-chan struct{}) {
+	u.track(v, func(t *track) {
+		if running = t.job; t.job == nil {
+			t.job = make(chan struct{})
+		}
+	})
+	return running
+}
+
+// end records the outcome of a job.
+func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
+	if ctx.Err() != nil || errors.Is(err, errRefused) {
+		j.complete, err = false, nil // nothing is wrong with the partition or the store
+	}
+	u.mu.Lock()
+	t := u.mu.tracks[v.id]
+	close(t.job)
+	t.job = nil
+	t.ended(time.Now(), j, err, u.o.Config.TaskInterval)
+	failures := t.failures
+	u.mu.Unlock()
+	if err == nil {
+		return
+	}
+	u.metrics.failures.Inc()
+	if failures&(failures-1) == 0 {
+		u.o.Logger.Warn("upload to the store failed", "topic", v.topic, "partition", v.id.Partition,
+			"failures", failures, "err", err)
+	}
+}
+
+// slots is a counting semaphore.
+type slots chan struct{}
+
+func (s slots) take(ctx context.Context) error {
+	select {
+	case s <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s slots) give() { <-s }
+
+type metrics struct{ pieces, merges, commits, failures prometheus.Counter }
+
+func newMetrics(r prometheus.Registerer) metrics {
+	counter := func(name, help string) prometheus.Counter {
+		c := prometheus.NewCounter(prometheus.CounterOpts{Name: "karst_archive_" + name + "_total", Help: help})
+		r.MustRegister(c)
+		return c
+	}
+	return metrics{
+		pieces:   counter("uploaded_pieces", "Pieces that this broker has uploaded, merged ones included."),
+		merges:   counter("merges", "Times that this broker has uploaded small pieces again as one."),
+		commits:  counter("commits", "Commands in which this broker has proposed the results of its uploads."),
+		failures: counter("upload_failures", "Uploads of a partition that failed."),
+	}
+}

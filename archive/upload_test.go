@@ -1,0 +1,230 @@
+package archive
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/storage/files"
+)
+
+var uploadNow = time.UnixMilli(100_000_000)
+
+func ago(d time.Duration) int64 { return uploadNow.Add(-d).UnixMilli() }
+
+// tieredLeader has archived [0, 100), and 50 fresh bytes wait in its active segment. Pieces have 1,000.
+func tieredLeader() Leader {
+	return Leader{
+		Policy: Policy{
+			TopicArchive: config.TopicArchive{Tiered: true, LocalAge: -1, LocalBytes: -1},
+			Retention:    config.Retention{Delete: true, Age: -1, Bytes: -1}, PieceBytes: 1000, MaxWait: time.Hour,
+		},
+		Pointer: metadata.Pointer{Catalog: metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1}}, End: 100, Bytes: 500},
+		End:     110, Bytes: 550, Waiting: []Span{{Start: 100, End: 110, Bytes: 50, Millis: ago(time.Minute)}},
+	}
+}
+
+func backedUp(l *Leader)  { l.TopicArchive = config.TopicArchive{Backup: true} }
+func compacted(l *Leader) { backedUp(l); l.Retention.Compact = true }
+func turnedOff(l *Leader) { l.TopicArchive = config.TopicArchive{} }
+
+// threeSegments makes two closed segments wait, which are three and two hours old.
+func threeSegments(l *Leader) {
+	l.End, l.Waiting = 130, []Span{
+		{100, 110, 300, ago(3 * time.Hour), true}, {110, 120, 300, ago(2 * time.Hour), true}, {120, 130, 50, ago(0), false},
+	}
+}
+
+func startAt(start int64) func(*Leader) {
+	return func(l *Leader) {
+		l.Start, l.LocalStart = start, start
+		l.Waiting[0].Start = max(start, l.Waiting[0].Start)
+	}
+}
+
+type changes []func(*Leader)
+
+func (cs changes) leader() *Leader {
+	l := tieredLeader()
+	for _, c := range cs {
+		c(&l)
+	}
+	return &l
+}
+
+func checkPlan(t *testing.T, name string, got Plan, err error, want Plan, wantErr string) {
+	t.Helper()
+	if got != want || (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
+		t.Errorf("%s: got %+v, %v; want %+v, %q", name, got, err, want, wantErr)
+	}
+}
+
+func TestDecideUploads(t *testing.T) {
+	waited := func(l *Leader) { l.Waited = time.Hour }
+	never := func(l *Leader) { l.Pointer, l.Waiting[0].Start = metadata.Pointer{}, 0 }
+	rest, closed := Plan{Write: true, From: 100, Due: 110, End: 110}, Plan{Write: true, From: 100, Due: 120, End: 130}
+	first, whole := Plan{Write: true, From: 100, Due: 110, End: 110}, Plan{Write: true, Due: 110, End: 110, Anew: true, Whole: true}
+	for _, c := range []struct {
+		name string
+		changes
+		want Plan
+		err  string
+	}{
+		{name: "a few fresh records wait"},
+		{"they have waited long enough", changes{waited}, rest, ""},
+		{"local retention asks", changes{func(l *Leader) { l.LocalAge = time.Second }}, rest, ""},
+		{"a piece is full", changes{func(l *Leader) { l.Waiting[0].Bytes = 1000 }},
+			Plan{Write: true, From: 100, Due: 101, End: 110}, ""},
+		{"segments have closed", changes{threeSegments}, closed, ""},
+		{"the first upload", changes{never, waited}, Plan{Write: true, Due: 110, End: 110, Anew: true}, ""},
+		{"a new leader's high watermark is behind", changes{waited, func(l *Leader) { l.End, l.Start = 90, 5 }}, Plan{}, ""},
+
+		{"a lag in time", changes{threeSegments, waited, func(l *Leader) { l.CopyLag = 150 * time.Minute }}, first, ""},
+		{"a lag in bytes", changes{threeSegments, func(l *Leader) { l.CopyLagBytes = 350 }}, first, ""},
+		{"neither lag is reached", changes{threeSegments, waited,
+			func(l *Leader) { l.CopyLag, l.CopyLagBytes = 4*time.Hour, 351 }}, Plan{}, ""},
+		{"a backup is not delayed", changes{threeSegments,
+			func(l *Leader) { l.CopyLag, l.Backup = 4*time.Hour, true }}, closed, ""},
+		{"copies are disabled", changes{threeSegments, func(l *Leader) { l.CopyDisabled = true }}, Plan{}, ""},
+		{"a backup overrides that", changes{threeSegments,
+			func(l *Leader) { l.CopyDisabled, l.Backup = true, true }}, closed, ""},
+
+		{"the start has moved", changes{startAt(40)}, Plan{Write: true, From: 100, Due: 100, End: 110}, ""},
+		{"also without copies", changes{startAt(40), func(l *Leader) { l.CopyDisabled = true }},
+			Plan{Write: true, From: 100, Due: 100, End: 100}, ""},
+		{"retention has passed the archive", changes{backedUp, startAt(105)},
+			Plan{Write: true, From: 105, Due: 105, End: 110, Anew: true}, ""},
+		{"the pointer is older than the disk", changes{waited, func(l *Leader) { l.LocalStart = 105 }},
+			Plan{}, "offsets 100 to 104 are neither"},
+
+		{"turned off", changes{turnedOff}, Plan{Clear: true}, ""},
+		{"turned off and cleared", changes{turnedOff, never}, Plan{}, ""},
+		{"the archive has the only copy", changes{turnedOff, func(l *Leader) { l.LocalStart = 50 }}, Plan{}, ""},
+
+		{"the log has diverged", changes{func(l *Leader) { l.Diverged = true }}, Plan{Clear: true}, ""},
+		{"and lacks archived records", changes{waited, func(l *Leader) { l.Diverged, l.LocalStart = true, 50 }},
+			Plan{}, "does not continue"},
+
+		{"a compacted log goes at once and whole", changes{compacted, never}, whole, ""},
+		{"then in pieces", changes{compacted, waited, func(l *Leader) { l.Reach = 100 }}, rest, ""},
+		{"until they are twice its size", changes{compacted, func(l *Leader) { l.Bytes = 249 }}, whole, ""},
+		{"compaction has passed the pointer", changes{compacted, func(l *Leader) { l.Reach = 101 }}, whole, ""},
+		{"failures hold compaction back", changes{compacted, waited, func(l *Leader) { l.Failing = 5 * time.Hour }}, rest, ""},
+		{"for six hours", changes{compacted, func(l *Leader) { l.Failing = 6 * time.Hour }}, Plan{Clear: true}, ""},
+		{"or until the disk is full", changes{compacted, func(l *Leader) { l.Failing, l.DiskFull = 1, true }},
+			Plan{Clear: true}, ""},
+		{"a full disk alone clears nothing", changes{compacted, waited, func(l *Leader) { l.DiskFull = true }}, rest, ""},
+		{"only compacted logs give up", changes{waited, func(l *Leader) { l.Failing, l.DiskFull = 7*time.Hour, true }},
+			rest, ""},
+	} {
+		got, err := c.leader().Decide(uploadNow)
+		checkPlan(t, c.name, got, err, c.want, c.err)
+	}
+}
+
+func TestDecideCut(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		changes
+		cut  int64
+		want Plan
+		err  string
+	}{
+		{"exactly to the cut", changes{backedUp, threeSegments}, 115, Plan{Write: true, From: 100, Due: 115, End: 115}, ""},
+		{"it is there", changes{backedUp}, 100, Plan{}, ""},
+		{"deleted records are trimmed", changes{backedUp, startAt(7)}, 100, Plan{Write: true, From: 100, Due: 100, End: 100}, ""},
+		{"retention has passed it", changes{backedUp, startAt(108)}, 105,
+			Plan{Write: true, From: 108, Due: 108, End: 108, Anew: true}, ""},
+		{"the archive has passed it", changes{backedUp}, 99, Plan{}, "beyond the cut"},
+		{"compaction has passed it", changes{compacted, func(l *Leader) { l.Reach = 106 }}, 105, Plan{}, "compaction"},
+		{"it is not committed", changes{backedUp}, 111, Plan{}, "below the cut"},
+		{"no backup", nil, 105, Plan{}, "no longer backed up"},
+	} {
+		got, err := c.leader().DecideCut(c.cut)
+		checkPlan(t, c.name, got, err, c.want, c.err)
+	}
+}
+
+func TestRetentionCountsEachOffsetOnce(t *testing.T) {
+	pieces := []Piece{
+		{End: 40, Bytes: 200, MaxMillis: ago(5 * time.Hour), UploadedMillis: ago(time.Hour)},
+		{Start: 40, End: 100, Bytes: 300, MaxMillis: ago(-time.Hour), UploadedMillis: ago(4 * time.Hour)},
+	}
+	bytes := func(n int64) func(*Leader) { return func(l *Leader) { l.Retention.Bytes = n } }
+	age := func(d time.Duration) func(*Leader) { return func(l *Leader) { l.Retention.Age = d } }
+	for _, c := range []struct {
+		name string
+		changes
+		want int64
+	}{
+		{"no limit", nil, 0},
+		{"a piece goes only whole", changes{bytes(951)}, 0}, // of 1,150 bytes
+		{"the first piece", changes{bytes(950)}, 40},
+		{"also what is not archived", changes{bytes(350)}, 110},
+		{"never the newest by size", changes{bytes(0)}, 120},
+		{"too young", changes{age(5 * time.Hour)}, 0},
+		{"by age", changes{age(270 * time.Minute)}, 40},
+		{"a future timestamp counts from the upload", changes{age(210 * time.Minute)}, 100},
+		{"a young piece keeps those after it", changes{age(270 * time.Minute), func(l *Leader) { l.Waiting[0].Millis = 0 }}, 40},
+		{"a restore holds it", changes{age(0), func(l *Leader) { l.Hold = true }}, 0},
+		{"no policy", changes{age(0), func(l *Leader) { l.Retention.Delete = false }}, 0},
+		{"the log's own business", changes{age(0), backedUp}, 0},
+	} {
+		l := append(changes{threeSegments}, c.changes...).leader()
+		l.Pointer = (&Catalog{End: 100, Pieces: pieces}).Pointer(l.Pointer.Catalog, 1)
+		if got, may := l.Expire(uploadNow, pieces), l.MayExpire(uploadNow); got != c.want || may != (c.want > 0) {
+			t.Errorf("%s: the start is %d, and MayExpire is %t; want %d", c.name, got, may, c.want)
+		}
+	}
+}
+
+func TestSmallPiecesAreMergedALogarithmicNumberOfTimes(t *testing.T) {
+	c, uploads := &Catalog{}, 0
+	segments := []Span{{Start: 5, End: 20}, {Start: 20, End: 1000}}
+	for offset := range int64(20 + 256 + 16 + 3) {
+		c.Pieces = append(c.Pieces, Piece{Start: offset, End: offset + 1, Bytes: 1})
+		for first, ok := c.Mergeable(segments, 16*17); ok; first, ok = c.Mergeable(segments, 16*17) {
+			start, end := c.Pieces[first].Start, c.Pieces[first+MergeCount-1].End
+			if c.Merge(first, Piece{Start: start, End: end, Bytes: end - start - 1}) {
+				t.Fatal("a piece that lacks a byte has replaced its parts")
+			}
+			if uploads++; !c.Merge(first, Piece{Start: start, End: end, Bytes: end - start}) {
+				t.Fatalf("the merge at offset %d is refused", start)
+			}
+		}
+	}
+	var sizes []int64
+	for _, p := range c.Pieces {
+		sizes = append(sizes, p.Bytes)
+	}
+	// The first 20 are not local, or too few in their segment.
+	if want := append(slices.Repeat([]int64{1}, 20), 256, 16, 1, 1, 1); !slices.Equal(sizes, want) || uploads != 18 {
+		t.Errorf("after %d merges the pieces have %v bytes, want 18 and %v", uploads, sizes, want)
+	}
+	if _, ok := c.Mergeable([]Span{{End: 20}}, 16); ok {
+		t.Error("pieces that are not small are merged")
+	}
+}
+
+func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
+	type epochs = []files.EpochStart
+	e := func(epoch int32, start int64) files.EpochStart { return files.EpochStart{Epoch: epoch, Start: start} }
+	a, b, c := Piece{End: 40}, Piece{Start: 40, End: 100}, Piece{Start: 100, End: 150}
+	old := &Catalog{End: 100, Pieces: []Piece{a, b}, Epochs: epochs{e(0, 0), e(2, 30), e(3, 60)}, Producers: []byte("p"), Stable: 90}
+
+	// The log knows only the epochs of its own batches, and the last one is not uploaded.
+	got := old.Next(45, 150, []Piece{c}, epochs{e(3, 100), e(5, 120), e(6, 150)})
+	want := &Catalog{45, 150, []Piece{b, c}, epochs{e(2, 30), e(3, 60), e(5, 120)}, []byte("p"), 90}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+	empty := got.Next(150, 150, nil, epochs{e(6, 150)})
+	if p := empty.Pointer(metadata.ObjectName{}, 1); p.Bytes != 0 || p.LastEpoch != 5 || len(old.Pieces) != 2 {
+		t.Errorf("the empty catalog has the pointer %+v, and the first has %d pieces", p, len(old.Pieces))
+	}
+}
