@@ -53,6 +53,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)
 	n.dirs.SetLimits(dirsLimits(b.Storage))
 	n.handlers.SetVerification(b.Transactions.Verify)
+	n.archive.applySettings(b.Archive)
 }
 
 // settingsAtStart returns the settings for opening the logs, including dynamic ones.

@@ -102,6 +102,7 @@ func (n *Node) replicaOptions() replica.Options {
 			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
 		},
 	}
+	n.archive.configure(&o)
 	f := n.o.Config.Follow
 	o.MaxLag, o.RackAware = f.MaxLag, f.RackAware
 	o.Fetch = replica.FetchSettings{

@@ -12,9 +12,13 @@ import (
 // newBudget divides karst.memory.limit, or else the limit that the runtime has from GOMEMLIMIT or the
 // container, and registers the metrics of the pools.
 func newBudget(c *config.Broker, registry prometheus.Registerer) *memory.Budget {
-	b := memory.New(memory.Options{
+	o := memory.Options{
 		Limit: cmp.Or(c.Process.MemoryLimit, memory.RuntimeLimit()), Requests: c.Network.QueuedMaxRequestBytes,
-	})
+	}
+	if c.Store.URL != "" {
+		o.Cache = c.Archive.CacheBytes
+	}
+	b := memory.New(o)
 	desc := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc("karst_memory_"+name, help, []string{"pool"}, nil)
 	}

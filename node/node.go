@@ -24,6 +24,7 @@ import (
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/kctlapi"
@@ -80,6 +81,8 @@ type Node struct {
 	share       *broker.Share
 	txns        *txncoordinator.Coordinator
 	mirrors     mirrors
+	archive     archiveParts
+	budget      *memory.Budget
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
 	model       *readmodel.Model
@@ -252,8 +255,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	})
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
-	budget := newBudget(c, n.registry)
-	n.mirrors = newMirrors(n, budget)
+	n.mirrors = newMirrors(n, n.budget)
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: checkLoginChange(n),
@@ -261,20 +263,21 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
-		SessionBytes: budget.SessionBytes,
+		SessionBytes: n.budget.SessionBytes,
 	})
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
 		Security:      func() *private.Security { return exposure(n) },
-		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service,
+		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: buildArchive(n),
 	})
+	n.registry.MustRegister(archiveGauges(n, kctl))
 	n.model = newModel(n, kctl, pushes)
 	kctlAPIs := append(kctl.APIs(), kctl.GroupLags(n.model.Lags))
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctlAPIs)...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
-		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
+		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: n.budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}
@@ -290,6 +293,9 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	parts.start("cluster", n.cluster.Run, nil)
 	parts.start("requests of kctl", kctl.Run, nil)
 	parts.start("changes of mirrors", kctl.MirrorWorkers.Run, nil)
+	if kctl.StoreWorkers != nil {
+		parts.start("requests for the store", kctl.StoreWorkers.Run, nil)
+	}
 	if n.member != nil {
 		return n.serveBrokers(parts)
 	}
@@ -298,6 +304,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 
 func (n *Node) serve(_ context.Context, parts *stages) error {
 	n.mirrors.start(parts)
+	n.archive.start(parts)
 	parts.start("read model", n.model.Run, nil)
 	parts.start("clients", n.server.Run, nil)
 	startRelay(n, parts)

@@ -42,6 +42,10 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	if err := n.openMembership(); err != nil {
 		return err
 	}
+	n.budget = newBudget(n.o.Config, n.registry)
+	if err := openArchive(n, parts); err != nil {
+		return err
+	}
 	n.set = replica.NewSet(n.replicaOptions())
 	parts.start("log directories", dirs.Run, nil)
 	return nil

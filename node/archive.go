@@ -1,0 +1,93 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/archive/tier/remote"
+	"github.com/karstlog/karst/archive/tier/upload"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/kctlapi"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// archiveParts are a broker's parts for tiering and backup. Without karst.store, all are nil.
+type archiveParts struct {
+	store    *nodeStore
+	owner    *upload.Owner
+	reader   *remote.Reader
+	uploader *upload.Uploader
+}
+
+// openArchive builds what the logs need. It needs the metadata log, and makes no request to the store.
+func openArchive(n *Node, parts *stages) (err error) {
+	a := &n.archive
+	if a.store, err = openStore(n); err != nil || a.store == nil {
+		return err
+	}
+	parts.onStop("store", func() error { a.store.Close(); return nil })
+	a.owner = &upload.Owner{
+		Store: a.store, Image: n.quorum.Image, Interval: n.o.Config.Archive.TaskInterval, Logger: n.log,
+	}
+	a.reader = remote.New(remote.Options{
+		Store: a.store, Memory: n.budget, Logger: n.log, Registry: n.registry,
+		Pointer: func(id metadata.PartitionID) metadata.Pointer {
+			return metadata.ArchivesOf(n.quorum.Image()).Pointer(id.Topic, id.Partition)
+		},
+	})
+	parts.start("reads from the store", a.reader.Run, nil) // it outlives the partitions
+	return nil
+}
+
+// configure tells the partitions about the store.
+func (a *archiveParts) configure(o *replica.Options) {
+	if a.store != nil {
+		o.Remote, o.Owned = a.reader, func() bool { return a.owner.Halted() == nil }
+	}
+}
+
+// buildArchive builds what needs the partitions, and returns what answers kctl.
+func buildArchive(n *Node) *kctlapi.Archive {
+	a := &n.archive
+	if a.store == nil {
+		return nil
+	}
+	a.uploader = upload.New(upload.Options{
+		Self: n.id, Config: n.o.Config.Archive, Store: a.store, Owner: a.owner, Replicas: n.set,
+		Propose: func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
+		Image:   n.quorum.Image, Memory: n.budget, Now: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+	})
+	return &kctlapi.Archive{
+		Store: n.o.Config.Store.URL, Check: a.store.check,
+		Uploads: func(q private.ArchiveRequest) private.Archive { return uploadStatus(n, q) },
+	}
+}
+
+// uploadStatus blames the cluster's level where that keeps the store from being claimed.
+func uploadStatus(n *Node, q private.ArchiveRequest) private.Archive {
+	const need = metadata.ArchiveLevel
+	status, support := n.archive.uploader.Status(q), n.cluster.Support()
+	if have := support.InForce(n.quorum.Image()); have < need && status.Halted != "" {
+		err := metadata.LevelError{Feature: "the store", Need: need, Have: have, HeldBy: support.Below(need)}
+		status.Halted = err.Error()
+	}
+	return status
+}
+
+// start runs the parts. They stop before the partitions do.
+func (a *archiveParts) start(parts *stages) {
+	if a.store == nil {
+		return
+	}
+	parts.start("owner of the store", a.owner.Run, nil)
+	parts.start("uploads", a.uploader.Run, nil)
+}
+
+// applySettings applies those that can change at run time.
+func (a *archiveParts) applySettings(c config.Archive) {
+	if a.store != nil {
+		a.uploader.SetRate(c.CopyBytesPerSecond)
+		a.reader.SetRate(c.FetchBytesPerSecond)
+	}
+}
