@@ -266,6 +266,7 @@ var errorTable = []errorRow{
 	value(delivery.ErrSessionSize, codeInvalidRequest),
 	value(errNoShareOffsets, codeUnknownTopic),
 
+	typed[*replica.RemoteError](codeStorage).orOld(codeNotLeader),
 	typed[*replica.NotLeaderError](codeNotLeader),
 	typed[*replica.UnknownPartitionError](codeUnknownTopic),
 	typed[*replica.FencedEpochError](codeFencedLeaderEpoch).orOld(codeNotLeader),
