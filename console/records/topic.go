@@ -20,6 +20,8 @@ import (
 const (
 	End   = -1
 	Start = -2
+
+	localStart = -4
 )
 
 const (
@@ -28,6 +30,7 @@ const (
 	maxBatchBytes = 128 << 20
 	recordBytes   = 128 // about what a decoded record costs beside its key and value
 	brokerTimeout = 5 * time.Second
+	archiveWait   = 4 * time.Second
 )
 
 // Topic reads from the leaders of a topic's partitions.
@@ -107,26 +110,20 @@ type Chunk struct {
 	Bytes   int   // transferred and decompressed
 }
 
-// Fetch reads from an offset without waiting.
+// Fetch reads from an offset. It waits only for archived records.
 func (t Topic) Fetch(ctx context.Context, partition int32, offset int64) (Chunk, error) {
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, fetchBytes
-	req := kmsg.NewPtrFetchRequest()
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.Name, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-	o := kgo.ProcessFetchPartitionOpts{Topic: t.Name, Partition: partition, Offset: offset}
-	if t.Committed {
-		req.IsolationLevel, o.IsolationLevel = 1, kgo.ReadCommitted()
+	raw, err := t.fetch(ctx, partition, offset, 0)
+	if err == nil && isEmpty(raw) && offset < raw.HighWatermark {
+		raw, err = t.fetchArchived(ctx, raw, offset)
 	}
-	answer, err := t.ask(ctx, t.Partitions[partition].Leader, req)
 	if err != nil {
 		return Chunk{}, err
 	}
-	resp := answer.(*kmsg.FetchResponse)
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return Chunk{}, errors.Join(errors.New("the broker sent no records; a quota may be exceeded"), kerr.ErrorForCode(resp.ErrorCode))
+	o := kgo.ProcessFetchPartitionOpts{Topic: t.Name, Partition: partition, Offset: offset}
+	if t.Committed {
+		o.IsolationLevel = kgo.ReadCommitted()
 	}
 	d := decompressor{limit: min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)}
-	raw := &resp.Topics[0].Partitions[0]
 	if raw.RecordBatches, err = limitRecords(raw.RecordBatches, d.limit/recordBytes); err != nil {
 		return Chunk{Next: offset}, err
 	}
@@ -135,6 +132,44 @@ func (t Topic) Fetch(ctx context.Context, partition int32, offset int64) (Chunk,
 		return Chunk{Next: offset}, errors.Join(got.Err, d.err)
 	}
 	return Chunk{got.Records, next, len(raw.RecordBatches) + d.bytes}, nil
+}
+
+type fetched = kmsg.FetchResponseTopicPartition
+
+func isEmpty(f *fetched) bool { return f.ErrorCode == 0 && len(f.RecordBatches) == 0 }
+
+// fetchArchived follows an empty answer. That means the end, unless the offset is in the archive.
+func (t Topic) fetchArchived(ctx context.Context, empty *fetched, offset int64) (*fetched, error) {
+	t.Only = empty.Partition
+	local, err := t.Offsets(ctx, localStart)
+	if err != nil || offset >= local[t.Only] {
+		return empty, err
+	}
+	raw, err := t.fetch(ctx, t.Only, offset, archiveWait)
+	if err == nil && isEmpty(raw) {
+		err = errors.New("the records are still being loaded from the store: try again")
+	}
+	return raw, err
+}
+
+func (t Topic) fetch(ctx context.Context, partition int32, offset int64, wait time.Duration) (*fetched, error) {
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, fetchBytes
+	req := kmsg.NewPtrFetchRequest()
+	req.MinBytes, req.MaxWaitMillis = 1, int32(wait.Milliseconds())
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.Name, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+	if t.Committed {
+		req.IsolationLevel = 1
+	}
+	answer, err := t.ask(ctx, t.Partitions[partition].Leader, req)
+	if err != nil {
+		return nil, err
+	}
+	resp := answer.(*kmsg.FetchResponse)
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return nil, errors.Join(errors.New("the broker sent no records; a quota may be exceeded"), kerr.ErrorForCode(resp.ErrorCode))
+	}
+	return &resp.Topics[0].Partitions[0], nil
 }
 
 // limitRecords leaves the batches beyond a number of records for the next fetch. A few compressed kilobytes can hold millions.
