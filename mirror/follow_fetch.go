@@ -17,8 +17,8 @@ type FetchResponse struct {
 	OutOfRange bool
 	Start, End int64  // log start and high watermark
 	Records    []byte // the last batch may be cut
-	// Alone says that the request named no other partition and was not throttled. A broker then
-	// sends at least one batch if it has one (KIP-74).
+	// Alone says that the request named no other partition, was not throttled and needed no tiered
+	// storage. A broker then sends at least one batch if it has one (KIP-74).
 	Alone bool
 }
 

@@ -240,8 +240,25 @@ func (s *session) probe(ctx context.Context) error {
 			return err
 		}
 		claim := s.source.set.o.Memory.Force(size)
-		s.handle(resp, resp.ThrottleMillis == 0)
+		s.handle(resp, resp.ThrottleMillis == 0 && (size > 0 || s.onSourceDisk(ctx, e)))
 		claim.Release()
 	}
 	return nil
+}
+
+// onSourceDisk reports whether the offset that was just fetched is known not to be in tiered storage,
+// whose slowness also gives empty responses. The copy is still compacted for a while after the
+// source has changed from compaction to tiering.
+func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
+	const earliestLocal, itsVersion = -4, 8
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: e.key.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{
+		{Partition: e.key.index, CurrentLeaderEpoch: e.request.SourceEpoch, Timestamp: earliestLocal},
+	}}}
+	resp, err := req.RequestWith(ctx, s.broker())
+	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return false
+	}
+	p := resp.Topics[0].Partitions[0]
+	return resp.Version < itsVersion || p.ErrorCode == 0 && p.Offset <= e.request.From
 }
