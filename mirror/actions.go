@@ -298,7 +298,8 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 			return
 		}
 		for n := range local.Partitions {
-			loss, lost, err := lossOf(mt, int32(n), source[i].Replaces(mt), progress)
+			archived := metadata.ArchivesOf(t.Image).Pointer(mt.ID, int32(n)).End
+			loss, lost, err := lossOf(mt, int32(n), source[i].Replaces(mt), archived, progress)
 			if err != nil {
 				failed = err
 			}
@@ -324,8 +325,8 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
 
 // lossOf says what a recovery removes from a partition. All partitions of a replaced topic begin
-// anew.
-func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, progress Progresses,
+// anew, and so does one whose archive, which ends at archived, has records that must go.
+func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, archived int64, progress Progresses,
 ) (loss private.MirrorLoss, lost bool, err error) {
 	record := t.Partition(partition)
 	if !hasFailed(record) && !replaced {
@@ -339,7 +340,7 @@ func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, progress Pr
 		Topic: t.Name, Partition: partition, LagRecords: -1, From: min(record.At, p.End), To: p.End, Reason: record.Reason,
 		Anew: record.Anew || replaced || record.Cause == metadata.MirrorMissedDelete || record.At <= p.Start,
 	}
-	if loss.Anew {
+	if loss.Anew = loss.Anew || loss.From < archived; loss.Anew {
 		loss.From = p.Start
 	}
 	if replaced {

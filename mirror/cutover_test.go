@@ -189,6 +189,25 @@ func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
 	}
 }
 
+func TestRecoverCopiesAnewWhatIsArchivedPastTheDivergence(t *testing.T) {
+	for archived, from := range map[int64]int64{7: 7, 8: 2} {
+		c := newControlled(t, sourceTopic("a", 1))
+		c.poll()
+		c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7})
+		id := metadata.PartitionID{Topic: c.record("a").ID}
+		c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+		c.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{{
+			PartitionID: id, LeaderEpoch: c.partitions("a")[0].LeaderEpoch,
+			Pointer: metadata.Pointer{Catalog: metadata.ObjectName{Stamp: metadata.StampOf(c.im)}, End: archived},
+		}}})
+		loss := c.do(c.target().Recover(c.source, Progresses{a0: {Start: 2, End: 10}})).Losses[0]
+		kept := metadata.ArchivesOf(c.im).Pointer(id.Topic, 0).Exists()
+		if loss.From != from || loss.Anew != (from == 2) || kept == loss.Anew {
+			t.Errorf("archived up to %d: %+v, pointer kept: %v", archived, loss, kept)
+		}
+	}
+}
+
 func TestUnselectedTopicStaysPaused(t *testing.T) {
 	c := newControlled(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()

@@ -26,6 +26,9 @@ func (p *partition) log() (*localLog, error) {
 	if err != nil {
 		return nil, err
 	}
+	if errors.As(s.Blocked, new(*replica.AwaitsArchiveError)) { // the log is still being replaced
+		return nil, s.Blocked
+	}
 	if s.Epoch != p.epoch {
 		return nil, errDeposed
 	}
