@@ -286,6 +286,8 @@ var errorTable = []errorRow{
 
 	typed[*commitlog.OffsetRangeError](codeOffsetOutOfRange),
 	typed[*commitlog.StaleEpochError](codeNotLeader),
+	typed[*commitlog.NotLocalError](codeStorage).orOld(codeNotLeader),
+	typed[*replica.AwaitsArchiveError](codeNotLeader),
 	typed[*producer.OutOfOrderSequenceError](codeOutOfOrderSequence),
 	typed[*producer.EpochError](codeInvalidProducerEpoch),
 	typed[*producer.TxnStateError](codeInvalidTxnState),

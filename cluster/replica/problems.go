@@ -17,6 +17,7 @@ type Problem struct {
 	Differs  *Difference         // its bytes differ from the leader's
 	Ahead    *Difference         // it keeps committed records that its leader lacks
 	Held     *commitlog.Blockage // it is not deleted or compacted although it should be
+	Awaits   *AwaitsArchiveError // it was elected, and serves nobody yet
 }
 
 // Problems lists what is wrong with replicas on this broker.
@@ -47,6 +48,9 @@ func (p *Partition) problems() (all []Problem) {
 	}
 	if d := p.ahead.Load(); d != nil {
 		add(Problem{Ahead: d})
+	}
+	if e := awaitedArchive(p); e != nil {
+		add(Problem{Awaits: e})
 	}
 	var damage *files.CorruptError
 	switch err := p.role.Load().err; {

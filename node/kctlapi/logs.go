@@ -29,7 +29,9 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.Security = h.o.Security()
 	}
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
-	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
+	kinds := []string{
+		private.LogDamaged, private.LogAhead, private.LogAwaits, private.LogUnopened, private.LogDiffers, private.LogHeld,
+	}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})
@@ -48,6 +50,9 @@ func describeProblem(t replica.Problem) private.Log {
 		out.Kind, out.From, out.To, out.Reason = private.LogDamaged, t.Damage.From, t.Damage.To, t.Damage.Err.Error()
 	case t.Unopened != nil:
 		out.Kind, out.Reason = private.LogUnopened, t.Unopened.Error()
+	case t.Awaits != nil:
+		out.Kind, out.Reason = private.LogAwaits, t.Awaits.Error()
+		out.From, out.To = t.Awaits.End, t.Awaits.ArchiveEnd
 	case t.Ahead != nil:
 		out.Kind, out.From, out.To = private.LogAhead, t.Ahead.From, t.Ahead.To
 		out.Reason = fmt.Sprintf("broker %d, the leader, lacks these committed records", t.Ahead.Leader)

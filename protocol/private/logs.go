@@ -71,6 +71,7 @@ const (
 	LogDiffers  = "differs"  // bytes are not the leader's
 	LogHeld     = "held"     // it is not deleted or compacted although it should be
 	LogAhead    = "ahead"    // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
+	LogAwaits   = "awaits"   // a leader lacks archived records (From to To), and serves nobody until it has them
 )
 
 // Log describes the problem of one log.

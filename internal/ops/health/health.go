@@ -77,6 +77,7 @@ func Checks() []Check {
 		{"log-unopened", "replicas whose logs cannot be opened", Logs, logsUnopened, nil},
 		{"replicas-differ", "replicas with other records than their leader", Logs | Topics, replicasDiffer, nil},
 		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", Logs, replicasAhead, nil},
+		{"leader-behind-archive", "leaders that wait for archived records", Logs, leadersBehindArchive, nil},
 		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, held, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
 		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},

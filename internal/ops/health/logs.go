@@ -86,6 +86,16 @@ func replicasAhead(s *Snapshot) []Finding {
 	})
 }
 
+func leadersBehindArchive(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
+		return Finding{
+			Severity: Critical, Evidence: l.Reason,
+			Fix: "nothing while the store answers; `kctl store check` shows why it does not. To give up the archived " +
+				"records instead, turn tiering and backup off for the topic",
+		}
+	})
+}
+
 // trimAdvice says how to get rid of old records. DeleteRecords is refused on internal and compacted topics.
 func trimAdvice(t Topic) string {
 	switch {
