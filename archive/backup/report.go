@@ -13,7 +13,7 @@ func reportToProto(r *archive.Report) *wire.PbCutReport {
 		Pointer: &wire.PbCutPointer{
 			CatalogGeneration: p.Catalog.Generation, CatalogIndex: p.Catalog.Index, CatalogRandom: p.Catalog.Random,
 			CatalogBytes: p.CatalogBytes, Start: p.Start, End: p.End, LastEpoch: int32(p.LastEpoch), Bytes: p.Bytes,
-			OldestMs: p.OldestMillis, NewestMs: p.NewestMillis,
+			OldestMs: p.OldestMillis, NewestMs: p.NewestMillis, OldestBytes: p.OldestBytes,
 			CommittedGeneration: p.Committed.Generation, CommittedIndex: p.Committed.Index,
 		},
 	}
@@ -31,7 +31,7 @@ func reportFromProto(m *wire.PbCutReport) (r archive.Report) {
 		},
 		CatalogBytes: p.GetCatalogBytes(), Start: p.GetStart(), End: p.GetEnd(),
 		LastEpoch: metadata.LeaderEpoch(p.GetLastEpoch()), Bytes: p.GetBytes(),
-		OldestMillis: p.GetOldestMs(), NewestMillis: p.GetNewestMs(),
+		OldestMillis: p.GetOldestMs(), NewestMillis: p.GetNewestMs(), OldestBytes: p.GetOldestBytes(),
 		Committed: metadata.Stamp{Generation: p.GetCommittedGeneration(), Index: p.GetCommittedIndex()},
 	}
 	return r

@@ -267,6 +267,7 @@ type PbCutPointer struct {
 	NewestMs            int64                  `protobuf:"varint,10,opt,name=newest_ms,json=newestMs" json:"newest_ms,omitempty"`
 	CommittedGeneration uint32                 `protobuf:"varint,11,opt,name=committed_generation,json=committedGeneration" json:"committed_generation,omitempty"`
 	CommittedIndex      uint64                 `protobuf:"varint,12,opt,name=committed_index,json=committedIndex" json:"committed_index,omitempty"`
+	OldestBytes         int64                  `protobuf:"varint,13,opt,name=oldest_bytes,json=oldestBytes" json:"oldest_bytes,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -385,6 +386,13 @@ func (x *PbCutPointer) GetCommittedIndex() uint64 {
 	return 0
 }
 
+func (x *PbCutPointer) GetOldestBytes() int64 {
+	if x != nil {
+		return x.OldestBytes
+	}
+	return 0
+}
+
 var File_cut_proto protoreflect.FileDescriptor
 
 const file_cut_proto_rawDesc = "" +
@@ -408,7 +416,7 @@ const file_cut_proto_rawDesc = "" +
 	"\x05start\x18\x04 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\x03R\x03end\x122\n" +
 	"\apointer\x18\x06 \x01(\v2\x18.karst.wire.PbCutPointerR\apointer\x12\x18\n" +
-	"\afailure\x18\a \x01(\tR\afailure\"\xa1\x03\n" +
+	"\afailure\x18\a \x01(\tR\afailure\"\xc4\x03\n" +
 	"\fPbCutPointer\x12-\n" +
 	"\x12catalog_generation\x18\x01 \x01(\rR\x11catalogGeneration\x12#\n" +
 	"\rcatalog_index\x18\x02 \x01(\x04R\fcatalogIndex\x12%\n" +
@@ -423,7 +431,8 @@ const file_cut_proto_rawDesc = "" +
 	"\tnewest_ms\x18\n" +
 	" \x01(\x03R\bnewestMs\x121\n" +
 	"\x14committed_generation\x18\v \x01(\rR\x13committedGeneration\x12'\n" +
-	"\x0fcommitted_index\x18\f \x01(\x04R\x0ecommittedIndexB4Z+github.com/karstlog/karst/cluster/wire;wire\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x0fcommitted_index\x18\f \x01(\x04R\x0ecommittedIndex\x12!\n" +
+	"\foldest_bytes\x18\r \x01(\x03R\voldestBytesB4Z+github.com/karstlog/karst/cluster/wire;wire\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_cut_proto_rawDescOnce sync.Once
