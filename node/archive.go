@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"github.com/karstlog/karst/archive/backup"
 	"github.com/karstlog/karst/archive/tier/remote"
 	"github.com/karstlog/karst/archive/tier/upload"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -18,6 +19,8 @@ type archiveParts struct {
 	owner    *upload.Owner
 	reader   *remote.Reader
 	uploader *upload.Uploader
+	gate     backup.Gate
+	backups  *backup.Service
 }
 
 // openArchive builds what the logs need. It needs the metadata log, and makes no request to the store.
@@ -58,8 +61,9 @@ func buildArchive(n *Node) *kctlapi.Archive {
 		Propose: func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
 		Image:   n.quorum.Image, Memory: n.budget, Now: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 	})
+	a.backups = newBackups(n)
 	return &kctlapi.Archive{
-		Store: n.o.Config.Store.URL, Check: a.store.check,
+		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
 		Uploads: func(q private.ArchiveRequest) private.Archive { return uploadStatus(n, q) },
 	}
 }
@@ -82,6 +86,7 @@ func (a *archiveParts) start(parts *stages) {
 	}
 	parts.start("owner of the store", a.owner.Run, nil)
 	parts.start("uploads", a.uploader.Run, nil)
+	parts.start("backups", a.backups.Run, nil)
 }
 
 // applySettings applies those that can change at run time.

@@ -137,6 +137,9 @@ func (n *Node) serveBrokers(parts *stages) error {
 	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
 	apis = append(apis, n.cluster.Security().API(), n.cluster.Security().RevocationAPI(n.server.EndRevoked))
 	apis = append(apis, peerapi.TableAPI(tables), n.mirrors.API(), n.mirrors.extras.API())
+	if n.archive.store != nil {
+		apis = append(apis, n.archive.backups.API())
+	}
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)

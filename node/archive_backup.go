@@ -1,0 +1,41 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/archive/backup"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/node/peerapi"
+	txncoordinator "github.com/karstlog/karst/txn/coordinator"
+)
+
+// newBackups needs the store, the partitions and the uploader.
+func newBackups(n *Node) *backup.Service {
+	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
+	if n.member != nil {
+		peers.Link = n.member.Link()
+	}
+	return backup.New(backup.Options{
+		Self: n.id, Quorum: n.quorum, Level: n.cluster.Level, Set: n.set, Peers: peers, Gate: &n.archive.gate,
+		Uploads: n.archive.uploader, Store: n.archive.store, Sealed: n.o.Config.Store.Key != "",
+		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+	})
+}
+
+// txnQuorum is the metadata log for the transaction coordinator. With a store, cuts can hold it.
+func txnQuorum(n *Node) txncoordinator.Quorum {
+	if n.archive.store == nil {
+		return n.quorum
+	}
+	return gatedQuorum{n.quorum, &n.archive.gate}
+}
+
+type gatedQuorum struct {
+	*quorum.Quorum
+	gate *backup.Gate
+}
+
+func (q gatedQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
+	return q.gate.Pass(ctx, cs, q.Quorum.ProposeEach)
+}
