@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v7.35.1
-// source: restore.proto
+// source: restore_report.proto
 
 package wire
 
@@ -34,7 +34,7 @@ type PbRestoreQuery struct {
 
 func (x *PbRestoreQuery) Reset() {
 	*x = PbRestoreQuery{}
-	mi := &file_restore_proto_msgTypes[0]
+	mi := &file_restore_report_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -46,7 +46,7 @@ func (x *PbRestoreQuery) String() string {
 func (*PbRestoreQuery) ProtoMessage() {}
 
 func (x *PbRestoreQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_restore_proto_msgTypes[0]
+	mi := &file_restore_report_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -59,7 +59,7 @@ func (x *PbRestoreQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbRestoreQuery.ProtoReflect.Descriptor instead.
 func (*PbRestoreQuery) Descriptor() ([]byte, []int) {
-	return file_restore_proto_rawDescGZIP(), []int{0}
+	return file_restore_report_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *PbRestoreQuery) GetId() []byte {
@@ -86,7 +86,7 @@ type PbRestoreAnswer struct {
 
 func (x *PbRestoreAnswer) Reset() {
 	*x = PbRestoreAnswer{}
-	mi := &file_restore_proto_msgTypes[1]
+	mi := &file_restore_report_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -98,7 +98,7 @@ func (x *PbRestoreAnswer) String() string {
 func (*PbRestoreAnswer) ProtoMessage() {}
 
 func (x *PbRestoreAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_restore_proto_msgTypes[1]
+	mi := &file_restore_report_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -111,7 +111,7 @@ func (x *PbRestoreAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbRestoreAnswer.ProtoReflect.Descriptor instead.
 func (*PbRestoreAnswer) Descriptor() ([]byte, []int) {
-	return file_restore_proto_rawDescGZIP(), []int{1}
+	return file_restore_report_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *PbRestoreAnswer) GetPartitions() []*PbRestoreProgress {
@@ -136,7 +136,7 @@ type PbRestoreProgress struct {
 
 func (x *PbRestoreProgress) Reset() {
 	*x = PbRestoreProgress{}
-	mi := &file_restore_proto_msgTypes[2]
+	mi := &file_restore_report_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -148,7 +148,7 @@ func (x *PbRestoreProgress) String() string {
 func (*PbRestoreProgress) ProtoMessage() {}
 
 func (x *PbRestoreProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_restore_proto_msgTypes[2]
+	mi := &file_restore_report_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -161,7 +161,7 @@ func (x *PbRestoreProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbRestoreProgress.ProtoReflect.Descriptor instead.
 func (*PbRestoreProgress) Descriptor() ([]byte, []int) {
-	return file_restore_proto_rawDescGZIP(), []int{2}
+	return file_restore_report_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PbRestoreProgress) GetTopic() int32 {
@@ -213,11 +213,11 @@ func (x *PbRestoreProgress) GetProblem() string {
 	return ""
 }
 
-var File_restore_proto protoreflect.FileDescriptor
+var File_restore_report_proto protoreflect.FileDescriptor
 
-const file_restore_proto_rawDesc = "" +
+const file_restore_report_proto_rawDesc = "" +
 	"\n" +
-	"\rrestore.proto\x12\n" +
+	"\x14restore_report.proto\x12\n" +
 	"karst.wire\":\n" +
 	"\x0ePbRestoreQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
@@ -237,24 +237,24 @@ const file_restore_proto_rawDesc = "" +
 	"\aproblem\x18\a \x01(\tR\aproblemB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
 
 var (
-	file_restore_proto_rawDescOnce sync.Once
-	file_restore_proto_rawDescData []byte
+	file_restore_report_proto_rawDescOnce sync.Once
+	file_restore_report_proto_rawDescData []byte
 )
 
-func file_restore_proto_rawDescGZIP() []byte {
-	file_restore_proto_rawDescOnce.Do(func() {
-		file_restore_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_restore_proto_rawDesc), len(file_restore_proto_rawDesc)))
+func file_restore_report_proto_rawDescGZIP() []byte {
+	file_restore_report_proto_rawDescOnce.Do(func() {
+		file_restore_report_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_restore_report_proto_rawDesc), len(file_restore_report_proto_rawDesc)))
 	})
-	return file_restore_proto_rawDescData
+	return file_restore_report_proto_rawDescData
 }
 
-var file_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-var file_restore_proto_goTypes = []any{
+var file_restore_report_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_restore_report_proto_goTypes = []any{
 	(*PbRestoreQuery)(nil),    // 0: karst.wire.PbRestoreQuery
 	(*PbRestoreAnswer)(nil),   // 1: karst.wire.PbRestoreAnswer
 	(*PbRestoreProgress)(nil), // 2: karst.wire.PbRestoreProgress
 }
-var file_restore_proto_depIdxs = []int32{
+var file_restore_report_proto_depIdxs = []int32{
 	2, // 0: karst.wire.PbRestoreAnswer.partitions:type_name -> karst.wire.PbRestoreProgress
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
@@ -263,26 +263,26 @@ var file_restore_proto_depIdxs = []int32{
 	0, // [0:1] is the sub-list for field type_name
 }
 
-func init() { file_restore_proto_init() }
-func file_restore_proto_init() {
-	if File_restore_proto != nil {
+func init() { file_restore_report_proto_init() }
+func file_restore_report_proto_init() {
+	if File_restore_report_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_restore_proto_rawDesc), len(file_restore_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_restore_report_proto_rawDesc), len(file_restore_report_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_restore_proto_goTypes,
-		DependencyIndexes: file_restore_proto_depIdxs,
-		MessageInfos:      file_restore_proto_msgTypes,
+		GoTypes:           file_restore_report_proto_goTypes,
+		DependencyIndexes: file_restore_report_proto_depIdxs,
+		MessageInfos:      file_restore_report_proto_msgTypes,
 	}.Build()
-	File_restore_proto = out.File
-	file_restore_proto_goTypes = nil
-	file_restore_proto_depIdxs = nil
+	File_restore_report_proto = out.File
+	file_restore_report_proto_goTypes = nil
+	file_restore_report_proto_depIdxs = nil
 }
