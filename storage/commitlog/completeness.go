@@ -111,7 +111,8 @@ func (c *completeness) recordedEnd() (int64, string) {
 func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completeness) checkStart() *files.CorruptError {
-	if start := c.leastStart(); c.binding() && len(c.Bases) > 0 && c.Bases[0] > start {
+	archived := c.gaps.archived.get() > max(c.recordedStart(), c.gaps.deleted.get()) // no other program did that
+	if start := c.leastStart(); (c.binding() || archived) && len(c.Bases) > 0 && c.Bases[0] > start {
 		return c.missing(start, c.Bases[0])
 	}
 	return nil

@@ -129,15 +129,15 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 
 // check holds a log that was opened after a crash against the history: a prefix that has all that was synced.
 func (h *history) check(l *Log) error {
-	got, err := logtest.TryReadAll(l, l.Start(), 700)
+	got, err := logtest.TryReadAll(l, l.LocalStart(), 700)
 	if err != nil {
 		return err
 	}
 	if l.Start() > h.start {
 		return fmt.Errorf("starts at %d, want %d", l.Start(), h.start)
 	}
-	gone := 0 // batches in front of the log start
-	for gone < len(h.batches) && h.batches[gone].LastOffset() < l.Start() {
+	gone := 0 // batches in front of the local start
+	for gone < len(h.batches) && h.batches[gone].LastOffset() < l.LocalStart() {
 		gone++
 	}
 	all := h.batches[gone:]
@@ -177,7 +177,7 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 	if diff := cmp.Diff(state, l.writer.mu.producers, persistentState()); diff != "" {
 		return fmt.Errorf("producers (-want +got): %s", diff)
 	}
-	known := l.Aborted(l.Start(), l.End())
+	known := l.Aborted(l.LocalStart(), l.End())
 	for _, a := range known {
 		if first, ok := aborted[a.Last]; !ok || first != a.First {
 			return fmt.Errorf("aborted %+v, want first %d", a, first)
@@ -185,7 +185,7 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 		delete(aborted, a.Last)
 	}
 	for last, first := range aborted {
-		if last >= l.Start() {
+		if last >= l.LocalStart() {
 			return fmt.Errorf("transaction %d-%d is not aborted any more: %+v", first, last, known)
 		}
 	}
@@ -205,11 +205,11 @@ func persistentState() cmp.Option {
 
 // settle makes what is there after a crash the new beginning.
 func (h *history) settle(l *Log) {
-	got, err := logtest.TryReadAll(l, l.Start(), 1<<20)
+	got, err := logtest.TryReadAll(l, l.LocalStart(), 1<<20)
 	if err != nil { // a read that failed
-		got, _ = logtest.TryReadAll(l, l.Start(), 1<<20)
+		got, _ = logtest.TryReadAll(l, l.LocalStart(), 1<<20)
 	}
-	gone := slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= l.Start() })
+	gone := slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= l.LocalStart() })
 	h.batches, h.pending = append(gone, got...), nil
 	h.sequences()
 	h.synced, h.point = l.SyncedEnd(), min(h.point, l.End())

@@ -20,6 +20,7 @@ type model struct {
 	batches []batch.Batch // all that were ever kept, deleted ones too
 	first   int64         // where the log began
 	start   int64
+	local   int64 // below it, the batches are only in the archive
 	end     int64
 	hw      int64
 	epoch   int32
@@ -99,7 +100,9 @@ func (x *logMachine) Truncate(t *rapid.T) {
 	if err := x.log.TruncateTo(fixture.AnyEpoch, to); err != nil {
 		t.Fatalf("truncate: %v", err)
 	}
-	if to < x.m.end {
+	if to < x.m.local {
+		x.m = model{first: x.m.start, start: x.m.start, end: x.m.start, hw: x.m.start, epoch: x.m.epoch}
+	} else if to < x.m.end {
 		x.m.cut(to)
 		x.m.start = min(x.m.start, x.m.end)
 	}
@@ -168,10 +171,15 @@ func (x *logMachine) Check(t *rapid.T) {
 	if l.Start() != x.m.start || l.End() != x.m.end || l.HighWatermark() != x.m.hw {
 		t.Fatalf("start %d end %d hw %d, want %d %d %d", l.Start(), l.End(), l.HighWatermark(), x.m.start, x.m.end, x.m.hw)
 	}
-	if x.m.start == x.m.end {
+	local := max(x.m.start, x.m.local)
+	if l.LocalStart() != local {
+		t.Fatalf("local start %d, want %d", l.LocalStart(), local)
+	}
+	x.checkEpochs(t)
+	if local == x.m.end {
 		return
 	}
-	from := rapid.Int64Range(x.m.start, x.m.end-1).Draw(t, "from")
+	from := rapid.Int64Range(local, x.m.end-1).Draw(t, "from")
 	want := x.m.from(from)
 	got, err := logtest.TryReadAll(l, from, rapid.SampledFrom([]int{1, 300, 5000, 1 << 20}).Draw(t, "max"))
 	if err != nil && len(want) > 0 { // behind the last batch there may be a gap left by a copy that was cut
@@ -185,7 +193,6 @@ func (x *logMachine) Check(t *rapid.T) {
 			t.Fatalf("batch at %d differs", got[i].BaseOffset())
 		}
 	}
-	x.checkEpochs(t)
 }
 
 func (x *logMachine) checkEpochs(t *rapid.T) {

@@ -139,3 +139,33 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 		t.Errorf("records that are missing behind zeros: %+v %v", found, err)
 	}
 }
+
+// A higher start would make the leader expire the archive, which may even have the lost records.
+func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
+	for name, lost := range map[string]string{"segment": files.SuffixLog, "producers": files.SuffixSnapshot} {
+		disk := fixture.NewDisk(1)
+		tracked := func(o *commitlog.Options) { o.Tracked = true }
+		l := openTest(t, disk, func(o *commitlog.Options) {
+			o.Config.Archive = commitlog.Archive{Exists: true, End: 4, Tiered: true, Owned: func() bool { return true }}
+		})
+		for i := range 5 {
+			mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: int32(i / 2)})
+		}
+		l.SetHighWatermark(l.End())
+		if err := errors.Join(l.ApplyRetention(fixture.T0), l.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true}); err != nil || len(r.Problems) > 0 || r.Start != 4 {
+			t.Fatalf("before the loss: %+v, %v", r, err)
+		}
+		if err := disk.Remove(files.SegmentPath(fixture.Dir, 4, lost)); err != nil {
+			t.Fatal(err)
+		}
+		if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) == 0 {
+			t.Fatalf("%s: %+v, %v", name, found, err)
+		}
+		if l = openTest(t, disk, tracked); l.Start() != 0 || l.End() != 10 || l.EpochAt(0) != 0 {
+			t.Errorf("%s: the log has offsets %d to %d, the first of epoch %d", name, l.Start(), l.End(), l.EpochAt(0))
+		}
+	}
+}

@@ -1,0 +1,334 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// archivedTo is an archive of a log up to end, of which nothing is to stay on the disk.
+func archivedTo(l *Log, end int64) Archive {
+	return Archive{
+		Exists: true, End: end, LastEpoch: l.EpochAt(end - 1), Tiered: true, LocalBytes: -1,
+		Owned: func() bool { return true },
+	}
+}
+
+// retainWith applies retention a day after all records were written.
+func retainWith(l *Log, a Archive) error {
+	c := l.Config()
+	c.Archive = a
+	l.SetConfig(c)
+	return l.ApplyRetention(fixture.T0.Add(23 * time.Hour))
+}
+
+// tenSegments has one batch of two records in each segment, and a new epoch in every second one.
+func tenSegments(t *testing.T, fs vfs.FS, change ...func(*Options)) *Log {
+	t.Helper()
+	l := openTest(t, fs, change...)
+	for i := range int32(10) {
+		mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: i / 2})
+	}
+	l.SetHighWatermark(20)
+	return l
+}
+
+func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Archive, *Config)
+		local  int64
+	}{
+		"up to the pointer":       {func(*Archive, *Config) {}, 12},
+		"a pointer in a segment":  {func(a *Archive, _ *Config) { a.End = 11 }, 10},
+		"the idle active segment": {func(a *Archive, _ *Config) { a.End, a.LastEpoch = 20, 4 }, 20},
+		"young records":           {func(a *Archive, _ *Config) { a.LocalAge = 24 * time.Hour }, 0},
+		"by size":                 {func(a *Archive, _ *Config) { a.LocalAge, a.LocalBytes = -1, 21_000 }, 6},
+		"during a restore":        {func(_ *Archive, c *Config) { c.Hold = true }, 12},
+		"no pointer":              {func(a *Archive, _ *Config) { a.Exists = false }, 0},
+		"another epoch there":     {func(a *Archive, _ *Config) { a.LastEpoch = 3 }, 0},
+		"a shorter log":           {func(a *Archive, _ *Config) { a.End, a.LastEpoch = 22, 4 }, 0},
+		"a foreign store":         {func(a *Archive, _ *Config) { a.Owned = func() bool { return false } }, 0},
+		"no owner check":          {func(a *Archive, _ *Config) { a.Owned = nil }, 0},
+	} {
+		l := tenSegments(t, fixture.NewDisk(1))
+		a, config := archivedTo(l, 12), l.Config()
+		config.RetentionAge, config.RetentionBytes = 1, 1 // they are the uploader's business
+		c.change(&a, &config)
+		l.SetConfig(config)
+		if err := retainWith(l, a); err != nil || l.Start() != 0 || l.LocalStart() != c.local || l.Blockage() != nil {
+			t.Errorf("%s: starts at %d, locally at %d, want 0 and %d: %v", name, l.Start(), l.LocalStart(), c.local, err)
+		}
+		_, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1})
+		if notLocal := errors.As(err, new(*NotLocalError)); notLocal != (c.local > 0) {
+			t.Errorf("%s: a read of offset 0 gives %v", name, err)
+		}
+	}
+}
+
+func TestOnlyADroppedArchiveRaisesTheStart(t *testing.T) {
+	l := tenSegments(t, fixture.NewDisk(1))
+	if err := retainWith(l, archivedTo(l, 12)); err != nil {
+		t.Fatal(err)
+	}
+	c := l.Config()
+	c.RetentionBytes = 7000
+	l.SetConfig(c)
+	if err := retainWith(l, Archive{}); err != nil || l.Start() != 0 || l.LocalStart() != 12 {
+		t.Fatalf("settings from before the tiering leave %d and %d: %v", l.Start(), l.LocalStart(), err)
+	}
+	if err := retainWith(l, Archive{Dropped: true}); err != nil || l.Start() != 14 || l.LocalStart() != 14 {
+		t.Fatalf("without tiering the log starts at %d and %d: %v", l.Start(), l.LocalStart(), err)
+	}
+}
+
+// None of the checkpoints is there, and either file with the epochs may be lost.
+func TestArchivedOffsetsOutliveTheCheckpoints(t *testing.T) {
+	for _, lost := range []string{"", files.EpochFile, files.ArchivedEpochsFile} {
+		for _, end := range []int64{12, 20} {
+			disk := fixture.NewDisk(1)
+			l := tenSegments(t, disk)
+			if err := errors.Join(l.AdvanceStart(3), retainWith(l, archivedTo(l, end)), l.Sync()); err != nil {
+				t.Fatal(err)
+			}
+			disk.PowerCut()
+			if lost != "" {
+				logtest.Flip(t, disk, lost, 6, 0)
+			}
+			l = openTest(t, disk, func(o *Options) { o.Tracked = true })
+			got := []int64{l.Start(), l.LocalStart(), l.HighWatermark(), int64(l.EpochAt(3)), l.EndOf(1).End, int64(l.LastEpoch())}
+			if want := []int64{3, end, end, 0, 8, 4}; !slices.Equal(got, want) {
+				t.Errorf("without %q: %v, want %v", lost, got, want)
+			}
+		}
+	}
+}
+
+func TestIdleLogKnowsItsLocalStartAndEpochs(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := tenSegments(t, disk)
+	if err := retainWith(l, archivedTo(l, 12)); err != nil {
+		t.Fatal(err)
+	}
+	l = openTest(t, disk, cleanly(mustClose(t, l)))
+	if l.Start() != 0 || l.LocalStart() != 12 || EpochAtRest(l, 11) != 2 || l.segments.loaded() {
+		t.Errorf("starts %d and %d, epoch %d, loaded: %v", l.Start(), l.LocalStart(), EpochAtRest(l, 11), l.segments.loaded())
+	}
+}
+
+func TestLostProducersOfArchivedRecordsAreDamage(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := tenSegments(t, disk)
+	if err := errors.Join(retainWith(l, archivedTo(l, 12)), l.Close()); err != nil {
+		t.Fatal(err)
+	}
+	logtest.Flip(t, disk, files.SegmentName(12)+files.SuffixSnapshot, 3, 0)
+	if _, err := tryOpen(disk); !files.IsCorrupt(err) {
+		t.Fatalf("open: %v", err)
+	}
+}
+
+// The transaction begins in a segment that is deleted, and is aborted after a move and a truncation.
+func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk)
+	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
+	l.SetHighWatermark(2)
+	const moved = "/logs/moved"
+	if err := errors.Join(retainWith(l, archivedTo(l, 2)), disk.MkdirAll(moved, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.Spec{})
+	m := NewMove(l, disk, moved)
+	err := m.Complete(t.Context(), Options{FS: disk, Dir: moved}, func() error { return disk.SyncDir("/logs") })
+	if m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	disk.PowerCut()
+	l = openTest(t, disk, func(o *Options) { o.Dir, o.Tracked = moved, true })
+	if err := l.TruncateTo(0, 3); err != nil || l.Start() != 0 || l.LocalStart() != 2 || l.StableOffset() != 1 {
+		t.Fatalf("starts %d and %d, stable offset %d: %v", l.Start(), l.LocalStart(), l.StableOffset(), err)
+	}
+	mustAbort(t, l)
+	if got, want := l.Aborted(0, 4), []files.AbortedTxn{{ProducerID: 1, First: 1, Last: 3}}; !slices.Equal(got, want) {
+		t.Errorf("aborted: %v, want %v", got, want)
+	}
+}
+
+func TestCompactionStopsAtThePointerAndPauses(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(compacting))
+	for _, value := range []string{"a", "b", "", "c"} {
+		putAll(t, l, fixture.KV{Key: "k", Value: value})
+		if err := settleLog(l); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := l.Config()
+	c.Archive = Archive{Exists: true, End: 2}
+	l.SetConfig(c)
+	resume, ok := l.Compactor().Pause()
+	if stats := cleanLogAt(t, l, fixture.T0); !ok || stats.To != 0 {
+		t.Fatalf("paused: %v, and compacted up to %d", ok, stats.To)
+	}
+	resume()
+	_, err := l.Compactor().Run(t.Context(), CompactOptions{
+		Now: fixture.T0, MaxBytes: 1 << 20, Throttle: func(context.Context, int64) error {
+			if _, ok := l.Compactor().Pause(); ok {
+				return errors.New("a pass that is under way was paused")
+			}
+			return nil
+		},
+	})
+	if got := fmt.Sprint(logtest.MustConsume(t, l)); err != nil || got != "[1:k=b 2:k= 3:k=c]" || l.Compactor().Reach() != 2 {
+		t.Errorf("%s, reach %d: %v", got, l.Compactor().Reach(), err)
+	}
+}
+
+// archivedState is what a catalog says of a log that has these batches.
+func archivedState(start int64, batches []batch.Batch) Archived {
+	epochs, ps := &epochList{last: -1}, producer.NewState(100)
+	for _, b := range batches {
+		epochs = epochs.with(b.LeaderEpoch(), b.BaseOffset())
+		if m, ok := producer.ParseMarker(b); ok {
+			ps.ApplyMarker(m, fixture.T0.UnixMilli())
+		} else {
+			ps.Apply(b, fixture.T0.UnixMilli())
+		}
+	}
+	end := batches[len(batches)-1].NextOffset()
+	return Archived{Start: start, End: end, Epochs: epochs.starts, Producers: producer.EncodeSnapshot(ps)}
+}
+
+// Offload archives the log up to some committed offset, and applies local retention.
+func (x *logMachine) Offload(t *rapid.T) {
+	end := rapid.Int64Range(0, x.m.hw).Draw(t, "archived")
+	if err := retainWith(x.log, archivedTo(x.log, end)); err != nil {
+		t.Fatalf("offload: %v", err)
+	}
+	if local := x.log.LocalStart(); local > max(end, x.m.start, x.m.local) {
+		t.Fatalf("local start %d above the archive's end %d", local, end)
+	} else if local > x.m.start {
+		x.m.local = local
+	}
+}
+
+// Skip restarts the log after an archive that is ahead of it.
+func (x *logMachine) Skip(t *rapid.T) {
+	x.m.epoch += rapid.Int32Range(0, 1).Draw(t, "epochs")
+	x.m.batches = append(x.m.batches, fixture.Spec{N: 3, At: x.m.end, Leader: x.m.epoch}.Build())
+	a := archivedState(x.m.start, x.m.batches)
+	if err := RestartAfter(x.log, fixture.AnyEpoch, a); err != nil {
+		t.Fatalf("restart: %v", err)
+	}
+	x.m.end, x.m.hw, x.m.local = a.End, a.End, a.End
+}
+
+func TestTieredLogEqualsItsModel(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: func(o *Options) { o.Tracked = true }}
+		x.open(t)
+		t.Repeat(map[string]func(*rapid.T){
+			"append": x.Append, "copy": x.CopyBatches, "truncate": x.Truncate, "watermark": x.Watermark,
+			"deleteRecords": x.DeleteRecords, "offload": x.Offload, "skip": x.Skip, "restart": x.Restart, "kill": x.Kill,
+			"truncateAll": x.TruncateAll, "": x.Check,
+		})
+	})
+}
+
+// grow appends batches of several producers, with transactions that stay open for some segments.
+func (h *history) grow(l *Log, r *rand.Rand, n int) (err error) {
+	for i := 1; i <= n && err == nil; i++ {
+		if err = h.append(l, h.nextBatch(r)); err == nil && i%13 == 0 {
+			err = h.mark(l, r.IntN(2) == 0)
+		}
+	}
+	return err
+}
+
+// atEveryOperation prepares a log and then crashes in step, at each operation that changes the disk. It
+// passes the recovered log to check, and whether step had returned.
+func atEveryOperation(t *testing.T, prepare, step func(*history, *Log) error, check func(*history, *Log, bool) error) {
+	t.Helper()
+	for _, power := range []bool{false, true} {
+		for n, done := 1, false; !done; n++ {
+			mem := fixture.NewDisk(uint64(n))
+			faulty, h := vfs.NewFaulty(mem), &history{seqs: map[int64]int32{}}
+			l := openTest(t, faulty, h.on)
+			if err := prepare(h, l); err != nil {
+				t.Fatal(err)
+			}
+			faulty.CrashAt(n, vfs.Changes()...)
+			if done = step(h, l) == nil && !faulty.Crashed(); !done && !faulty.Crashed() {
+				t.Fatalf("operation %d: the step fails by itself", n)
+			}
+			if mem.KillProcess(); power {
+				mem.PowerCut()
+			}
+			l, err := tryOpen(mem, h.on, func(o *Options) { o.SameBoot = !power })
+			if err == nil {
+				err = check(h, l, done)
+			}
+			if err != nil {
+				t.Fatalf("crash at operation %d, power cut %v: %v", n, power, err)
+			}
+		}
+	}
+}
+
+func offloadTo(l *Log, end int64) error {
+	l.SetHighWatermark(end)
+	return retainWith(l, archivedTo(l, end))
+}
+
+// The log has archived offsets already, and records that are not synced.
+func offloadedOnce(h *history, l *Log) error {
+	r := rand.New(rand.NewPCG(1, 2))
+	return errors.Join(h.grow(l, r, 12), offloadTo(l, l.End()/2), h.grow(l, r, 16))
+}
+
+func TestCrashAtEveryOperationOfLocalRetention(t *testing.T) {
+	step := func(_ *history, l *Log) error { return offloadTo(l, l.End()) }
+	atEveryOperation(t, offloadedOnce, step, func(h *history, l *Log, done bool) error {
+		if end := h.batches[len(h.batches)-1].NextOffset(); done && l.LocalStart() != end {
+			return fmt.Errorf("local start %d, want %d", l.LocalStart(), end)
+		}
+		return h.check(l)
+	})
+}
+
+// The log is either that of the archive, with all its state, or a prefix of what it was.
+func TestCrashAtEveryOperationOfARestartAfterTheArchive(t *testing.T) {
+	ahead := &history{seqs: map[int64]int32{}}
+	leader := openTest(t, fixture.NewDisk(1))
+	if err := errors.Join(offloadedOnce(ahead, leader), ahead.grow(leader, rand.New(rand.NewPCG(3, 4)), 12)); err != nil {
+		t.Fatal(err)
+	}
+	a := archivedState(0, ahead.batches)
+	if leader.txns.Load().FirstUndecided() < 0 {
+		t.Fatal("no transaction is open at the archive's end")
+	}
+	step := func(_ *history, l *Log) error { return RestartAfter(l, fixture.AnyEpoch, a) }
+	atEveryOperation(t, offloadedOnce, step, func(h *history, l *Log, done bool) error {
+		if done || l.End() == a.End {
+			if l.LocalStart() != a.End || l.LastEpoch() != leader.LastEpoch() || l.StableOffset() >= a.End {
+				return fmt.Errorf("local start %d, epoch %d, stable offset %d", l.LocalStart(), l.LastEpoch(), l.StableOffset())
+			}
+			h = ahead
+		}
+		return h.check(l)
+	})
+}
