@@ -38,6 +38,12 @@ func TestParseBrokerDefaults(t *testing.T) {
 			MaxResponseBytes: 10 << 20, Backoff: time.Second, Timeout: 30 * time.Second,
 		},
 		Tokens: Tokens{Expiry: 24 * time.Hour, MaxLifetime: 7 * 24 * time.Hour, CheckInterval: time.Hour},
+		Store:  Store{Timeout: 20 * time.Second},
+		Archive: Archive{
+			CacheBytes: 128 << 20, PieceBytes: 64 << 20, BlockBytes: 1 << 20, UploadInterval: time.Hour,
+			TaskInterval: 5 * time.Second, SweepInterval: time.Hour, CopyBytesPerSecond: 1<<63 - 1,
+			FetchBytesPerSecond: 1<<63 - 1, BackupInterval: 15 * time.Minute, BackupRetention: 7 * 24 * time.Hour,
+		},
 		Mirror: Mirror{Refresh: 10 * time.Second, DeleteDelay: 24 * time.Hour, Fetchers: 2, ThrottledRate: 1<<63 - 1},
 		Quotas: Quotas{Windows: 11, Window: time.Second, MutationWindows: 11, MutationWindow: time.Second, ConnectionRates: map[string]int32{}},
 		Fetch:  Fetch{MaxBytes: 57671680, SessionSlots: 1000},

@@ -6,6 +6,7 @@ import (
 	goparser "go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -40,6 +41,11 @@ var others = map[string]string{
 	"max.compaction.lag.ms": "1000", "log.cleaner.max.compaction.lag.ms": "1000", "default.replication.factor": "2",
 	"message.timestamp.before.max.ms": "1000", "log.message.timestamp.before.max.ms": "1000", "log.flush.interval.ms": "7",
 	"log.flush.scheduler.interval.ms": "7", "flush.ms": "7",
+
+	"karst.store": "s3://acme", "karst.store.endpoint": "http://127.0.0.1:1", "karst.store.credentials": "role",
+	"karst.store.sse": "AES256", "local.retention.bytes": "5", "log.local.retention.bytes": "5",
+	"local.retention.ms": "5", "log.local.retention.ms": "5", "remote.copy.lag.bytes": "5",
+	"log.remote.copy.lag.bytes": "5", "remote.copy.lag.ms": "5", "log.remote.copy.lag.ms": "5",
 }
 
 // together are settings without which a value is refused or has no meaning.
@@ -56,6 +62,8 @@ var together = map[string]map[string]string{
 	"karst.cluster.tls":              {"karst.cluster.tls.cert": "/c", "karst.cluster.tls.key": "/k", "karst.cluster.tls.ca": "/c"},
 	"karst.cluster.tls.ca":           {"karst.cluster.tls.cert": "/k", "karst.cluster.tls.key": "/c"},
 	"segment.index.bytes":            {}, "log.index.size.max.bytes": {},
+
+	"karst.store.access.key": {"karst.store.secret.key": "s"}, "karst.store.secret.key": {"karst.store.access.key": "a"},
 
 	"karst.console.oidc.client.secret": {"karst.console.oidc.client.id": "c"},
 	"karst.console.oidc.redirect.url":  {"karst.console.oidc.client.id": "c"},
@@ -88,11 +96,19 @@ func other(t *testing.T, o *Option) string {
 
 // TestHonouredTopicSettingsAreParsed: each makes the typed settings differ, and so does the broker's setting of that name.
 func TestHonouredTopicSettingsAreParsed(t *testing.T) {
-	plain, err := ParseTopic(Layers{})
-	if err != nil {
-		t.Fatal(err)
-	}
 	differs := func(name string, l Layers) {
+		var base Layers
+		if (strings.Contains(name, "local.") || strings.Contains(name, "remote.")) && name != tieredOption {
+			base.Topic = map[string]string{tieredOption: "true"}
+			base.Broker = map[string]string{"log.remote.copy.lag.ms": "9"} // with 0, the lag in bytes does not count
+			if strings.HasSuffix(name, "lag.ms") {
+				base.Broker = nil
+			}
+			own := l.Topic
+			l.Topic, l.Broker = maps.Clone(base.Topic), base.Broker
+			maps.Copy(l.Topic, own)
+		}
+		plain, _ := ParseTopic(base)
 		c, err := ParseTopic(l)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -103,7 +119,7 @@ func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 		}
 	}
 	for _, o := range Options(ScopeTopic) {
-		if o.Treatment != Honour {
+		if o.Treatment != Honour || readElsewhere[o.Name] != "" {
 			continue
 		}
 		v := other(t, &o)
@@ -170,6 +186,8 @@ var readElsewhere = map[string]string{
 	"controlled.shutdown.enable":              "cluster, from the layers",
 	"listener.security.protocol.map":          "the parser of listeners; see TestParseBrokerListeners",
 	"producer.id.expiration.ms":               "cluster/replica, from the layers",
+	"remote.log.delete.on.disable":            "CheckTieringOff",
+	"remote.log.storage.system.enable":        "node/settings",
 }
 
 // shownElsewhere are honoured settings whose effect is shown by a test that does not name them: it uses the typed setting, or

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/archive/objects/open"
 	"github.com/karstlog/karst/archive/objects/s3"
 	"github.com/karstlog/karst/config"
 )
@@ -114,15 +115,20 @@ func (rec *recorder) client(t *testing.T, store config.Store) *objects.Client {
 var withKeys = config.Store{AccessKey: "SETTING", SecretKey: "s"}
 
 func TestAnUploadIsOnePlainRequestWithItsChecksum(t *testing.T) {
-	rec, store := &recorder{}, withKeys
-	store.Region, store.SSE = "eu-west-1", "aws:kms:alias/karst"
+	store, err := config.StoreOf(map[string]string{
+		"karst.store.access.key": "a", "karst.store.secret.key": "s", "karst.store.region": "eu-west-1",
+		"karst.store.sse": "aws:kms:alias/karst",
+	})
+	must(t, err)
+	rec := &recorder{}
 	must(t, rec.client(t, store).Put(t.Context(), "a.piece", hello))
 	r := rec.seen[0]
 	got := fmt.Sprint(len(rec.seen), " ", r.URL, " ", r.ContentLength)
 	for _, name := range []string{"Content-Md5", "X-Amz-Content-Sha256", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"} {
 		got += " " + r.Header.Get(name)
 	}
-	const want = "1 https://acme.s3.eu-west-1.amazonaws.com/k/a.piece 5 XUFAKrxLKna5cZ2REBfFkg== UNSIGNED-PAYLOAD alias/karst"
+	const want = "1 https://acme.s3.eu-west-1.amazonaws.com/k/a.piece 5 " +
+		"XUFAKrxLKna5cZ2REBfFkg== UNSIGNED-PAYLOAD alias/karst"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -159,7 +165,8 @@ func TestAnswersOfAServerAreExplained(t *testing.T) {
 
 func TestAWebPageIsNoEmptyBucketAndARefusedKeyIsNotDeleted(t *testing.T) {
 	body := "<html><body>welcome</body></html>"
-	s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }}).client(t, withKeys)
+	rec := &recorder{answer: func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }}
+	s := rec.client(t, withKeys)
 	if err := s.List(t.Context(), "points/", nil); err == nil {
 		t.Error("a web page is a listing")
 	}
@@ -182,8 +189,30 @@ func TestAPrivateAuthorityMustBeNamed(t *testing.T) {
 	if !errors.Is(err, objects.ErrRefused) || !strings.Contains(err.Error(), "karst.store.ca") {
 		t.Error(err)
 	}
-	settings["karst.store.ca"] = write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	settings["karst.store.ca"] = write(t, string(authority))
 	must(t, s3test.Open(t, settings).Put(t.Context(), "a.piece", hello))
+}
+
+func TestKeysComeFromTheSettingOrItsFile(t *testing.T) {
+	key, where := strings.Repeat("01", 32), "file://"+t.TempDir()
+	from := func(value string) (*objects.Client, error) {
+		return open.From(where, map[string]string{"karst.store.key": value})
+	}
+	must(t, s3test.Open(t, map[string]string{"karst.store": where, "karst.store.key": key}).Put(t.Context(), "a.b", hello))
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(key+"\r\n", ""), "\x00") + "\x00"
+	for _, value := range []string{key, write(t, key+"\n"), write(t, "\ufeff"+key+"\r\n"), write(t, utf16)} {
+		s, err := from(value)
+		must(t, err)
+		if got, err := s.Get(t.Context(), "a.b"); string(got) != "hello" || s.Delete(t.Context(), "a.b") == nil {
+			t.Errorf("%s: %q, %v; or the store can be changed", value, got, err)
+		}
+	}
+	for _, value := range []string{"hunter2", "/hunter2/missing", write(t, "hunter2"), write(t, ""), key + ",hunter2"} {
+		if _, err := from(value); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", value, err)
+		}
+	}
 }
 
 func write(t *testing.T, text string) string {
@@ -198,7 +227,8 @@ func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
 	answer := func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Host, "sts.") {
 			_, _ = io.WriteString(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">`+
-				`<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>WEB</AccessKeyId><SecretAccessKey>s</SecretAccessKey>`+
+				`<AssumeRoleWithWebIdentityResult><Credentials>`+
+				`<AccessKeyId>WEB</AccessKeyId><SecretAccessKey>s</SecretAccessKey>`+
 				`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
 		} else if strings.HasSuffix(r.URL.Path, "/karst") {
 			_, _ = io.WriteString(w, `{"Code":"Success",`+ofRole+`}`)
@@ -206,7 +236,9 @@ func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
 			_, _ = io.WriteString(w, "karst")
 		}
 	}
-	role, variables := config.Store{Role: true}, "AWS_ACCESS_KEY_ID=VARIABLE AWS_SECRET_ACCESS_KEY=s"
+	role, err := config.StoreOf(map[string]string{"karst.store.credentials": "role"})
+	must(t, err)
+	variables := "AWS_ACCESS_KEY_ID=VARIABLE AWS_SECRET_ACCESS_KEY=s"
 	web := "AWS_ROLE_ARN=karst AWS_WEB_IDENTITY_TOKEN_FILE=" + write(t, "token")
 	shared := "AWS_SHARED_CREDENTIALS_FILE=" + write(t, "[default]\naws_access_key_id=FILE\naws_secret_access_key=s\n")
 	for _, c := range []struct {
