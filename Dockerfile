@@ -1,5 +1,6 @@
-# Two images: the default target holds only the static binary; `--target compat` stands in for other Kafka images.
-# See docs/deployment.md. Use nothing that only BuildKit has: the classic builder must work too.
+# Two images: the default target holds the static binary and certificates; `--target compat` stands
+# in for other Kafka images. See docs/deployment.md. Use nothing that only BuildKit has: the classic
+# builder must work too.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
@@ -13,9 +14,13 @@ RUN CGO_ENABLED=0 go build -trimpath -gcflags=all=-dwarf=false \
 # A new named volume takes its owner from the image's directory, so the data paths of other Kafka images exist too.
 WORKDIR /out/dirs
 RUN mkdir -p data bitnami/kafka/data var/lib/kafka/data kafka tmp/kraft-combined-logs tmp/kafka-logs
+# The public authorities, for a bucket over HTTPS.
+WORKDIR /out/trust/etc/ssl/certs
+RUN cat /usr/share/ca-certificates/mozilla/*.crt >ca-certificates.crt
 
 FROM scratch AS plain
 COPY --from=build /out/kctl /kctl
+COPY --from=build /out/trust /
 COPY --from=build --chown=65532:65532 /out/dirs /
 ENV KARST_IMAGE=plain
 USER 65532:65532

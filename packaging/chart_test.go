@@ -187,6 +187,10 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		`tls={"certManager":true,"existingSecret":"s"}`:                          "not both",
 		`maintenance={"args":["version"]},storage={"persistent":false}`:          "would delete their data",
 
+		`backup={"enabled":true}`:                           "need store.url",
+		`store={"url":"file:///store"}`:                     "all pods must share the directory",
+		`store={"url":"s3://acme/k","existingClaim":"nfs"}`: "store.existingClaim needs",
+
 		`tls={"certManager":true,"issuerRef":{"name":"a"}},clusterTLS={"certManager":true,"issuerRef":{"name":"a"}}`: "another one",
 	} {
 		_, err := try("helm", "template", "chart", "--set-json", value)

@@ -56,6 +56,25 @@ gossipKey: {existingSecret: "", key: gossip.key}
 # The key that seals the passwords of mirrors in the metadata log: 32 random bytes in base64.
 mirrorKey: {existingSecret: "", key: mirror.key}
 
+# The object store for tiering and backups.
+store:
+  url: "" # s3://BUCKET/PREFIX, or file:///DIRECTORY with existingClaim
+  endpoint: "" # default: Amazon S3
+  region: ""
+  # The bucket's keys. Or set role to true, and give serviceAccountName or the nodes a role.
+  credentials: {existingSecret: "", accessKey: access.key, secretKey: secret.key}
+  role: false
+  ca: {existingSecret: "", key: ca.crt} # the authority of a private endpoint
+  # Keys that encrypt the objects: 32 random bytes in base64, one a line. Keep a copy outside the cluster.
+  key: {existingSecret: "", key: store.key}
+  existingClaim: "" # a ReadWriteMany volume, which is mounted at the directory
+
+# Continuous backups of all topics to the store.
+backup:
+  enabled: false
+  interval: "" # default: 15m
+  retention: "" # default: 7d
+
 # The first user, with ACLs that allow everything. kctl in the pods logs in as this user.
 admin: {user: admin, existingSecret: "", key: password}
 
@@ -83,6 +102,7 @@ storage:
 # A stopping pod waits this long for all replicas to be in sync. It then has 60 s to hand over and to close its logs.
 drainTimeoutSeconds: 120
 
+serviceAccountName: "" # an existing one; default: that of the namespace
 clusterDomain: cluster.local
 resources:
   requests: {cpu: 250m, memory: 512Mi}

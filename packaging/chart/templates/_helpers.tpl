@@ -18,7 +18,8 @@ lack these values. Every template that reads them begins with this.
 {{- define "karst.completeValues" -}}
 {{- $none := dict "existingSecret" "" "certManager" false "issuerRef" dict "extraNames" list }}
 {{- range $name, $off := dict "listener" (dict "protocol" "PLAINTEXT") "tls" $none "clusterTLS" $none "secretConfig" dict
-  "gossipKey" dict "mirrorKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict }}
+  "gossipKey" dict "mirrorKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict
+  "store" dict "backup" dict }}
   {{- if not (hasKey $.Values $name) }}{{ $_ := set $.Values $name $off }}{{ end }}
 {{- end }}
 {{- $v := .Values }}
@@ -40,6 +41,9 @@ lack these values. Every template that reads them begins with this.
 # A Service named kafka or karst would add variables that look like settings.
 enableServiceLinks: false
 automountServiceAccountToken: false
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 securityContext: {{ toJson .Values.podSecurityContext }}
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
@@ -96,7 +100,7 @@ protocol decides the protocol, as in Kafka, so that a listener named SSL is neve
 {{- range until (int .Values.replicas) }}
   {{- $join = append $join (printf "%s-%d.%s:7946" (include "karst.name" $) . (include "karst.domain" $)) }}
 {{- end }}
-{{- $own := merge $clientAuth (dict
+{{- $own := merge $clientAuth (include "karst.storeSettings" . | fromJson) (dict
   "listeners" (join "," $listeners)
   "listener.security.protocol.map" (join "," $protocols)
   "karst.data" "/data"
@@ -109,7 +113,7 @@ protocol decides the protocol, as in Kafka, so that a listener named SSL is neve
 {{- $mounted := (include "karst.secrets" . | fromJson).settings }}
 {{- range $name, $value := .Values.config }}
   {{- if or (hasKey $own $name) (hasKey $mounted $name) (has $name (list "node.id" "broker.id" "advertised.listeners" "karst.cluster.advertise")) }}
-    {{- fail (printf "config: the chart sets %s itself; see replicas, listener, extraListeners, tls and storage" $name) }}
+    {{- fail (printf "config: the chart sets %s itself; see replicas, listener, extraListeners, tls, storage, store and backup" $name) }}
   {{- end }}
   {{- $_ := set $own $name $value }}
 {{- end }}

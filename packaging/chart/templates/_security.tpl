@@ -48,6 +48,7 @@ variable with its index selects its own. A subPath would hide the others, but al
 {{- with $v.mirrorKey.existingSecret }}
   {{- $_ := set $files "karst.mirror.key" (dict "name" . "key" $v.mirrorKey.key) }}
 {{- end }}
+{{- $files = merge $files (include "karst.storeSecrets" . | fromJson) }}
 {{- with $v.admin.existingSecret }}
   {{- $_ := set $files "karst.admin.password" (dict "name" . "key" $v.admin.key) }}
   {{- $_ := set $settings "karst.admin.user" $v.admin.user }}
@@ -60,7 +61,7 @@ variable with its index selects its own. A subPath would hide the others, but al
 {{- $variables := include "karst.kctlLogin" . | fromYaml }}
 {{- range $name, $value := $settings }}
   {{- /* A setting that names a file takes the path. The others take the file's content, by _FILE. */}}
-  {{- $content := and (hasKey $files $name) (not (regexMatch "[.](file|location)$" $name)) }}
+  {{- $content := and (hasKey $files $name) (not (regexMatch "[.](file|location|store[.]ca)$" $name)) }}
   {{- $variable := trimPrefix "karst." $name | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
   {{- $_ := set $variables (print "KARST_" $variable (ternary "_FILE" "" $content)) $value }}
 {{- end }}

@@ -94,6 +94,9 @@ spec:
             {{- if .Values.kctl.existingSecret }}
             - {name: karst-kctl, mountPath: /run/kctl, readOnly: true}
             {{- end }}
+            {{- if .Values.store.existingClaim }}
+            - {name: karst-store, mountPath: {{ trimPrefix "file://" .Values.store.url | quote }}}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -110,6 +113,9 @@ spec:
         {{- end }}
         {{- with .Values.kctl.existingSecret }}
         - {name: karst-kctl, secret: {secretName: {{ quote . }}, defaultMode: {{ $mode }}}}
+        {{- end }}
+        {{- with .Values.store.existingClaim }}
+        - {name: karst-store, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}
         {{- if not .Values.storage.persistent }}
         - {name: data, emptyDir: {}}
