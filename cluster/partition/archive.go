@@ -18,7 +18,7 @@ import (
 // is neither tiered nor backed up any more.
 type Archived struct {
 	Start, End int64
-	LastEpoch  metadata.LeaderEpoch // of offset End-1
+	LastEpoch  metadata.LeaderEpoch // of offset End-1; -1 if that was deleted before the archive began
 	Tiered     bool
 }
 
@@ -30,7 +30,7 @@ func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.Leade
 		return true
 	case log.End < a.End || log.LastEpoch < a.LastEpoch:
 		return false
-	case log.LastEpoch == a.LastEpoch:
+	case log.LastEpoch == a.LastEpoch, a.LastEpoch < 0:
 		return true
 	}
 	// A log that has lost its archived epochs has compared them before it deleted those segments.

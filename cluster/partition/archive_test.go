@@ -41,6 +41,15 @@ func TestLeaderMustHoldTheArchive(t *testing.T) {
 	}
 }
 
+// The leader's start has passed the archive, which begins anew. A follower's start is still lower.
+func TestArchiveWithoutAnEpochIsHeldByItsEnd(t *testing.T) {
+	anew := Archived{Start: 100, End: 100, LastEpoch: -1}
+	epochAt := func(int64) metadata.LeaderEpoch { return 3 }
+	if !anew.HeldBy(LogState{End: 200, LastEpoch: 3}, epochAt) || anew.HeldBy(LogState{End: 99, LastEpoch: 3}, epochAt) {
+		t.Error("exactly the logs that reach its end hold it")
+	}
+}
+
 func TestRepairKeepsWhatLogAndArchiveShare(t *testing.T) {
 	for name, c := range map[string]struct {
 		archive   Archived
