@@ -1,0 +1,186 @@
+package archive_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// readSite is a site whose tests make their own Fetch and ListOffsets requests.
+type readSite struct {
+	*site
+	raw *kgo.Broker // the first broker, at the last Fetch version that names topics
+}
+
+func startReadSite(t *testing.T, n int, pairs ...string) readSite {
+	var opts []karsttest.Option
+	for name, value := range settings(pairs...) {
+		opts = append(opts, karsttest.Setting(name, value))
+	}
+	return readSite{site: startSite(t, n, opts...)}.sub(t)
+}
+
+// sub returns the site for a subtest, with a connection of its own.
+func (s readSite) sub(t *testing.T) readSite {
+	s.site = s.with(t)
+	s.raw = s.upTo(kmsg.Fetch, 12).SeedBrokers()[0]
+	return s
+}
+
+// upTo returns a client that knows an API only up to a version.
+func (s readSite) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.ListOffsets), 11)
+	versions.SetMaxKeyVersion(int16(key), version)
+	return s.newClient(append(opts, kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(patience))...)
+}
+
+// tier makes a topic whose records below archived are only in the store. Those up to end stay local.
+func (s readSite) tier(topic string, archived, end int64) {
+	s.t.Helper()
+	s.createTopic(topic, 1, tiered, keepsNone)
+	s.fill(topic, 0, 0, archived)
+	s.keepFrom(topic, archived)
+	s.fill(topic, 0, archived, end)
+}
+
+// keepFrom waits until a log has nothing local, and then ends its local retention.
+func (s readSite) keepFrom(topic string, end int64) {
+	s.t.Helper()
+	s.awaitTiered(topic, 0, end)
+	s.alter(topic, "local.retention.ms=-2")
+}
+
+// holdPieces makes reads of the topics' objects hang until the result is called.
+func (s readSite) holdPieces() (release func()) {
+	hold := make(chan struct{})
+	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
+		if r.Op == "get" && strings.HasSuffix(r.Name, ".piece") {
+			return objectstest.Fault{Hold: hold}
+		}
+		return objectstest.Fault{}
+	})
+	s.t.Cleanup(func() { s.s3.SetFaults(nil) })
+	return func() { close(hold) }
+}
+
+// fetchOf asks for 1 MiB from the first partition of each topic. It would wait longer than the test.
+func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
+	q := kmsg.NewPtrFetchRequest()
+	q.MinBytes, q.MaxWaitMillis = 1, int32(2*patience/time.Millisecond)
+	for _, topic := range topics {
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20
+		q.Topics = append(q.Topics, kmsg.FetchRequestTopic{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{p}})
+	}
+	return q
+}
+
+func (s readSite) fetch(q *kmsg.FetchRequest) (all []kmsg.FetchResponseTopicPartition) {
+	s.t.Helper()
+	a, err := q.RequestWith(s.ctx(), s.raw)
+	s.must(err)
+	for _, t := range a.Topics {
+		all = append(all, t.Partitions...)
+	}
+	return all
+}
+
+// spanOf returns the offsets that an answer has; 0, 0 for none.
+func spanOf(p kmsg.FetchResponseTopicPartition) (first, end int64) {
+	for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+		if end == 0 {
+			first = b.BaseOffset()
+		}
+		end = b.NextOffset()
+	}
+	return first, end
+}
+
+func lookupOf(topic string, timestamp int64) *kmsg.ListOffsetsRequest {
+	p, q := kmsg.NewListOffsetsRequestTopicPartition(), kmsg.NewPtrListOffsetsRequest()
+	p.Timestamp, p.MaxNumOffsets = timestamp, 10
+	q.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	return q
+}
+
+func (s readSite) lookUp(q *kmsg.ListOffsetsRequest) kmsg.ListOffsetsResponseTopicPartition {
+	s.t.Helper()
+	a, err := q.RequestWith(s.ctx(), s.raw)
+	s.must(err)
+	return a.Topics[0].Partitions[0]
+}
+
+// poll returns the next n records.
+func (s readSite) poll(c *kgo.Client, n int) (got []*kgo.Record) {
+	s.t.Helper()
+	for ctx := s.ctx(); len(got) < n; {
+		fetches := c.PollRecords(ctx, n-len(got))
+		if got = append(got, fetches.Records()...); fetches.Err() != nil {
+			s.t.Fatalf("after %d of %d records: %v", len(got), n, fetches.Err())
+		}
+	}
+	return got
+}
+
+// pollFilled checks that a client gets the first n records that fill wrote.
+func (s readSite) pollFilled(c *kgo.Client, n int) []*kgo.Record {
+	s.t.Helper()
+	got := s.poll(c, n)
+	for i, r := range got {
+		if r.Offset != int64(i) || string(r.Value) != valueAt(r.Offset) {
+			s.t.Fatalf("record %d has offset %d and the value %q", i, r.Offset, r.Value)
+		}
+	}
+	return got
+}
+
+// metric returns a counter or a gauge of the first broker, with the given value of its only label.
+func (s readSite) metric(name, label string) float64 { return s.metricOf(0, name, label) }
+
+func (s readSite) metricOf(broker int, name, label string) float64 {
+	s.t.Helper()
+	families, err := s.brokers[broker].Broker().Metrics().Gather()
+	s.must(err)
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if f.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
+				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			}
+		}
+	}
+	s.t.Fatalf("there is no metric %s %s", name, label)
+	return 0
+}
+
+func (s readSite) awaitMetric(name, label string, ok func(float64) bool) {
+	s.t.Helper()
+	s.eventually(func() error {
+		if v := s.metric(name, label); !ok(v) {
+			return fmt.Errorf("%s %s is %v", name, label, v)
+		}
+		return nil
+	})
+}
+
+func (s readSite) equal(got, want any) {
+	s.t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		s.t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// pieces returns the names of all pieces.
+func (s readSite) pieces() []string {
+	return slices.DeleteFunc(s.list("topics/"), func(name string) bool { return !strings.HasSuffix(name, ".piece") })
+}

@@ -1,0 +1,324 @@
+package archive_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Each reader has a topic of its own, and finds nothing in the cache.
+func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
+	t.Parallel()
+	site := startReadSite(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
+		"share.coordinator.state.topic.num.partitions=1", "errors.deadletterqueue.auto.create.topics.enable=true")
+	site.s3.SetFault(objectstest.Fault{Delay: 5 * time.Millisecond}, objects.Get)
+	for name, read := range map[string]func(readSite, string){
+		"consumer":     readSite.consumerInASession,
+		"old-consumer": readSite.oldConsumers,
+		"no-wait":      readSite.fetchesWithoutWaiting,
+		"offsets":      readSite.specialOffsets,
+		"times":        readSite.searchesByTime,
+		"transactions": readSite.abortedTransactions,
+		"share":        readSite.shareGroupWithDeadLetters,
+		"console":      readSite.consolePages,
+	} {
+		t.Run(name, func(t *testing.T) { read(site.sub(t), name) })
+	}
+}
+
+func (s readSite) consumerInASession(topic string) {
+	s.tier(topic, 200, 220)
+	c := s.newClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*patience), kgo.FetchMaxPartitionBytes(1500))
+	s.pollFilled(c, 220)
+}
+
+func (s readSite) oldConsumers(topic string) {
+	s.tier(topic, 60, 70)
+	for _, version := range []int16{1, 3, 4} {
+		s.pollFilled(s.upTo(kmsg.Fetch, version, kgo.ConsumeTopics(topic)), 70)
+	}
+	s.raw = s.upTo(kmsg.ListOffsets, 0).SeedBrokers()[0]
+	s.equal(s.lookUp(lookupOf(topic, logEnd)).OldStyleOffsets, []int64{70, 60, 0})
+}
+
+func (s readSite) fetchesWithoutWaiting(topic string) {
+	s.tier(topic, 60, 60)
+	from := int64(0)
+	s.eventually(func() error {
+		q := fetchOf(from, topic)
+		q.MaxWaitMillis = 0
+		p := s.fetch(q)[0]
+		if first, end := spanOf(p); p.ErrorCode != 0 || p.HighWatermark != 60 || p.LogStartOffset != 0 || first > from {
+			s.t.Fatalf("at offset %d: %+v", from, p)
+		} else if from = max(from, end); from < 60 {
+			return fmt.Errorf("stuck at offset %d", from)
+		}
+		return nil
+	})
+	q := fetchOf(0, topic)
+	q.MinBytes = 1 << 20 // no wait can bring more
+	if _, end := spanOf(s.fetch(q)[0]); end == 0 {
+		s.t.Error("no records")
+	}
+}
+
+func (s readSite) specialOffsets(topic string) {
+	all := func(topic string) (got []string) {
+		for _, timestamp := range []int64{-2, -4, -5, -6} {
+			p := s.lookUp(lookupOf(topic, timestamp))
+			s.must(kerr.ErrorForCode(p.ErrorCode))
+			got = append(got, fmt.Sprintf("%d/%d", p.Offset, p.LeaderEpoch))
+		}
+		return got
+	}
+	s.createTopic("unsent", 1, tiered, "remote.log.copy.disable=true")
+	s.fill("unsent", 0, 0, 5)
+	s.equal(all("unsent"), "[0/0 0/0 -1/-1 0/0]")
+	s.createTopic("backed-up", 1, "karst.backup=true")
+	s.fill("backed-up", 0, 0, 5)
+	s.awaitArchived("backed-up", 0, 5)
+	s.equal(all("backed-up"), "[0/0 0/0 -1/-1 -1/-1]")
+	s.tier(topic, 40, 45)
+	s.awaitOffset(topic, 0, lastArchived, 44)
+	s.equal(all(topic), "[0/0 40/0 44/0 45/0]")
+
+	s.deleteBefore(topic, 13)
+	s.equal(all(topic), "[13/0 40/0 44/0 45/0]")
+	s.equal(s.fetch(fetchOf(12, topic))[0].ErrorCode, kerr.OffsetOutOfRange.Code)
+	s.checkFilled(topic, 0, 13, 45)
+}
+
+func (s readSite) deleteBefore(topic string, offset int64) {
+	s.t.Helper()
+	deleted, err := s.admin.DeleteRecords(s.ctx(), kadm.Offsets{topic: {0: {Topic: topic, At: offset}}})
+	s.must(err)
+	s.must(deleted.Error())
+}
+
+func (s readSite) searchesByTime(topic string) {
+	base := time.Now().Add(-time.Hour).UnixMilli()
+	write := func(times ...int64) {
+		for _, ms := range times {
+			r := &kgo.Record{Topic: topic, Value: make([]byte, 1500), Timestamp: time.UnixMilli(base + ms)}
+			s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+		}
+	}
+	find := func(timestamp int64) string {
+		p := s.lookUp(lookupOf(topic, timestamp))
+		s.must(kerr.ErrorForCode(p.ErrorCode))
+		return fmt.Sprintf("%d@%d", p.Offset, max(p.Timestamp-base, -1))
+	}
+	s.createTopic(topic, 1, tiered, keepsNone)
+	write(10, 30, 20, 90, 40, 50, 60)
+	s.keepFrom(topic, 7)
+	write(70, 80)
+	s.equal([]string{find(0), find(base + 15), find(base + 70), find(base + 91), find(-3)}, "[0@10 1@30 3@90 -1@-1 3@90]")
+	s.deleteBefore(topic, 4)
+	s.equal([]string{find(0), find(base + 55), find(base + 61), find(-3)}, "[4@40 6@60 7@70 8@80]")
+}
+
+// One transaction is aborted in the archive, and one begins there and is aborted in the local log.
+func (s readSite) abortedTransactions(topic string) {
+	s.createTopic(topic, 1, tiered, keepsNone)
+	begin := func(id string) *kgo.Client {
+		c := s.newClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*patience))
+		s.must(c.BeginTransaction())
+		s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: []byte(id)}).FirstErr())
+		return c
+	}
+	early, kept, late := begin("early"), begin("kept"), begin("late")
+	s.fill(topic, 0, 3, 63)
+	s.must(early.EndTransaction(s.ctx(), kgo.TryAbort))
+	s.must(kept.EndTransaction(s.ctx(), kgo.TryCommit))
+	s.keepFrom(topic, 65)
+
+	q := fetchOf(0, topic)
+	q.IsolationLevel = 1
+	if p := s.fetch(q)[0]; p.LastStableOffset != 2 || len(p.AbortedTransactions) != 1 {
+		s.t.Errorf("with an open transaction: %+v", p)
+	} else if _, end := spanOf(p); end > 2 {
+		s.t.Errorf("a committed read reaches offset %d", end)
+	}
+	producers, err := s.admin.DescribeProducers(s.ctx(), kadm.TopicsSet{topic: {0: {}}})
+	s.must(err)
+	var open []int64
+	producers.EachProducer(func(p kadm.DescribedProducer) {
+		if p.CurrentTxnStartOffset >= 0 {
+			open = append(open, p.CurrentTxnStartOffset)
+		}
+	})
+	s.equal(open, "[2]")
+
+	s.alter(topic, "remote.log.copy.disable=true")
+	s.must(late.EndTransaction(s.ctx(), kgo.TryAbort))
+	want := []string{"1:kept", "3:" + valueAt(3)}
+	s.equal(s.read(topic, 0, 2), want)
+	s.alter(topic, "remote.log.copy.disable=false", keepsNone)
+	s.awaitTiered(topic, 0, 66)
+	s.equal(s.read(topic, 0, 2), want)
+	s.equal(string(s.poll(s.newClient(kgo.ConsumeTopics(topic)), 3)[2].Value), "late")
+}
+
+func (s readSite) shareGroupWithDeadLetters(topic string) {
+	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: topic}
+	for name, value := range settings("share.auto.offset.reset=by_duration:PT1H",
+		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true") {
+		group.Configs = append(group.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
+	}
+	alter := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{group}}
+	altered, err := alter.RequestWith(s.ctx(), s.client)
+	s.must(err)
+	s.must(kerr.ErrorForCode(altered.Resources[0].ErrorCode))
+	s.tier(topic, 60, 70)
+	s.tier("filler", 300, 300)
+
+	worker := s.newClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*patience))
+	seen := map[int64]bool{}
+	for ctx := s.ctx(); len(seen) < 70; {
+		fetches := worker.PollFetches(ctx)
+		s.must(fetches.Err())
+		for _, r := range fetches.Records() {
+			s.equal(string(r.Value), valueAt(r.Offset))
+			if seen[r.Offset] = true; r.Offset == 1 {
+				s.checkFilled("filler", 0, 0, 300) // it takes the cache
+				r.Ack(kgo.AckReject)
+			}
+		}
+	}
+	worker.Close()
+	s.equal(string(s.poll(s.newClient(kgo.ConsumeTopics("dlq.jobs")), 1)[0].Value), valueAt(1))
+}
+
+func (s readSite) consolePages(topic string) {
+	get := func(path string) io.Reader {
+		address := "http://" + s.brokers[0].Broker().HTTPAddr() + path + "&name=" + topic
+		q, err := http.NewRequestWithContext(s.ctx(), http.MethodGet, address, nil)
+		s.must(err)
+		a, err := http.DefaultClient.Do(q)
+		s.must(err)
+		s.t.Cleanup(func() { _ = a.Body.Close() })
+		return a.Body
+	}
+	has := func(path string, offsets ...int64) {
+		s.t.Helper()
+		page, err := io.ReadAll(get(path + "&format=json"))
+		s.must(err)
+		for _, offset := range offsets {
+			if !strings.Contains(string(page), valueAt(offset)) {
+				s.t.Errorf("%s lacks offset %d: %.300s", path, offset, page)
+			}
+		}
+	}
+	s.tier(topic, 400, 405)
+	has("/topic/messages?from=oldest", 0, 45)
+	has("/topic/messages?from=newest", 404, 360)
+	has("/topic/record?partition=0&offset=200", 200)
+	has("/topic/messages?from=time&at=-1h", 0)
+
+	s.alter(topic, keepsNone)
+	lines := bufio.NewScanner(get("/topic/tail?as=text"))
+	s.produce(topic, 0, "seen-live")
+	for lines.Scan() && !strings.Contains(lines.Text(), "seen-live") {
+	}
+	s.equal(strings.Contains(lines.Text(), "seen-live"), true)
+}
+
+// KAFKA-15388. A mirror that still compacts its copy must not take a slow read for such a gap.
+func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
+	t.Parallel()
+	s := startReadSite(t, 1, "log.cleaner.backoff.ms=10")
+	target := startSiteOn(t, nil, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
+	s.createTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
+	for i := range 9 {
+		s.produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
+		time.Sleep(2 * time.Millisecond) // so that the next one rolls the segment
+	}
+	want := []string{"0:a", "4:c", "6:d", "7:b", "8:e"}
+	s.eventually(func() error {
+		if got := s.read("t", 0, len(want)); fmt.Sprint(got) != fmt.Sprint(want) {
+			return fmt.Errorf("not compacted: %v", got)
+		}
+		return nil
+	})
+	change := func(action private.MirrorAction) {
+		a, err := private.ChangeMirror.Call(s.ctx(), target.client, private.ChangeMirrorRequest{Name: "m", Action: action})
+		s.must(err)
+		s.must(a.Err())
+	}
+	s.eventually(func() error {
+		q := private.CreateMirrorRequest{Name: "m", Settings: settings("bootstrap.servers=" + s.addresses()[0])}
+		plan, err := private.CreateMirror.Call(s.ctx(), target.client, q)
+		s.must(err)
+		return plan.Err()
+	})
+	s.equal(target.read("t", 0, len(want)), want)
+
+	change(private.MirrorPause)
+	s.alter("t", "cleanup.policy=delete")
+	s.alter("t", tiered, keepsNone)
+	s.awaitTiered("t", 0, 9)
+	for from, next := range map[int64]int64{1: 4, 5: 6} {
+		if first, _ := spanOf(s.fetch(fetchOf(from, "t"))[0]); first != next {
+			t.Errorf("a fetch at offset %d begins at %d", from, first)
+		}
+	}
+	s.equal(s.read("t", 0, len(want)), want)
+
+	s.produce("t", 0, "f")
+	s.awaitTiered("t", 0, 10)
+	release, misses := s.holdPieces(), s.metric("karst_archive_read_misses_total", "")
+	change(private.MirrorResume)
+	const emptyFetches = 5 // each misses twice; by then the mirror has also asked for the partition alone
+	s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= misses+2*emptyFetches })
+	release()
+	s.equal(target.read("t", 0, len(want)+1), append(want, "9:f"))
+}
+
+func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) {
+	t.Parallel()
+	s := startReadSite(t, 3)
+	s.createTopic("t", 1, tiered, keepsNone)
+	s.fill("t", 0, 0, 40)
+	s.awaitTiered("t", 0, 40)
+	topics, err := s.admin.ListTopics(s.ctx(), "t")
+	s.must(err)
+	leader := topics["t"].Partitions[0].Leader
+	follower := s.upTo(kmsg.Fetch, 12).SeedBrokers()[leader%3]
+	s.eventually(func() error { // until the follower, too, has the records only in the store
+		a, err := fetchOf(7, "t").RequestWith(s.ctx(), follower)
+		s.must(err)
+		p := a.Topics[0].Partitions[0]
+		served := s.metricOf(int(leader%3), "karst_archive_read_served_bytes_total", "")
+		if first, end := spanOf(p); p.ErrorCode != 0 || first > 7 || end <= 7 || served == 0 {
+			return fmt.Errorf("offsets %d to %d, error %d", first, end, p.ErrorCode)
+		}
+		return nil
+	})
+
+	s.brokers[leader-1].Stop()
+	s.fill("t", 0, 40, 60)
+	s.awaitTiered("t", 0, 60)
+	got := s.pollFilled(s.newClient(kgo.ConsumeTopics("t")), 60)
+	first, last := got[0].LeaderEpoch, got[59].LeaderEpoch
+	ends, err := s.admin.OffsetForLeaderEpoch(s.ctx(), kadm.OffsetForLeaderEpochRequest{"t": {0: first}})
+	s.must(err)
+	if e := ends["t"][0]; first >= last || e.Err != nil || e.LeaderEpoch != first || e.EndOffset != 40 {
+		t.Errorf("the records have the epochs %d and %d, and the first ends at %+v", first, last, e)
+	}
+	resumed := map[string]map[int32]kgo.Offset{"t": {0: kgo.NewOffset().At(10).WithEpoch(first)}}
+	s.equal(s.poll(s.newClient(kgo.ConsumePartitions(resumed)), 1)[0].Offset, 10)
+}
