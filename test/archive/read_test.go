@@ -285,6 +285,7 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 	const emptyFetches = 5 // each misses twice; by then the mirror has also asked for the partition alone
 	s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= misses+2*emptyFetches })
 	release()
+	s.produce("t", 0, "g")
 	s.equal(target.read("t", 0, len(want)+1), append(want, "9:f"))
 }
 

@@ -297,6 +297,7 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 		"a changed offset":   {flip(piece, 7), ".piece cannot be used"},
 		"a changed index":    {flip(piece, -9), ".piece cannot be used"},
 		"a changed catalog":  {flip(catalog, -9), ".catalog cannot be used"},
+		"a later start":      {func(p *part) { p.catalog.Start, p.catalog.Pieces = 4, p.catalog.Pieces[2:]; p.commit(6) }, "lacks 2"},
 		"a cleared pointer":  {func(p *part) { delete(p.pointers, p.id) }, "no catalog"},
 		"an earlier pointer": {func(p *part) { p.catalog.Pieces, p.next = p.catalog.Pieces[:1], 2; p.commit(2) }, "lacks 2"},
 	} {

@@ -1,0 +1,162 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// scriptedRemote answers as its test says.
+type scriptedRemote struct {
+	Remote
+	read   func(RemoteRead) (RemoteResult, error)
+	search func(RemoteRange) (commitlog.TimeOffset, bool, error)
+}
+
+func (r *scriptedRemote) Read(_ metadata.PartitionID, q RemoteRead) (RemoteResult, error) {
+	return r.read(q)
+}
+
+func (r *scriptedRemote) OffsetForTime(_ context.Context, q RemoteRange, _ int64) (commitlog.TimeOffset, bool, error) {
+	return r.search(q)
+}
+
+// tieredBench has the offsets 0 to 2 only in its archive. Producer 7 began a transaction at 0, and
+// has aborted it at 3, in the log.
+type tieredBench struct {
+	*bench
+	t      *testing.T
+	remote *scriptedRemote
+	first  batch.Batch
+}
+
+func newTieredBench(t *testing.T) *tieredBench {
+	b := &tieredBench{bench: newBench(t, false), t: t, remote: &scriptedRemote{}, first: keyed(t, 0, "k", "v", 7)}
+	b.env.remote = b.remote
+	open := producer.NewState(10)
+	open.Apply(b.first, 0)
+	b.archiveBelow(3, open)
+	abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
+	if _, err := b.AppendMarker(abort, MarkerOptions{Epoch: -1, Now: testTime}); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// archiveBelow stands in for local retention.
+func (b *tieredBench) archiveBelow(end int64, producers *producer.State) {
+	err := commitlog.RestartAfter(b.log, 5, commitlog.Archived{
+		End: end, Epochs: []files.EpochStart{{Epoch: 5}}, Producers: producer.EncodeSnapshot(producers),
+	})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// loaded is the archive's answer with the first batch.
+func (b *tieredBench) loaded(through int64, aborted ...files.AbortedTxn) (RemoteResult, error) {
+	slice := commitlog.MemorySlice(new([]byte(b.first)), 0, len(b.first))
+	return RemoteResult{Slice: slice, End: 1, Through: through, Aborted: aborted}, nil
+}
+
+func (b *tieredBench) readCommitted(from int64) (ReadResult, error) {
+	return b.Read(ReadRequest{From: from, MaxBytes: 1000, Committed: true, CurrentEpoch: -1, FetchedEpoch: -1})
+}
+
+func TestAnArchivedTransactionIsAbortedWhereverItsMarkerIs(t *testing.T) {
+	txn := files.AbortedTxn{ProducerID: 7, First: 0, Last: 3}
+	for name, read := range map[string]func(*tieredBench, RemoteRead) (RemoteResult, error){
+		"in the log": func(b *tieredBench, _ RemoteRead) (RemoteResult, error) { return b.loaded(3) },
+		"in both":    func(b *tieredBench, _ RemoteRead) (RemoteResult, error) { return b.loaded(4, txn) },
+		"leaving the log": func(b *tieredBench, q RemoteRead) (RemoteResult, error) {
+			if q.LocalStart == 4 {
+				return b.loaded(math.MaxInt64, txn)
+			}
+			b.archiveBelow(4, producer.NewState(10))
+			return b.loaded(3)
+		},
+	} {
+		b := newTieredBench(t)
+		b.remote.read = func(q RemoteRead) (RemoteResult, error) { return read(b, q) }
+		if res, err := b.readCommitted(0); err != nil || len(res.Aborted) != 1 || res.Aborted[0] != txn {
+			t.Errorf("%s: aborted %v: %v", name, res.Aborted, err)
+		}
+	}
+}
+
+func TestScanWaitsForTheArchiveAndStepsOverItsLastGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTieredBench(t)
+		loading, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		b.remote.read = func(q RemoteRead) (RemoteResult, error) {
+			switch {
+			case loading.Err() == nil:
+				return RemoteResult{Pending: loading}, nil
+			case q.From == 0:
+				return b.loaded(3)
+			}
+			return RemoteResult{End: 3}, nil
+		}
+		var got []int64
+		err := Scan(t.Context(), b.Partition, -1, 0, 4, 1000, func(b batch.Batch) error {
+			got = append(got, b.BaseOffset())
+			return nil
+		})
+		if err != nil || fmt.Sprint(got) != "[0 3]" {
+			t.Errorf("batches at %v: %v", got, err)
+		}
+	})
+}
+
+func TestAnUnreadableArchiveIsNeitherOutOfRangeNorDamageOfTheLog(t *testing.T) {
+	b := newTieredBench(t)
+	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{}, &files.CorruptError{} }
+	for _, remote := range []Remote{b.remote, nil} {
+		b.env.remote = remote
+		if _, err := b.readCommitted(0); !is[*RemoteError](err) {
+			t.Errorf("with the archive %v: %v", remote, err)
+		}
+		if res, err := b.readCommitted(3); err != nil || res.Slice.Len() == 0 {
+			t.Errorf("the log has %d bytes: %v", res.Slice.Len(), err)
+		} else {
+			res.Slice.Release()
+		}
+	}
+	if _, _, err := b.OffsetForTime(t.Context(), 0, 4, nil); !is[*RemoteError](err) {
+		t.Errorf("a search without a store: %v", err)
+	}
+}
+
+func TestASearchFindsARecordThatLeavesTheLogMeanwhile(t *testing.T) {
+	b := newTieredBench(t)
+	b.remote.search = func(q RemoteRange) (commitlog.TimeOffset, bool, error) {
+		if q.LocalStart == 3 {
+			b.archiveBelow(4, producer.NewState(10))
+		}
+		return commitlog.TimeOffset{Offset: 3}, q.LocalStart == 4, nil
+	}
+	if at, found, err := b.OffsetForTime(t.Context(), 1, 4, nil); err != nil || !found || at.Offset != 3 {
+		t.Errorf("%+v, %v: %v", at, found, err)
+	}
+}
+
+func TestALocalReadDoesNotAllocate(t *testing.T) {
+	b := newBench(t, false)
+	b.append(t, 2)
+	if n := testing.AllocsPerRun(10, func() {
+		res, _ := b.Read(ReadRequest{MaxBytes: 1000, CurrentEpoch: -1, FetchedEpoch: -1})
+		res.Slice.Release()
+	}); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
