@@ -13,6 +13,7 @@ import (
 )
 
 // followSettings applies changes of dynamic broker settings. Partitions apply topic settings themselves.
+// It also wakes the restores, which then need no subscription of their own.
 func (n *Node) followSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
@@ -26,6 +27,9 @@ func (n *Node) followSettings(ctx context.Context) error {
 				return nil
 			}
 			return fmt.Errorf("watch dynamic settings: %w", err)
+		}
+		if delta.Restore {
+			n.restoreWake.Wake()
 		}
 		for _, r := range delta.Configs {
 			if r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(n.id))) {

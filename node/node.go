@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/archive/backup/restore"
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -82,6 +83,8 @@ type Node struct {
 	txns        *txncoordinator.Coordinator
 	mirrors     mirrors
 	archive     archiveParts
+	restores    *restore.Service
+	restoreWake restore.Waker
 	budget      *memory.Budget
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
@@ -265,12 +268,14 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
 		SessionBytes: n.budget.SessionBytes,
 	})
+	stored := buildArchive(n)
+	n.restores = newRestores(n)
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
 		Security:      func() *private.Security { return exposure(n) },
-		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: buildArchive(n),
+		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
 	})
 	n.registry.MustRegister(archiveGauges(n, kctl))
 	n.model = newModel(n, kctl, pushes)
@@ -305,6 +310,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 func (n *Node) serve(_ context.Context, parts *stages) error {
 	n.mirrors.start(parts)
 	n.archive.start(parts)
+	parts.start("restores", n.restores.Run, nil)
 	parts.start("read model", n.model.Run, nil)
 	parts.start("clients", n.server.Run, nil)
 	startRelay(n, parts)

@@ -57,9 +57,6 @@ type Handlers struct {
 // New starts nothing; the caller runs the workers.
 func New(o Options) *Handlers {
 	h := &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
-	if o.Restores == nil {
-		h.o.Restores = noRestores{}
-	}
 	if o.Archive != nil {
 		h.StoreWorkers = private.NewWorkers()
 	}

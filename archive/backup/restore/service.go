@@ -52,24 +52,30 @@ type Options struct {
 	// WritePoint records the image's pointers in the store. It is called on the controller.
 	WritePoint func(context.Context) error
 
-	Wall   func() time.Time
-	Logger *slog.Logger
+	Changed Waker
+	Wall    func() time.Time
+	Logger  *slog.Logger
 }
 
 // Service is one broker's part in restores. Without one it does nothing.
 type Service struct {
 	o       Options
-	changed chan struct{}
 	running atomic.Pointer[attempt]
 }
 
 // New starts nothing; Run does.
-func New(o Options) *Service { return &Service{o: o, changed: make(chan struct{}, 1)} }
+func New(o Options) *Service { return &Service{o: o} }
 
-// Changed must be called when the image's restore has changed.
-func (s *Service) Changed() {
+// Waker tells a Service that the image's restore has changed. It may be used before there is one.
+type Waker chan struct{}
+
+// NewWaker makes a Waker.
+func NewWaker() Waker { return make(Waker, 1) }
+
+// Wake does not wait.
+func (w Waker) Wake() {
 	select {
-	case s.changed <- struct{}{}:
+	case w <- struct{}{}:
 	default:
 	}
 }
@@ -83,7 +89,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-s.changed:
+		case <-s.o.Changed:
 		}
 	}
 	return nil
@@ -116,7 +122,7 @@ func (a *attempt) run(ctx context.Context) {
 	for ctx.Err() == nil && a.in(a.o.Quorum.Image()) != nil {
 		select {
 		case <-ctx.Done():
-		case <-a.changed:
+		case <-a.o.Changed:
 		}
 	}
 	stop()

@@ -61,7 +61,7 @@ func (s *Store) shard(partition int32) (*shard, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ends, err := part.ConfirmedEnds(-1)
-	if err = errors.Join(err, ends.Behind, s.ctx.Err()); err != nil {
+	if err = errors.Join(err, ends.Behind, replica.CopierOf(part).Refusal(), s.ctx.Err()); err != nil {
 		return nil, err
 	}
 	if sh := s.shards[partition]; sh == nil || sh.part != part || sh.epoch != ends.Epoch {

@@ -1,0 +1,27 @@
+package node
+
+import (
+	"github.com/karstlog/karst/archive/backup/restore"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/open"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/node/peerapi"
+)
+
+// newRestores needs the mirrors and buildArchive. A broker without a store has restores too, which
+// read the one that they name.
+func newRestores(n *Node) *restore.Service {
+	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
+	if n.member != nil {
+		peers.Link = n.member.Link()
+	}
+	o := restore.Options{
+		Self: n.id, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers, Groups: n.mirrors.extras,
+		Open:    func(url string) (*objects.Client, error) { return open.From(url, n.o.Static) },
+		Changed: n.restoreWake, Wall: n.o.Wall, Logger: n.log,
+	}
+	if a := &n.archive; a.store != nil {
+		o.Store, o.StoreURL, o.WritePoint = a.store, n.o.Config.Store.URL, a.backups.WriteInterim
+	}
+	return restore.New(o)
+}
