@@ -6,10 +6,10 @@ import "slices"
 // otherwise fill its catalog with tiny pieces, and a reader would need a request for each.
 const MergeCount = 16
 
-// Mergeable returns the number of the first of MergeCount pieces that are to be uploaded again as one.
-// They follow each other in one of the segments, which must be local and uncompacted. Each is under
-// a MergeCount'th of pieceBytes. They were merged equally often, so a record is uploaded only a
-// logarithmic number of times.
+// Mergeable returns the number of the first of MergeCount pieces that are to be uploaded again as
+// one. They follow each other in one of the segments, which must be local and uncompacted. Each is
+// under a MergeCount'th of pieceBytes. They were merged equally often, so a record is uploaded only
+// a logarithmic number of times.
 func (c *Catalog) Mergeable(segments []Span, pieceBytes int64) (first int, ok bool) {
 	for _, s := range segments {
 		first = c.Find(s.Start)

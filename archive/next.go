@@ -8,7 +8,8 @@ import (
 
 // Next returns the catalog that follows c, which is the zero Catalog if the archive begins anew. It
 // covers [start, end), adds the uploaded pieces, and drops those below start. epochs is the log's
-// history. Producers and Stable are still those of c: the caller replaces them if the end has moved.
+// history. Producers and Stable are still those of c: the caller replaces them if the end has
+// moved.
 func (c *Catalog) Next(start, end int64, uploaded []Piece, epochs []files.EpochStart) *Catalog {
 	next := &Catalog{Start: start, End: end, Producers: c.Producers, Stable: c.Stable}
 	next.Pieces = slices.Concat(c.Pieces, uploaded)

@@ -41,8 +41,8 @@ type Leader struct {
 	Waiting           []Span // from Unarchived to End
 	// Reach is the offset below which compaction may have removed records in favour of later ones.
 	Reach int64
-	// Diverged says that the log does not continue the archive. A leader checks that when it is elected,
-	// but not while tiering and backup are off.
+	// Diverged says that the log does not continue the archive. A leader checks that when it is
+	// elected, but not while tiering and backup are off.
 	Diverged bool
 	// Hold is set while a restore keeps retention from deleting anything.
 	Hold     bool
@@ -62,8 +62,8 @@ type Plan struct {
 	From, Due, End int64
 	// Anew drops the previous catalog, because the log does not continue it.
 	Anew bool
-	// Whole is an upload of a compacted log. Compaction pauses until it is committed, and no part of it
-	// may be: a part would have records whose tombstones compaction can still remove.
+	// Whole is an upload of a compacted log. Compaction pauses until it is committed, and no part of
+	// it may be: a part would have records whose tombstones compaction can still remove.
 	Whole bool
 }
 
@@ -136,7 +136,8 @@ func (l *Leader) plan(due, end int64, bloated bool) (Plan, error) {
 	return p, nil
 }
 
-// due returns the offset below which records must be uploaded now, and the end of those that may be.
+// due returns the offset below which records must be uploaded now, and the end of those that may
+// be.
 func (l *Leader) due(now time.Time) (due, end int64) {
 	due, end = l.Unarchived(), l.Unarchived()
 	for _, s := range l.eligible(now) {
@@ -153,7 +154,8 @@ func (l *Leader) due(now time.Time) (due, end int64) {
 	return due, end
 }
 
-// eligible returns the spans that remote.copy.lag.* does not delay (KIP-1241). A backup is not delayed.
+// eligible returns the spans that remote.copy.lag.* does not delay (KIP-1241). A backup is not
+// delayed.
 func (l *Leader) eligible(now time.Time) []Span {
 	if l.Backup || l.CopyLag == 0 && l.CopyLagBytes == 0 {
 		return l.Waiting

@@ -17,7 +17,8 @@ var uploadNow = time.UnixMilli(100_000_000)
 
 func ago(d time.Duration) int64 { return uploadNow.Add(-d).UnixMilli() }
 
-// tieredLeader has archived [0, 100), and 50 fresh bytes wait in its active segment. Pieces have 1,000.
+// tieredLeader has archived [0, 100), and 50 fresh bytes wait in its active segment. Pieces have
+// 1,000.
 func tieredLeader() Leader {
 	return Leader{
 		Policy: Policy{
@@ -68,7 +69,7 @@ func TestDecideUploads(t *testing.T) {
 	waited := func(l *Leader) { l.Waited = time.Hour }
 	never := func(l *Leader) { l.Pointer, l.Waiting[0].Start = metadata.Pointer{}, 0 }
 	rest, closed := Plan{Write: true, From: 100, Due: 110, End: 110}, Plan{Write: true, From: 100, Due: 120, End: 130}
-	first, whole := Plan{Write: true, From: 100, Due: 110, End: 110}, Plan{Write: true, Due: 110, End: 110, Anew: true, Whole: true}
+	first, whole := rest, Plan{Write: true, Due: 110, End: 110, Anew: true, Whole: true}
 	for _, c := range []struct {
 		name string
 		changes
@@ -114,7 +115,8 @@ func TestDecideUploads(t *testing.T) {
 		{"then in pieces", changes{compacted, waited, func(l *Leader) { l.Reach = 100 }}, rest, ""},
 		{"until they are twice its size", changes{compacted, func(l *Leader) { l.Bytes = 249 }}, whole, ""},
 		{"compaction has passed the pointer", changes{compacted, func(l *Leader) { l.Reach = 101 }}, whole, ""},
-		{"failures hold compaction back", changes{compacted, waited, func(l *Leader) { l.Failing = 5 * time.Hour }}, rest, ""},
+		{"failures hold compaction back", changes{compacted, waited, func(l *Leader) { l.Failing = 5 * time.Hour }},
+			rest, ""},
 		{"for six hours", changes{compacted, func(l *Leader) { l.Failing = 6 * time.Hour }}, Plan{Clear: true}, ""},
 		{"or until the disk is full", changes{compacted, func(l *Leader) { l.Failing, l.DiskFull = 1, true }},
 			Plan{Clear: true}, ""},
@@ -137,7 +139,8 @@ func TestDecideCut(t *testing.T) {
 	}{
 		{"exactly to the cut", changes{backedUp, threeSegments}, 115, Plan{Write: true, From: 100, Due: 115, End: 115}, ""},
 		{"it is there", changes{backedUp}, 100, Plan{}, ""},
-		{"deleted records are trimmed", changes{backedUp, startAt(7)}, 100, Plan{Write: true, From: 100, Due: 100, End: 100}, ""},
+		{"deleted records are trimmed", changes{backedUp, startAt(7)}, 100,
+			Plan{Write: true, From: 100, Due: 100, End: 100}, ""},
 		{"retention has passed it", changes{backedUp, startAt(108)}, 105,
 			Plan{Write: true, From: 108, Due: 108, End: 108, Anew: true}, ""},
 		{"the archive has passed it", changes{backedUp}, 99, Plan{}, "beyond the cut"},
@@ -170,7 +173,8 @@ func TestRetentionCountsEachOffsetOnce(t *testing.T) {
 		{"too young", changes{age(5 * time.Hour)}, 0},
 		{"by age", changes{age(270 * time.Minute)}, 40},
 		{"a future timestamp counts from the upload", changes{age(210 * time.Minute)}, 100},
-		{"a young piece keeps those after it", changes{age(270 * time.Minute), func(l *Leader) { l.Waiting[0].Millis = 0 }}, 40},
+		{"a young piece keeps those after it", changes{age(270 * time.Minute),
+			func(l *Leader) { l.Waiting[0].Millis = 0 }}, 40},
 		{"a restore holds it", changes{age(0), func(l *Leader) { l.Hold = true }}, 0},
 		{"no policy", changes{age(0), func(l *Leader) { l.Retention.Delete = false }}, 0},
 		{"the log's own business", changes{age(0), backedUp}, 0},
@@ -215,7 +219,7 @@ func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
 	type epochs = []files.EpochStart
 	e := func(epoch int32, start int64) files.EpochStart { return files.EpochStart{Epoch: epoch, Start: start} }
 	a, b, c := Piece{End: 40}, Piece{Start: 40, End: 100}, Piece{Start: 100, End: 150}
-	old := &Catalog{End: 100, Pieces: []Piece{a, b}, Epochs: epochs{e(0, 0), e(2, 30), e(3, 60)}, Producers: []byte("p"), Stable: 90}
+	old := &Catalog{0, 100, []Piece{a, b}, epochs{e(0, 0), e(2, 30), e(3, 60)}, []byte("p"), 90}
 
 	// The log knows only the epochs of its own batches, and the last one is not uploaded.
 	got := old.Next(45, 150, []Piece{c}, epochs{e(3, 100), e(5, 120), e(6, 150)})

@@ -23,7 +23,8 @@ type archiveParts struct {
 	backups  *backup.Service
 }
 
-// openArchive builds what the logs need. It needs the metadata log, and makes no request to the store.
+// openArchive builds what the logs need. It needs the metadata log, and makes no request to the
+// store.
 func openArchive(n *Node, parts *stages) (err error) {
 	a := &n.archive
 	if a.store, err = openStore(n); err != nil || a.store == nil {

@@ -12,7 +12,8 @@ func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.Source, erro
 	return commitlog.Source{Log: p.log}, cmpErr(r.leading(), r.checkEpoch(epoch))
 }
 
-// RaiseStart applies retention to a tiered partition. Unlike DeleteRecords, it also works on a copy.
+// RaiseStart applies retention to a tiered partition. Unlike DeleteRecords, it also works on a
+// copy.
 func RaiseStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {
 	log, err := LeaderLog(p, epoch)
 	if err != nil {

@@ -33,8 +33,8 @@ func (l Source) retried(read func(segs []*segment) error) error {
 	}
 }
 
-// locateRange returns the positions in segment i of the batches from the one that holds from, as far as
-// they lie below before.
+// locateRange returns the positions in segment i of the batches from the one that holds from, as
+// far as they lie below before.
 func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, limit int64, err error) {
 	if limit, err = l.reader.limit(segs, i, before, l.End()); err != nil || from <= segs[i].base {
 		return 0, limit, err
@@ -71,9 +71,9 @@ func (l Source) Spans(from, before int64) (spans []Span, err error) {
 	return spans, err
 }
 
-// Verify passes whole batches of one segment to visit, from the one that holds o.From on, and returns
-// their bytes. It stops at o.Before, or once it has o.MaxBytes. The slice is empty only if no batch is
-// left. The caller releases it.
+// Verify passes whole batches of one segment to visit, from the one that holds o.From on, and
+// returns their bytes. It stops at o.Before, or once it has o.MaxBytes. The slice is empty only if
+// no batch is left. The caller releases it.
 //
 // A wrong checksum or an unexplained gap marks the log as damaged, and is a *files.CorruptError.
 func (l Source) Verify(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {
@@ -151,8 +151,8 @@ func (l Source) ProducersAt(offset int64) (ps *producer.State, err error) {
 	return ps, err
 }
 
-// ageMillis is the segment's largest timestamp, or its modification time if there is none or it is in
-// the future.
+// ageMillis is the segment's largest timestamp, or its modification time if there is none or it is
+// in the future.
 func (s *segment) ageMillis(now int64) (int64, error) {
 	t, _, err := s.maxTime()
 	if err != nil || t >= 0 && t <= now {

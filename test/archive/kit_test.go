@@ -56,9 +56,9 @@ func directory(t *testing.T) map[string]string {
 	return map[string]string{"karst.store": "file://" + t.TempDir()}
 }
 
-// startSiteOn starts n brokers on the store that where names, such as another site's; nil is no store.
-// It does not wait for a claim. Pieces have 4 KiB, records wait 50 ms for an upload, and points are made
-// only on request. The caller's options come last, and win.
+// startSiteOn starts n brokers on the store that where names, such as another site's; nil is no
+// store. It does not wait for a claim. Pieces have 4 KiB, records wait 50 ms for an upload, and
+// points are made only on request. The caller's options come last, and win.
 func startSiteOn(t *testing.T, where map[string]string, n int, opts ...karsttest.Option) *site {
 	t.Helper()
 	all := settings(

@@ -16,7 +16,8 @@ import (
 // commitInterval keeps uploads from filling the metadata log, however many partitions there are.
 const commitInterval = time.Second
 
-// errRefused ends a job that was overtaken. That is no failure: the next one starts from the new state.
+// errRefused ends a job that was overtaken. That is no failure: the next one starts from the new
+// state.
 var errRefused = errors.New("the partition's leader, pointer or log changed during the upload")
 
 // committer proposes the pointers of all jobs in one command.
@@ -28,8 +29,8 @@ type committer struct {
 
 type commit struct {
 	metadata.ArchiveCommit
-	// usedStore makes the commit depend on the owner object. A pointer lets replicas delete segments, so
-	// it must not name objects in a prefix that was taken over, or below a mount that has gone.
+	// usedStore makes the commit depend on the owner object. A pointer lets replicas delete segments,
+	// so it must not name objects in a prefix that was taken over, or below a mount that has gone.
 	usedStore bool
 	done      chan error
 }

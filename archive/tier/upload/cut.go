@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/archive"
 )
 
-// Pause keeps new uploads of backed-up partitions from starting until resume is called. Those under way
-// end at or below high watermarks that were read before, so no archive passes a cut that is taken now.
+// Pause keeps new uploads of backed-up partitions from starting until resume is called. Those under
+// way end at or below high watermarks that were read before, so no archive passes a cut that is
+// taken now.
 func (u *Uploader) Pause() (resume func()) {
 	u.pauses.Add(1)
 	return sync.OnceFunc(func() { u.pauses.Add(-1) })
@@ -56,8 +57,8 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 	return ctx.Err()
 }
 
-// Backlog estimates the bytes that wait in the backed-up partitions that this broker leads, and in the
-// one of them that has most.
+// Backlog estimates the bytes that wait in the backed-up partitions that this broker leads, and in
+// the one of them that has most.
 func (u *Uploader) Backlog() (total, largest int64) {
 	for v := range u.led(u.o.Replicas.Image()) {
 		if v.Backup {

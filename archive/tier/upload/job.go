@@ -21,8 +21,8 @@ const (
 	maxPieces = 16
 	// syncTimeout is how long a job waits for the disk before it uploads only what is synced already.
 	syncTimeout = 5 * time.Second
-	// A job claims jobBytes for its buffers, and catalogFactor times the size of the stored catalog for
-	// the previous and the next one, each encoded and decoded.
+	// A job claims jobBytes for its buffers, and catalogFactor times the size of the stored catalog
+	// for the previous and the next one, each encoded and decoded.
 	jobBytes, catalogFactor = 128 << 10, 8
 )
 
@@ -91,7 +91,7 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 		return nil, err
 	}
 	defer claim.Release()
-	if err := j.u.o.Owner.Halted(); err != nil {
+	if err := j.u.o.Owner.await(ctx); err != nil {
 		return nil, err
 	}
 	previous, err := j.previous(ctx)
@@ -113,8 +113,8 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	return j.write(ctx, previous)
 }
 
-// decide looks at the partition and makes the plan. A repeated call must find the same pointer, since
-// the job has its catalog.
+// decide looks at the partition and makes the plan. A repeated call must find the same pointer,
+// since the job has its catalog.
 func (j *job) decide(ctx context.Context) error {
 	v, err := j.u.look(j.id, j.epoch)
 	if err != nil || j.view != nil && v.Pointer != j.Pointer {
@@ -131,7 +131,8 @@ func (j *job) decide(ctx context.Context) error {
 		}
 		return err
 	}
-	// The high watermark was read before this check, so a cut that follows a Pause lies at or above it.
+	// The high watermark was read before this check, so a cut that follows a Pause lies at or above
+	// it.
 	if v.Backup && j.u.pauses.Load() > 0 {
 		return errRefused
 	}
@@ -190,14 +191,19 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 
 // write uploads the pieces and the catalog that follows previous.
 func (j *job) write(ctx context.Context, previous *archive.Catalog) (*metadata.Pointer, error) {
+	// The log forgets the epochs below its start. A pointer with a wrong last epoch would make the
+	// next leader drop its records.
+	epochs, err := j.log.Epochs()
+	if err != nil {
+		return nil, err
+	}
+	if j.log.Start() > j.plan.From {
+		return nil, errRefused
+	}
 	producers := j.continueProducers(previous)
 	end, failed := j.writePieces(ctx, producers)
 	if failed != nil && (j.plan.Whole || len(j.pieces) == 0) {
 		return nil, failed
-	}
-	epochs, err := j.log.Epochs()
-	if err != nil {
-		return nil, err
 	}
 	next := previous.Next(j.Start, end, j.pieces, epochs)
 	if j.plan.Anew || end != previous.End {

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// recheckAfter is the number of task intervals between two reads of an owner object that was right: a
-// minute by default.
+// recheckAfter is the number of task intervals between two reads of an owner object that was right:
+// a minute by default.
 const recheckAfter = 12
 
 var (
@@ -26,9 +26,9 @@ var (
 		"all brokers need the same bucket and prefix, or a directory that they share")
 )
 
-// Owner compares the store's owner object with the cluster's claim. Unless they are known to agree, a
-// broker neither uploads nor deletes local segments: the objects may be another cluster's to delete,
-// or in a place that the other brokers cannot see.
+// Owner compares the store's owner object with the cluster's claim. Unless they are known to agree,
+// a broker neither uploads nor deletes local segments: the objects may be another cluster's to
+// delete, or in a place that the other brokers cannot see.
 type Owner struct {
 	Store    objects.Store
 	Image    func() *metadata.Image
@@ -68,12 +68,25 @@ func unclaimed(im *metadata.Image) error {
 
 // Run reads the owner object from time to time, and in each interval while the broker is halted.
 func (o *Owner) Run(ctx context.Context) error {
-	for ok := true; ok; ok = tick.Sleep(ctx.Done(), tick.Until(time.Now(), o.Interval)) {
-		if o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval {
+	for ctx.Err() == nil {
+		pause := o.Interval
+		switch {
+		case unclaimed(o.Image()) != nil: // looking for the claim costs no request
+			pause = min(pause, tick.Base)
+		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
 			_ = o.check(ctx) // Halted has the result
 		}
+		tick.Sleep(ctx.Done(), tick.Until(time.Now(), pause))
 	}
 	return nil
+}
+
+// await is Halted, but reads the owner object if the claim is new.
+func (o *Owner) await(ctx context.Context) error {
+	if err := o.Halted(); !errors.Is(err, errUnread) {
+		return err
+	}
+	return o.check(ctx)
 }
 
 // check reads the owner object now.

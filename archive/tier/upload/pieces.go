@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A piece is never held in memory. One pass over the file verifies its batches and builds the index,
-// and the store then reads the file again.
+// A piece is never held in memory. One pass over the file verifies its batches and builds the
+// index, and the store then reads the file again.
 
 // draft is a piece that is verified and not yet uploaded. It holds its segment's file open.
 type draft struct {
@@ -28,8 +28,8 @@ type draft struct {
 	index   []byte
 }
 
-// writePieces uploads what the plan asks for, and returns the offset that it has reached. It applies
-// the batches to producers, unless that is nil.
+// writePieces uploads what the plan asks for, and returns the offset that it has reached. It
+// applies the batches to producers, unless that is nil.
 func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
 	at := j.plan.From
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
@@ -158,8 +158,8 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 	return nil
 }
 
-// continueProducers returns the state to which the new batches are applied. It is nil if they do not
-// continue one: compaction may have removed the marker of a transaction that is open in it.
+// continueProducers returns the state to which the new batches are applied. It is nil if they do
+// not continue one: compaction may have removed the marker of a transaction that is open in it.
 func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 	if j.plan.Anew || j.log.Compactor().Reach() > j.plan.From {
 		return nil

@@ -2,8 +2,8 @@
 // what to do; this one reads the logs, writes the objects and commits the pointers.
 //
 // A periodic scan starts a job for each partition that has work. A job writes pieces and a catalog,
-// and hands the pointer to the committer, which proposes those of all jobs together. A job that fails
-// at any step leaves only garbage: the next one starts from the pointer in the image.
+// and hands the pointer to the committer, which proposes those of all jobs together. A job that
+// fails at any step leaves only garbage: the next one starts from the pointer in the image.
 package upload
 
 import (
@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	// maxJobs bounds the jobs under way, and so the entries of a commit. Most of them wait for a slot or
-	// for the commit.
+	// maxJobs bounds the jobs under way, and so the entries of a commit. Most of them wait for a slot
+	// or for the commit.
 	maxJobs = 1024
 	// maxWriters is how many jobs use the store at once: Kafka's default number of copier threads.
 	maxWriters = 10
@@ -66,7 +66,8 @@ type Uploader struct {
 
 	mu struct {
 		sync.Mutex
-		// tracks has the led partitions with records that wait, a job or a failure. Idle ones cost nothing.
+		// tracks has the led partitions with records that wait, a job or a failure. Idle ones cost
+		// nothing.
 		tracks map[metadata.PartitionID]*track
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// view is a led partition at one moment. Making one neither loads the log nor touches a disk; measure
-// adds the rest.
+// view is a led partition at one moment. Making one neither loads the log nor touches a disk;
+// measure adds the rest.
 type view struct {
 	archive.Leader
 	id    metadata.PartitionID
@@ -105,8 +105,8 @@ func (v *view) idle(now time.Time) bool {
 	return err == nil && plan == archive.Plan{} && !v.MayExpire(now)
 }
 
-// continues reports whether the log has the archive's last epoch and end. It loads the log only if that
-// has records of a later epoch.
+// continues reports whether the log has the archive's last epoch and end. It loads the log only if
+// that has records of a later epoch.
 func (v *view) continues() bool {
 	a := partition.Archived{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
 	log := partition.LogState{
@@ -116,7 +116,8 @@ func (v *view) continues() bool {
 	return a.HeldBy(log, v.part.EpochAt) || v.log.Err() != nil
 }
 
-// measure completes a view. It loads the log only if records wait, and reads it only if they changed.
+// measure completes a view. It loads the log only if records wait, and reads it only if they
+// changed.
 func (u *Uploader) measure(v *view) error {
 	t := u.track(v, func(*track) {})
 	v.Diverged = !v.continues()

@@ -1,0 +1,237 @@
+package upload
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+func (p *part) cut(end int64) error {
+	return p.UploadTo(p.t.Context(), []archive.Target{{PartitionID: p.id, Epoch: p.epoch(), End: end}})[0]
+}
+
+func TestNoUploadPassesACut(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(2, backedUp)
+		r.store.SetFault(objectstest.Fault{Delay: time.Second}, objects.Put)
+		p := r.part(0)
+		p.write(16*maxPieces*2 + 7)
+		pass(0) // an upload is under way
+		resume := r.Pause()
+		cut, atCut := p.log().End(), len(p.written)
+		p.write(40)
+		pass(2 * time.Minute)
+		if total, largest := r.Backlog(); total != largest || total != int64(len(p.written))-p.pointer().Bytes {
+			t.Errorf("the backlog is %d and %d, and the pointer %+v", total, largest, p.pointer())
+		}
+		r.must(p.cut(cut))
+		r.must(r.part(1).cut(0))
+		all := p.written
+		p.written = all[:atCut]
+		p.checkArchived()
+		if err := p.cut(cut - 1); err == nil {
+			t.Error("a cut below the archive's end is reported as reached")
+		}
+		stale := archive.Target{PartitionID: p.id, Epoch: p.epoch(), End: cut}
+		if r.elect(); r.UploadTo(t.Context(), []archive.Target{stale})[0] == nil {
+			t.Error("a cut of an earlier leader is reported as reached")
+		}
+		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
+		if err := p.cut(cut + 1); err == nil {
+			t.Error("a cut is reported as reached although nothing can be written")
+		}
+		r.store.SetFaults(nil)
+		resume()
+		pass(2 * time.Minute)
+		p.written = all
+		p.checkArchived()
+	})
+}
+
+// table is what a restore of the archive would hold.
+func (p *part) table() map[string]string {
+	table, reader := map[string]string{}, batch.NewReader(1<<20)
+	defer reader.Close()
+	for b, rest, err := batch.Next(p.archived()); err == nil; b, rest, err = batch.Next(rest) {
+		for p.must(reader.Reset(b)); reader.Next(); {
+			r := reader.Record()
+			if table[string(r.Key)] = string(r.Value); r.Value == nil {
+				delete(table, string(r.Key))
+			}
+		}
+	}
+	return table
+}
+
+// update sets or deletes n of 30 keys.
+func (p *part) update(table map[string]string, random *rand.Rand, n int) {
+	for range n {
+		key, value := fmt.Sprint(random.IntN(30)), fmt.Appendf(nil, "%0900d", p.log().End())
+		if table[key] = string(value); random.IntN(3) == 0 {
+			value = nil
+			delete(table, key)
+		}
+		p.append(batch.BuilderOptions{}, key, value)
+	}
+}
+
+// eager makes compaction remove what it can, as soon as it can.
+func eager() []string {
+	return []string{compacted, rolling, "delete.retention.ms=0", "min.cleanable.dirty.ratio=0"}
+}
+
+func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, eager()...)
+		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(1, 2))
+		for range 5 {
+			p.update(table, random, 30)
+			pass(15 * time.Second)
+		}
+		r.alter(backedUp)
+		r.store.SetFault(objectstest.Fault{Delay: 10 * time.Second}, objects.Put) // compaction has time to interfere
+		shrunk := false
+		for round := range 12 {
+			before := p.pointer().Bytes
+			for range 4 {
+				p.update(table, random, 10)
+				pass(5 * time.Second)
+			}
+			resume := r.Pause()
+			cut, want := p.log().End(), maps.Clone(table)
+			p.update(table, random, 10)
+			r.must(p.cut(cut))
+			if resume(); !maps.Equal(p.table(), want) {
+				t.Fatalf("cut %d has %d keys or other values, want %d", round, len(p.table()), len(want))
+			}
+			shrunk = shrunk || p.pointer().Bytes < before
+		}
+		if !shrunk {
+			t.Errorf("the archive has only grown, to %d bytes for a log of %d", p.pointer().Bytes, p.log().Size())
+		}
+	})
+}
+
+func TestCompactionWaitsForAWholeUpload(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, append(eager(), backedUp)...)
+		r.store.SetFault(objectstest.Fault{Delay: 15 * time.Second}, objects.Put)
+		p := r.part(0)
+		for i := range 16 * 6 {
+			p.append(batch.BuilderOptions{}, fmt.Sprint(i), make([]byte, 960))
+		}
+		time.Sleep(2 * time.Second)
+		p.append(batch.BuilderOptions{}, "0", nil) // it follows a piece that has the key
+		time.Sleep(2 * time.Second)
+		p.write(1)
+		for !p.pointer().Exists() {
+			pass(0)
+		}
+		if _, alive := p.table()["0"]; alive || p.pointer().End != p.log().End() {
+			t.Errorf("the deleted key is in the archive, or that is not whole: %+v", p.pointer())
+		}
+	})
+}
+
+func TestFailedWholeUploadCommitsNoPartAndLeaksNothing(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, compacted, backedUp)
+		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
+			if q.Op == objects.Put && r.store.Requests(objects.Put) == 2 {
+				f.Err = objectstest.ErrAway
+			}
+			return f
+		})
+		p := r.part(0)
+		p.write(40)
+		if pass(0); p.pointer().Exists() || len(r.store.Names()) != 2 || len(p.strays()) > 0 {
+			t.Errorf("the pointer is %+v, and the store has %v", p.pointer(), r.store.Names())
+		}
+		pass(interval)
+		p.checkArchived()
+	})
+}
+
+func TestCutThatCompactionHasPassedFails(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, append(eager(), backedUp)...)
+		defer r.Pause()()
+		p := r.part(0)
+		for range 3 {
+			p.write(2)
+			pass(15 * time.Second)
+		}
+		if err := p.cut(2); err == nil || !strings.Contains(err.Error(), "compaction") {
+			t.Errorf("the cut lacks a live key, and its error is %v", err)
+		}
+	})
+}
+
+func TestFullDiskFreesCompactionFromAFailingBackup(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, append(eager(), backedUp)...)
+		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(3, 4))
+		p.update(table, random, 30)
+		pass(0)
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		for range 10 {
+			p.update(table, random, 100)
+			pass(15 * time.Second)
+		}
+		size := p.log().Size()
+		if !p.pointer().Exists() || size < 500_000 {
+			t.Fatalf("compaction has left %d bytes, and the pointer is %+v", size, p.pointer())
+		}
+		r.fillDisk(size)
+		pass(2 * time.Minute)
+		if p.pointer().Exists() || p.log().Size() > size/3 {
+			t.Fatalf("the full disk still has %d bytes, and the pointer is %+v", p.log().Size(), p.pointer())
+		}
+		r.store.SetFaults(nil)
+		if pass(2 * time.Minute); !maps.Equal(p.table(), table) {
+			t.Error("the new archive has another table")
+		}
+	})
+}
+
+func TestFormerlyCompactedLogIsTieredWithItsGaps(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, eager()...)
+		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(5, 6))
+		for range 5 {
+			p.update(table, random, 40)
+			pass(30 * time.Second)
+		}
+		size := p.log().Size()
+		r.alter("cleanup.policy=delete", tiered, keepsNone)
+		pass(2 * interval)
+		if s := p.state(); !maps.Equal(p.table(), table) || s.LocalStart != 200 || s.ArchivedBytes != size || size > 70_000 {
+			t.Errorf("the log had %d bytes, and the status is %+v", size, s)
+		}
+	})
+}
+
+func TestFullDiskIsFreedByUploads(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, tiered, keepsNone, "file.delete.delay.ms=0")
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		p := r.part(0)
+		p.write(500)
+		r.fillDisk(p.log().Size())
+		if pass(time.Minute); p.log().Unwritable() == nil || p.log().LocalStart() != 0 {
+			t.Fatalf("the disk is not full: %+v", p.state())
+		}
+		r.store.SetFaults(nil)
+		pass(2 * time.Minute)
+		p.checkArchived()
+		p.write(1)
+	})
+}

@@ -1,0 +1,293 @@
+package upload
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"math"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/test/logkit"
+)
+
+const (
+	pieceBytes = 16 << 10
+	interval   = 5 * time.Second
+
+	tiered    = "remote.storage.enable=true"
+	keepsNone = "local.retention.ms=1"
+	backedUp  = "karst.backup=true"
+	compacted = "cleanup.policy=compact"
+	rolling   = "segment.ms=1000" // a write after a pause begins a segment
+)
+
+var topicID = uuid.UUID{7}
+
+// rig is broker 1 with logs and a store in memory, and a metadata log that is a function. Time is
+// that of a synctest bubble, and records wait a minute for an upload.
+type rig struct {
+	*Uploader
+	t      *testing.T
+	disk   *vfs.Mem
+	dirs   *storage.Dirs
+	set    *replica.Set
+	store  *objectstest.Memory
+	starts byte
+
+	mu        sync.Mutex
+	im        *metadata.Image
+	proposals []time.Time
+	// around, if set, stands between the uploader and the metadata log.
+	around func(propose func() error) error
+}
+
+func withRig(t *testing.T, test func(*testing.T, *rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		quiet := slog.New(slog.DiscardHandler)
+		r := &rig{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objectstest.NewMemory()}
+		r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
+			FS: r.disk, RetentionInterval: interval, Cleaner: storage.CleanerOptions{Threads: 1, DedupeBytes: 1 << 16},
+		})
+		t.Cleanup(func() { r.must(r.dirs.Close()) })
+		owner := &Owner{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
+		r.set = replica.NewSet(replica.Options{
+			BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
+		})
+		r.elect()
+		r.claim(1)
+		r.Uploader = New(Options{
+			Self: 1, Store: r.store, Owner: owner, Replicas: r.set, Propose: r.propose, Image: r.image,
+			Config: config.Archive{
+				PieceBytes: pieceBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
+				CopyBytesPerSecond: math.MaxInt64,
+			},
+			Memory: memory.New(memory.Options{Cache: 1}), Now: time.Now, Logger: quiet, Registry: prometheus.NewRegistry(),
+		})
+		for _, run := range []func(context.Context) error{r.dirs.Run, owner.Run, r.Run} {
+			t.Cleanup(testkit.Run(t, run))
+		}
+		synctest.Wait()
+		test(t, r)
+	})
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) image() *metadata.Image { return r.set.Image() }
+
+// apply is the metadata log.
+func (r *rig) apply(c metadata.Command) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	im, delta, refused := r.im.Apply(r.im.Index()+1, c)
+	r.im = im
+	return errors.Join(refused, r.set.Apply(context.Background(), im, delta))
+}
+
+func (r *rig) propose(_ context.Context, c metadata.Command) error {
+	r.mu.Lock()
+	r.proposals = append(r.proposals, time.Now())
+	around := r.around
+	r.mu.Unlock()
+	if around == nil {
+		return r.apply(c)
+	}
+	return around(func() error { return r.apply(c) })
+}
+
+func (r *rig) intercept(around func(propose func() error) error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.around = around
+}
+
+func (r *rig) change(c metadata.Command) { r.t.Helper(); r.must(r.apply(c)) }
+
+func (r *rig) claim(generation uint32) {
+	r.store.SetRaw(archive.OwnerKey, archive.Owner{Generation: generation}.Encode())
+	r.change(metadata.SetClaim{
+		Previous: metadata.ArchivesOf(r.image()).Claim(),
+		Claim:    metadata.Claim{State: metadata.ClaimHeld, Generation: generation},
+	})
+}
+
+// elect makes broker 1 lead its partitions in a new epoch.
+func (r *rig) elect() {
+	r.starts++
+	r.change(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{r.starts}}})
+}
+
+func settings(pairs []string) map[string]string {
+	values := map[string]string{}
+	for _, pair := range pairs {
+		name, value, _ := strings.Cut(pair, "=")
+		values[name] = value
+	}
+	return values
+}
+
+// create makes the one topic, t.
+func (r *rig) create(partitions int, pairs ...string) {
+	c := metadata.CreateTopic{ID: topicID, Name: "t", Configs: settings(pairs)}
+	for range partitions {
+		c.Partitions = append(c.Partitions, []metadata.BrokerID{1})
+	}
+	r.change(c)
+}
+
+func (r *rig) alter(pairs ...string) {
+	topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}
+	r.change(metadata.SetConfigs{Resource: topic, Set: settings(pairs)})
+}
+
+// part is a partition of t, and all that was appended to it.
+type part struct {
+	*rig
+	*replica.Partition
+	id      metadata.PartitionID
+	written []byte
+}
+
+func (r *rig) part(index int32) *part {
+	p, err := r.set.ByID(topicID, index)
+	r.must(err)
+	return &part{rig: r, Partition: p, id: metadata.PartitionID{Topic: topicID, Partition: index}}
+}
+
+func (p *part) epoch() metadata.LeaderEpoch {
+	_, epoch := p.Leader()
+	return epoch
+}
+
+func (p *part) log() commitlog.Source {
+	log, err := replica.LeaderLog(p.Partition, p.epoch())
+	p.must(err)
+	return log
+}
+
+// append writes a batch of one record, and returns its offset. A nil value is a tombstone.
+func (p *part) append(o batch.BuilderOptions, key string, value []byte) int64 {
+	p.t.Helper()
+	w := batch.NewBuilder(o)
+	p.must(w.Append(batch.Record{Key: []byte(key), Value: value, Timestamp: time.Now().UnixMilli()}))
+	b, err := w.Build()
+	p.must(err)
+	a, err := p.Append(b, replica.AppendOptions{Acks: -1, Now: time.Now(), Records: 1})
+	p.must(err)
+	p.written = append(p.written, b...) // the log has stamped it
+	return a.First
+}
+
+// write appends n batches of about 1 KiB, so that 16 fill a piece.
+func (p *part) write(n int) {
+	p.t.Helper()
+	for range n {
+		p.append(batch.BuilderOptions{}, "k", make([]byte, 960))
+	}
+}
+
+func (p *part) pointer() metadata.Pointer {
+	return metadata.ArchivesOf(p.image()).Pointer(topicID, p.id.Partition)
+}
+
+func (p *part) stored() stored.Partition {
+	return stored.Partition{Store: p.store.Client, ID: p.id}
+}
+
+func (p *part) catalog() *archive.Catalog {
+	p.t.Helper()
+	c, err := p.stored().Catalog(p.t.Context(), p.pointer().Catalog)
+	p.must(err)
+	return c
+}
+
+// archived returns the batches of all pieces.
+func (p *part) archived() (all []byte) {
+	p.t.Helper()
+	cursor := p.stored().Open(p.catalog(), 0)
+	for {
+		batches, err := cursor.Next(p.t.Context())
+		if err == io.EOF {
+			return all
+		}
+		p.must(err)
+		all = append(all, batches...)
+	}
+}
+
+// checkArchived checks that the archive is exactly what was written, and that a sweep may delete
+// all other objects of the partition.
+func (p *part) checkArchived() {
+	p.t.Helper()
+	if !p.pointer().Exists() {
+		p.t.Fatalf("nothing is archived: %+v", p.state())
+	}
+	if got := p.archived(); string(got) != string(p.written) {
+		p.t.Fatalf("the archive has %d bytes that differ from the %d written: %+v", len(got), len(p.written), p.state())
+	}
+	if strays := p.strays(); len(strays) > 0 {
+		p.t.Errorf("no sweep would delete %v", strays)
+	}
+}
+
+// strays are the objects that the pointer does not need, but which are too new for a sweep.
+func (p *part) strays() (names []string) {
+	pointer := p.pointer()
+	needed := map[metadata.ObjectName]bool{pointer.Catalog: true}
+	if pointer.Exists() {
+		for _, piece := range p.catalog().Pieces {
+			needed[piece.Name] = true
+		}
+	}
+	for _, name := range p.store.Names() {
+		key, _ := archive.ParseKey(name)
+		if strings.HasPrefix(name, archive.PartitionPrefix(p.id)) && !needed[key.Name] &&
+			key.Name.Compare(pointer.Committed) >= 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (p *part) state() private.ArchivedPartition {
+	return p.Status(private.ArchiveRequest{Topic: "t"}).Topics[0].Partitions[p.id.Partition]
+}
+
+// pass lets time pass, and ends between two scans.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	time.Sleep(interval*3/2 - time.Duration(time.Now().UnixNano())%interval)
+	synctest.Wait()
+}
+
+// fillDisk makes the disk so small that the given bytes reach into its reserve.
+func (r *rig) fillDisk(used int64) {
+	r.dirs.SetLimits(storage.DirsLimits{Reserve: storage.DiskReserve{MaxBytes: used * 5 / 4}})
+	r.disk.SetCapacity(2 * used)
+}
