@@ -35,6 +35,8 @@ var (
 	needsSecurity = regexp.MustCompile(`^kctl (user|acl|quota|token|check cert|kafka-acls|kafka-delegation-tokens) `)
 	// They run against a broker of their own, with another one as the source.
 	needsSource = regexp.MustCompile(`^kctl (mirror|kafka-cluster-mirrors) `)
+	// They run against a broker of their own, with a store.
+	needsStore = regexp.MustCompile(`^kctl (backup|store) `)
 	// A person ends them with Ctrl-C.
 	runsLong = regexp.MustCompile(`--follow|--watch|group watch|bench (produce|e2e)|console-consumer.*--group`)
 	// They remove topics, records or offsets that later examples need.
@@ -80,6 +82,8 @@ type examples struct {
 	cluster *karsttest.Cluster
 	secure  witness
 	mirror  mirrorPair
+	stored  witness
+	point   string // the name of a backup of stored
 	https   string // the address of secure's HTTP port
 	tokenID string
 	dir     string
@@ -138,6 +142,8 @@ func (e *examples) arrange(line string) (undo func()) {
 	switch {
 	case needsSource.MatchString(line):
 		return e.arrangeMirror(has)
+	case needsStore.MatchString(line):
+		return e.arrangeStore(has)
 	case has(`topic create orders|--create --topic orders`):
 		e.says("topic delete orders --yes", 0)
 	case has(`bench produce load --create`):
@@ -204,6 +210,36 @@ func (e *examples) arrangeMirror(has func(pattern string) bool) (undo func()) {
 	return e.mirror.stop
 }
 
+// arrangeStore starts a broker that has backed up orders. For the restore of a cluster, an empty
+// one then takes its place.
+func (e *examples) arrangeStore(has func(pattern string) bool) (undo func()) {
+	dir := filepath.Join(e.dir, "mnt/karst")
+	start := func(opts ...karsttest.Option) (stop func()) {
+		b := karsttest.Start(e.T, append(withStore(inDirectory(dir)), opts...)...)
+		e.stored = newWitness(e.T, b.Bootstrap()[0])
+		return func() { e.stored.cl.Close(); b.Stop() }
+	}
+	e.check(os.RemoveAll(dir))
+	began, morning := time.Now(), time.Date(2026, 12, 24, 11, 0, 0, 0, time.UTC) // of the example with --at
+	clock := karsttest.Clock(func() time.Time { return morning.Add(time.Since(began)) })
+	stop := start(karsttest.Topic("orders", 1), clock)
+	e.stored.check(e.stored.cl.ProduceSync(e.Context(), &kgo.Record{Topic: "orders", Timestamp: morning}).FirstErr())
+	e.point = e.stored.backUp()
+	switch {
+	case has(`restore --(from|take-over)`):
+		stop()
+		return start()
+	case has(`status --wait`):
+		e.stored.says("backup restore --topic orders --as copy --no-wait", 0)
+	case has(`backup cancel`):
+		pieces, err := filepath.Glob(filepath.Join(dir, "topics", "*", "0", "*.piece"))
+		e.check(err)
+		e.check(os.Truncate(pieces[0], 0))
+		e.stored.says("backup restore --topic orders --as copy", exit.Failed)
+	}
+	return stop
+}
+
 func (e *examples) members(n int) (leave func()) {
 	var clients []*kgo.Client
 	for range n {
@@ -256,6 +292,10 @@ func (e *examples) shell(script string, also []int) {
 	if needsSource.MatchString(strings.TrimPrefix(script, interrupted)) {
 		target, script = e.mirror.witness, strings.ReplaceAll(script, "kafka1:9092", e.mirror.source.addr)
 	}
+	if needsStore.MatchString(script) {
+		target = e.stored
+		script = strings.ReplaceAll(script, "file://", "file://"+e.dir)
+	}
 	local := strings.NewReplacer(
 		"localhost:9092", target.addr, "127.0.0.1:9744", httpAddr, "k1:9644", e.https, " /", " ./",
 	).Replace(script)
@@ -264,6 +304,7 @@ func (e *examples) shell(script string, also []int) {
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + e.dir, "KCTL_BOOTSTRAP_SERVER=" + target.addr, "KARST_HTTP_ADDR=" + httpAddr,
 		"KCTL_COMMAND_CONFIG=" + target.config, "TOKEN_ID=" + e.tokenID, "GORACE=atexit_sleep_ms=0",
+		"POINT=" + e.point,
 	}
 	if out, err := cmd.CombinedOutput(); err != nil && !slices.Contains(also, cmd.ProcessState.ExitCode()) {
 		e.Errorf("%s: %v\n%s", script, err, out[max(0, len(out)-1000):])

@@ -167,6 +167,11 @@ type Restore struct {
 	Notes  []Note `json:"notes,omitempty"`
 }
 
+// Unfinished reports whether a restore runs or has failed. r may be nil.
+func (r *Restore) Unfinished() bool {
+	return r != nil && (r.State == RestoreRunning || r.State == RestoreFailed)
+}
+
 // CancelRestoreRequest ends a running restore, and deletes the topics that it has created.
 type CancelRestoreRequest struct {
 	ID     string `json:"id,omitempty"` // "": the one under way

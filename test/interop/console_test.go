@@ -16,11 +16,13 @@ func TestConsoleInChromium(t *testing.T) {
 	free := freeAddrs(t)
 	s := serveOn(t, free[0], "--listen", "PLAINTEXT://"+free[0]+",SASL_PLAINTEXT://"+free[2], "--http-addr", free[1],
 		"--set", "mirror.metadata.refresh.interval.ms=1000",
+		"--store", "file://"+t.TempDir(), "--set", "karst.backup=true",
 		"--set", "sasl.enabled.mechanisms=PLAIN", "--set", "super.users=User:ANONYMOUS;User:ops",
 		"--set", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"--set", `listener.name.sasl_plaintext.plain.sasl.jaas.config=`+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret";`)
 	mirrorForConsole(t, s.addr)
+	backupsForConsole(t, s.addr)
 	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "node", script, chromium, s.addr, "http://"+free[1]).CombinedOutput(); err != nil {
@@ -52,4 +54,14 @@ func mirrorForConsole(t *testing.T, addr string) {
 		return nil
 	})
 	on(source, "topic", "alter", "legacy", "-c", "retention.ms=3600000")
+}
+
+// backupsForConsole backs up the tiered topic clicks, and restores it as clicks-noon.
+func backupsForConsole(t *testing.T, addr string) {
+	for _, line := range []string{
+		"topic create clicks -p 2 -c remote.storage.enable=true", "produce clicks", "backup create --keep",
+		"backup restore --topic clicks --as clicks-noon",
+	} {
+		run(t, strings.NewReader("a\nb\n"), kctl(t), append(strings.Fields(line), "-b", addr)...)
+	}
 }

@@ -51,7 +51,8 @@ var prometheusChecks = []string{
 // TestPrometheus has Prometheus scrape a busy cluster, load the rules and run the dashboard's queries. QUERIES may name a
 // file with further queries, one per line, for which it logs the empty results.
 func TestPrometheus(t *testing.T) {
-	c, dir, addr := serveCluster(t, "offsets.topic.num.partitions=3"), t.TempDir(), freeAddrs(t)[0]
+	c := serveCluster(t, "offsets.topic.num.partitions=3", "karst.store=file://"+t.TempDir(), "karst.backup=true")
+	dir, addr := t.TempDir(), freeAddrs(t)[0]
 	run := func(args ...string) (out []byte) {
 		await(t, func() (err error) {
 			out, err = exec.Command(kctl(t), args...).Output()
@@ -61,6 +62,7 @@ func TestPrometheus(t *testing.T) {
 	}
 	run("config", "set", "client-metrics", "all", "metrics=*", "interval.ms=500", "-b", c.bootstrap())
 	run("topic", "create", "t", "-p", "3", "-r", "3", "--if-not-exists", "-b", c.bootstrap())
+	run("backup", "create", "-b", c.bootstrap())
 	config := fmt.Appendf(nil, prometheusConfig, c.nodes[0].addrs[1], c.nodes[1].addrs[1], c.nodes[2].addrs[1])
 	server := exec.Command(tool(t, "PROMETHEUS"), "--config.file=config.yaml", "--storage.tsdb.path=data", "--web.listen-address="+addr,
 		"--log.level=error")
@@ -81,7 +83,7 @@ func TestPrometheus(t *testing.T) {
 	for _, p := range board.Panels {
 		queries = append(queries, strings.NewReplacer("$job", "karst", "$__rate_interval", "5m").Replace(p.Targets[0].Expr))
 	}
-	unused := regexp.MustCompile(`_tls_|_logins_|_mirror_`) // security is off, and there is no mirror
+	unused := regexp.MustCompile(`_tls_|_logins_|_mirror_|_restore_`) // security is off, and these do not run
 	for _, name := range regexp.MustCompile(`[ (](karst_\w+)`).FindAllSubmatch(run("metrics", "rules"), -1) {
 		if name := string(name[1]); !unused.MatchString(name) {
 			queries = append(queries, name)

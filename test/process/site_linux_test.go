@@ -186,9 +186,18 @@ func (s *site) dial(ctx context.Context, network, addr string) (c net.Conn, err 
 	if net.ParseIP(host) == nil {
 		return nil, fmt.Errorf("the site has no host %s", host)
 	}
+	err = s.inNetwork(func() (err error) {
+		c, err = new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(host, port))
+		return err
+	})
+	return c, err
+}
+
+// inNetwork runs a function that opens a socket on the administrator's machine.
+func (s *site) inNetwork(open func() error) error {
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", s.pid))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { _ = ns.Close() }() // it was only read
 	done := make(chan struct{})
@@ -196,11 +205,11 @@ func (s *site) dial(ctx context.Context, network, addr string) (c net.Conn, err 
 		defer close(done)
 		runtime.LockOSThread() // for good: the thread ends with the goroutine
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
-			c, err = new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(host, port))
+			err = open()
 		}
 	}()
 	<-done
-	return c, err
+	return err
 }
 
 // dialer makes a client connect from the administrator's machine; config is nil for plain text.

@@ -110,9 +110,9 @@ func refusal(f private.Failure) error {
 	err := &fault.Error{Text: f.Reason}
 	switch code := kerr.ErrorForCode(f.Code); code {
 	case kerr.ResourceNotFound, kerr.UnknownTopicOrPartition:
-		err.Kind, err.Advice = fault.NotFound, "`kctl backup list` shows the points"
+		err.Kind = fault.NotFound
 	case kerr.TopicAlreadyExists:
-		err.Kind, err.Advice = fault.Conflict, "--as gives the restored topic another name"
+		err.Kind = fault.Conflict
 	case kerr.InvalidTopicException, kerr.InvalidConfig:
 		err.Kind = fault.Invalid
 	case kerr.NotController, kerr.RequestTimedOut, kerr.ThrottlingQuotaExceeded:

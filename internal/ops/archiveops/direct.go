@@ -13,6 +13,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
+const checkFrom = "check --from, and the karst.store.* settings that --config and --set give"
+
 // Direct reads a store without a cluster, with the code that brokers use. It cannot write.
 type Direct struct{ store *objects.Client }
 
@@ -28,10 +30,18 @@ func OpenDirect(c config.Store) (*Direct, error) {
 // Close ends the connections.
 func (d *Direct) Close() { d.store.Close() }
 
-// List implements Points.
+// List implements Points. A place where no cluster has ever been is a mistake in the URL, and no
+// empty list.
 func (d *Direct) List(ctx context.Context) ([]private.Point, error) {
 	list, err := points.List(ctx, d.store)
-	return list, storeFault(err)
+	if err != nil || len(list) > 0 {
+		return list, storeFault(err)
+	}
+	owner, err := points.ReadOwner(ctx, d.store)
+	if err == nil && owner == (archive.Owner{}) {
+		return nil, &fault.Error{Kind: fault.NotFound, Text: "no cluster has used this store", Advice: checkFrom}
+	}
+	return nil, storeFault(err)
 }
 
 // VerifyStep implements Points.
@@ -50,5 +60,5 @@ func storeFault(err error) error {
 	case errors.As(err, new(*archive.RefusedError)):
 		return &fault.Error{Kind: fault.Precondition, Err: err}
 	}
-	return &fault.Error{Err: err, Advice: "check --from, and the karst.store.* settings that --config and --set give"}
+	return &fault.Error{Err: err, Advice: checkFrom}
 }

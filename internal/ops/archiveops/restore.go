@@ -68,10 +68,10 @@ func outcome(r private.Restore) error {
 	}
 }
 
-// LastRestore is the id of the controller's last restore; "" if it has none.
-func (c *Client) LastRestore(ctx context.Context) (string, error) {
+// UnfinishedRestore is the id of the restore that runs or has failed; "" if there is none.
+func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
 	a, err := call(ctx, c, private.DescribeArchive, statusOnly)
-	if a.Restore == nil {
+	if !a.Restore.Unfinished() {
 		return "", err
 	}
 	return a.Restore.ID, err

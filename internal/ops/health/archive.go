@@ -179,7 +179,7 @@ func sweepFailing(b *private.BackupStatus, _ time.Time) Finding {
 
 func restoreUnfinished(s *Snapshot) []Finding {
 	r := s.Archive.Restore()
-	if r == nil || r.State != private.RestoreRunning && r.State != private.RestoreFailed {
+	if !r.Unfinished() {
 		return nil
 	}
 	f := Finding{

@@ -150,7 +150,7 @@ func TestEveryFaultHasItsFinding(t *testing.T) {
 		t.Errorf("a sound cluster: %q", found)
 	}
 	tried := map[string]bool{}
-	for _, c := range slices.Concat(faults, mirrorFaults, weaknesses) {
+	for _, c := range slices.Concat(faults, mirrorFaults, archiveFaults, weaknesses) {
 		s, later := sound(), sound()
 		c.cause(s)
 		c.cause(later)

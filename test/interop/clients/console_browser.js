@@ -14,7 +14,7 @@ const pages = [
   "/", "/brokers", "/broker?id=1", "/topics", "/topic?name=orders", "/topic/messages?name=orders",
   "/topic/record?name=orders&partition=0&offset=1&as=json", "/topic/producers?name=orders", "/topic/settings?name=orders", "/groups",
   "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum",
-  "/storage", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens",
+  "/storage", "/backups", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens",
 ];
 const kafka = new Kafka({ brokers: [broker], clientId: hostile[1], logLevel: logLevel.NOTHING, retry: { retries: 12 } });
 const admin = kafka.admin();
@@ -109,6 +109,14 @@ async function mirror(page) {
   await inspect(page, "mirror");
 }
 
+async function backups(page) {
+  await shows(page, "/backups", "Last good backup", "tiered and backed up", "topic clicks-noon", "DONE", "complete", "never");
+  await page.getByRole("link", { name: "clicks", exact: true }).click();
+  await page.waitForURL(/name=clicks/);
+  await shows(page, "/topic?name=clicks", "Archived", "To upload");
+  await inspect(page, "tiered-topic");
+}
+
 async function liveTail(page) {
   await page.goto("/topic/messages?name=payments");
   await page.getByRole("button", { name: "Live tail" }).press("Space");
@@ -151,6 +159,7 @@ async function main() {
   const plain = await logIn(browser, { javaScriptEnabled: false });
   await shows(page, "/topic?name=orders", "billing");
   await mirror(page);
+  await backups(page);
   for (const path of pages) {
     for (const response of await Promise.all([page.goto(path), plain.goto(path)])) assert.equal(response.status(), 200, path);
     const headings = (p) => p.locator("h1, dt").allInnerTexts();

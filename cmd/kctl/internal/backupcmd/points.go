@@ -72,7 +72,7 @@ func expiry(p private.Point, now time.Time) string {
 	case p.ExpiresMs == 0:
 		return "never"
 	case left > 0:
-		return "in " + units.ShortDuration(left)
+		return "in " + units.ShortDuration(left.Round(time.Second))
 	}
 	return "expired"
 }

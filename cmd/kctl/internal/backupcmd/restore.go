@@ -82,6 +82,9 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 		Topic: c.String("topic"), As: c.String("as"), Point: c.String("point"), From: c.String("from"),
 		Exact: c.Bool("exact"), Partial: c.Bool("partial"), TakeOver: c.Bool("take-over"),
 	}
+	if err := checkLine(c); err != nil {
+		return q, err
+	}
 	for _, pair := range [][2]string{{"as", "topic"}, {"exact", "at"}} {
 		if c.IsSet(pair[0]) && !c.IsSet(pair[1]) {
 			return q, exit.Usagef("--%s needs --%s", pair[0], pair[1])
@@ -206,7 +209,7 @@ func cancelColumns() []output.Column[cancelled] {
 }
 
 func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []cancelled, _ error) {
-	id, err := cluster.LastRestore(c.Context) // another restore may begin during the question
+	id, err := cluster.UnfinishedRestore(c.Context) // another restore may begin during the question
 	if err != nil {
 		return nil, err
 	}

@@ -290,6 +290,9 @@ func recoverQuorum(s *ui.Session, c *cli.Context) error {
 	for _, l := range losses {
 		fmt.Fprintf(s.Out, "  given up: %s\n", l)
 	}
+	if r.ReleasesStore {
+		fmt.Fprintln(s.Out, "  uploads and backups stop until you run `kctl store claim` on the recovered cluster")
+	}
 	if c.Bool("dry-run") {
 		return nil
 	}

@@ -155,6 +155,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "An upload of {{ $labels.instance }} has been due for {{ $value | humanizeDuration }}"}
+      - alert: KarstArchiveUnreadable
+        expr: rate(karst_archive_read_failures_total[5m]) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot read archived records; its log names the object"}
       # The controller reports backups. The last good one is 0 if there is none.
       - alert: KarstBackupOverdue
         expr: >-

@@ -1,0 +1,75 @@
+package archiveops
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// steps is a point of 100 bytes for each step. Step i has the problem or the error at i, if any.
+type steps struct {
+	Points
+	problems []string
+	errs     map[int]error
+}
+
+func (s steps) VerifyStep(_ context.Context, q private.VerifyRequest) (private.Verified, error) {
+	i, _ := strconv.Atoi(q.Next)
+	v := private.Verified{Point: private.Point{Name: "p", Bytes: 100 * int64(len(s.problems))}, Objects: 1, Bytes: 100}
+	if i > 0 && q.Point != "p" {
+		return v, errors.New("a later step would check a newer point")
+	}
+	if s.problems[i] != "" {
+		v.Problems = []private.Note{{Text: s.problems[i]}}
+	}
+	if i+1 < len(s.problems) {
+		v.Next = strconv.Itoa(i + 1)
+	}
+	return v, s.errs[i]
+}
+
+func TestVerifyTakesEveryStep(t *testing.T) {
+	var percents []int64
+	point := steps{problems: []string{"first", "", "", "last"}}
+	sum, err := Verify(t.Context(), point, private.VerifyRequest{}, func(p Progress) {
+		percents = append(percents, p.Percent())
+	})
+	if err != nil || sum.Objects != 4 || sum.Bytes != 400 || !slices.Equal(percents, []int64{25, 50, 75}) ||
+		!slices.Equal(sum.Problems, []private.Note{{Text: "first"}, {Text: "last"}}) {
+		t.Errorf("%+v, %v, progress %v", sum, err, percents)
+	}
+	point.errs = map[int]error{2: context.DeadlineExceeded}
+	if _, err := Verify(t.Context(), point, private.VerifyRequest{}, func(Progress) {}); err == nil {
+		t.Error("a check that broke off has passed")
+	}
+}
+
+func TestOnlyDoneIsSuccess(t *testing.T) {
+	for _, state := range []string{private.RestoreDone, private.RestoreCancelled, private.RestoreFailed, "NEW"} {
+		if err := outcome(private.Restore{State: state}); (err == nil) != (state == private.RestoreDone) {
+			t.Errorf("%s: %v", state, err)
+		}
+	}
+}
+
+func TestProgressSaysOnlyWhatItKnows(t *testing.T) {
+	for want, p := range map[string]Progress{
+		"copying: 25% of 400 B, time left 3m":      {"copying", 400, 300, time.Minute},
+		"copying: 0% of 400 B, time left unknown":  {"copying", 400, 400, time.Minute},
+		"copying: 99% of 1.0 TiB, time left 0ms":   {"copying", 1 << 40, 1, time.Minute},
+		"copying: 0% of 500 B, time left unknown":  {"copying", 400, 500, time.Minute},
+		"skewed: 25% of 400 B, time left unknown":  {"skewed", 400, 300, -time.Minute},
+		"stalled: 0% of 4.0 EiB, time left 365d":   {"stalled", 1 << 62, 1<<62 - 1, time.Hour},
+		"opening the topics":                       {"opening the topics", 400, 0, time.Minute},
+		"a leader has not reported what it copied": {"a leader has not reported what it copied", 400, -1, time.Minute},
+	} {
+		if got := p.String(); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}

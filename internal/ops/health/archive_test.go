@@ -1,0 +1,105 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// archived adds a store in good order, and changes it. Brokers 1 and 2 lead one partition of t
+// each, and the last backup is a minute old.
+func archived(change func(a Archive, b *private.BackupStatus)) fault {
+	return func(s *Snapshot) {
+		b := &private.BackupStatus{Enabled: true, IntervalMs: 900_000, LastGoodMs: s.Taken.UnixMilli() - 60_000}
+		for id := int32(1); id <= 2; id++ {
+			s.Archive = append(s.Archive, private.Archive{Broker: id, Store: "s3://b/p", Topics: []private.ArchivedTopic{{
+				Name: "t", PartitionCount: 2, ArchivedBytes: 900, Led: 1, Upload: private.Upload{LocalBytes: 100, LagBytes: 7},
+			}}})
+		}
+		s.Archive[0].Backups = b
+		change(s.Archive, b)
+	}
+}
+
+func reported(change func(*private.Archive)) fault {
+	return archived(func(a Archive, _ *private.BackupStatus) { change(&a[1]) })
+}
+
+func backedUp(change func(*private.BackupStatus)) fault {
+	return archived(func(_ Archive, b *private.BackupStatus) { change(b) })
+}
+
+var archiveFaults = []example{
+	{"store-missing", "critical broker 2: has no store", false, reported(func(r *private.Archive) { r.Store = "" })},
+	{"store-halted", "local segments: why", false, reported(func(r *private.Archive) { r.Halted = "why" })},
+	{"upload-failing", "warning broker 2: topic t: 403 (and 1 more)", false, reported(func(r *private.Archive) {
+		r.Topics[0].Error = "403"
+		r.Topics = append(r.Topics, r.Topics[0])
+	})},
+	{"upload-failing", "in a topic that you may not describe", false, reported(func(r *private.Archive) {
+		r.Topics[0].Name, r.Topics[0].Error = private.Hidden, "hidden"
+	})},
+	{"upload-behind", "due for 6m", false, reported(func(r *private.Archive) { r.Topics[0].LagMs = 360_000 })},
+	{"backup-overdue", "critical backups: the last complete one is 46m old", false, backedUp(
+		func(b *private.BackupStatus) { b.LastGoodMs -= 45 * 60_000 })},
+	{"backup-overdue", "no complete backup yet", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = 0 })},
+	{"backup-overdue", "is unknown", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = -1 })},
+	{"backup-failing", "the last attempt: t-0 lags", false, backedUp(
+		func(b *private.BackupStatus) { b.Failed = []private.Note{{Topic: "t", Text: "t-0 lags."}} })},
+	{"backup-unencrypted", "karst.store.key", false, backedUp(func(b *private.BackupStatus) { b.Unsealed = true })},
+	{"sweep-failing", "failed: why", false, backedUp(func(b *private.BackupStatus) { b.SweepError = "why" })},
+	{"restore-unfinished", "warning restore: it runs", false, reported(
+		func(r *private.Archive) { r.Restore = &private.Restore{State: private.RestoreRunning} })},
+	{"restore-unfinished", "critical restore: it has failed, and its topics stay read-only: gone", false, reported(
+		func(r *private.Archive) {
+			r.Restore = &private.Restore{State: private.RestoreFailed, Errors: []private.Note{{Text: "gone"}}}
+		})},
+}
+
+func TestStoreInGoodOrderHasNoFindings(t *testing.T) {
+	for name, cause := range map[string]fault{
+		"as it is":           backedUp(func(*private.BackupStatus) {}),
+		"backups are off":    backedUp(func(b *private.BackupStatus) { b.Enabled, b.LastGoodMs = false, 0 }),
+		"backups on request": backedUp(func(b *private.BackupStatus) { b.IntervalMs, b.LastGoodMs = 0, 1 }),
+		"a finished restore": reported(func(r *private.Archive) { r.Restore = &private.Restore{State: private.RestoreDone} }),
+		"a failure that passes": func(s *Snapshot) {
+			reported(func(r *private.Archive) { r.Topics[0].Error = "503" })(s)
+			s.Later = sound()
+		},
+	} {
+		s := sound()
+		if cause(s); len(texts(s, "")) > 0 {
+			t.Errorf("%s: %q", name, texts(s, ""))
+		}
+	}
+}
+
+func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
+	const unknown = "local unknown, archived 900 B, to upload unknown; last good backup: "
+	for _, c := range []struct {
+		name  string
+		cause fault
+		want  string
+	}{
+		{
+			"all report", reported(func(*private.Archive) {}),
+			"local 200 B, archived 900 B, to upload 14 B; last good backup: 60s ago",
+		},
+		{"a leader is silent", reported(func(r *private.Archive) { r.Topics = nil }), unknown + "60s ago"},
+		{"two lead one partition", reported(func(r *private.Archive) { r.Topics[0].Led = 2 }), unknown + "60s ago"},
+		{
+			"a leader does not know",
+			reported(func(r *private.Archive) { r.Topics[0].LocalBytes, r.Topics[0].LagBytes = -1, -1 }),
+			unknown + "60s ago",
+		},
+		{
+			"the controller is silent", archived(func(a Archive, _ *private.BackupStatus) { a[0] = private.Archive{} }),
+			unknown + "unknown",
+		},
+	} {
+		s := sound()
+		if c.cause(s); s.Archive.Summary(s.Taken) != "store s3://b/p: "+c.want {
+			t.Errorf("%s: %s", c.name, s.Archive.Summary(s.Taken))
+		}
+	}
+}

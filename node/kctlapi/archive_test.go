@@ -1,0 +1,32 @@
+package kctlapi
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func TestStatusOfTheStoreHidesNamesAndKeepsFailures(t *testing.T) {
+	kept := &private.Restore{Topic: "salaries", Errors: []private.Note{{Topic: "salaries", Text: "salaries-0"}}}
+	kept.Notes = kept.Errors
+	a := private.Archive{
+		Topics: []private.ArchivedTopic{{Name: "public"}, {
+			Name: "salaries", Upload: private.Upload{Error: "salaries-0"},
+			Partitions: []private.ArchivedPartition{{Upload: private.Upload{Error: "salaries-0"}}},
+		}},
+		Backups: &private.BackupStatus{Failed: kept.Errors},
+		Restore: kept,
+	}
+	hideArchive(&a, denying{"salaries": acl.Describe})
+	text, err := json.Marshal(a)
+	if err != nil || strings.Contains(string(text), "salaries") || a.Topics[0].Name != "public" ||
+		a.Topics[1].Error == "" || len(a.Backups.Failed) != 1 || len(a.Restore.Errors) != 1 {
+		t.Errorf("%s, %v", text, err)
+	}
+	if kept.Topic != "salaries" || kept.Errors[0].Text != "salaries-0" {
+		t.Errorf("the service's own status has become %+v", kept)
+	}
+}
