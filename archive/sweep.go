@@ -106,8 +106,13 @@ func NeededBy(im *metadata.Image) *Needed {
 	n := &Needed{
 		generation: metadata.StampOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
 	}
-	n.AddHorizon(&Point{PointHead: PointHead{Name: NewName(im, 0)}, Image: im})
+	n.AddImage(im)
 	return n
+}
+
+// AddImage is AddHorizon for an image that is in no point.
+func (n *Needed) AddImage(im *metadata.Image) {
+	n.AddHorizon(&Point{PointHead: PointHead{Name: NewName(im, 0)}, Image: im})
 }
 
 // AddHorizon keeps what a point and all later pointers of its generation need.

@@ -148,11 +148,11 @@ func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
 	if err != nil {
 		return err
 	}
-	t.sweeper.Know(p.Name) // a PUT that fails may have stored it
 	if err := t.o.Store.Put(ctx, archive.PointKey(p.Name), objects.Bytes(object)); err != nil {
+		t.sweeper.Doubt(p)
 		return err
 	}
-	t.sweeper.Know(p.Name) // a scan may have missed and forgotten it meanwhile
+	t.sweeper.Know(p.Name)
 	t.mu.Lock()
 	t.noteLocked(p.PointHead)
 	t.mu.Unlock()

@@ -46,8 +46,15 @@ type Sweeper struct {
 	clean map[metadata.PartitionID]uint64
 	mu    struct {
 		sync.Mutex
-		known map[metadata.ObjectName]bool // points that were written or seen, and not deleted
+		known   map[metadata.ObjectName]bool // points that were written or seen, and not deleted
+		doubted []doubted                    // oldest first
 	}
+}
+
+// doubted is the image of a point whose PUT has failed.
+type doubted struct {
+	image *metadata.Image
+	until time.Time
 }
 
 // New makes a Sweeper.
@@ -62,6 +69,29 @@ func (s *Sweeper) Know(name metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[name] = true
+}
+
+// Doubt names a point whose PUT has failed. It may still land, so what it needs stays for an interval.
+func (s *Sweeper) Doubt(p *archive.Point) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.known[p.Name] = true
+	s.mu.doubted = append(s.mu.doubted, doubted{p.Image, s.o.Now().Add(s.o.Interval)})
+}
+
+// addDoubted needs only the oldest image of a generation, which is a horizon for the others.
+func (s *Sweeper) addDoubted(needed *archive.Needed) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.o.Now()
+	s.mu.doubted = slices.DeleteFunc(s.mu.doubted, func(d doubted) bool { return !now.Before(d.until) })
+	var generation uint32
+	for _, d := range s.mu.doubted {
+		if g := metadata.StampOf(d.image).Generation; g != generation {
+			generation = g
+			needed.AddImage(d.image)
+		}
+	}
 }
 
 // Scan lists the points.
@@ -94,12 +124,15 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 		return err
 	}
 	generation := metadata.StampOf(im).Generation
-	if used, err := s.renewInterim(ctx, generation); err != nil || !used {
-		return err
+	// A store that is full takes no interim point, and needs the sweep most.
+	used, unwritten := s.renewInterim(ctx, generation)
+	if !used {
+		return unwritten
 	}
 	needed := archive.NeededBy(im)
+	s.addDoubted(needed)
 	if err := s.expire(ctx, generation, needed); err != nil {
-		return err
+		return errors.Join(unwritten, err)
 	}
 	old := map[metadata.PartitionID][]archive.Key{}
 	if err := points.Walk(ctx, s.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
@@ -114,7 +147,7 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	if err := s.remove(ctx, generation, garbage); err != nil {
 		return err
 	}
-	return unread
+	return errors.Join(unwritten, unread)
 }
 
 // permit returns the current image if objects may be deleted now. generation is 0, or the one in
@@ -226,7 +259,8 @@ func (s *Sweeper) garbage(
 	s.clean = map[metadata.PartitionID]uint64{}
 	for i, id := range ids {
 		if errs[i] != nil && err == nil {
-			err = fmt.Errorf("nothing is deleted in %s: %w", archive.PartitionPrefix(id), errs[i])
+			err = fmt.Errorf("nothing is deleted in %s while a backup or the cluster needs what cannot be read "+
+				"(kctl backup verify finds the backup): %w", archive.PartitionPrefix(id), errs[i])
 		}
 		if errs[i] == nil && len(found[i]) == 0 {
 			s.clean[id] = digests[i]

@@ -1,0 +1,340 @@
+package points
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// rig is a cluster's image and store, with the topic "t".
+type rig struct {
+	t       *testing.T
+	store   *objectstest.Memory
+	im      *metadata.Image
+	random  uint64
+	pieces  map[int32][]archive.Piece
+	batches int // in each piece
+}
+
+var ours, theirs = uuid.UUID{7}, uuid.UUID{8}
+
+func inT(partition int32) metadata.PartitionID {
+	return metadata.PartitionID{Topic: uuid.UUID{1}, Partition: partition}
+}
+
+func newRig(t *testing.T, partitions int, settings map[string]string) *rig {
+	r := &rig{t: t, store: objectstest.NewMemory(), im: metadata.Empty(), pieces: map[int32][]archive.Piece{}, batches: 3}
+	r.apply(metadata.SetClusterID{ID: ours})
+	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
+	r.must(ClaimEmpty(t.Context(), r.store, ours))
+	r.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+	create := metadata.CreateTopic{ID: uuid.UUID{1}, Name: "t", Configs: settings}
+	for range partitions {
+		create.Partitions = append(create.Partitions, []metadata.BrokerID{1})
+	}
+	r.apply(create)
+	return r
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) apply(c metadata.Command) {
+	r.t.Helper()
+	var err error
+	r.im, _, err = r.im.Apply(r.im.Index()+1, c)
+	r.must(err)
+}
+
+func (r *rig) name() metadata.ObjectName {
+	r.random++
+	return archive.NewName(r.im, r.random)
+}
+
+func (r *rig) pointer(partition int32) metadata.Pointer {
+	return metadata.ArchivesOf(r.im).Pointer(uuid.UUID{1}, partition)
+}
+
+// upload adds a piece to a partition, and returns its key.
+func (r *rig) upload(partition int32) string {
+	id, old := inT(partition), r.pointer(partition)
+	var builder archive.PieceBuilder
+	var object []byte
+	for i := range int64(r.batches) {
+		b := batch.Empty(old.End+i, old.End+i+1, 0)
+		r.must(builder.Add(b))
+		object = append(object, b...)
+	}
+	piece, index := builder.Finish(id, r.name(), nil)
+	r.store.SetRaw(archive.PieceKey(id, piece.Name), append(object, index...))
+	r.pieces[partition] = append(r.pieces[partition], piece)
+	c, name := archive.Catalog{End: piece.End, Pieces: r.pieces[partition], Epochs: []files.EpochStart{{}}}, r.name()
+	object, next, err := c.Encode(id, name)
+	r.must(err)
+	r.store.SetRaw(archive.CatalogKey(id, name), object)
+	r.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{
+		{PartitionID: id, Previous: old.Committed, Pointer: next},
+	}})
+	return archive.PieceKey(id, piece.Name)
+}
+
+func (r *rig) backUp(partial bool) *archive.Point {
+	p := &archive.Point{Image: r.im, PointHead: archive.PointHead{Name: r.name(), Cluster: ours, Partial: partial}}
+	object, err := p.Encode()
+	r.must(err)
+	r.store.SetRaw(archive.PointKey(p.Name), object)
+	return p
+}
+
+func (r *rig) flip(key string, at int) {
+	object := r.store.Raw(key)
+	object[(at+len(object))%len(object)] ^= 1
+	r.store.SetRaw(key, object)
+}
+
+// verify sums up all steps.
+func (r *rig) verify(deep bool) (sum private.Verified, steps int) {
+	r.t.Helper()
+	for q := (private.VerifyRequest{Deep: deep}); steps == 0 || q.Next != ""; steps++ {
+		a, err := Verify(r.t.Context(), r.store, q)
+		r.must(err)
+		sum.Point, sum.Objects, sum.Bytes = a.Point, sum.Objects+a.Objects, sum.Bytes+a.Bytes
+		sum.Problems = append(sum.Problems, a.Problems...)
+		q.Point, q.Next = a.Point.Name, a.Next
+	}
+	return sum, steps
+}
+
+func TestVerifyNamesWhatIsMissingOrDamaged(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		damage   func(r *rig, piece, catalog string) (key string)
+		onlyDeep bool
+	}{
+		{"a missing piece", func(r *rig, p, _ string) string { r.store.SetRaw(p, nil); return p }, false},
+		{"a short piece", func(r *rig, p, _ string) string { r.store.SetRaw(p, r.store.Raw(p)[1:]); return p }, false},
+		{"a missing catalog", func(r *rig, _, c string) string { r.store.SetRaw(c, nil); return c }, false},
+		{"a damaged catalog", func(r *rig, _, c string) string { r.flip(c, -12); return c }, false},
+		{"a damaged batch", func(r *rig, p, _ string) string { r.flip(p, 100); return p }, true},
+		{"a damaged index", func(r *rig, p, _ string) string { r.flip(p, -12); return p }, true},
+	} {
+		r := newRig(t, 2, nil)
+		r.upload(0)
+		piece := r.upload(1)
+		r.upload(1)
+		r.backUp(false)
+		key := c.damage(r, piece, archive.CatalogKey(inT(1), r.pointer(1).Catalog))
+		for _, deep := range []bool{false, true} {
+			a, _ := r.verify(deep)
+			named := len(a.Problems) == 1 && a.Problems[0].Topic == "t" && strings.Contains(a.Problems[0].Text, key)
+			if named != (deep || !c.onlyDeep) || a.Bytes != a.Point.Bytes {
+				t.Errorf("%s, deep %v: %+v", c.name, deep, a)
+			}
+		}
+	}
+}
+
+func TestVerifyReadsEverythingOnceInManySteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 40, nil)
+		for i := range int32(100) {
+			r.upload(i % 5 * (i % 10))
+		}
+		r.batches = 40_000 // three blocks
+		last := r.upload(39)
+		r.backUp(false)
+		r.flip(last, 2_400_000)
+		r.store.SetFault(objectstest.Fault{Delay: 700 * time.Millisecond})
+		a, steps := r.verify(true)
+		if steps < 5 || a.Bytes != a.Point.Bytes || a.Objects != int64(101+a.Point.Partitions) || len(a.Problems) != 1 {
+			t.Errorf("%d steps gave %+v", steps, a)
+		}
+	})
+}
+
+func TestVerifyGivesNoVerdictWithoutTheStore(t *testing.T) {
+	r := newRig(t, 1, nil)
+	piece := r.upload(0)
+	r.backUp(false)
+	r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
+		if q.Name == piece {
+			f.Err = objectstest.ErrAway
+		}
+		return f
+	})
+	if a, err := Verify(t.Context(), r.store, private.VerifyRequest{Deep: true}); !errors.Is(err, objectstest.ErrAway) {
+		t.Errorf("got %+v, %v", a, err)
+	}
+}
+
+func TestDamagedNewestPointIsListedAndNotPassedOver(t *testing.T) {
+	r := newRig(t, 1, nil)
+	if _, err := Verify(t.Context(), r.store, private.VerifyRequest{}); !errors.As(err, new(*archive.UnknownError)) {
+		t.Errorf("an empty store gave %v", err)
+	}
+	good := r.backUp(false)
+	r.upload(0)
+	r.backUp(true)
+	if a, _ := r.verify(false); a.Point.Name != archive.FormatName(good.Name) {
+		t.Errorf("verified %+v, want the complete point", a.Point)
+	}
+	key := archive.PointKey(r.backUp(false).Name)
+	r.flip(key, 90)
+	list, err := List(t.Context(), r.store)
+	if err != nil || len(list) != 3 || list[0].Partial || len(list[1].Lagging) != 1 || !strings.Contains(list[2].Error, key) {
+		t.Errorf("listed %+v, %v", list, err)
+	}
+	if _, err := Verify(t.Context(), r.store, private.VerifyRequest{}); err == nil || !strings.Contains(err.Error(), key) {
+		t.Errorf("verify gave %v", err)
+	}
+}
+
+// turns is a store that makes each request only when the test says so.
+type turns struct {
+	objects.Store
+	turn chan struct{}
+}
+
+func (s turns) Put(ctx context.Context, name string, b objects.Body) error {
+	<-s.turn
+	return s.Store.Put(ctx, name, b)
+}
+
+func (s turns) Get(ctx context.Context, name string) ([]byte, error) {
+	<-s.turn
+	return s.Store.Get(ctx, name)
+}
+
+func (s turns) List(ctx context.Context, dir string, each func(objects.Object) error) error {
+	<-s.turn
+	return s.Store.List(ctx, dir, each)
+}
+
+func (s turns) Delete(ctx context.Context, names ...string) error {
+	<-s.turn
+	return s.Store.Delete(ctx, names...)
+}
+
+// Seize makes up to five requests. The bits of order say whose turn it is.
+func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for order := range 1 << 9 {
+			store, clusters := objectstest.NewMemory(), []uuid.UUID{ours, theirs}
+			turn, errs := []chan struct{}{make(chan struct{}), make(chan struct{})}, make([]error, 2)
+			for i, id := range clusters {
+				go func() {
+					errs[i] = Seize(t.Context(), turns{store, turn[i]}, archive.Owner{}, archive.Owner{Cluster: id, Generation: 1})
+				}()
+			}
+			for bit := range 9 {
+				synctest.Wait()
+				select {
+				case turn[order>>bit&1] <- struct{}{}:
+				default:
+				}
+			}
+			for _, c := range turn {
+				close(c)
+				synctest.Wait()
+			}
+			if errs[0] != nil && errs[1] != nil { // both have stepped back, so the next try wins
+				errs[0] = ClaimEmpty(t.Context(), store, ours)
+			}
+			owner, err := ReadOwner(t.Context(), store)
+			for i, id := range clusters {
+				if err != nil || (errs[i] == nil) != (owner.Cluster == id) || len(store.Names()) != 1 {
+					t.Fatalf("order %09b: errors %v, owner %v (%v), objects %v", order, errs, owner, err, store.Names())
+				}
+			}
+		}
+	})
+}
+
+func TestOwnerThatMayStillLandKeepsOthersOut(t *testing.T) {
+	store := objectstest.NewMemory()
+	store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
+		if q.Op == objects.Put && q.Name == archive.OwnerKey {
+			f.Err = objectstest.ErrAway
+		}
+		return f
+	})
+	first := ClaimEmpty(t.Context(), store, ours)
+	store.SetFaults(nil)
+	second := ClaimEmpty(t.Context(), store, theirs)
+	if again := ClaimEmpty(t.Context(), store, ours); first == nil || again != nil || len(store.Names()) != 1 ||
+		!strings.Contains(fmt.Sprint(second), "delete the object claims/") {
+		t.Errorf("the claims gave %v, %v and %v, and left %v", first, second, again, store.Names())
+	}
+}
+
+func TestUsedPrefixIsNotClaimedByItself(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.must(ClaimEmpty(t.Context(), r.store, ours)) // as after a crash before the claim's commit
+	r.upload(0)
+	owner := r.store.Raw(archive.OwnerKey)
+	for _, c := range []struct {
+		cluster uuid.UUID
+		owner   []byte
+		says    string
+	}{{theirs, owner, "belongs to cluster " + ours.String()}, {ours, owner, "kctl store claim"}, {theirs, nil, "no owner"}} {
+		r.store.SetRaw(archive.OwnerKey, c.owner)
+		err := ClaimEmpty(t.Context(), r.store, c.cluster)
+		if !strings.Contains(fmt.Sprint(err), c.says) || !bytes.Equal(r.store.Raw(archive.OwnerKey), c.owner) {
+			t.Errorf("got %v, want %q and the same owner", err, c.says)
+		}
+	}
+}
+
+func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
+	r := newRig(t, 2, nil)
+	r.upload(0)
+	r.upload(1)
+	if plan, err := PlanClaim(t.Context(), r.store, r.im); err != nil || !plan.Held {
+		t.Fatalf("the owner got %+v, %v", plan, err)
+	}
+	old := r.im
+	r.upload(0)
+	want := r.pointer(0)
+	r.store.SetRaw(r.upload(0), nil) // its catalog has landed, and the piece not
+	r.im = old
+	r.apply(metadata.ReleaseClaim{})
+	plan, err := PlanClaim(t.Context(), r.store, r.im)
+	if want.Committed = (metadata.Stamp{}); err != nil || plan.Next.Generation != 2 || len(plan.Adopt) != 1 ||
+		plan.Adopt[0].Pointer != want {
+		t.Errorf("planned %+v, %v, want only %+v", plan, err, want)
+	}
+	r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: theirs, Generation: 2}.Encode())
+	if _, err := PlanClaim(t.Context(), r.store, r.im); !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
+		t.Errorf("after a take-over, got %v", err)
+	}
+}
+
+func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
+	for _, tiered := range []bool{false, true} {
+		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
+		r.upload(0)
+		plan, err := PlanClaim(t.Context(), objectstest.NewMemory(), r.im)
+		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists() && len(plan.Notes) == 1
+		if tiered && !strings.Contains(fmt.Sprint(err), "tiered records of t-0") || !tiered && (err != nil || !cleared) {
+			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
+		}
+	}
+}

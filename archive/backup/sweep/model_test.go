@@ -1,0 +1,156 @@
+package sweep
+
+import (
+	"flag"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+var seeds = flag.Int("seeds", 60, "how many worlds the model runs")
+
+// The real sweep, image and claim run in a world in which everything else happens at random, also
+// between the sweep's requests. Nothing that a point, a restore or the cluster needs may ever be
+// missing, and when the world has calmed down, two sweeps leave nothing else.
+func TestSweepLosesNothingAndLeavesNoGarbage(t *testing.T) {
+	removed := 0
+	for seed := range *seeds {
+		w := newWorld(t, uint64(seed))
+		for range 500 {
+			w.step()
+		}
+		removed += len(w.removed)
+		w.calmDown()
+		w.checkNoGarbage()
+	}
+	if removed < 10**seeds {
+		t.Errorf("only %d objects were deleted under faults, so the model proves little", removed)
+	}
+}
+
+func (w *world) calmDown() {
+	w.faults = false
+	w.settle()
+	w.landLate()
+	w.finishCut()
+	for len(w.uploads) > 0 {
+		w.continueUpload()
+	}
+	if w.restored != "" {
+		w.restore()
+	}
+	for _, id := range w.partitions(w.im) { // as a leader does after a failed upload
+		w.must(w.apply(w.commitOf(id, w.pointer(id))))
+	}
+	for _, p := range w.points {
+		w.now = max(w.now, p.ExpiresMillis)
+	}
+	for range 2 {
+		w.now += interval
+		w.must(w.sweep())
+	}
+}
+
+// checkDeletion checks a DELETE when it is sent.
+func (w *world) checkDeletion(names []string) {
+	var complete string
+	for _, p := range w.stored() {
+		if !p.Partial && !w.doomed[archive.PointKey(p.Name)] {
+			complete = archive.PointKey(p.Name)
+		}
+	}
+	for _, name := range names {
+		p := w.points[name]
+		switch {
+		case name == w.restored:
+			w.failf("%s is deleted during its restore", name)
+		case p == nil || w.operator:
+		case p.Kept():
+			w.failf("the sweep deletes %s, which is kept", name)
+		case name == complete && len(w.doomedComplete(p)) == 0:
+			w.failf("the sweep deletes %s, the newest complete point", name)
+		}
+	}
+}
+
+// doomedComplete returns the newer complete points that an operator's late DELETE is about to take.
+func (w *world) doomedComplete(than *archive.Point) []*archive.Point {
+	var newer []*archive.Point
+	for key, p := range w.points {
+		if !p.Partial && w.doomed[key] && archive.ComparePoints(p.PointHead, than.PointHead) > 0 {
+			newer = append(newer, p)
+		}
+	}
+	return newer
+}
+
+func (w *world) remove(names []string) {
+	for _, name := range names {
+		delete(w.objects, name)
+	}
+	w.removed = append(w.removed, names...)
+	for _, name := range foreign {
+		if w.objects[name] == nil {
+			w.failf("%s is not Karst's, and was deleted", name)
+		}
+	}
+	for _, p := range w.stored() {
+		w.checkPoint(p)
+	}
+	if a := metadata.ArchivesOf(w.im); a.Claim().State == metadata.ClaimHeld {
+		for id, pointer := range a.Pointers() {
+			w.checkWhole("the cluster", id, pointer)
+		}
+	}
+}
+
+func (w *world) checkPoint(p *archive.Point) {
+	for id, pointer := range p.Pointers() {
+		w.checkWhole(archive.PointKey(p.Name), id, pointer)
+	}
+}
+
+func (w *world) listed(id metadata.PartitionID, p metadata.Pointer) (keys []string) {
+	if !p.Exists() {
+		return nil
+	}
+	keys = []string{archive.CatalogKey(id, p.Catalog)}
+	for _, piece := range w.pieces[keys[0]] {
+		keys = append(keys, archive.PieceKey(id, piece.Name))
+	}
+	return keys
+}
+
+func (w *world) checkWhole(who string, id metadata.PartitionID, p metadata.Pointer) {
+	for _, key := range w.listed(id, p) {
+		if w.objects[key] == nil {
+			w.failf("%s lacks %s", who, key)
+		}
+	}
+}
+
+func (w *world) checkNoGarbage() {
+	left, ordinary := maps.Clone(w.objects), 0
+	for _, p := range w.stored() {
+		if !p.Kept() {
+			ordinary++
+		}
+		for id, pointer := range p.Pointers() {
+			for _, key := range w.listed(id, pointer) {
+				delete(left, key)
+			}
+		}
+	}
+	for key := range left {
+		if strings.HasPrefix(key, archive.TopicsPrefix) && !slices.Contains(foreign, key) {
+			w.failf("%s is garbage", key)
+		}
+	}
+	if ordinary > 2 {
+		w.failf("%d points are left, but only the newest complete and an interim one may outlast their time", ordinary)
+	}
+}

@@ -1,0 +1,93 @@
+package sweep
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+)
+
+var errAway = errors.New("the store is away")
+
+// store is the world's store as a controller sees it. The world goes on before each request that is
+// not made in parallel with others, so that a seed gives one run.
+type store struct{ *world }
+
+func (s store) Put(_ context.Context, name string, body objects.Body) (err error) {
+	s.objects[name], err = io.ReadAll(body.Open())
+	return err
+}
+
+func (s store) Get(_ context.Context, name string) ([]byte, error) {
+	// Not before the owner is read: a restore that begins just then may lose a point that has expired.
+	if strings.HasPrefix(name, archive.PointsPrefix) {
+		s.interfere()
+	}
+	return s.read(name)
+}
+
+func (s store) read(name string) ([]byte, error) {
+	if err := s.unreadable[name]; err != nil {
+		return nil, err
+	} else if s.objects[name] == nil {
+		return nil, objects.ErrNotFound
+	}
+	return s.objects[name], nil
+}
+
+func (s store) GetRange(_ context.Context, name string, offset int64, p []byte) error {
+	object, err := s.read(name)
+	if err == nil {
+		copy(p, object[offset:])
+	}
+	return err
+}
+
+// List is unordered, and stale: it may show what was deleted, and lack what was written under this
+// controller. Earlier objects have settled by the time of its first sweep.
+func (s store) List(_ context.Context, dir string, each func(objects.Object) error) error {
+	s.interfere()
+	names := slices.Sorted(maps.Keys(s.objects))
+	if s.faults {
+		names = slices.DeleteFunc(names, func(name string) bool { return s.fresh[name] && s.chance(4) })
+		names = append(names, s.removed[max(0, len(s.removed)-5):]...)
+	}
+	s.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	for _, name := range names {
+		if !strings.HasPrefix(name, dir) {
+			continue
+		}
+		if err := each(objects.Object{Name: name, Size: int64(len(s.objects[name]))}); err != nil {
+			return err
+		}
+		if s.faults && s.chance(300) {
+			return errAway
+		}
+	}
+	s.interfere()
+	return nil
+}
+
+// Delete may fail, also after a part, and may take effect much later.
+func (s store) Delete(_ context.Context, names ...string) error {
+	s.checkDeletion(names)
+	for _, name := range names {
+		s.doomed[name] = true
+	}
+	if s.faults && s.chance(8) {
+		s.lateDeletes = append(s.lateDeletes, names)
+		return errAway
+	}
+	s.interfere()
+	if s.faults && s.chance(8) {
+		s.remove(names[s.rand.IntN(len(names)):])
+		return errAway
+	}
+	s.remove(names)
+	return nil
+}

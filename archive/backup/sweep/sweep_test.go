@@ -1,0 +1,149 @@
+package sweep
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// calmWorld has no faults, two backups, and garbage that the first of them still needs.
+func calmWorld(t *testing.T) (w *world, first, second *archive.Point) {
+	w = newWorld(t, 1)
+	w.faults = false
+	backUp := func() *archive.Point {
+		for range 20 {
+			w.beginUpload()
+			for len(w.uploads) > 0 {
+				w.continueUpload()
+			}
+		}
+		p := w.newPoint()
+		p.ExpiresMillis = w.now + retention
+		w.write(p)
+		return p
+	}
+	first = backUp()
+	w.now += retention / 2
+	second = backUp()
+	w.now += retention / 2
+	return w, first, second
+}
+
+func (w *world) names() []string { return slices.Sorted(maps.Keys(w.objects)) }
+
+func TestSweepKeepsEverythingWhenInDoubt(t *testing.T) {
+	for name, c := range map[string]struct {
+		doubt func(w *world, second *archive.Point)
+		says  string
+	}{
+		"another owner": {func(w *world, _ *archive.Point) {
+			w.objects[archive.OwnerKey] = archive.Owner{Cluster: w.newID(), Generation: 1}.Encode()
+		}, "belongs to cluster"},
+		"no owner": {func(w *world, _ *archive.Point) { delete(w.objects, archive.OwnerKey) }, "no owner object"},
+		"a released claim": {func(w *world, _ *archive.Point) {
+			w.must(w.apply(metadata.ReleaseClaim{}))
+		}, "kctl store claim"},
+		"a restore": {func(w *world, _ *archive.Point) {
+			w.must(w.apply(metadata.AlterRestore{Restore: metadata.Restore{ID: "r"}}))
+		}, "a restore is under way"},
+		"a point under another key": {func(w *world, second *archive.Point) {
+			w.unreadable[archive.PointKey(second.Name)] = objects.ErrWrongKey
+		}, "can be read, or is deleted"},
+		"a point whose body is damaged": {func(w *world, second *archive.Point) {
+			w.objects[archive.PointKey(second.Name)][archive.PointHeadBytes+20]++
+		}, "can be read, or is deleted"},
+		"a point of a rival": {func(w *world, _ *archive.Point) {
+			p := w.newPoint()
+			p.Cluster = w.newID()
+			w.land(p)
+		}, "also uses this store"},
+		"disks restored from a snapshot": {func(w *world, _ *archive.Point) {
+			w.im = w.history[2]
+		}, "newer than the metadata"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, _, second := calmWorld(t)
+			c.doubt(w, second)
+			w.sweeper.o.WriteInterim = func(context.Context) error { return nil }
+			if err := w.sweep(); err == nil || !strings.Contains(err.Error(), c.says) || len(w.removed) > 0 {
+				t.Errorf("the sweep deleted %v with the error %v, want nothing and %q", w.removed, err, c.says)
+			}
+		})
+	}
+}
+
+func TestSweepFreesAStoreThatTakesNoPoint(t *testing.T) {
+	w, first, _ := calmWorld(t)
+	w.sweeper.o.WriteInterim = func(context.Context) error { return errAway }
+	if err := w.sweep(); !errors.Is(err, errAway) || len(w.removed) < 2 || w.removed[0] != archive.PointKey(first.Name) {
+		t.Errorf("the sweep deleted %v with the error %v, want the first point and its objects", w.removed, err)
+	}
+}
+
+func TestSweepReadsNoCatalogOfAnIdlePartition(t *testing.T) {
+	w, _, _ := calmWorld(t)
+	w.must(w.sweep())
+	w.must(w.sweep())
+	for _, name := range w.names() {
+		if strings.HasSuffix(name, ".catalog") {
+			w.unreadable[name] = errAway
+		}
+	}
+	w.must(w.sweep())
+}
+
+func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
+	w := newWorld(t, 1)
+	w.faults = false
+	before := w.names()
+	if w.must(w.sweep()); !slices.Equal(w.names(), before) {
+		t.Errorf("the store has %v", w.names())
+	}
+}
+
+// It may be the only record of topics that the next generation lacks.
+func TestLastInterimPointOfAGenerationLasts(t *testing.T) {
+	w := newWorld(t, 1)
+	w.faults = false
+	last := w.newPoint()
+	last.Interim, last.Partial, last.ExpiresMillis = true, true, w.now+retention
+	w.write(last)
+	w.takeOver()
+	for _, c := range []struct {
+		later int64
+		stays bool
+	}{{retention - 1, true}, {1, false}} {
+		w.now += c.later
+		if w.must(w.sweep()); (w.objects[archive.PointKey(last.Name)] != nil) != c.stays {
+			t.Errorf("%d ms before its expiry, the store has %v", last.ExpiresMillis-w.now, w.names())
+		}
+	}
+}
+
+func TestDelete(t *testing.T) {
+	w, _, second := calmWorld(t)
+	w.operator = true
+	ctx, key := context.Background(), archive.PointKey(second.Name)
+	q := private.DeleteBackupRequest{Point: archive.FormatName(second.Name), DryRun: true}
+	if p, err := w.sweeper.Delete(ctx, q); err != nil || p.TimeMs != second.TimeMillis || len(w.removed) > 0 {
+		t.Fatalf("a dry run gave %+v, %v and deleted %v", p, err, w.removed)
+	}
+	q.DryRun, w.unreadable[key] = false, objects.ErrDamaged
+	if p, err := w.sweeper.Delete(ctx, q); err != nil || p.Error == "" || !slices.Equal(w.removed, []string{key}) {
+		t.Fatalf("deleting a damaged point gave %+v, %v and deleted %v", p, err, w.removed)
+	}
+	clear(w.unreadable)
+	for _, name := range []string{q.Point, "", "../owner"} {
+		if _, err := w.sweeper.Delete(ctx, private.DeleteBackupRequest{Point: name}); !errors.As(err, new(*archive.UnknownError)) {
+			t.Errorf("deleting %q gave %v", name, err)
+		}
+	}
+}
