@@ -29,7 +29,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 			return fmt.Errorf("watch dynamic settings: %w", err)
 		}
 		if delta.Restore {
-			n.restoreWake.Wake()
+			n.restores.Changed()
 		}
 		for _, r := range delta.Configs {
 			if r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(n.id))) {

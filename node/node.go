@@ -84,7 +84,6 @@ type Node struct {
 	mirrors     mirrors
 	archive     archiveParts
 	restores    *restore.Service
-	restoreWake restore.Waker
 	budget      *memory.Budget
 	quotas      *broker.Quotas
 	handlers    *broker.Broker

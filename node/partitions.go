@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/archive/backup/restore"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
@@ -116,7 +115,6 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	parts.start("groups", n.groups.Run, nil)
 	startShare(parts, n.share)
 	n.applySettings(n.quorum.Image())
-	n.restoreWake = restore.NewWaker()
 	parts.start("settings", n.followSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)
 	// The image is up to date, so a partition that it lacks was deleted.

@@ -52,30 +52,24 @@ type Options struct {
 	// WritePoint records the image's pointers in the store. It is called on the controller.
 	WritePoint func(context.Context) error
 
-	Changed Waker
-	Wall    func() time.Time
-	Logger  *slog.Logger
+	Wall   func() time.Time
+	Logger *slog.Logger
 }
 
 // Service is one broker's part in restores. Without one it does nothing.
 type Service struct {
 	o       Options
+	changed chan struct{}
 	running atomic.Pointer[attempt]
 }
 
 // New starts nothing; Run does.
-func New(o Options) *Service { return &Service{o: o} }
+func New(o Options) *Service { return &Service{o: o, changed: make(chan struct{}, 1)} }
 
-// Waker tells a Service that the image's restore has changed. It may be used before there is one.
-type Waker chan struct{}
-
-// NewWaker makes a Waker.
-func NewWaker() Waker { return make(Waker, 1) }
-
-// Wake does not wait.
-func (w Waker) Wake() {
+// Changed must be called when the image's restore has changed.
+func (s *Service) Changed() {
 	select {
-	case w <- struct{}{}:
+	case s.changed <- struct{}{}:
 	default:
 	}
 }
@@ -89,7 +83,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-s.o.Changed:
+		case <-s.changed:
 		}
 	}
 	return nil
@@ -122,7 +116,7 @@ func (a *attempt) run(ctx context.Context) {
 	for ctx.Err() == nil && a.in(a.o.Quorum.Image()) != nil {
 		select {
 		case <-ctx.Done():
-		case <-a.o.Changed:
+		case <-a.changed:
 		}
 	}
 	stop()
