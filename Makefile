@@ -53,6 +53,7 @@ BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
 # take 250 CPU-seconds more than the build, and has room for only a few such packages.
 HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \
 	./node/login ./node/migrate ./test/groups ./test/mirror ./security/dial ./mirror/link/gauges \
+	./test/archive ./archive/objects/s3 ./archive/gauges ./archive/backup ./archive/tier/upload \
 	./internal/ops/mirrorops $(addprefix ./internal/ops/mirrorops/,back rawlog verify) \
 	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch mirrorconfig servecmd)
 QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
@@ -88,7 +89,7 @@ ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryO
 # Tests of whole processes run a binary that is built without it. By default each kctl that a script runs would sleep 1 s at its exit.
 race: ## the tests under the race detector (needs a C compiler)
 	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' \
-		$$(go list ./... | grep -v /test/) ./test/mirror
+		$$(go list ./... | grep -v /test/) ./test/mirror ./test/archive
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
@@ -136,7 +137,8 @@ memoryload: build ## 1,000 slow and greedy clients, mixed and kind by kind, with
 consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
 	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
 
-compare: build ## the mirror beside MirrorMaker 2, from one Kafka; needs a quiet machine and 8 GiB of disk
+compare: build ## the mirror and tiering beside Apache Kafka's; needs a quiet machine and 50 GiB of disk
+	go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/mirror -args -timed
 	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh
 
 ostest: ## full disks, failing syncs, few descriptors, system calls; as root, with strace
