@@ -57,7 +57,7 @@ type Pointer struct {
 	// The archive has every record of [Start, End) that compaction has left. End never falls until the
 	// pointer is cleared, or another is adopted.
 	Start, End int64
-	LastEpoch  LeaderEpoch // the leader epoch of offset End-1
+	LastEpoch  LeaderEpoch // the leader epoch of offset End-1; -1 if that was never archived
 	Bytes      int64       // of the batches in all pieces
 	// OldestMillis is the time from which the first piece's retention counts. NewestMillis is the
 	// largest timestamp of all pieces. Both are -1 without pieces.
@@ -186,7 +186,7 @@ type AdoptArchives struct {
 type ArchiveAdoption struct {
 	PartitionID
 	Pointer Pointer
-	// MinEpoch is a lower bound for the new leader epoch, which is above Pointer.LastEpoch in any case.
+	// MinEpoch is a lower bound for the new leader epoch, which is always above Pointer.LastEpoch.
 	MinEpoch LeaderEpoch
 }
 
@@ -202,7 +202,7 @@ const (
 
 func isTrue(value string) bool { return strings.EqualFold(strings.TrimSpace(value), "true") }
 
-// archiveFeature also covers the settings that ask for an archive, which older brokers would ignore.
+// archiveFeature also covers the settings that ask for an archive: older brokers ignore them.
 func archiveFeature() feature {
 	f := recorded(ArchiveLevel, "an object store", ArchiveFeature)
 	f.usedBy = func(c Command) bool {

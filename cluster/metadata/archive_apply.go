@@ -153,7 +153,8 @@ func rewindPointer(edit *pointerEdit, topic string, id PartitionID, to int64) er
 		return nil
 	}
 	if to > p.Start && isTrue(edit.im.Configs(Resource{ResourceTopic, topic})[tieringSetting]) {
-		return refuse("%s-%d is tiered up to offset %d and cannot go back to %d: copy it anew", topic, id.Partition, p.End, to)
+		return refuse("%s-%d is tiered up to offset %d and cannot go back to %d: copy it anew",
+			topic, id.Partition, p.End, to)
 	}
 	edit.commit(id, Pointer{})
 	return nil

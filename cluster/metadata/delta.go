@@ -23,7 +23,7 @@ type Delta struct {
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 	Mirrors   bool // a mirror or one of its topics
-	// Archives are the partitions whose pointer changed. A deleted topic's pointers go without an entry.
+	// Archives are the partitions whose pointer changed. A deleted topic has no entries.
 	Archives []PartitionID
 	Claim    bool // the claim on the store
 	Restore  bool
