@@ -28,6 +28,21 @@ type truth struct {
 
 	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it
 	recopied recopied
+
+	archived int64                // the end of the pointer; nothing excuses a loss below it
+	deleted  int64                // the highest log start that was ever asked for
+	unclean  metadata.LeaderEpoch // of the last unclean election
+	// lostSynced is set once a disk was lost or an election was unclean. That can take synced markers,
+	// whose decisions nobody keeps. undecided is set if a transaction is then open at the log's end:
+	// it hangs, or ends like its producer's next one.
+	lostSynced, undecided bool
+}
+
+func lossesIn(w *World) (n int) {
+	for _, t := range w.truths {
+		n += t.losses
+	}
+	return n
 }
 
 func (w *World) truthOf(p part) *truth {
@@ -58,8 +73,11 @@ func (w *World) imageAt(index int) *metadata.Image {
 				}
 				if err == nil {
 					w.checkDelta(im, next, d, c)
-					w.noteDecision(c)
+					w.noteDecision(c, uint64(i))
 					w.noteCopies(d)
+					if w.store != nil {
+						w.store.noteCommand(im, next, d, c)
+					}
 				}
 				im = next
 			}
@@ -169,6 +187,10 @@ func (w *World) checkLeader(r *replica) {
 	if !ok || topic.Partitions[r.part.index].LeaderEpoch > r.view.LeaderEpoch {
 		return // its image is old: nobody follows it
 	}
+	if t.unclean > max(t.epoch, 0) {
+		t.lostSynced = true
+		w.lose(r.part, t, 0)
+	}
 	if r.view.LeaderEpoch > t.epoch {
 		t.current, t.epoch = r, r.view.LeaderEpoch
 	}
@@ -181,6 +203,7 @@ func (w *World) checkLeader(r *replica) {
 			w.fail("%s leads with %d offsets, but %d were synced before the partition moved", r, same, t.onDisk)
 		}
 		w.logf("%s-%d: lost from %d to %d", r.part.name, r.part.index, same, len(t.recs))
+		t.undecided = t.undecided || t.lostSynced && w.store != nil && endsOpen(w, t.recs[:same])
 		t.recs = t.recs[:same]
 		t.losses++
 	}
@@ -308,7 +331,7 @@ func (w *World) afterLoss(n *node, wiped bool) {
 			c.committed = nil
 		}
 		if wiped {
-			t.onDisk = 0
+			t.onDisk, t.lostSynced = 0, true
 		}
 		t.damaged[n] = true
 		w.excuse(p, &topic.Partitions[p.index])
@@ -331,6 +354,7 @@ func (w *World) excuse(p part, m *metadata.Partition) {
 }
 
 func (w *World) lose(p part, t *truth, keep int64) {
+	keep = max(keep, t.archived)
 	w.logf("%s-%d: may lose what is at %d and above, committed is %d", p.name, p.index, keep, len(t.recs))
 	t.firm = min(t.firm, keep)
 	for _, x := range t.recs[min(keep, int64(len(t.recs))):] {
@@ -378,10 +402,16 @@ func (w *World) trim(r *replica) {
 	if r.leader == nil || hw <= start || r.n.cannotWrite() {
 		return
 	}
-	to := start + 1 + w.rng.Int64N(hw-start)
+	r.deleteBelow(start + 1 + w.rng.Int64N(hw-start))
+}
+
+// deleteBelow raises a leader's log start.
+func (r *replica) deleteBelow(to int64) {
+	w := r.n.w
 	w.logf("%s: records below %d are deleted", r, to)
 	r.advanceStart(to)
 	t := w.truthOf(r.part)
+	t.deleted = max(t.deleted, to)
 	for _, x := range t.recs[:min(to, int64(len(t.recs)))] {
 		w.excused[x.value] = true
 	}

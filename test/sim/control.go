@@ -14,6 +14,7 @@ import (
 
 // activeController is the controller on the node that leads the quorum: the shell around the decisions of package controller.
 type activeController struct {
+	backups *backups // nil without a store
 	n       *node
 	alive   *controller.Liveness
 	fencing map[metadata.BrokerID]bool
@@ -47,6 +48,11 @@ func (n *node) beginControl() {
 	b.completing = map[*metadata.Txn]time.Duration{}
 	n.controller = b
 	b.tick()
+	if o := n.w.o.Store; o != nil {
+		b.backups = &backups{activeController: b}
+		b.backups.every(sweepEvery, func() { b.backups.sweepStore(func(bool) {}) })
+		b.backups.every(o.PointEvery, func() { b.backups.cut(5) })
+	}
 }
 
 func (n *node) endControl() { n.controller = nil }
@@ -317,6 +323,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 		r.fsync = isFsync(n.image, p.name)
 	}
 	r.takeCopyState(m)
+	archiver{r}.takePointer()
 	r.become(n.viewOf(p, m))
 }
 

@@ -26,14 +26,15 @@ func (w injector) damage() {
 		return
 	}
 	n := r.n
-	sound, err := r.read(r.base, math.MaxInt64, math.MaxInt32)
+	sound, err := r.read(r.log.LocalStart(), math.MaxInt64, math.MaxInt32)
+	start := r.log.LocalStart()
 	w.stop(n, func() {
 		n.end()
 		n.disk.KillProcess()
 		if err := errors.Join(err, n.damageLog(p)); err != nil {
 			w.fail("%s: damage: %v", r, err)
 		}
-		n.examine(p, r.base, sound)
+		n.examine(p, start, sound)
 		n.inspectDisk(true)
 	})
 	t := w.truthOf(p)
@@ -136,7 +137,7 @@ func (n *node) examine(p part, start int64, sound []byte) {
 		n.kept.unservable[p], n.kept.doubts = true, true
 		return
 	}
-	if err != nil || r.log.Start() > start {
+	if err != nil || r.log.LocalStart() > start {
 		n.w.fail("broker %d: damaged %s-%d begins after %d, or fails with %v", n.id, p.name, p.index, start, err)
 		return
 	}

@@ -52,6 +52,12 @@ const (
 	SourceTrim     Fault = "source-trim"     // the source deletes records
 	SourceTruncate Fault = "source-truncate" // an unclean election there
 	SourceOutage   Fault = "source-outage"   // it is not copied for longer than delete.retention.ms
+
+	StoreAway  Fault = "store-away"  // requests fail or hang, and some take effect much later
+	StoreSlow  Fault = "store-slow"  // requests take almost their timeout
+	StoreFlaky Fault = "store-flaky" // it is away for some requests
+	Unclean    Fault = "unclean"     // see injector.unclean
+	Handover   Fault = "handover"    // see injector.handover
 )
 
 func allFaults() []Fault {
@@ -103,8 +109,10 @@ func (w injector) inflict(f Fault) {
 		}
 	case LateSync:
 		n.syncLate(w.between(500*time.Millisecond, 3*time.Second))
-	case Desert, Rewind, Relay:
+	case Desert, Rewind, Relay, Unclean, Handover:
 		w.plot(f)
+	case StoreAway, StoreSlow, StoreFlaky:
+		w.store.disturb(f)
 	case SourceTrim, SourceTruncate, SourceOutage:
 		w.disturbSource(f)
 	case Usurp:
@@ -124,13 +132,7 @@ func (w injector) inflict(f Fault) {
 	case Pause, PauseLeader:
 		w.halt(n)
 	case Suspect:
-		if l := w.raft.leader; l != nil && l.controller != nil && l != n {
-			l.deliver(func() {
-				if l.controller != nil {
-					l.controller.fence(n.id)
-				}
-			})
-		}
+		w.suspect(n)
 	case Resign:
 		w.raft.elect()
 	case Restart:
@@ -155,6 +157,17 @@ func (w injector) inflict(f Fault) {
 		}
 	default:
 		w.disturb(f, n)
+	}
+}
+
+// suspect has the controller fence a broker.
+func (w injector) suspect(n *node) {
+	if l := w.raft.leader; l != nil && l.controller != nil && l != n {
+		l.deliver(func() {
+			if l.controller != nil {
+				l.controller.fence(n.id)
+			}
+		})
 	}
 }
 

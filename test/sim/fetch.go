@@ -43,7 +43,7 @@ func (r *replica) park(again func()) {
 // fetch sends the follower's next request to the leader.
 func (r *replica) fetch() {
 	f, leader := r.follower, r.n.w.nodeByID(r.view.Leader)
-	if f == nil || leader == nil || r.inFlight != 0 {
+	if f == nil || leader == nil || r.inFlight != 0 || r.busy || r.n.w.now < r.n.fetchesFrom {
 		return
 	}
 	for !r.begun {
@@ -52,6 +52,10 @@ func (r *replica) fetch() {
 		if r.begun = a.Kind == partition.Ignore; !r.begun && r.log.End() > a.To {
 			return // the disk refused; the next tick tries again
 		}
+	}
+	if !r.copiesAll && (archiver{r}).archived().Skips(r.state()) {
+		archiver{r}.restartFollower(r.log.Start())
+		return
 	}
 	r.asked++
 	id, q, state := r.asked, f.NextFetch(r.state()), r.state()
@@ -98,7 +102,8 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 		reply(partition.FetchResponse{To: q, Failure: partition.Elsewhere}, nil)
 		return
 	}
-	a, effects := r.leader.Serve(x, q, partition.LeaderLog{Start: r.log.Start(), End: r.log.End(), EndOf: r.endOf}, r.n.mono())
+	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
+	a, effects := r.leader.Serve(x, q, log, r.n.mono())
 	r.act(effects)
 	a.Removals.Below, a.Removals.Version = r.log.Removals().Get()
 	if a.Failure != partition.None || a.Diverging != nil {
@@ -128,9 +133,16 @@ func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 	if b, _, err := batch.Next(p); err == nil {
 		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
 	}
+	if r.n.w.now < r.n.deafUntil && a.Failure == partition.None { // as if the next response never came
+		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
+	}
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
 	if action.Kind == partition.Recopy {
 		r.recopy()
+		return
+	}
+	if action.Kind == partition.RestartAtArchive {
+		archiver{r}.restartFollower(action.LogStart)
 		return
 	}
 	if action.Resign {

@@ -25,10 +25,13 @@ type node struct {
 	left map[part]remnant // what the last end of the process left of each log
 	skew time.Duration
 
-	cleansFrom time.Duration // until then the cleaner rests
-	syncsFrom  time.Duration // until then no sync of the flusher or a waiter ends
-	full       atomic.Bool
-	diskStall  atomic.Pointer[files.StallError]
+	cleansFrom  time.Duration // until then the cleaner rests
+	syncsFrom   time.Duration // until then no sync of the flusher or a waiter ends
+	fetchesFrom time.Duration // until then its followers ask for nothing
+	deafUntil   time.Duration // until then they ignore the high watermark and the log start of responses
+	uploadsFrom time.Duration // until then only a backup's cut starts an upload
+	full        atomic.Bool
+	diskStall   atomic.Pointer[files.StallError]
 
 	voter  bool // a member of the quorum; its log outlives everything but the disk
 	stored int  // entries in it

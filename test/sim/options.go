@@ -34,6 +34,7 @@ type Options struct {
 	DeleteRetention time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
 
 	Source *SourceOptions // nil: the topics are local
+	Store  *StoreOptions  // nil: nothing is archived
 }
 
 // TopicOptions describe a topic.
@@ -48,6 +49,7 @@ const (
 	TransactionSeeds = 1_000_000
 	CompactionSeeds  = 2_000_000
 	SourceSeeds      = 4_000_000
+	StoreSeeds       = 8_000_000 // not with a source
 )
 
 // Draw makes the options of a seed.
@@ -77,6 +79,8 @@ func Draw(seed uint64) Options {
 	}
 	if seed/SourceSeeds%2 == 1 {
 		o = o.WithSource()
+	} else if seed/StoreSeeds%2 == 1 {
+		o = o.WithStore()
 	}
 	return o
 }
@@ -141,6 +145,30 @@ func (o Options) WithSource() Options {
 	for range 1 + len(o.Faults)/2 {
 		o.Faults = append(o.Faults, []Fault{SourceTrim, SourceTruncate, SourceOutage, KillLeader}[rng.IntN(4)])
 	}
+	return o
+}
+
+// WithStore tiers the topics, backs them up, or both. It adds faults of the store, and those after
+// which a leader lacks records.
+func (o Options) WithStore() Options {
+	rng := rand.New(rand.NewPCG(o.Seed, 6))
+	kind := rng.IntN(3)
+	o.Store = &StoreOptions{
+		Tiered: kind != 0, Backup: kind != 1, PieceBytes: 512 << (2 * rng.IntN(4)),
+		LocalBytes: int64(rng.IntN(3)) * 1024, RetentionBytes: []int64{-1, -1, 4096}[rng.IntN(3)],
+		MaxWait:    time.Duration(rng.IntN(3)) * 200 * time.Millisecond,
+		PointEvery: time.Duration(200+rng.IntN(800)) * time.Millisecond,
+		KeepPoints: time.Duration(1+rng.IntN(2)) * time.Second,
+	}
+	o.SegmentBytes, o.Chaos, o.Consumers = min(o.SegmentBytes, 1024<<rng.IntN(3)), min(o.Chaos, 5*time.Second), 1
+	if o.Store.PieceBytes > 8192 && o.DeleteRetention == 0 { // many small pieces in one segment, which are merged
+		o.SegmentBytes, o.Store.MaxWait = o.SegmentBytes*16, 0
+	}
+	more := []Fault{StoreAway, StoreSlow, StoreSlow, StoreFlaky, Unclean, Unclean, Handover, Wipe, Away, PauseLeader}
+	for range 2 + len(o.Faults) {
+		o.Faults = append(slices.Clip(o.Faults), more[rng.IntN(len(more))])
+	}
+	o.FaultEvery = min(o.FaultEvery, 700*time.Millisecond)
 	return o
 }
 

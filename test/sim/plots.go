@@ -3,6 +3,8 @@ package sim
 import (
 	"slices"
 	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // A plot is a fault of several steps, in an order that chance would seldom find. It picks a
@@ -37,6 +39,10 @@ func (w injector) plot(f Fault) {
 		w.relay(c)
 	case Rewind:
 		w.rewind(c)
+	case Unclean:
+		w.unclean(p, c)
+	case Handover:
+		w.handover(p, c)
 	}
 }
 
@@ -120,6 +126,57 @@ func (w injector) relay(c cast) {
 		}
 	}
 	w.play(400*time.Millisecond, slices.Concat(before, change, []func(){starts(c.leader), wait, starts(c.first)})...)
+}
+
+// unclean cuts the leader off, while the others go on and archive. It dies soon, or takes a long
+// uncommitted tail. It returns, and is elected before it has fetched. The others fetch late, too.
+func (w injector) unclean(p part, c cast) {
+	for _, n := range w.nodes {
+		for _, l := range []link{{c.leader.host, n.host}, {n.host, c.leader.host}} {
+			w.net.cut[l] = true
+			w.after(time.Second, func() { delete(w.net.cut, l) })
+		}
+	}
+	wait := func() {}
+	if w.chance(0.5) {
+		w.play(100*time.Millisecond, wait, all((*node).crash, c.leader))
+	} else {
+		w.play(100*time.Millisecond, wait, func() { w.suspect(c.leader) })
+	}
+	c.leader.fetchesFrom = w.now + 2*time.Second
+	w.play(400*time.Millisecond, wait, wait, wait, starts(c.leader), func() {
+		t, ok := w.newest().TopicByID(p.topic)
+		if !ok {
+			return
+		}
+		m := &t.Partitions[p.index]
+		w.command(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
+			TopicID: p.topic, Partition: p.index, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch,
+			Kind: metadata.ChangeUnclean, Leader: c.leader.id, NewEpoch: true, ISR: []metadata.Member{c.leader.self()},
+			Replicas: m.Replicas, Adding: m.Adding, Removing: m.Removing,
+		}}})
+		c.first.fetchesFrom = w.now + w.between(0, time.Second)
+	})
+}
+
+// handover replaces a leader by a follower that has all records, but not the newest high watermark
+// or log start. A backup is cut before the other follower has fetched from it.
+func (w injector) handover(p part, c cast) {
+	for _, n := range []*node{c.first, c.second} {
+		n.deafUntil = w.now + 600*time.Millisecond
+	}
+	w.play(150*time.Millisecond, func() {
+		if r := c.leader.replicas[p]; r != nil && !c.leader.paused && w.chance(0.5) {
+			w.trim(r)
+		}
+	}, func() {}, func() {
+		w.suspect(c.leader)
+		c.first.fetchesFrom, c.second.fetchesFrom = w.now+100*time.Millisecond, w.now+100*time.Millisecond
+		if l := w.raft.leader; l != nil && l.controller != nil {
+			b := l.controller.backups
+			l.later(20*time.Millisecond, func() { b.cut(5) })
+		}
+	})
 }
 
 // cutAfterEnd syncs every log just before a transaction ends. It returns what to do after the

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 
 	"github.com/karstlog/karst/protocol/batch"
@@ -114,7 +115,14 @@ func eachRecord(b batch.Batch, do func(offset int64, x rec) error) error {
 // readBack learns from the log itself what it holds.
 func (r *replica) readBack() error {
 	r.base, r.recs = r.log.Start(), nil
-	p, err := r.read(r.base, math.MaxInt64, math.MaxInt32)
+	local := r.log.LocalStart()
+	if committed := r.n.w.truthOf(r.part).recs; r.base < local { // the archive has them; see checkStarts
+		if local > int64(len(committed)) {
+			return fmt.Errorf("%s has deleted up to %d, the committed log ends at %d", r, local, len(committed))
+		}
+		r.recs = slices.Clone(committed[r.base:local])
+	}
+	p, err := r.read(local, math.MaxInt64, math.MaxInt32)
 	if err != nil {
 		return err
 	}

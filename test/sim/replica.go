@@ -36,6 +36,7 @@ type replica struct {
 	syncing  bool
 	copying  *metadata.Copy
 	rewind   metadata.Rewind // the last one that was carried out
+	archiveState
 
 	fetchedAt time.Time // when a follower last sent a fetch that counted
 }
@@ -60,6 +61,9 @@ func (w *World) logConfig(p part) commitlog.Config {
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = w.o.SegmentBytes, 256, -1, 0
 	if w.topicOf(p).Compact {
 		c.Compact, c.DeleteRetention, c.FileDeleteDelay = true, w.o.DeleteRetention, 0
+	}
+	if a := p.policy(w); a.Tiered {
+		c.Archive, c.FileDeleteDelay = commitlog.Archive{Tiered: true, LocalBytes: a.LocalBytes, LocalAge: a.LocalAge}, 0
 	}
 	return c
 }
@@ -121,6 +125,7 @@ func (r *replica) state() partition.LogState {
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
 		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
 		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
+		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(),
 	}
 }
 
@@ -134,7 +139,7 @@ func (r *replica) become(v partition.View) {
 	if v.LeaderEpoch < r.view.LeaderEpoch {
 		return
 	}
-	moved := v.LeaderEpoch > r.view.LeaderEpoch || (r.leader == nil && r.follower == nil)
+	moved := v.LeaderEpoch > r.view.LeaderEpoch || (r.leader == nil && r.follower == nil && !r.busy)
 	r.view = v
 	switch {
 	case !moved && r.leader != nil:
@@ -146,6 +151,7 @@ func (r *replica) become(v partition.View) {
 
 func (r *replica) newRole() {
 	r.leader, r.follower, r.inFlight = nil, nil, 0
+	r.busy, r.copiesAll = false, false
 	r.endWaits(errNotLeader)
 	r.wake()
 	if err := r.log.SetEpoch(int32(r.view.LeaderEpoch)); err != nil {
@@ -154,7 +160,7 @@ func (r *replica) newRole() {
 	}
 	switch r.view.Leader {
 	case r.n.id:
-		r.lead()
+		archiver{r}.leadOrRepair()
 	case metadata.NoBroker:
 	default:
 		r.follower = &partition.Follower{Epoch: r.view.LeaderEpoch}
@@ -243,6 +249,12 @@ func (r *replica) endWaits(err error) {
 
 // tick runs the replica's periodic work.
 func (r *replica) tick() {
+	if r.n.w.store != nil {
+		archiver{r}.retain()
+		if r.leader != nil && !r.uploading {
+			archiver{r}.startUpload(noCut, func(error) {})
+		}
+	}
 	if r.leader != nil {
 		r.act(r.leader.Tick(r.n.mono()))
 		r.confirm()

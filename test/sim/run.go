@@ -26,6 +26,7 @@ type Result struct {
 	Passes     int64         // of compaction
 	Recopies   int64         // of followers that had missed tombstones or markers
 	Rewinds    int64         // of copies whose source had lost records
+	ArchiveCounts
 }
 
 // Run runs one simulation. It writes a trace to say, which may be nil.
@@ -41,8 +42,8 @@ func Run(o Options, say io.Writer) Result {
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
 		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
 	}
-	for _, t := range w.truths {
-		r.Recoveries += int64(t.losses)
+	if r.Recoveries = int64(lossesIn(w)); w.store != nil {
+		r.ArchiveCounts = w.store.ArchiveCounts
 	}
 	return r
 }
@@ -52,6 +53,9 @@ func (w *World) runClients(until time.Duration) {
 	if w.failure == nil {
 		w.heal()
 		w.settleDown()
+	}
+	if w.failure == nil && w.store != nil {
+		w.store.settleDown()
 	}
 	if w.failure == nil {
 		w.judge()
@@ -67,6 +71,9 @@ func newWorld(o Options, say io.Writer) *World {
 	}
 	w.net, w.chaos = newNetwork(w), injector{w}
 	w.raft = &raft{w: w, lostSince: -1}
+	if o.Store != nil {
+		w.store = newStore(w)
+	}
 	for i := range o.Brokers {
 		n := newNode(w, i+1)
 		n.voter = i < 3 || o.Brokers == 5
@@ -87,6 +94,10 @@ func (w *World) begin() {
 	if n := w.nodes[0]; w.o.Source != nil {
 		w.command(metadata.AllocateProducerIDs{Broker: n.id, Incarnation: n.incarnation, Count: sourceProducers})
 		w.await(10*time.Second, "producer ids", func() bool { return w.newest().NextProducerID() > 0 })
+	}
+	if w.store != nil {
+		w.command(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+		w.await(10*time.Second, "the claim", func() bool { return metadata.StampOf(w.newest()).Generation > 0 })
 	}
 	for i, t := range w.o.Topics {
 		w.createTopic("t"+strconv.Itoa(i), t)

@@ -21,10 +21,11 @@ var (
 )
 
 // regressions are seeds that found something once, in the product or in the simulator.
-var regressions = []uint64{8, 14, 31, 42, 60, 73, 91, 272, 314, 1959, 6000327, 7000296, 7000448}
+var regressions = []uint64{8, 14, 31, 42, 60, 73, 91, 272, 314, 1959, 6000327, 7000296, 7000448, 8000149}
 
 // TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
-// and a source. A failure names its seed: go test ./test/sim -run TestSimulation -seed=N tells all.
+// a source and a store. A failure names its seed:
+// go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
 		r := Run(Draw(*one), os.Stdout)
@@ -50,7 +51,7 @@ func TestSimulation(t *testing.T) {
 	}
 	for i := range uint64(n / 5) {
 		if *first < TransactionSeeds {
-			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i)
+			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
 		}
 	}
 	began := time.Now()
@@ -61,6 +62,7 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d records acknowledged, %d partitions lost what nobody could keep", sum.Acked, sum.Recoveries)
 	t.Logf("%d transactions committed, %d lost markers written, %d passes of compaction, %d replicas copied again",
 		sum.Commits, sum.Rewrites, sum.Passes, sum.Recopies)
+	t.Logf("archives: %+v", sum.ArchiveCounts)
 }
 
 // runAll runs seeds on all processors; each world by itself is on one goroutine.
@@ -104,6 +106,13 @@ func (r *Result) add(o Result) {
 	r.Rewrites += o.Rewrites
 	r.Recopies += o.Recopies
 	r.Rewinds += o.Rewinds
+	r.Uploads += o.Uploads
+	r.Fenced += o.Fenced
+	r.Merges += o.Merges
+	r.Restarts += o.Restarts
+	r.Repairs += o.Repairs
+	r.Points += o.Points
+	r.Swept += o.Swept
 	r.Recoveries += o.Recoveries
 	r.Simulated += o.Simulated
 }

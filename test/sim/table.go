@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -18,7 +19,7 @@ import (
 // a partition that min.insync.replicas machines had not synced when they lost power. That end may
 // hold records of a committed transaction, which is then incomplete. Nothing else is excused. Every
 // record that is left has the outcome of its own transaction, even if the marker was in the lost
-// end, and no transaction stays open.
+// end, and no transaction stays open. Worlds with a store have one exception: truth.undecided.
 
 // table is what a consumer at read_committed makes of a partition: the last value of each key. In
 // a topic without compaction every record is its own key.
@@ -41,7 +42,7 @@ func (t table) put(value int64, keyed bool) {
 func (w *World) checkMarker(p part, t *truth) {
 	at := len(t.recs) - 1
 	m := t.recs[at]
-	if m.kind != commitMarker && m.kind != abortMarker {
+	if m.kind != commitMarker && m.kind != abortMarker || t.undecided {
 		return
 	}
 	w.newest() // notes the decisions
@@ -56,11 +57,25 @@ func (w *World) checkMarker(p part, t *truth) {
 	}
 }
 
+// endsOpen reports whether a transaction is open after these records.
+func endsOpen(w *World, recs []rec) bool {
+	open := map[int64]bool{}
+	for _, x := range recs {
+		if in := w.transactions[x.value]; in != nil {
+			open[in.producer.ID] = true
+		} else if x.kind != data {
+			delete(open, x.producer)
+		}
+	}
+	return len(open) > 0
+}
+
 // openTransaction names a replica whose readers at read_committed do not reach the end; nil if none.
 func (w *World) openTransaction() error {
 	for _, n := range w.nodes {
 		for _, r := range n.sorted() {
-			if stable, end := r.log.StableOffset(), r.log.End(); stable < end && w.exists(r.part) {
+			stable, end := r.log.StableOffset(), r.log.End()
+			if stable < end && w.exists(r.part) && !w.truthOf(r.part).undecided {
 				x, _ := r.at(stable)
 				return fmt.Errorf("%s is stable up to %d of %d: %v stays open", r, stable, end, w.transactions[x.value])
 			}
@@ -94,6 +109,9 @@ func (w *World) checkRecopy(r *replica) {
 // checkTables reads the replicas of a partition from their disks. Each must give the table that
 // follows from the committed records and the decisions in the metadata log.
 func (w *World) checkTables(p part, replicas []*replica) {
+	if w.truthOf(p).undecided {
+		return
+	}
 	start, keyed := int64(0), w.topicOf(p).Compact
 	for _, r := range replicas {
 		start = max(start, r.log.Start())
@@ -109,16 +127,24 @@ func (w *World) checkTables(p part, replicas []*replica) {
 		if err != nil {
 			w.fail("%s: read at read_committed: %v", r, err)
 		}
-		if maps.Equal(got, want) {
-			continue
-		}
-		for _, key := range slices.Concat(slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want))) {
-			if got[key] != want[key] {
-				w.fail("%s gives another table: key %s has %s, and should have %s", r, key,
-					w.describeValue(p, got[key]), w.describeValue(p, want[key]))
-			}
+		if err := got.differs(w, p, want); err != nil {
+			w.fail("%s: %v", r, err)
 		}
 	}
+}
+
+// differs names the first key whose value is not the wanted one.
+func (t table) differs(w *World, p part, want table) error {
+	if maps.Equal(t, want) {
+		return nil
+	}
+	for _, key := range slices.Concat(slices.Sorted(maps.Keys(t)), slices.Sorted(maps.Keys(want))) {
+		if t[key] != want[key] {
+			return fmt.Errorf("key %s has %s, and should have %s",
+				key, w.describeValue(p, t[key]), w.describeValue(p, want[key]))
+		}
+	}
+	return nil
 }
 
 func (w *World) describeValue(p part, value int64) string {
@@ -129,18 +155,24 @@ func (w *World) describeValue(p part, value int64) string {
 	return fmt.Sprintf("value %d (committed offset %d, %v)", value, at, w.transactions[value])
 }
 
-// readCommitted reads as Kafka's consumer does: up to the stable offset, and without the batches of
-// a producer between the first offset of an aborted transaction and its next abort marker.
+// readCommitted reads up to the stable offset, from the store and then from the disk.
 func (r *replica) readCommitted(from int64, keyed bool) (table, error) {
-	stable := r.log.StableOffset()
-	aborted, err := r.log.AbortedTxns(from, stable)
+	stable, local := r.log.StableOffset(), max(from, r.log.LocalStart())
+	aborted, abortedErr := r.log.AbortedTxns(from, stable)
+	p, err := r.read(local, stable, math.MaxInt32)
+	if err = errors.Join(err, abortedErr); err == nil && from < local {
+		older, olderAborted, archiveErr := r.n.w.store.archivedPart(r, from, local)
+		p, aborted, err = append(older, p...), append(olderAborted, aborted...), archiveErr
+	}
 	if err != nil {
 		return nil, err
 	}
-	p, err := r.read(from, stable, math.MaxInt32)
-	if err != nil {
-		return nil, err
-	}
+	return tableOf(p, aborted, from, keyed)
+}
+
+// tableOf reads as Kafka's consumer does: without the batches of a producer between the first
+// offset of an aborted transaction and its next abort marker.
+func tableOf(p []byte, aborted []files.AbortedTxn, from int64, keyed bool) (table, error) {
 	got, skipping := table{}, map[int64]bool{}
 	return got, eachBatch(p, func(b batch.Batch) error {
 		aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool {

@@ -34,7 +34,8 @@ type transaction struct {
 	number    int
 	producer  txn.Producer
 	parts     []part
-	committed bool // by the metadata log
+	committed bool   // by the metadata log
+	decidedAt uint64 // the index of that
 }
 
 func (x *transaction) String() string {
@@ -271,9 +272,9 @@ func (p *txnProducer) end(commit bool) {
 }
 
 // noteDecision learns from an applied command that a transaction is committed.
-func (w *World) noteDecision(c metadata.Command) {
+func (w *World) noteDecision(c metadata.Command, index uint64) {
 	if c, ok := c.(metadata.PrepareTxn); ok && w.commits[c] != nil {
-		w.commits[c].committed = true
+		w.commits[c].committed, w.commits[c].decidedAt = true, index
 	}
 }
 

@@ -6,6 +6,7 @@
 // Some worlds also run transactions (package txn) and the real compactor. In the end each replica
 // must give the same table at read_committed; table.go says what a fault may take from it.
 // In others the topics are copies of a source (source.go); copy_check.go has their invariants.
+// Others have a store, and tier or back up their topics; archive_check.go has theirs.
 //
 // Nothing here knows the real time or starts a goroutine, so a seed replays bit for bit.
 package sim
@@ -57,6 +58,7 @@ type World struct {
 
 	copies  map[part]*copyTruth // in a world with a source
 	rewinds int64
+	store   *store // nil without one
 
 	clients     int
 	values      int64

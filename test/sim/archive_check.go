@@ -1,0 +1,304 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// The invariants of a world with a store:
+//
+//  1. A committed pointer leads to exactly the committed records, each once. No fault excuses their
+//     loss from then on: see truth.archived.
+//  2. A replica deletes only what the archive has, and its start moves only if that was asked for.
+//  3. No name has two contents. The cluster and every point in the store have all their objects,
+//     but see store.late.
+//  4. A complete point has all records of the transactions that its image commits, and no others.
+//  5. In the end everything is archived. After one more commit, two sweeps leave no garbage.
+
+func (s *store) partOf(id metadata.PartitionID) part {
+	return s.w.parts[slices.IndexFunc(s.w.parts, func(p part) bool { return p.id() == id })]
+}
+
+// noteCommand follows the commits of pointers, and unclean elections.
+func (s *store) noteCommand(before, after *metadata.Image, d metadata.Delta, c metadata.Command) {
+	for _, id := range d.Archives {
+		s.checkCommit(before, after, id)
+	}
+	if c, ok := c.(metadata.AlterPartitions); ok && c.Changes[0].Kind == metadata.ChangeUnclean {
+		x := c.Changes[0]
+		s.w.truthOf(s.partOf(metadata.PartitionID{Topic: x.TopicID, Partition: x.Partition})).unclean = x.LeaderEpoch + 1
+	}
+}
+
+// checkCommit checks a pointer that a command has changed.
+func (s *store) checkCommit(before, after *metadata.Image, id metadata.PartitionID) {
+	p, pointer := s.partOf(id), metadata.ArchivesOf(after).Pointer(id.Topic, id.Partition)
+	t, known := s.w.truthOf(p), &archive.Catalog{}
+	s.w.logf("    %s-%d: archived from %d to %d, epoch %d", p.name, p.index, pointer.Start, pointer.End, pointer.LastEpoch)
+	s.Uploads++
+	if t.archived, t.firm = pointer.End, max(t.firm, pointer.End); !pointer.Exists() {
+		return
+	}
+	if old := metadata.ArchivesOf(before).Pointer(id.Topic, id.Partition); old.Exists() {
+		known = s.catalogs[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: old.Catalog}]
+	}
+	c, err := s.catalog(id, pointer.Catalog)
+	if err == nil {
+		err = errors.Join(s.missing(id, pointer), s.compare(p, c, known))
+	}
+	if err != nil {
+		s.w.fail("%s-%d: the pointer at index %d: %v", p.name, p.index, after.Index(), err)
+	}
+}
+
+// compare holds a catalog against the committed records. It reads the pieces that known lacks.
+func (s *store) compare(p part, c, known *archive.Catalog) error {
+	t, compacted := s.w.truthOf(p), s.w.topicOf(p).Compact
+	switch {
+	case c.End > int64(len(t.recs)) || c.Start > t.deleted:
+		return fmt.Errorf("it has %d to %d, and the committed log %d to %d", c.Start, c.End, t.deleted, len(t.recs))
+	case c.Start < c.End && !compacted && files.EpochAt(c.Epochs, c.End-1) != t.recs[c.End-1].epoch:
+		return fmt.Errorf("its epochs are %v, and offset %d has %d", c.Epochs, c.End-1, t.recs[c.End-1].epoch)
+	}
+	next := c.Start
+	for i, piece := range c.Pieces {
+		if i > 0 && piece.Start < next || piece.Start > next && !compacted {
+			return fmt.Errorf("a piece begins at %d, after %d", piece.Start, next)
+		}
+		if next = piece.End; slices.Contains(known.Pieces, piece) {
+			continue
+		}
+		batches, _, err := s.piece(p.id(), piece)
+		if err = errors.Join(err, eachBatch(batches, func(b batch.Batch) error {
+			return eachRecord(b, func(offset int64, x rec) error {
+				if want := t.recs[offset]; x != want && offset >= c.Start {
+					return fmt.Errorf("offset %d holds %v, and %v is committed", offset, x, want)
+				}
+				return nil
+			})
+		})); err != nil {
+			return err
+		}
+	}
+	if next != c.End && !compacted {
+		return fmt.Errorf("its pieces end at %d, not at %d", next, c.End)
+	}
+	return nil
+}
+
+// checkStarts follows retention, which has found the local start at before.
+func (s *store) checkStarts(r *replica, before int64) {
+	t, local := s.w.truthOf(r.part), r.log.LocalStart()
+	if r.log.Start() > t.deleted || local > max(t.archived, t.deleted) && s.w.exists(r.part) {
+		s.w.fail("%s starts at %d and locally at %d; deleted is %d, archived %d",
+			r, r.log.Start(), local, t.deleted, t.archived)
+	}
+	for i := max(before, r.base, t.deleted); i < local; i++ {
+		if got, _ := r.at(i); got != t.recs[i] {
+			s.w.fail("%s has deleted %v at offset %d, where the archive has %v", r, got, i, t.recs[i])
+		}
+	}
+}
+
+func (s *store) checkPut(k archive.Key, object []byte) {
+	var err error
+	switch old, ok := s.objects[k.String()]; {
+	case ok && !bytes.Equal(old, object):
+		err = errors.New("it gets other content")
+	case k.Kind == archive.KindCatalog:
+		s.catalogs[k], err = archive.DecodeCatalog(k.Partition, k.Name, object)
+	case k.Kind == archive.KindPoint:
+		s.points[k.Name], err = archive.DecodePoint(k.Name, object)
+	}
+	if err != nil {
+		s.w.fail("%s: %v", k, err)
+	}
+}
+
+// objectsOf lists what a pointer leads to.
+func (s *store) objectsOf(id metadata.PartitionID, pointer metadata.Pointer) []archive.Key {
+	keys := []archive.Key{{Kind: archive.KindCatalog, Partition: id, Name: pointer.Catalog}}
+	for _, p := range s.catalogs[keys[0]].Pieces {
+		keys = append(keys, archive.Key{Kind: archive.KindPiece, Partition: id, Name: p.Name})
+	}
+	return keys
+}
+
+func (s *store) missing(id metadata.PartitionID, pointer metadata.Pointer) error {
+	for _, k := range s.objectsOf(id, pointer) {
+		if _, err := s.get(k.String()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// roots are the cluster as it is, with a zero name, and the points in the store.
+func (s *store) roots() []*archive.Point {
+	roots := []*archive.Point{{Image: s.w.newest()}}
+	return append(roots, slices.SortedFunc(maps.Values(s.points), func(a, b *archive.Point) int {
+		return archive.ComparePoints(a.PointHead, b.PointHead)
+	})...)
+}
+
+func (s *store) checkWhole() {
+	for _, root := range s.roots() {
+		if err := s.verify(root); err != nil && !s.late[root.Name] {
+			s.w.fail("the cluster or the point %s is not whole: %v", archive.FormatName(root.Name), err)
+		}
+	}
+}
+
+func (s *store) verify(p *archive.Point) (err error) {
+	for id, pointer := range p.Pointers() {
+		err = cmp.Or(err, s.missing(id, pointer))
+	}
+	return err
+}
+
+// abortedIn returns the transactions with records in [from, end) that a catalog has as aborted.
+func (s *store) abortedIn(id metadata.PartitionID, c *archive.Catalog, from, end int64) ([]files.AbortedTxn, error) {
+	var all []files.AbortedTxn
+	for p := range c.Aborting(from, end) {
+		_, index, err := s.piece(id, p)
+		if err != nil {
+			return nil, err
+		}
+		for _, a := range index.Aborted {
+			if a.Last >= from && a.First < end {
+				all = append(all, a)
+			}
+		}
+	}
+	return all, nil
+}
+
+// archivedPart returns what a replica's readers get from the store for [from, end).
+func (s *store) archivedPart(r *replica, from, end int64) ([]byte, []files.AbortedTxn, error) {
+	c, err := s.catalog(r.part.id(), r.pointer.Catalog)
+	if err != nil {
+		return nil, nil, err
+	}
+	batches, err := s.batches(r.part.id(), c, from, end)
+	aborted, abortedErr := s.abortedIn(r.part.id(), c, from, end)
+	aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool { return a.Last >= end }) // the log has those
+	return batches, aborted, errors.Join(err, abortedErr)
+}
+
+// checkConsistent restores a point, and reads it at read_committed.
+func (s *store) checkConsistent(point *archive.Point) {
+	s.Points++
+	s.w.newest() // notes the decisions
+	for _, cut := range point.Cuts {
+		p := s.partOf(cut.PartitionID)
+		if s.w.truthOf(p).undecided || cut.Start < cut.End && s.missing(p.id(), cut.Pointer) != nil {
+			continue // the second is for checkWhole
+		}
+		want, keyed, committed := table{}, s.w.topicOf(p).Compact, s.w.truthOf(p).recs
+		for i := cut.Start; i < int64(len(committed)); i++ {
+			x, in := committed[i], s.w.transactions[committed[i].value]
+			if x.kind == data && (in == nil && i < cut.End || in != nil && in.committed && in.decidedAt <= point.Name.Index) {
+				want.put(x.value, keyed)
+			}
+		}
+		got, err := s.restore(point, cut, keyed)
+		if err != nil {
+			s.w.fail("%s-%d cannot be restored: %v", p.name, p.index, err)
+		}
+		if err := got.differs(s.w, p, want); err != nil {
+			s.w.fail("%s-%d, cut at %d and index %d: %v", p.name, p.index, cut.End, point.Name.Index, err)
+		}
+	}
+}
+
+func (s *store) restore(point *archive.Point, cut archive.Cut, keyed bool) (table, error) {
+	if cut.Start == cut.End {
+		return table{}, nil
+	}
+	c, err := s.catalog(cut.PartitionID, cut.Pointer.Catalog)
+	if err != nil {
+		return nil, err
+	}
+	batches, err := s.batches(cut.PartitionID, c, cut.Start, cut.End)
+	aborted, abortedErr := s.abortedIn(cut.PartitionID, c, cut.Start, cut.End)
+	producers, _, ok := producer.DecodeSnapshot(c.Producers, math.MaxInt)
+	if !ok || err != nil || abortedErr != nil {
+		return nil, errors.Join(errors.New("its catalog is not usable"), err, abortedErr)
+	}
+	for _, p := range producers.Infos() {
+		if p.TxnFirst >= 0 && !point.Commits(cut.PartitionID, p.ID, p.Epoch) {
+			aborted = append(aborted, files.AbortedTxn{ProducerID: p.ID, First: p.TxnFirst})
+		}
+	}
+	return tableOf(batches, aborted, cut.Start, keyed)
+}
+
+// settleDown demands that everything is archived, and then that two sweeps leave no garbage.
+func (s *store) settleDown() {
+	w := s.w
+	w.await(20*time.Second, "archives of all records", func() bool {
+		return s.pending == 0 && !slices.ContainsFunc(w.parts, func(p part) bool {
+			t := w.truthOf(p)
+			return w.exists(p) && max(t.archived, t.current.log.Start()) < t.current.log.End()
+		})
+	})
+	w.run(w.now + cutUpload + cutWindow) // a point may be under way, and retention may ask for a last catalog
+	// Uploads that were given up stay until their partition's next commit.
+	renew := metadata.CommitArchives{Generation: 1}
+	for t := range w.newest().Topics() {
+		for i, m := range t.Partitions {
+			p := metadata.ArchivesOf(w.newest()).Pointer(t.ID, int32(i))
+			renew.Entries = append(renew.Entries, metadata.ArchiveCommit{
+				PartitionID: part{t.ID, t.Name, int32(i)}.id(), LeaderEpoch: m.LeaderEpoch, Previous: p.Committed, Pointer: p,
+			})
+		}
+	}
+	w.command(renew)
+	w.run(w.now + w.o.Store.KeepPoints + 2*time.Second) // all points expire, by any clock
+	for _, p := range s.roots() {
+		if s.verify(p) != nil { // it came late, and an operator deletes it
+			s.remove(w.nodes[0], []archive.Key{{Kind: archive.KindPoint, Name: p.Name}}, func(error) {})
+		}
+	}
+	w.run(w.now + storeTimeout)
+	swept := 0
+	w.await(20*time.Second, "two sweeps", func() bool {
+		if l := w.raft.leader; l != nil && l.controller != nil && swept < 2 {
+			l.controller.backups.sweepStore(func(ok bool) {
+				if ok {
+					swept++
+				}
+			})
+		}
+		return swept == 2
+	})
+	s.checkNoGarbage()
+}
+
+func (s *store) checkNoGarbage() {
+	needed := map[archive.Key]bool{}
+	for _, root := range s.roots() {
+		for id, pointer := range root.Pointers() {
+			for _, k := range s.objectsOf(id, pointer) {
+				needed[k] = true
+			}
+		}
+	}
+	for _, k := range s.list(archive.TopicsPrefix) {
+		if !needed[k] {
+			s.w.fail("%s is garbage after two sweeps", k)
+		}
+	}
+}

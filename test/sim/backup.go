@@ -1,0 +1,343 @@
+package sim
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// backups is the controller's shell around cuts and sweeps: what archive/backup is in the product.
+// It holds no transaction back, so a cut stands on archive.Undisturbed alone.
+type backups struct {
+	*activeController
+	writing, sweeping bool
+}
+
+const (
+	cutWindow  = 300 * time.Millisecond
+	cutUpload  = 1500 * time.Millisecond
+	sweepEvery = 500 * time.Millisecond
+)
+
+// every starts a step from time to time, until the world does that itself.
+func (b *backups) every(d time.Duration, step func()) {
+	b.n.later(b.n.w.between(d/2, d*3/2), func() {
+		if b.n.controller == b.activeController && !b.n.w.stopping {
+			step()
+			b.every(d, step)
+		}
+	})
+}
+
+// nowMillis is wrong by up to a second, which is about the life of a point.
+func (b *backups) nowMillis() int64 { return b.n.mono().Add(b.n.skew / 3600).UnixMilli() }
+
+// barrier passes a current image to then, or nil if this broker is not the controller.
+func (b *backups) barrier(then func(*metadata.Image)) {
+	b.n.proposeOne(metadata.SyncTxns{}, func(err error) {
+		if err != nil || b.n.controller != b.activeController || b.n.w.raft.leader != b.n {
+			then(nil)
+			return
+		}
+		then(b.n.image)
+	})
+}
+
+// gather asks the leader of each partition that is backed up. It calls then once, when all have
+// answered or the time is over. Later answers are dropped.
+func (b *backups) gather(im *metadata.Image, limit time.Duration,
+	ask func(leader *node, p part, reply func(archive.Report)), then func(map[part]archive.Report),
+) {
+	reports, missing := map[part]archive.Report{}, 1
+	count := func(n int) {
+		if missing > 0 {
+			if missing -= min(n, missing); missing == 0 {
+				then(maps.Clone(reports))
+			}
+		}
+	}
+	for _, p := range b.n.w.parts {
+		t, ok := im.TopicByID(p.topic)
+		if !ok || !p.policy(b.n.w).Backup {
+			continue
+		}
+		reports[p] = archive.Report{Target: archive.Target{PartitionID: p.id()}, Failure: "no answer"}
+		if leader := b.n.w.nodeByID(t.Partitions[p.index].Leader); leader != nil {
+			missing++
+			b.n.txns().call(leader, func(reply func(func())) {
+				ask(leader, p, func(r archive.Report) { reply(func() { reports[p] = r; count(1) }) })
+			})
+		}
+	}
+	b.n.later(limit, func() { count(missing) })
+	count(1)
+}
+
+// cut takes a point. It tries again at once if a transaction has ended in the window.
+func (b *backups) cut(tries int) {
+	if b.writing || !b.n.w.o.Store.Backup && b.n.w.o.DeleteRetention == 0 {
+		return
+	}
+	b.writing = true
+	b.barrier(func(before *metadata.Image) {
+		if b.writing = before != nil; !b.writing {
+			return
+		}
+		slow := cutWindow / 2 * time.Duration(b.n.w.rng.IntN(3)/2) // a third of the windows are long
+		position := func(n *node, p part, reply func(archive.Report)) {
+			n.await(cutWindow, func() bool { return n.image.Index() >= metadata.LastEnding(before) }, func() {
+				n.later(n.w.between(0, slow), func() { reply(n.txns().position(p)) })
+			})
+		}
+		b.gather(before, cutWindow, position, func(positions map[part]archive.Report) {
+			b.barrier(func(after *metadata.Image) {
+				if after != nil && archive.Undisturbed(before, after) {
+					b.archiveCut(after, positions)
+				} else if b.writing = false; after != nil && tries > 1 {
+					b.cut(tries - 1)
+				}
+			})
+		})
+	})
+}
+
+// await calls then as soon as ok holds, or never if that takes too long.
+func (n *node) await(limit time.Duration, ok func() bool, then func()) {
+	const poll = 5 * time.Millisecond
+	if ok() {
+		then()
+	} else if limit > 0 {
+		n.later(poll, func() { n.await(limit-poll, ok, then) })
+	}
+}
+
+// position is a leader's part in the window. Its uploads pause until it has archived the cut.
+func (n txnShell) position(p part) archive.Report {
+	report := archive.Report{Target: archive.Target{PartitionID: p.id()}, Failure: "it does not lead"}
+	r := n.leading(p.inTxn())
+	if r == nil || r.leader.Verifying(n.mono()) {
+		return report
+	}
+	at := archive.Position{HighWatermark: r.log.HighWatermark(), End: r.log.End()}
+	at.Behind = at.HighWatermark < r.leader.EpochStart()
+	for k := range metadata.LedgerOf(n.image).All() {
+		for _, d := range metadata.LedgerOf(n.image).Decisions(k.ID, p.inTxn()) {
+			l, _ := n.Look(k.ID, p.inTxn(), d.ProducerID)
+			if _, lost := l.Lost(); lost {
+				return report
+			}
+			at.Kept = true
+		}
+	}
+	n.uploadsFrom = n.w.now + cutWindow/3
+	report.Epoch, report.Start, report.End, report.Failure = r.view.LeaderEpoch, r.log.Start(), at.CutAt(), ""
+	return report
+}
+
+// uploadTo makes the archive end at the cut, and reports the pointer.
+func (n txnShell) uploadTo(p part, report archive.Report, reply func(archive.Report)) {
+	r := n.replicas[p]
+	if report.Failure != "" || r == nil {
+		return
+	}
+	r.requestSync()
+	n.await(cutUpload, func() bool {
+		n.uploadsFrom = n.w.now + tickEvery
+		return n.replicas[p] == r && r.view.LeaderEpoch == report.Epoch && !r.uploading &&
+			min(r.log.HighWatermark(), r.log.SyncedEnd()) >= report.End
+	}, func() {
+		archiver{r}.startUpload(report.End, func(err error) {
+			if report.Pointer = r.pointer; err != nil && err != errIdle {
+				report.Failure = err.Error()
+			}
+			reply(report)
+		})
+	})
+}
+
+func (b *backups) archiveCut(im *metadata.Image, positions map[part]archive.Report) {
+	w := b.n.w
+	losses := lossesIn(w)
+	upload := func(n *node, p part, reply func(archive.Report)) {
+		if at, ok := positions[p]; ok && at.Failure == "" {
+			n.txns().uploadTo(p, at, reply)
+		} else {
+			reply(archive.Report{Target: archive.Target{PartitionID: p.id()}, Failure: "it was not cut"})
+		}
+	}
+	b.gather(im, cutUpload, upload, func(reports map[part]archive.Report) {
+		point := b.newPoint(im)
+		for _, p := range slices.SortedFunc(maps.Keys(reports), part.compare) {
+			c, reason := reports[p].Cut(im)
+			w.logf("cut of %s-%d: %d to %d %s", p.name, p.index, c.Start, c.End, reason)
+			point.Cuts, point.Partial = append(point.Cuts, c), point.Partial || c.Lagging
+		}
+		if w.chance(0.1) {
+			point.ExpiresMillis = 0
+		}
+		b.write(point, func(error) {})
+		if !point.Partial && lossesIn(w) == losses {
+			w.store.checkConsistent(point)
+		}
+	})
+}
+
+func (b *backups) newPoint(im *metadata.Image) *archive.Point {
+	now := b.nowMillis()
+	return &archive.Point{Image: im, PointHead: archive.PointHead{
+		Name: archive.NewName(im, b.n.w.rng.Uint64()), TimeMillis: now,
+		ExpiresMillis: now + b.n.w.o.Store.KeepPoints.Milliseconds(),
+	}}
+}
+
+func (b *backups) write(p *archive.Point, done func(error)) {
+	object, err := p.Encode()
+	if err != nil {
+		b.n.w.fail("%v", err)
+		return
+	}
+	written := func(err error) {
+		b.writing = false
+		done(err)
+	}
+	b.barrier(func(im *metadata.Image) {
+		if im == nil {
+			written(errNotCoordinator)
+			return
+		}
+		b.n.w.store.put(b.n, archive.Key{Kind: archive.KindPoint, Name: p.Name}, object, written)
+	})
+}
+
+// sweeper is one sweep. Each step is a request or a barrier, and any failure ends it.
+type sweeper struct {
+	*backups
+	s      *store
+	done   func(ok bool)
+	needed *archive.Needed
+}
+
+func (b *backups) sweepStore(done func(ok bool)) {
+	if b.sweeping {
+		return
+	}
+	b.sweeping = true
+	x := &sweeper{backups: b, s: b.n.w.store, done: func(ok bool) { b.sweeping = false; done(ok) }}
+	x.permit(func(im *metadata.Image) {
+		x.needed = archive.NeededBy(im)
+		x.scan(func(heads []archive.PointHead) {
+			if archive.NeedsInterim(1, heads, b.nowMillis(), sweepEvery.Milliseconds()) {
+				x.writeInterim()
+			} else {
+				x.expire()
+			}
+		})
+	})
+}
+
+func (x *sweeper) then(next func()) func(error) {
+	return func(err error) {
+		if err != nil {
+			x.done(false)
+			return
+		}
+		next()
+	}
+}
+
+func (x *sweeper) permit(next func(*metadata.Image)) {
+	x.barrier(func(im *metadata.Image) {
+		if im == nil {
+			x.done(false)
+			return
+		}
+		next(im)
+	})
+}
+
+func (x *sweeper) scan(next func([]archive.PointHead)) {
+	var heads []archive.PointHead
+	x.s.request(x.n, func() (failed error) {
+		for _, k := range x.s.list(archive.PointsPrefix) {
+			h, err := archive.DecodePointHead(k.Name, x.s.objects[k.String()])
+			heads, failed = append(heads, h), errors.Join(failed, err)
+		}
+		return failed
+	}, x.then(func() { next(heads) }))
+}
+
+// writeInterim waits for a point that is being written.
+func (x *sweeper) writeInterim() {
+	if x.writing {
+		x.n.later(10*time.Millisecond, x.writeInterim)
+		return
+	}
+	x.writing = true
+	x.barrier(func(im *metadata.Image) {
+		if x.writing = im != nil; im == nil {
+			x.done(false)
+			return
+		}
+		p := x.newPoint(im)
+		p.Partial, p.Interim = true, true
+		x.write(p, x.then(x.expire))
+	})
+}
+
+func (x *sweeper) expire() {
+	x.scan(func(heads []archive.PointHead) {
+		x.permit(func(im *metadata.Image) {
+			plan, err := archive.PlanSweep(im, heads, x.nowMillis())
+			if err != nil {
+				x.n.w.logf("broker %d does not sweep: %v", x.n.id, err)
+				x.done(false)
+				return
+			}
+			x.n.w.logf("broker %d sweeps: %+v", x.n.id, plan)
+			var expired []archive.Key
+			for _, name := range plan.Expired {
+				expired = append(expired, archive.Key{Kind: archive.KindPoint, Name: name})
+			}
+			x.s.request(x.n, func() error { return x.readPoints(plan) }, x.then(func() { x.remove(expired, x.collect) }))
+		})
+	})
+}
+
+func (x *sweeper) readPoints(plan archive.SweepPlan) error {
+	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
+		switch p := x.s.points[name]; {
+		case p == nil:
+			return errStore
+		case i < len(plan.Horizons):
+			x.needed.AddHorizon(p)
+		default:
+			x.needed.AddRoot(p)
+		}
+	}
+	return nil
+}
+
+func (x *sweeper) collect() {
+	var garbage []archive.Key
+	x.s.request(x.n, func() error {
+		objects := x.s.list(archive.TopicsPrefix)
+		for _, p := range x.n.w.parts {
+			read := func(name metadata.ObjectName) (*archive.Catalog, error) { return x.s.catalog(p.id(), name) }
+			keys, _ := x.needed.Garbage(p.id(), objects, read) // what cannot be read stays
+			garbage = append(garbage, keys...)
+		}
+		return nil
+	}, x.then(func() { x.remove(garbage, func() { x.done(true) }) }))
+}
+
+func (x *sweeper) remove(keys []archive.Key, next func()) {
+	if len(keys) == 0 {
+		next()
+		return
+	}
+	x.permit(func(*metadata.Image) { x.s.remove(x.n, keys, x.then(next)) })
+}
