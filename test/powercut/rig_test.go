@@ -131,8 +131,20 @@ func (s *site) freeAddr() string {
 
 func (s *site) start() {
 	s.Helper()
+	s.boot(s.machines...)
+	admin := s.admin()
+	testkit.Eventually(s, "all brokers are registered", func() bool {
+		brokers, err := admin.ListBrokers(s.Context())
+		return err == nil && len(brokers) == len(s.machines)
+	})
+}
+
+// boot starts the brokers of some machines, and waits until they are ready.
+func (s *site) boot(machines ...*machine) {
+	s.Helper()
 	var nodes []*node.Node
-	for i, m := range s.machines {
+	for _, m := range machines {
+		i := slices.Index(s.machines, m)
 		loaded, err := settings.Load(settings.Options{
 			Flags: map[string]string{"karst.http.addr": "", "karst.console": "false"}, Sets: m.settings, Embedded: true,
 		})
@@ -157,17 +169,12 @@ func (s *site) start() {
 	for i, n := range nodes {
 		select {
 		case <-n.Ready():
-		case <-s.machines[i].ended:
+		case <-machines[i].ended:
 			s.FailNow()
 		case <-time.After(time.Minute):
-			s.Fatalf("broker %d is not ready", i+1)
+			s.Fatalf("broker %d is not ready", slices.Index(s.machines, machines[i])+1)
 		}
 	}
-	admin := s.admin()
-	testkit.Eventually(s, "all brokers are registered", func() bool {
-		brokers, err := admin.ListBrokers(s.Context())
-		return err == nil && len(brokers) == len(s.machines)
-	})
 }
 
 // cut takes the power from all machines at once.

@@ -1,0 +1,170 @@
+package powercut
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// tiering and backingUp are topic settings, as pairs of name and value.
+var (
+	tiering   = []string{"remote.storage.enable", "true", "local.retention.ms", "1"}
+	backingUp = []string{"karst.backup", "true"}
+)
+
+// withStore returns the settings of a store that outlives every machine, and gets each record at once.
+func withStore(t *testing.T) []string {
+	return []string{
+		"karst.store=file://" + t.TempDir(), "karst.store.upload.interval.ms=20", "karst.backup.interval.ms=0",
+		"remote.log.manager.task.interval.ms=20", "log.retention.check.interval.ms=50",
+	}
+}
+
+func (s *site) alter(topic string, pairs ...string) {
+	s.Helper()
+	var changes []kadm.AlterConfig
+	for pair := range slices.Chunk(pairs, 2) {
+		changes = append(changes, kadm.AlterConfig{Name: pair[0], Value: &pair[1]})
+	}
+	answers, err := s.admin().AlterTopicConfigs(s.patience(), changes, topic)
+	s.must(err)
+	s.must(answers[0].Err)
+}
+
+// awaitArchived waits until the store has a topic up to end. If it is tiered, its leader has no more.
+func (s *site) awaitArchived(topic string, end int64, tiered bool) {
+	s.Helper()
+	cl := s.client(kgo.SoftwareNameAndVersion("kctl", "test"), kgo.MaxVersions(nil), kgo.RequestRetries(0))
+	done := func(p private.ArchivedPartition) bool { return p.ArchivedEnd >= end && (!tiered || p.LocalStart >= end) }
+	testkit.Eventually(s, fmt.Sprint(topic, " is archived up to ", end), func() bool {
+		return slices.ContainsFunc(cl.SeedBrokers(), func(b *kgo.Broker) bool {
+			a, err := private.DescribeArchive.Call(s.Context(), b, private.ArchiveRequest{Topic: topic})
+			return err == nil && len(a.Topics) > 0 && slices.ContainsFunc(a.Topics[0].Partitions, done)
+		})
+	})
+}
+
+// leadPreferred waits until all replicas of a topic are in sync and the first leads. It returns that one.
+func (s *site) leadPreferred(topic string) *machine {
+	s.Helper()
+	admin, partition := s.admin(), kadm.TopicsSet{topic: {0: {}}}
+	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+	var p kmsg.MetadataResponseTopicPartition
+	for _, b := range s.client().SeedBrokers() { // a broker that is behind may name an earlier leader
+		testkit.Eventually(s, "the first replica of "+topic+" leads", func() bool {
+			_, _ = admin.ElectLeaders(s.patience(), kadm.ElectPreferredReplica, partition) // fails until it is in sync
+			resp, err := req.RequestWith(s.patience(), b)
+			if err != nil || len(resp.Topics[0].Partitions) == 0 {
+				return false
+			}
+			p = resp.Topics[0].Partitions[0]
+			return p.Leader == p.Replicas[0] && len(p.ISR) == len(p.Replicas)
+		})
+	}
+	return s.machines[p.Leader-1]
+}
+
+// No log is synced in the background, and no checkpoint is written. A transaction is open in the
+// archive while the power is cut, and another one while a replica returns that has missed it.
+func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		x := s.transactor("tiered", false)
+		x.loseFromHere()
+		s.alter(x.name, tiering...)
+		s.produce(x.name, "first")
+		x.write("aborted")
+		s.awaitArchived(x.name, 2, true)
+		s.cycle()
+		x.end(abort)
+		var absent []*machine
+		if len(s.machines) > 1 {
+			absent = append(absent, s.leadPreferred(x.name))
+			cut(absent)
+		}
+		x.write("aborted too")
+		s.produce(x.name, "second")
+		s.awaitArchived(x.name, 5, true)
+		s.boot(absent...)
+		s.leadPreferred(x.name)
+		x.end(abort)
+		x.wantCommitted("[first second]")
+
+		first := s.poll(s.client(kgo.ConsumeTopics(x.name)), "end 1")[0]
+		var ask kadm.OffsetForLeaderEpochRequest
+		ask.Add(x.name, 0, first.LeaderEpoch)
+		ends, err := s.admin().OffsetForLeaderEpoch(s.patience(), ask)
+		s.must(err)
+		if end := ends[x.name][0]; first.Offset != 0 || end.LeaderEpoch != first.LeaderEpoch || end.EndOffset > 2 {
+			s.Errorf("the first record has offset %d and epoch %d, which ends at %+v", first.Offset, first.LeaderEpoch, end)
+		}
+	}, append(withStore(t), "replica.high.watermark.checkpoint.interval.ms=3600000")...)
+}
+
+// createOn makes a topic with unclean elections, whose first replica leads.
+func (s *site) createOn(topic string, replicas []int32, pairs ...string) {
+	s.Helper()
+	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
+	t.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}}
+	pairs = append([]string{"unclean.leader.election.enable", "true", "min.insync.replicas", "1"}, pairs...)
+	for pair := range slices.Chunk(pairs, 2) {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: pair[0], Value: &pair[1]})
+	}
+	req := &kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
+	resp, err := req.RequestWith(s.patience(), s.client())
+	s.must(err)
+	s.want(resp.Topics[0].ErrorCode, "0")
+}
+
+// Broker 3 misses records and is elected all the same. Broker 2 returns with records that only it
+// has, and later with an empty disk.
+func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3, withStore(t)...)
+	kinds := map[string][]string{"tiered": tiering, "backed-up": backingUp}
+	two, three := s.machines[1], s.machines[2]
+	for topic, settings := range kinds {
+		s.createOn(topic, []int32{2, 3}, settings...)
+		s.createOn(topic+"-alone", []int32{2}, settings...)
+		s.produce(topic, "a")
+		s.produce(topic+"-alone", "a", "b")
+	}
+	cut([]*machine{three})
+	for topic := range kinds {
+		s.produce(topic, "b", "c")
+		s.awaitArchived(topic, 3, topic == "tiered")
+		s.awaitArchived(topic+"-alone", 2, false)
+	}
+	s.alter("tiered", "local.retention.ms", "-2", "remote.log.copy.disable", "true")
+	s.createOn("later", []int32{2})
+	s.produce("later", "broker 2 has the new settings")
+	s.produce("tiered", "lost")
+	cut([]*machine{two})
+
+	s.boot(three)
+	for topic := range kinds {
+		s.produce(topic, "d")
+		s.want(s.read(topic), "[a b c d]")
+	}
+	leadOnTwo := func() {
+		for topic := range kinds {
+			s.leadPreferred(topic)
+			s.want(s.read(topic), "[a b c d]")
+			s.want(s.read(topic+"-alone"), "[a b]")
+		}
+	}
+	s.boot(two)
+	leadOnTwo()
+
+	cut([]*machine{two})
+	two.disk, two.settings[0] = vfs.NewMem(2), "karst.data="+t.TempDir()
+	s.boot(two)
+	leadOnTwo()
+}
