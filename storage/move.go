@@ -158,7 +158,7 @@ func (mv *mover) future(dir *directory) []LogInfo {
 	}
 	for _, j := range mv.mu.waiting {
 		if l, ok := mv.table.get(j.tp); ok && j.to == dir {
-			out = append(out, LogInfo{TopicPartition: j.tp, Future: true, Lag: l.End() - l.Start()})
+			out = append(out, LogInfo{TopicPartition: j.tp, Future: true, Lag: l.End() - l.LocalStart()})
 		}
 	}
 	return out

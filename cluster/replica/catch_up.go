@@ -130,7 +130,7 @@ func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
 		s.env.confirmer.log.warn("follower cannot restart at the end of the archive", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
 	}
-	d.copiesAll.Store(err != nil)
+	d.restarted.Store(true)
 	d.restarting.Store(false)
 	if err != nil && c.moved {
 		d.f.backOff(d)

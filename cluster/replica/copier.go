@@ -40,7 +40,7 @@ type CopyState struct {
 func (c Copier) State() (CopyState, error) {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil && !r.awaits {
+	if err := r.leading(); err != nil && (r.err != nil || !r.awaits) {
 		return CopyState{}, err
 	}
 	s := CopyState{

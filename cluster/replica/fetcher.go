@@ -88,9 +88,9 @@ type followed struct {
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 	// reportsRemovals is set once the leader has sent partition.Removals; earlier releases do not.
 	reportsRemovals atomic.Bool
-	// restarting is set while a worker has the log; see restartAtArchive. copiesAll is set after that
-	// has failed, so that an empty log is then filled by the leader.
-	restarting, copiesAll atomic.Bool
+	// restarting is set while a worker has the log; see restartAtArchive. After that, restarted is
+	// set whatever the outcome: a log that is still empty, or empty again, is filled by the leader.
+	restarting, restarted atomic.Bool
 
 	// Guarded by f.mu.
 	listed      bool                   // in dirty

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,6 +76,18 @@ func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 		if notLocal := errors.As(err, new(*NotLocalError)); notLocal != (c.local > 0) {
 			t.Errorf("%s: a read of offset 0 gives %v", name, err)
 		}
+	}
+}
+
+func TestUploadFromAFullDiskAsksForRetention(t *testing.T) {
+	var full atomic.Bool
+	asked := 0
+	l := tenSegments(t, fixture.NewDisk(1), func(o *Options) { o.Full, o.OnTrimmed = &full, func(*Log) { asked++ } })
+	for i, end := range []int64{4, 8} {
+		if err := retainWith(l, archivedTo(l, end)); err != nil || asked != i || l.LocalStart() != end {
+			t.Errorf("asked %d times, and the local start is %d: %v", asked, l.LocalStart(), err)
+		}
+		full.Store(true)
 	}
 }
 

@@ -36,7 +36,13 @@ type Log struct {
 }
 
 // SetConfig replaces the settings.
-func (l *Log) SetConfig(c Config) { l.config.Store(c.filled()) }
+func (l *Log) SetConfig(c Config) {
+	old := l.config.Swap(c.filled())
+	// After an outage of the store, producers should not wait for the next round of retention.
+	if d := l.dir(); c.Archive.Tiered && c.Archive.End > old.Archive.End && d.fullError() != nil && d.trimmed != nil {
+		d.trimmed()
+	}
+}
 
 // Config returns the current settings.
 func (l *Log) Config() Config { return *l.config.Load() }

@@ -75,7 +75,8 @@ func (s *site) leadPreferred(topic string) *machine {
 // No log is synced in the background, and no checkpoint is written. A transaction is open in the
 // archive while the power is cut, and another one while a replica returns that has missed it.
 func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
-	onEachSize(t, func(s *site) {
+	t.Parallel()
+	run := func(s *site) {
 		x := s.transactor("tiered", false)
 		x.loseFromHere()
 		s.alter(x.name, tiering...)
@@ -105,7 +106,13 @@ func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 		if end := ends[x.name][0]; first.Offset != 0 || end.LeaderEpoch != first.LeaderEpoch || end.EndOffset > 2 {
 			s.Errorf("the first record has offset %d and epoch %d, which ends at %+v", first.Offset, first.LeaderEpoch, end)
 		}
-	}, append(withStore(t), "replica.high.watermark.checkpoint.interval.ms=3600000")...)
+	}
+	for _, n := range []int{1, 3} { // each cluster needs a store of its own
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			run(newSite(t, n, append(withStore(t), "replica.high.watermark.checkpoint.interval.ms=3600000")...))
+		})
+	}
 }
 
 // createOn makes a topic with unclean elections, whose first replica leads.
