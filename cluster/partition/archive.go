@@ -80,8 +80,8 @@ func (a Archived) divergence(in RepairInput) int64 {
 // keep (KIP-1023). If the store is away, it fetches as usual.
 func (a Archived) Skips(log LogState) bool { return log.Start == log.End && a.Passed(log) }
 
-// Passed reports whether RestartAtArchive would take a follower forward. It then loses nothing, even
-// in the ISR: each of its records is in the archive, or has lost against it.
+// Passed reports whether RestartAtArchive would take a follower forward. It then loses nothing,
+// even in the ISR: each of its records is in the archive, or has lost against it.
 func (a Archived) Passed(log LogState) bool { return a.Tiered && log.End < a.End }
 
 // moved handles a fetch below the leader's local start. A follower whose image is behind the

@@ -45,7 +45,8 @@ func TestLeaderMustHoldTheArchive(t *testing.T) {
 func TestArchiveWithoutAnEpochIsHeldByItsEnd(t *testing.T) {
 	anew := Archived{Start: 100, End: 100, LastEpoch: -1}
 	epochAt := func(int64) metadata.LeaderEpoch { return 3 }
-	if !anew.HeldBy(LogState{End: 200, LastEpoch: 3}, epochAt) || anew.HeldBy(LogState{End: 99, LastEpoch: 3}, epochAt) {
+	long, short := LogState{End: 200, LastEpoch: 3}, LogState{End: 99, LastEpoch: 3}
+	if !anew.HeldBy(long, epochAt) || anew.HeldBy(short, epochAt) {
 		t.Error("exactly the logs that reach its end hold it")
 	}
 }

@@ -52,8 +52,8 @@ const (
 	Ignore                     // a stale response
 	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
 	Recopy                     // set the whole log aside and begin at To: see Removals
-	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the epochs and
-	// producers there. Its start is LogStart.
+	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the epochs
+	// and producers there. Its start is LogStart.
 	RestartAtArchive
 )
 

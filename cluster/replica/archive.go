@@ -117,7 +117,8 @@ func (s *Set) checkArchive(p *Partition, old *role, m *metadata.Partition) *catc
 	if m.Leader != s.self || p.pointer.Load() == nil || p.role.Load().err != nil {
 		return nil
 	}
-	// First the epoch, so that no earlier leader's truncation follows the check. Become reports errors.
+	// First the epoch, so that no earlier leader's truncation follows the check. Become reports
+	// errors.
 	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || holdsArchive(p, true) {
 		return nil
 	}

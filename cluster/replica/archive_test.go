@@ -83,7 +83,8 @@ type archiveSite struct {
 }
 
 func newArchiveSite(t *testing.T, replicas []metadata.BrokerID, settings ...string) *archiveSite {
-	s := &archiveSite{site: newSite(t, vfs.NewMem(1)), t: t, id: newID(), archive: &fakeArchive{}, dials: make(chan fakeLeader)}
+	s := &archiveSite{site: newSite(t, vfs.NewMem(1)), t: t, id: newID(), archive: &fakeArchive{}}
+	s.dials = make(chan fakeLeader)
 	s.run()
 	t.Cleanup(func() { s.stop() })
 	configs := map[string]string{"segment.bytes": "1048576"}
@@ -120,7 +121,8 @@ func (s *archiveSite) reopen() {
 	s.run()
 }
 
-// batches makes one for each "epoch:value", with the value as its key. One named txn opens a transaction.
+// batches makes one for each "epoch:value", with the value as its key. One named txn opens a
+// transaction.
 func (s *archiveSite) batches(records string) (all []batch.Batch) {
 	for i, record := range strings.Fields(records) {
 		var epoch int32
@@ -199,7 +201,8 @@ func TestArchiveWins(t *testing.T) {
 			s := newArchiveSite(t, []metadata.BrokerID{1}, strings.Fields(c.setting)...)
 			p := s.elect(c.local, archived)
 			ends, err := p.Ends(-1)
-			if got := describe(t, p.log); got != c.want || err != nil || ends.HighWatermark != ends.End || ends.Stable != 1 {
+			got := describe(t, p.log)
+			if got != c.want || err != nil || ends.HighWatermark != ends.End || ends.Stable != 1 {
 				t.Fatalf("%s: the log is %q, want %q; %+v, %v", name, got, c.want, ends, err)
 			}
 			if removed, _ := p.log.Removals().Get(); (removed == 4) != (name == "compacted") {
@@ -207,7 +210,7 @@ func TestArchiveWins(t *testing.T) {
 			}
 			next, err := p.Append(keyed(t, 0, "k", "v", 0), AppendOptions{Now: testTime})
 			if end := p.log.EndOf(3); err != nil || next.First != ends.End || end.End != 4 {
-				t.Errorf("%s: the next record gets offset %d, and epoch 3 ends at %d: %v", name, next.First, end.End, err)
+				t.Errorf("%s: the next offset is %d, and epoch 3 ends at %d: %v", name, next.First, end.End, err)
 			}
 		})
 	}

@@ -22,8 +22,8 @@ const (
 	catchUpWorkers = 16
 	// catchUpStep is how many bytes a leader copies before it lets others have the worker.
 	catchUpStep = 64 << 20
-	// skipTimeout is how long a follower waits for a catalog. After it, the store counts as away for
-	// as long again, so that thousands of empty followers do not each wait in turn.
+	// skipTimeout is how long a follower waits for a catalog. After it, the store counts as away
+	// for as long again, so that thousands of empty followers do not each wait in turn.
 	skipTimeout = 5 * time.Second
 
 	minCatchUpPause = 50 * time.Millisecond
@@ -179,7 +179,7 @@ func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 	p := c.p
 	switch err := c.repair(ctx); {
 	case err == nil:
-		s.logger.Info("leader has caught up with the archive", "topic", p.Topic(), "partition", p.index, "end", p.log.End())
+		s.logger.Info("leader has caught up with the archive", "topic", p.Topic(), "partition", p.index)
 		s.applying.Lock()
 		defer s.applying.Unlock()
 		s.endWait(c, s.Image())
@@ -269,7 +269,8 @@ func (c *catchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) err
 			return err
 		}
 	}
-	// Followers may join the ISR without what the leader has not synced. The start may lie in a batch.
+	// Followers join the ISR once they have synced what their leader has. The start may lie inside
+	// the first batch.
 	return c.change(func(log *commitlog.Log) error { return errors.Join(log.Sync(), p.followStart(pointer.Start)) })
 }
 

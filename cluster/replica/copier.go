@@ -147,14 +147,15 @@ func (c Copier) EndOf(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 
 // Last returns a copy of the last batch, committed or not.
 //
-// Errors: *commitlog.OffsetRangeError for an empty log, those of the disk, and *RemoteError until an
-// archived batch has been loaded.
+// Errors: *commitlog.OffsetRangeError for an empty log, those of the disk, and *RemoteError until
+// an archived batch has been loaded.
 func (c Copier) Last() (batch.Batch, error) {
 	end := c.p.log.End()
 	s, err := c.p.log.Read(commitlog.ReadOptions{From: end - 1, Before: end, MaxBytes: 1, WholeFirst: true})
 	if errors.As(err, new(*commitlog.NotLocalError)) {
 		var res ReadResult
-		res, err = c.p.Read(ReadRequest{From: end - 1, MaxBytes: 1, WholeFirst: true, CurrentEpoch: -1, FetchedEpoch: -1})
+		q := ReadRequest{From: end - 1, MaxBytes: 1, WholeFirst: true, CurrentEpoch: -1, FetchedEpoch: -1}
+		res, err = c.p.Read(q)
 		if s = res.Slice; err == nil && s.Len() == 0 {
 			err = &RemoteError{Err: errors.New("the last batch is being loaded")}
 		}

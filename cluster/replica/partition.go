@@ -48,8 +48,8 @@ type Partition struct {
 	doubted atomic.Bool
 	// unrewound is set if the partition went offline because its log could not be rewound.
 	unrewound atomic.Bool
-	// pointer is nil without an archive. awaits is set while this broker was elected, but its log lacks
-	// archived records. Both change under Set.applying.
+	// pointer is nil without an archive. awaits is set while this broker was elected, but its log
+	// lacks archived records. Both change under Set.applying.
 	pointer atomic.Pointer[metadata.Pointer]
 	awaits  atomic.Pointer[catchUp]
 

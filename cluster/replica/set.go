@@ -63,8 +63,8 @@ type Options struct {
 
 	// Remote reads the archive. Nil: this broker has no store.
 	Remote Remote
-	// Owned reports whether the store's prefix is known to be this cluster's. Local retention deletes
-	// nothing otherwise. It must not block. Nil: never.
+	// Owned reports whether the store's prefix is known to be this cluster's. Local retention
+	// deletes nothing otherwise. It must not block. Nil: never.
 	Owned func() bool
 }
 

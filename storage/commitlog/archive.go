@@ -33,10 +33,12 @@ type Archive struct {
 	Tiered     bool
 	LocalBytes int64         // local.retention.bytes: -1 for no bound
 	LocalAge   time.Duration // local.retention.ms: negative for no bound
-	// Owned reports whether the store is known to be this cluster's. It must not block. Nil means no.
+	// Owned reports whether the store is known to be this cluster's. It must not block. Nil means
+	// no.
 	Owned func() bool
 
-	// Dropped says that the archive no longer serves this log, so its start is to be its local start.
+	// Dropped says that the archive no longer serves this log, so its start is to be its local
+	// start.
 	Dropped bool
 }
 
@@ -47,8 +49,8 @@ func (e *NotLocalError) Error() string {
 	return fmt.Sprintf("offset %d is archived; the local log starts at %d", e.Offset, e.LocalStart)
 }
 
-// LocalStart is the first offset that can be read from this broker's disk. It is Start, unless local
-// retention has deleted segments. It does not load the log.
+// LocalStart is the first offset that can be read from this broker's disk. It is Start, unless
+// local retention has deleted segments. It does not load the log.
 func (l *Log) LocalStart() int64 { return l.localStart() }
 
 func (s *state) localStart() int64 {
@@ -85,8 +87,8 @@ type Archived struct {
 	Producers  []byte // as producer.EncodeSnapshot writes them
 }
 
-// RestartAfter empties a log and continues it at a.End, as if local retention had deleted everything
-// from a.Start on. The epoch is checked as in TruncateTo.
+// RestartAfter empties a log and continues it at a.End, as if local retention had deleted
+// everything from a.Start on. The epoch is checked as in TruncateTo.
 //
 // The creation of the new segment is the one step that commits it. A crash before that leaves a
 // prefix of the old log, or an empty log at offset 0.

@@ -70,7 +70,7 @@ func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 		c.change(&a, &config)
 		l.SetConfig(config)
 		if err := retainWith(l, a); err != nil || l.Start() != 0 || l.LocalStart() != c.local || l.Blockage() != nil {
-			t.Errorf("%s: starts at %d, locally at %d, want 0 and %d: %v", name, l.Start(), l.LocalStart(), c.local, err)
+			t.Errorf("%s: starts %d and %d, want 0 and %d: %v", name, l.Start(), l.LocalStart(), c.local, err)
 		}
 		_, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1})
 		if notLocal := errors.As(err, new(*NotLocalError)); notLocal != (c.local > 0) {
@@ -121,8 +121,8 @@ func TestArchivedOffsetsOutliveTheCheckpoints(t *testing.T) {
 				logtest.Flip(t, disk, lost, 6, 0)
 			}
 			l = openTest(t, disk, func(o *Options) { o.Tracked = true })
-			got := []int64{l.Start(), l.LocalStart(), l.HighWatermark(), int64(l.EpochAt(3)), l.EndOf(1).End, int64(l.LastEpoch())}
-			if want := []int64{3, end, end, 0, 8, 4}; !slices.Equal(got, want) {
+			got := fmt.Sprint(l.Start(), l.LocalStart(), l.HighWatermark(), l.EpochAt(3), l.EndOf(1).End, l.LastEpoch())
+			if want := fmt.Sprint(3, end, end, 0, 8, 4); got != want {
 				t.Errorf("without %q: %v, want %v", lost, got, want)
 			}
 		}
@@ -137,7 +137,8 @@ func TestIdleLogKnowsItsLocalStartAndEpochs(t *testing.T) {
 	}
 	l = openTest(t, disk, cleanly(mustClose(t, l)))
 	if l.Start() != 0 || l.LocalStart() != 12 || EpochAtRest(l, 11) != 2 || l.segments.loaded() {
-		t.Errorf("starts %d and %d, epoch %d, loaded: %v", l.Start(), l.LocalStart(), EpochAtRest(l, 11), l.segments.loaded())
+		t.Errorf("starts %d and %d, epoch %d, loaded: %v",
+			l.Start(), l.LocalStart(), EpochAtRest(l, 11), l.segments.loaded())
 	}
 }
 
@@ -153,7 +154,8 @@ func TestLostProducersOfArchivedRecordsAreDamage(t *testing.T) {
 	}
 }
 
-// The transaction begins in a segment that is deleted, and is aborted after a move and a truncation.
+// The transaction begins in a segment that is deleted, and is aborted after a move and a
+// truncation.
 func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
@@ -206,7 +208,8 @@ func TestCompactionStopsAtThePointerAndPauses(t *testing.T) {
 			return nil
 		},
 	})
-	if got := fmt.Sprint(logtest.MustConsume(t, l)); err != nil || got != "[1:k=b 2:k= 3:k=c]" || l.Compactor().Reach() != 2 {
+	got := fmt.Sprint(logtest.MustConsume(t, l))
+	if err != nil || got != "[1:k=b 2:k= 3:k=c]" || l.Compactor().Reach() != 2 {
 		t.Errorf("%s, reach %d: %v", got, l.Compactor().Reach(), err)
 	}
 }
@@ -256,8 +259,8 @@ func TestTieredLogEqualsItsModel(t *testing.T) {
 		x.open(t)
 		t.Repeat(map[string]func(*rapid.T){
 			"append": x.Append, "copy": x.CopyBatches, "truncate": x.Truncate, "watermark": x.Watermark,
-			"deleteRecords": x.DeleteRecords, "offload": x.Offload, "skip": x.Skip, "restart": x.Restart, "kill": x.Kill,
-			"truncateAll": x.TruncateAll, "": x.Check,
+			"deleteRecords": x.DeleteRecords, "offload": x.Offload, "skip": x.Skip, "restart": x.Restart,
+			"kill": x.Kill, "truncateAll": x.TruncateAll, "": x.Check,
 		})
 	})
 }
@@ -272,8 +275,8 @@ func (h *history) grow(l *Log, r *rand.Rand, n int) (err error) {
 	return err
 }
 
-// atEveryOperation prepares a log and then crashes in step, at each operation that changes the disk. It
-// passes the recovered log to check, and whether step had returned.
+// atEveryOperation prepares a log and then crashes in step, at each operation that changes the
+// disk. It passes the recovered log to check, and whether step had returned.
 func atEveryOperation(t *testing.T, prepare, step func(*history, *Log) error, check func(*history, *Log, bool) error) {
 	t.Helper()
 	for _, power := range []bool{false, true} {
@@ -327,7 +330,8 @@ func TestCrashAtEveryOperationOfLocalRetention(t *testing.T) {
 func TestCrashAtEveryOperationOfARestartAfterTheArchive(t *testing.T) {
 	ahead := &history{seqs: map[int64]int32{}}
 	leader := openTest(t, fixture.NewDisk(1))
-	if err := errors.Join(offloadedOnce(ahead, leader), ahead.grow(leader, rand.New(rand.NewPCG(3, 4)), 12)); err != nil {
+	r := rand.New(rand.NewPCG(3, 4))
+	if err := errors.Join(offloadedOnce(ahead, leader), ahead.grow(leader, r, 12)); err != nil {
 		t.Fatal(err)
 	}
 	a := archivedState(0, ahead.batches)
@@ -338,7 +342,8 @@ func TestCrashAtEveryOperationOfARestartAfterTheArchive(t *testing.T) {
 	atEveryOperation(t, offloadedOnce, step, func(h *history, l *Log, done bool) error {
 		if done || l.End() == a.End {
 			if l.LocalStart() != a.End || l.LastEpoch() != leader.LastEpoch() || l.StableOffset() >= a.End {
-				return fmt.Errorf("local start %d, epoch %d, stable offset %d", l.LocalStart(), l.LastEpoch(), l.StableOffset())
+				return fmt.Errorf("local start %d, epoch %d, stable offset %d",
+					l.LocalStart(), l.LastEpoch(), l.StableOffset())
 			}
 			h = ahead
 		}

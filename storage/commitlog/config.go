@@ -138,8 +138,8 @@ type Options struct {
 	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
 	// recovery removes these signs; an error fails Open.
 	OnDoubt func(reason string) error
-	// OnTrimmed is called when ApplyRetention should run soon: AdvanceStart has left a whole segment to
-	// delete, or the archive of a log on a full disk has grown. It must not block.
+	// OnTrimmed is called when ApplyRetention should run soon: AdvanceStart has left a whole
+	// segment to delete, or the archive of a log on a full disk has grown. It must not block.
 	OnTrimmed func(l *Log)
 	// OnDamaged is called, without locks, when a read finds damaged batches.
 	OnDamaged func(l *Log, d Damage)

@@ -20,7 +20,8 @@ type TimeOffset struct {
 const maxUnpacked = 0
 
 // OffsetForTime finds the first record below before whose timestamp is at least timestamp; false when there is none.
-// The result is that record, not the batch it is in. Like MaxTimestamp it searches from LocalStart on.
+// The result is that record, not the batch it is in. Like MaxTimestamp it searches from LocalStart
+// on.
 func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
 	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err

@@ -251,7 +251,8 @@ type limits struct {
 func (r *retention) limits() limits {
 	switch c := r.config.Load(); {
 	case c.Archive.Tiered: // no record is lost, so Hold does not matter
-		return limits{bytes: c.Archive.LocalBytes, age: c.Archive.LocalAge, below: r.archivedEnd(&c.Archive), local: true}
+		a := &c.Archive
+		return limits{bytes: a.LocalBytes, age: a.LocalAge, below: r.archivedEnd(a), local: true}
 	case c.Hold || !c.Delete:
 		return limits{}
 	case r.start.Load() < r.localStart():

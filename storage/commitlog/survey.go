@@ -248,7 +248,8 @@ func (s *Survey) MarkGaps(first int64) error {
 	if s.gaps.archived.get() > 0 { // a higher start would expire the archive, which may have the records
 		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
 	}
-	err = errors.Join(err, mark.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))
+	err = errors.Join(err, mark.raise(s.o.FS, s.o.Dir, first))
+	err = errors.Join(err, s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))
 	if s.compacted {
 		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))
 	}

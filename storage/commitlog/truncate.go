@@ -25,9 +25,12 @@ type truncator struct {
 // it with the leader epoch that it follows. If SetEpoch has announced a newer one, the error is a *StaleEpochError.
 //
 // Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
-// starts at the end is removed (KAFKA-10706). An offset below LocalStart empties the log. The result is durable on
-// return. A reader that holds a Slice reads the old bytes until it releases it. Bytes that sendfile has queued in a socket
-// by then can still change, because it lends the file's pages; the receiver sees a wrong checksum and fetches again.
+// starts at the end is removed (KAFKA-10706). An offset below LocalStart empties the log.
+// The result is durable on return.
+//
+// A reader that holds a Slice reads the old bytes until it releases it. Bytes that sendfile has
+// queued in a socket by then can still change, because it lends the file's pages; the receiver sees
+// a wrong checksum and fetches again.
 func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if to < 0 {
 		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}

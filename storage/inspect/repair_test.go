@@ -155,7 +155,8 @@ func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
 		if err := errors.Join(l.ApplyRetention(fixture.T0), l.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true}); err != nil || len(r.Problems) > 0 || r.Start != 4 {
+		r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true})
+		if err != nil || len(r.Problems) > 0 || r.Start != 4 {
 			t.Fatalf("before the loss: %+v, %v", r, err)
 		}
 		if err := disk.Remove(files.SegmentPath(fixture.Dir, 4, lost)); err != nil {

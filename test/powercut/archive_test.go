@@ -20,7 +20,8 @@ var (
 	backingUp = []string{"karst.backup", "true"}
 )
 
-// withStore returns the settings of a store that outlives every machine, and gets each record at once.
+// withStore returns the settings of a store that outlives every machine, and gets each record at
+// once.
 func withStore(t *testing.T) []string {
 	return []string{
 		"karst.store=file://" + t.TempDir(), "karst.store.upload.interval.ms=20", "karst.backup.interval.ms=0",
@@ -39,11 +40,14 @@ func (s *site) alter(topic string, pairs ...string) {
 	s.must(answers[0].Err)
 }
 
-// awaitArchived waits until the store has a topic up to end. If it is tiered, its leader has no more.
+// awaitArchived waits until the store has a topic up to end. If it is tiered, its leader has no
+// more.
 func (s *site) awaitArchived(topic string, end int64, tiered bool) {
 	s.Helper()
 	cl := s.client(kgo.SoftwareNameAndVersion("kctl", "test"), kgo.MaxVersions(nil), kgo.RequestRetries(0))
-	done := func(p private.ArchivedPartition) bool { return p.ArchivedEnd >= end && (!tiered || p.LocalStart >= end) }
+	done := func(p private.ArchivedPartition) bool {
+		return p.ArchivedEnd >= end && (!tiered || p.LocalStart >= end)
+	}
 	testkit.Eventually(s, fmt.Sprint(topic, " is archived up to ", end), func() bool {
 		return slices.ContainsFunc(cl.SeedBrokers(), func(b *kgo.Broker) bool {
 			a, err := private.DescribeArchive.Call(s.Context(), b, private.ArchiveRequest{Topic: topic})
@@ -52,7 +56,8 @@ func (s *site) awaitArchived(topic string, end int64, tiered bool) {
 	})
 }
 
-// leadPreferred waits until all replicas of a topic are in sync and the first leads. It returns that one.
+// leadPreferred waits until all replicas of a topic are in sync and the first leads. It returns
+// that one.
 func (s *site) leadPreferred(topic string) *machine {
 	s.Helper()
 	admin, partition := s.admin(), kadm.TopicsSet{topic: {0: {}}}
@@ -104,7 +109,7 @@ func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 		ends, err := s.admin().OffsetForLeaderEpoch(s.patience(), ask)
 		s.must(err)
 		if end := ends[x.name][0]; first.Offset != 0 || end.LeaderEpoch != first.LeaderEpoch || end.EndOffset > 2 {
-			s.Errorf("the first record has offset %d and epoch %d, which ends at %+v", first.Offset, first.LeaderEpoch, end)
+			s.Errorf("offset %d is first, and its epoch %d ends at %+v", first.Offset, first.LeaderEpoch, end)
 		}
 	}
 	for _, n := range []int{1, 3} { // each cluster needs a store of its own
