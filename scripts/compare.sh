@@ -1,6 +1,8 @@
 #!/bin/bash
-# Measures the mirror beside MirrorMaker 2, from one Apache Kafka. Installs Java and Kafka's jars.
+# Measures the mirror beside MirrorMaker 2, and tiering beside Apache Kafka's. Installs Java and
+# Kafka's jars.
 #   scripts/compare.sh [flags of go test and of test/compare]
+#   scripts/compare.sh -run 'Tiering|Backup'     only the store's goals; it needs 35 GB of disk
 #   BUILD=dir      where the jars are kept (default build/compare)
 set -eu
 cd "$(dirname "$0")/.."
@@ -9,11 +11,15 @@ BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pw
 . scripts/tools.sh
 need java openjdk-17-jdk-headless
 need mvn maven
-export KAFKA_JARS=$BUILD/jars
-if [ ! "$KAFKA_JARS/.complete" -nt test/compare/pom.xml ]; then
-  rm -rf "$KAFKA_JARS"
-  mvn -q -B -f test/compare/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$KAFKA_JARS"
-  touch "$KAFKA_JARS/.complete"
-fi
+# jars DIR POM downloads the libraries that a file in test/compare names.
+jars() {
+  [ "$1/.complete" -nt "test/compare/$2" ] && return
+  rm -rf "$1"
+  mvn -q -B -f "test/compare/$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
+  touch "$1/.complete"
+}
+export KAFKA_JARS=$BUILD/jars TIERED_KAFKA_JARS=$BUILD/tiered-jars
+jars "$KAFKA_JARS" pom.xml
+jars "$TIERED_KAFKA_JARS" tiered/pom.xml
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
 go test -tags compare -count=1 -timeout 30m -v ./test/compare "$@"

@@ -41,8 +41,8 @@ func await(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// freeAddrs returns two free addresses on loopback.
-func freeAddrs(t testing.TB) (addrs [2]string) {
+// freeAddrs returns three free addresses on loopback.
+func freeAddrs(t testing.TB) (addrs [3]string) {
 	for i := range addrs {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
@@ -101,20 +101,27 @@ socket.send.buffer.bytes=-1
 // startKafka starts one broker of Apache Kafka and returns its address.
 func startKafka(t testing.TB) string {
 	addrs := freeAddrs(t)
-	config := writeFile(t, kafkaProperties, t.TempDir(), addrs[0], addrs[1])
+	launchKafka(t, writeFile(t, kafkaProperties, t.TempDir(), addrs[0], addrs[1]))
+	awaitKafka(t, addrs[0], 1)
+	return addrs[0]
+}
+
+func launchKafka(t testing.TB, config string) {
 	format := java(t, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config)
 	if out, err := format.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	launch(t, java(t, "-Xms1g", "-Xmx1g", "kafka.Kafka", config))
-	admin := kadm.NewClient(connect(t, addrs[0]))
+}
+
+func awaitKafka(t testing.TB, addr string, n int) {
+	admin := kadm.NewClient(connect(t, addr))
 	await(t, "Kafka serves", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		brokers, err := admin.ListBrokers(ctx)
-		return err == nil && len(brokers) == 1
+		return err == nil && len(brokers) == n
 	})
-	return addrs[0]
 }
 
 // mirrorMakerProperties are tuned for throughput, and switch off what only costs time here.
