@@ -18,19 +18,21 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/open"
+	"github.com/karstlog/karst/archive/objects/s3"
 	"github.com/karstlog/karst/config"
 )
 
 // The store on the server.
 const (
 	Bucket = "acme"
-	URL    = "s3://" + Bucket + "/karst"
+	URL    = "s3://" + Bucket + "/" + prefix
 
+	prefix                       = "karst"
 	region, accessKey, secretKey = "us-east-1", "karsttest", "karsttestsecret"
 )
 
-// ErrThrottled is a Fault.Err that the server answers with 503 SlowDown. It answers objects.ErrDenied
-// with 403, and any other error with 500.
+// ErrThrottled is a Fault.Err that the server answers with 503 SlowDown. It answers
+// objects.ErrDenied with 403, and any other error with 500.
 var ErrThrottled = errors.New("slow down")
 
 // Server has one bucket. A rule sees names without the prefix of URL, and none for a Delete.
@@ -39,6 +41,7 @@ type Server struct {
 	Endpoint string
 	t        testing.TB
 	s3       http.Handler
+	raw      *s3.Bucket
 }
 
 // Start runs gofakes3, which checks no signature, until the test ends.
@@ -79,6 +82,19 @@ func (s *Server) Store(more map[string]string) objects.Store {
 	all := settings(listen(s.t, s.s3))
 	maps.Copy(all, more)
 	return Open(s.t, all)
+}
+
+// SetRaw writes an object under the prefix as it is, as another program would.
+func (s *Server) SetRaw(name string, content []byte) {
+	s.t.Helper()
+	if s.raw == nil {
+		c, _ := config.StoreOf(settings(listen(s.t, s.s3))) // they are valid
+		s.raw, _ = s3.New(s3.Options{Store: c, Location: config.Location{Bucket: Bucket, Path: prefix}})
+		s.t.Cleanup(s.raw.CloseIdleConnections)
+	}
+	if err := s.raw.Put(s.t.Context(), name, objects.Bytes(content)); err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // Open returns a client of the store that the settings name.

@@ -1,6 +1,7 @@
 package s3test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -52,7 +53,8 @@ func startSeaweed(t testing.TB, program string) (addr string) {
 	args := []string{
 		"server", "-dir=" + dir, "-ip=" + host, "-ip.bind=" + host, "-master.telemetry=false", "-master.peers=none",
 		"-s3", "-s3.port.iceberg=0", "-volume.max=100", "-master.volumeSizeLimitMB=1024", "-volume.preStopSeconds=0",
-		"-volume.minFreeSpace=1MiB", "-filer.localSocket=" + filepath.Join(dir, "f"),
+		"-master.electionTimeout=500ms", "-master.heartbeatInterval=50ms", "-volume.minFreeSpace=1MiB",
+		"-filer.localSocket=" + filepath.Join(dir, "f"),
 		"-s3.localSocket=" + filepath.Join(dir, "s"),
 	}
 	ports := freePorts(t, host, 8)
@@ -115,6 +117,7 @@ func createBucket(ctx context.Context, addr string) error {
 	if err != nil && !strings.HasPrefix(minio.ToErrorResponse(err).Code, "BucketAlready") {
 		return err
 	}
-	_, err = c.PutObject(ctx, Bucket, "ready", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+	const size = 64 << 10 // a smaller object is stored before the volume server is up
+	_, err = c.PutObject(ctx, Bucket, "ready", bytes.NewReader(make([]byte, size)), size, minio.PutObjectOptions{})
 	return err
 }
