@@ -9,7 +9,7 @@ func (l *Layers) hasStore() bool { return strings.TrimSpace(l.Static[storeOption
 
 const needsStore = "start the brokers with --store, or set karst.store"
 
-// checkArchive has the rules of Kafka's LogConfig for tiered topics. Tools look for their words.
+// checkArchive has Kafka's rules for tiered topics. Tools look for their words.
 func checkArchive(l *Layers) error {
 	p := parser{layers: l, scope: ScopeTopic}
 	tiered := p.bool(tieredOption)

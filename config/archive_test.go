@@ -61,7 +61,10 @@ func TestATieredTopicResolvesWhatItInherits(t *testing.T) {
 			"log.local.retention.bytes=9", tiered + "remote.copy.lag.ms=-1",
 			TopicArchive{Tiered: true, LocalAge: week, LocalBytes: 9, CopyLag: week, CopyLagBytes: 9},
 		},
-		{"", tiered + "remote.copy.lag.ms=1s", TopicArchive{Tiered: true, LocalAge: week, LocalBytes: -1, CopyLag: time.Second}},
+		{
+			"", tiered + "remote.copy.lag.ms=1s",
+			TopicArchive{Tiered: true, LocalAge: week, LocalBytes: -1, CopyLag: time.Second},
+		},
 	} {
 		got, err := ParseTopic(Layers{ClusterDefault: pairs(c.defaults), Topic: pairs(c.topic)})
 		if err != nil || got.Archive != c.want || got.Retention.Compact {
@@ -83,7 +86,8 @@ func TestTieringIsTurnedOffOnlyWithItsRecords(t *testing.T) {
 func TestLocationsOfStores(t *testing.T) {
 	for text, want := range map[string]string{
 		"s3://acme": "{acme }", "s3://acme/a/b c/": "{acme a/b c}", "file:///mnt//a%20@/": "{ /mnt/a%20@}",
-		"/mnt/a": "file:///mnt/a", "file://mnt/a": "absolute path", "acme/karst": "Expected s3://", "s3:///a": "bucket's name",
+		"/mnt/a": "file:///mnt/a", "file://mnt/a": "absolute path",
+		"acme/karst": "Expected s3://", "s3:///a": "bucket's name",
 		"https://s3.example.org/acme": "karst.store.endpoint", "s3://host:9000/acme": ".endpoint",
 		"s3://acme/a/../b": "must not contain", "s3://id:hunter2@acme/a": "[hidden]", "s3://acme?secret=hunter2": "[hidden]",
 	} {

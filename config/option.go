@@ -72,8 +72,8 @@ const (
 	Later
 	// Ignore: it is checked, kept and shown, and will not have an effect; Option.Reason says why.
 	Ignore
-	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted in
-	// a file without effect, and at run time where Kafka accepts it; not listed, not shown.
+	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
+	// in a file without effect, and at run time where Kafka accepts it; not listed, not shown.
 	Hidden
 )
 

@@ -23,8 +23,8 @@ type nodeStore struct {
 	checking sync.Mutex // the checks of one broker share an object
 }
 
-// openStore returns nil without karst.store. It makes no request, so a broker starts while its store
-// is away.
+// openStore returns nil without karst.store. It makes no request, so a broker starts while its
+// store is away.
 func openStore(n *Node) (*nodeStore, error) {
 	c := n.o.Config.Store
 	if c.URL == "" {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// attempt is one try of a request. Its deadline moves with every step of bytes that it transfers, so
-// a large object may take long, and a store that hangs or trickles is noticed soon.
+// attempt is one try of a request. Its deadline moves with every step of bytes that it transfers,
+// so a large object may take long, and a store that hangs or trickles is noticed soon.
 type attempt struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc

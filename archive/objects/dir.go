@@ -23,8 +23,8 @@ import (
 // Dir is the Backend of a directory, which several brokers may share. An upload is written to .tmp,
 // synced, and renamed.
 //
-// A call into a network file system can hang and cannot be interrupted. So files are touched only by
-// goroutines that have buffers of their own, and that the caller can leave behind.
+// A call into a network file system can hang and cannot be interrupted. So files are touched only
+// by goroutines that have buffers of their own, and that the caller can leave behind.
 type Dir struct {
 	fs      vfs.FS
 	root    string
@@ -205,8 +205,8 @@ func (d *Dir) openFile(name string) (vfs.File, int64, error) {
 	return f, size, nil
 }
 
-// List implements Backend. The token is the last directory of the previous page, in the order of the
-// walk.
+// List implements Backend. The token is the last directory of the previous page, in the order of
+// the walk.
 func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, error) {
 	w := walk{d: d}
 	if token != "" {

@@ -66,7 +66,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	if err := v.checkCombination(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
 	}
-	if err := v.checkArchiveChange(c.Resource, before, after); err != nil {
+	if err := checkArchiveChange(v.Layers(), c.Resource, before, after); err != nil {
 		return metadata.SetConfigs{}, &ConfigError{Reason: err.Error(), Err: err}
 	}
 	if scope == config.ScopeBroker {
@@ -160,12 +160,11 @@ func (v View) checkCombination(scope config.Scope, set map[string]string) error 
 }
 
 // checkArchiveChange has the rules of tiering and backup that depend on what changes.
-func (v View) checkArchiveChange(r metadata.Resource, before, after map[string]string) error {
+func checkArchiveChange(l config.Layers, r metadata.Resource, before, after map[string]string) error {
 	switch r.Type {
 	case metadata.ResourceTopic:
 		return config.CheckTieringOff(before, after)
 	case metadata.ResourceBroker:
-		l := v.Layers()
 		if config.CheckArchiveDefaults(l) != nil {
 			return nil // a conflict that is there already must not block other changes
 		}

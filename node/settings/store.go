@@ -25,8 +25,8 @@ var pluginOptions = [...]struct{ plugin, own string }{
 // translateStore derives the store from the plug-in's settings, and Kafka's switch from the store.
 // It returns the file that must remember a derived store.
 //
-// Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a broker
-// that has data derives its store only if it did at its first start.
+// Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a
+// broker that has data derives its store only if it did at its first start.
 func (l *review) translateStore() (marker string) {
 	if !l.has(storeOption) && l.isTrue(tieringOption) {
 		marker = filepath.Join(l.dataDir(), "store-from-rsm-config")

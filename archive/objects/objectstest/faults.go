@@ -36,8 +36,8 @@ type Faults struct {
 	bytes    map[objects.Op]int64
 }
 
-// SetFaults makes rule decide the fault of each request from now on; nil ends all faults. The rule is
-// called concurrently, in the request's goroutine, and may block.
+// SetFaults makes rule decide the fault of each request from now on; nil ends all faults. The rule
+// is called concurrently, in the request's goroutine, and may block.
 func (f *Faults) SetFaults(rule func(Request) Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package objectstest has a store in memory that counts, fails, hangs and answers late. Package s3test
-// serves the same faults over HTTP, for whole brokers.
+// Package objectstest has a store in memory that counts, fails, hangs and answers late. Package
+// s3test serves the same faults over HTTP, for whole brokers.
 package objectstest
 
 import (

@@ -16,8 +16,8 @@ import (
 )
 
 // login finds credentials: in the settings, the variables and the shared file, and with
-// karst.store.credentials=role at a service. Unlike minio-go's chain, it says why it found none, and
-// never goes on anonymously.
+// karst.store.credentials=role at a service. Unlike minio-go's chain, it says why it found none,
+// and never goes on anonymously.
 type login struct {
 	store     config.Store
 	region    string

@@ -1,7 +1,8 @@
 // Package s3 is the objects.Backend of an S3-compatible bucket, over minio-go.
 //
-// It uses the four requests that every such server has: PUT with Content-MD5 and an unsigned payload,
-// GET with a range, ListObjectsV2 and DeleteObjects. It needs no conditional or multipart upload.
+// It uses the four requests that every such server has: PUT with Content-MD5 and an unsigned
+// payload, GET with a range, a listing and a batch deletion. It needs no conditional or multipart
+// upload.
 package s3
 
 import (

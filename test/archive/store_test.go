@@ -1,0 +1,237 @@
+package archive_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// storeCheck returns the steps of the first broker's check that did not succeed.
+func (s *site) storeCheck() string {
+	s.t.Helper()
+	a, err := private.CheckStore.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
+	s.must(err)
+	var failed []string
+	for _, step := range a.Steps {
+		switch {
+		case step.Skipped:
+			failed = append(failed, step.Operation+" is skipped")
+		case step.Permission != "":
+			failed = append(failed, step.Operation+" needs "+step.Permission)
+		case step.Error != "":
+			failed = append(failed, step.Operation+": "+step.Error)
+		}
+	}
+	if len(a.Steps) != 6 {
+		s.t.Fatalf("%+v", a)
+	}
+	return strings.Join(failed, "; ")
+}
+
+func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
+	s.createTopic("clicks", 1, tiered)
+	s.produce("clicks", 0, "a")
+	s.awaitArchived("clicks", 0, 1)
+	says := func(want string) {
+		t.Helper()
+		s.eventually(func() error { // on a busy machine, any request may take a second
+			if got := s.storeCheck(); !strings.HasPrefix(got, want) || want == "" && got != "" {
+				return fmt.Errorf("the check says %q, want %q", got, want)
+			}
+			return nil
+		})
+	}
+	says("")
+	for op, want := range map[objects.Op]string{
+		objects.Put: "put needs s3:PutObject; get is skipped", objects.List: "list needs s3:ListBucket",
+		objects.Get: "get needs s3:GetObject", objects.Delete: "delete needs s3:DeleteObject",
+	} {
+		s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, op)
+		says(want)
+	}
+	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})})
+	if got := s.storeCheck(); !strings.Contains(got, "did not answer within 1s; get is skipped") {
+		t.Errorf("with a silent store, the check says %q", got)
+	}
+	s.s3.SetFaults(nil)
+	says("")
+	if left := s.list(objects.CheckDir); len(left) > 0 {
+		t.Errorf("the checks have left %v", left)
+	}
+	s.must(s.store.Delete(s.ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
+	says("owner: the cluster has claimed its store, but this one has no owner")
+}
+
+func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
+	t.Parallel()
+	with, without := startSiteOn(t, directory(t), 1), startSiteOn(t, nil, 1)
+	with.createTopic("clicks", 1, tiered)
+	without.createTopic("clicks", 1)
+	for _, c := range []struct {
+		s                    *site
+		topic, setting, want string
+	}{
+		{without, "clicks", tiered, "Tiered Storage functionality is disabled"},
+		{without, "clicks", "karst.backup=true", "needs a store"},
+		{without, "", "karst.backup=true", "needs a store"},
+		{with, "clicks", "remote.storage.enable=false", "It is invalid to disable remote storage"},
+		{with, "clicks", "cleanup.policy=compact", "only supports topics with cleanup.policy=delete"},
+		{with, "", "log.local.retention.ms=8d", "must not be more than retention.ms"},
+	} {
+		name, value, _ := strings.Cut(c.setting, "=")
+		change := []kadm.AlterConfig{{Name: name, Value: &value}}
+		var answers kadm.AlterConfigsResponses
+		var err error
+		if c.topic == "" {
+			answers, err = c.s.admin.AlterBrokerConfigs(c.s.ctx(), change)
+		} else {
+			answers, err = c.s.admin.AlterTopicConfigs(c.s.ctx(), change, c.topic)
+		}
+		if c.s.must(err); !strings.Contains(answers[0].ErrMessage, c.want) {
+			t.Errorf("%s: %+v; want %s", c.setting, answers[0], c.want)
+		}
+	}
+	with.alter("clicks", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+}
+
+func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
+	t.Parallel()
+	s := startSiteOn(t, directory(t), 1)
+	s.alter("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
+	s.createTopic("delayed", 1, tiered, "segment.ms=1")
+	s.createTopic("prompt", 1, tiered, "remote.copy.lag.ms=0")
+	s.fill("delayed", 0, 0, 50)
+	s.fill("prompt", 0, 0, 50)
+	s.awaitArchived("prompt", 0, 50)
+	if got := s.offset("delayed", 0, lastArchived); got != -1 {
+		t.Errorf("offset %d is uploaded before its time", got)
+	}
+	s.alter("", "log.remote.copy.lag.bytes=0", "log.local.retention.bytes=0")
+	s.fill("delayed", 0, 50, 51) // in a new segment
+	s.awaitTiered("delayed", 0, 50)
+	s.alter("", "log.local.retention.ms=1", "log.remote.copy.lag.ms=0")
+	s.awaitTiered("prompt", 0, 50)
+	s.checkFilled("delayed", 0, 0, 50)
+}
+
+// takeOverAll takes the store over, and waits until it is done.
+func (s *site) takeOverAll() error {
+	s.t.Helper()
+	q := private.RestoreRequest{ID: "layouts", TakeOver: true}
+	a, err := private.StartRestore.Call(s.ctx(), s.client.SeedBrokers()[0], q)
+	if s.must(err); a.Code != 0 {
+		return errors.New(a.Reason)
+	}
+	s.eventually(func() error {
+		if r := s.describe("")[0].Restore; r == nil || r.State != private.RestoreDone {
+			return fmt.Errorf("the restore is %+v", r)
+		}
+		return nil
+	})
+	return nil
+}
+
+// verifyAll returns the problems that a deep verification of the newest point finds.
+func (s *site) verifyAll() (problems string) {
+	s.t.Helper()
+	for q := (private.VerifyRequest{Deep: true}); ; {
+		a, err := private.VerifyBackup.Call(s.ctx(), s.client.SeedBrokers()[0], q)
+		if s.must(err); a.Code != 0 {
+			return a.Reason
+		}
+		for _, p := range a.Problems {
+			problems += p.Text
+		}
+		if q.Point, q.Next = a.Point.Name, a.Next; a.Next == "" {
+			return problems
+		}
+	}
+}
+
+// The files are copied as a tool would copy them, without a key and with a leftover upload.
+func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
+	t.Parallel()
+	key, root := strings.Repeat("01", 32), t.TempDir()
+	old := startSiteOn(t, settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
+	old.awaitOwner()
+	old.createTopic("orders", 1)
+	old.createTopic("clicks", 1, tiered, keepsNone)
+	old.fill("orders", 0, 0, 50)
+	old.fill("clicks", 0, 0, 50)
+	old.awaitTiered("clicks", 0, 50)
+	old.eventually(func() error {
+		a, err := private.CreateBackup.Call(old.ctx(), old.client.SeedBrokers()[0], private.CreateBackupRequest{Ticket: "1"})
+		if err != nil || a.Point == nil || a.Point.Partial {
+			return fmt.Errorf("the backup: %+v, %v", a, err)
+		}
+		return nil
+	})
+	old.brokers[0].Stop()
+
+	server, files := s3test.StartReal(t), map[string][]byte{".tmp/leftover": []byte("half")}
+	old.must(fs.WalkDir(os.DirFS(root), ".", func(name string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			files[name], err = os.ReadFile(filepath.Join(root, name))
+		}
+		if strings.Contains(string(files[name]), valueAt(7)) || strings.Contains(string(files[name]), "orders") {
+			t.Errorf("%s is readable", name)
+		}
+		return err
+	}))
+	for name, content := range files {
+		server.SetRaw(name, content)
+	}
+	startWithKey := func(key string) *site {
+		where := server.Settings()
+		where["karst.store.key"] = key
+		return startSiteOn(t, where, 1)
+	}
+	for key, want := range map[string]error{"": objects.ErrNoKey, strings.Repeat("02", 32): objects.ErrWrongKey} {
+		s := startWithKey(key)
+		if err := s.takeOverAll(); !strings.Contains(fmt.Sprint(err), want.Error()) {
+			t.Errorf("a restore: %v; want %v", err, want)
+		}
+		if got := s.verifyAll(); !strings.Contains(got, want.Error()) {
+			t.Errorf("verify: %s; want %v", got, want)
+		}
+		s.brokers[0].Stop()
+	}
+
+	s := startWithKey(key)
+	flip := func() {
+		for name, content := range files {
+			if strings.HasSuffix(name, ".piece") {
+				content[len(content)/2] ^= 1
+				server.SetRaw(name, content)
+			}
+		}
+	}
+	if flip(); !strings.Contains(s.verifyAll(), ".piece: "+objects.ErrDamaged.Error()) {
+		t.Errorf("with flipped bytes, verify says: %s", s.verifyAll())
+	}
+	if flip(); s.verifyAll() != "" {
+		t.Errorf("verify says: %s", s.verifyAll())
+	}
+	s.must(s.takeOverAll())
+	for _, topic := range []string{"orders", "clicks"} {
+		s.produce(topic, 0, "new")
+		s.checkFilled(topic, 0, 0, 50)
+		if got := s.read(topic, 0, 51)[50]; !strings.HasSuffix(got, ":new") {
+			t.Errorf("%s goes on with %s", topic, got)
+		}
+	}
+}
