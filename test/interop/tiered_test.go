@@ -58,7 +58,8 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 	run(t, nil, "java", kafkaTool("org.apache.kafka.tools.TopicCommand", "--create", "--topic", tieredTopic,
 		"--partitions", "1", "--config", "remote.storage.enable=true", "--config", "local.retention.ms=1")...)
 	passes, last := writeTiered(t, c.bootstrap())
-	client := orPanic(kgo.NewClient(kgo.SeedBrokers(strings.Split(c.bootstrap(), ",")...)))
+	client := orPanic(kgo.NewClient(kgo.SeedBrokers(strings.Split(c.bootstrap(), ",")...),
+		kgo.MetadataMinAge(10*time.Millisecond)))
 	defer client.Close()
 	admin := kadm.NewClient(client)
 	retryUntilDone(t, "the records have left the disks", func(ctx context.Context) error {
@@ -85,14 +86,14 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 			}
 			return fmt.Errorf("%v, %v", topics, err)
 		})
-		reads := store.Requests(objects.Get)
+		before := store.Bytes(objects.Get)
 		c.kill(leader)
 		proceed()
 		c.start(leader)
 		c.healthy()
 		await(t, func() error {
-			if n := store.Requests(objects.Get) - reads; n < 5 {
-				return fmt.Errorf("%d reads of the store since the kill", n)
+			if n := store.Bytes(objects.Get) - before; n < 64<<10 {
+				return fmt.Errorf("the store has served %d bytes since the kill", n)
 			}
 			return nil
 		})
@@ -105,8 +106,8 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 			t.Errorf("kafka-get-offsets --time %s: %q, want %d", spec, got, want)
 		}
 	}
-	out, err := exec.Command("java", kafkaTool("kafka.admin.ConfigCommand", "--alter", "--topic", tieredTopic,
-		"--add-config", "remote.storage.enable=false")...).CombinedOutput()
+	out, err := exec.Command("java", kafkaTool("org.apache.kafka.tools.ConfigCommand", "--alter",
+		"--topic", tieredTopic, "--add-config", "remote.storage.enable=false")...).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "InvalidConfigurationException: It is invalid to disable remote") {
 		t.Errorf("kafka-configs turns tiering off: %v\n%s", err, tail(string(out)))
 	}
