@@ -14,7 +14,7 @@ import (
 
 // Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
 // Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
-// Archived records wake it when they are loaded, and are then sent whatever min bytes says, as in Kafka.
+// Archived records wake it when they are loaded, and are sent whatever min bytes says, as in Kafka.
 // v0-v1 message sets of magic 0
 // v2-v3 of magic 1 (KIP-31, KIP-32)
 // v3 max bytes, the first batch whole (KIP-74)

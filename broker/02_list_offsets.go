@@ -115,28 +115,39 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 	}
 	c.ReleaseBody()
 	ctx, cancel := context.WithTimeout(c.Ctx(), timeout)
-	var mu sync.Mutex // guards resp and left
-	left, budget := len(lookups), c.Memory()
-	done := func(l *offsetLookup, a listedOffset) {
-		mu.Lock()
-		defer mu.Unlock()
-		if ctx.Err() == nil {
-			*l.out = a
-		}
-		if left--; left == 0 {
-			cancel()
-		}
-	}
-	for _, l := range lookups {
-		if err := replica.QueueSearch(l.part, func() { done(&l, l.answer(ctx, budget)) }); err != nil {
-			done(&l, l.failed(err))
+	s := &searches{lookups: lookups, left: len(lookups), ended: cancel}
+	budget := c.Memory()
+	for i, l := range lookups {
+		l.out = nil // a search may stay queued long after the reply, and must not hold the response
+		if err := replica.QueueSearch(l.part, func() { s.done(ctx, i, l.answer(ctx, budget)) }); err != nil {
+			s.done(ctx, i, l.failed(err))
 		}
 	}
 	context.AfterFunc(ctx, func() {
-		mu.Lock()
-		defer mu.Unlock()
+		s.mu.Lock()
+		s.lookups = nil
+		s.mu.Unlock()
 		c.Reply(resp)
 	})
+}
+
+// searches is the lookups of one request that wait for the store.
+type searches struct {
+	mu      sync.Mutex
+	lookups []offsetLookup // nil from the reply on
+	left    int
+	ended   func()
+}
+
+func (s *searches) done(ctx context.Context, i int, a listedOffset) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ctx.Err() == nil {
+		*s.lookups[i].out = a
+	}
+	if s.left--; s.left == 0 {
+		s.ended()
+	}
 }
 
 type listedOffset = kmsg.ListOffsetsResponseTopicPartition

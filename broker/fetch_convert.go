@@ -38,7 +38,7 @@ type conversion struct {
 	recordBytes int // the largest record that the claim covers; 0: nothing may be converted
 }
 
-// bytesInMemory bounds the converted or archived records of one response, so that the pool holds several.
+// bytesInMemory bounds the converted or archived records of a response, so that several fit.
 func bytesInMemory(b *memory.Budget) int { return int(min(b.Clients.Responses.Size()/8, 8<<20)) }
 
 // beginConversion waits for the memory to convert raw bytes of batches with records up to a size.

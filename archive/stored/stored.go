@@ -42,7 +42,7 @@ func (p Partition) Index(ctx context.Context, piece archive.Piece) (*archive.Ind
 	return archive.DecodeIndex(p.ID, piece, index)
 }
 
-// Leading returns as many of the first blocks as fit into maxBytes, but at least one, and their size.
+// Leading returns the first blocks that fit into maxBytes, but at least one, and their size.
 func Leading(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
 	n, size := 1, blocks[0].Bytes
 	for ; n < len(blocks) && size+blocks[n].Bytes <= maxBytes; n++ {
@@ -51,7 +51,7 @@ func Leading(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
 	return blocks[:n], size
 }
 
-// Blocks reads consecutive blocks of a piece in one request. The result is in buffer if that has room.
+// Blocks reads consecutive blocks of a piece in one request. It uses buffer if that has room.
 func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []archive.Block, buffer []byte,
 ) ([]byte, error) {
 	key, from, last := archive.PieceKey(p.ID, piece.Name), blocks[0].Position, blocks[len(blocks)-1]

@@ -127,7 +127,7 @@ func readArchived(p *Partition, q *ReadRequest, before int64, res *ReadResult) (
 	case p.env.remote == nil:
 		return false, &RemoteError{errNoStore}
 	}
-	got, err := p.env.remote.Read(partitionID(p.topic.id, p.index), RemoteRead{
+	got, err := p.env.remote.Read(remoteLog(p), RemoteRead{
 		ReadOptions: commitlog.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst},
 		LocalStart:  localStart, Committed: q.Committed,
 	})

@@ -42,8 +42,8 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 	}
 }
 
-// MaxTimestamp returns the first record that has the largest timestamp; false when the log is empty.
-// It may wait for the store. budget may be nil.
+// MaxTimestamp returns the first record that has the largest timestamp; false when the log is
+// empty. It may wait for the store. budget may be nil.
 func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
 	at, found, err := searchLog(ctx, p, budget, p.log.MaxTimestamp)
 	q := remoteRange(p, math.MaxInt64) // afterwards, so that it covers what the log has lost meanwhile
@@ -78,8 +78,7 @@ func QueueSearch(p *Partition, search func()) error {
 
 func remoteRange(p *Partition, before int64) RemoteRange {
 	localStart := p.log.LocalStart() // first: without an archive it is never above a later start
-	id := partitionID(p.topic.id, p.index)
-	return RemoteRange{PartitionID: id, Start: p.log.Start(), LocalStart: localStart, Before: before}
+	return RemoteRange{RemoteLog: remoteLog(p), Start: p.log.Start(), LocalStart: localStart, Before: before}
 }
 
 // searchLog claims the memory to decompress one batch.

@@ -13,7 +13,7 @@ import (
 // Remote is the archive as the partitions see it. It verifies all that it returns.
 type Remote interface {
 	// Read returns records from memory, or starts to load them. It never waits.
-	Read(id metadata.PartitionID, q RemoteRead) (RemoteResult, error)
+	Read(id RemoteLog, q RemoteRead) (RemoteResult, error)
 
 	// OffsetForTime finds the first record in q's range whose timestamp is at least ts.
 	OffsetForTime(ctx context.Context, q RemoteRange, ts int64) (commitlog.TimeOffset, bool, error)
@@ -26,6 +26,17 @@ type Remote interface {
 	State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (RemoteState, error)
 	// Batches passes whole batches to f, from the one that holds from to the pointer's end.
 	Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64, f func([]byte) error) error
+}
+
+// RemoteLog names a partition in one leader epoch. What was read in another must not be served from
+// a cache: a mirror that copies anew has other records at the same offsets.
+type RemoteLog struct {
+	metadata.PartitionID
+	Epoch metadata.LeaderEpoch
+}
+
+func remoteLog(p *Partition) RemoteLog {
+	return RemoteLog{partitionID(p.topic.id, p.index), p.role.Load().meta.LeaderEpoch}
 }
 
 // RemoteRead is a read below a log's local start.
@@ -52,7 +63,7 @@ type RemoteResult struct {
 
 // RemoteRange is the offsets [Start, Before) of a partition whose log has those from LocalStart on.
 type RemoteRange struct {
-	metadata.PartitionID
+	RemoteLog
 	Start, LocalStart, Before int64
 }
 

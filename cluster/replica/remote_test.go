@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -22,7 +21,7 @@ type scriptedRemote struct {
 	search func(RemoteRange) (commitlog.TimeOffset, bool, error)
 }
 
-func (r *scriptedRemote) Read(_ metadata.PartitionID, q RemoteRead) (RemoteResult, error) {
+func (r *scriptedRemote) Read(_ RemoteLog, q RemoteRead) (RemoteResult, error) {
 	return r.read(q)
 }
 

@@ -45,7 +45,8 @@ func (s readSite) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client
 	return s.newClient(append(opts, kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(patience))...)
 }
 
-// tier makes a topic whose records below archived are only in the store. Those up to end stay local.
+// tier makes a topic whose records below archived are only in the store. Those up to end stay
+// local.
 func (s readSite) tier(topic string, archived, end int64) {
 	s.t.Helper()
 	s.createTopic(topic, 1, tiered, keepsNone)
@@ -74,7 +75,8 @@ func (s readSite) holdPieces() (release func()) {
 	return func() { close(hold) }
 }
 
-// fetchOf asks for 1 MiB from the first partition of each topic. It would wait longer than the test.
+// fetchOf asks for 1 MiB from the first partition of each topic. It would wait longer than the
+// test.
 func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	q := kmsg.NewPtrFetchRequest()
 	q.MinBytes, q.MaxWaitMillis = 1, int32(2*patience/time.Millisecond)

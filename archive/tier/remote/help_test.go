@@ -76,6 +76,7 @@ func (r *rig) must(err error) {
 type part struct {
 	*rig
 	id         metadata.PartitionID
+	epoch      metadata.LeaderEpoch
 	blockBytes int64
 	catalog    archive.Catalog
 	batches    []batch.Batch
@@ -110,6 +111,8 @@ func (p *part) put(batches []batch.Batch, aborted ...files.AbortedTxn) {
 	p.must(p.store.Put(context.Background(), p.key(piece), objects.Bytes(append(object, index...))))
 	p.catalog.Pieces = append(p.catalog.Pieces, piece)
 }
+
+func (p *part) log() replica.RemoteLog { return replica.RemoteLog{PartitionID: p.id, Epoch: p.epoch} }
 
 func (p *part) key(piece archive.Piece) string { return archive.PieceKey(p.id, piece.Name) }
 
@@ -147,7 +150,7 @@ func (p *part) request(from int64, maxBytes int) replica.RemoteRead {
 // await repeats a read until it is not pending.
 func (p *part) await(q replica.RemoteRead) (replica.RemoteResult, error) {
 	for {
-		res, err := p.Read(p.id, q)
+		res, err := p.Read(p.log(), q)
 		if res.Pending == nil {
 			return res, err
 		}

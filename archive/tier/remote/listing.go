@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 )
 
 // decodedRatio is about the most memory that a catalog or an index takes, per byte of its object.
@@ -16,7 +17,7 @@ var errNoPointer = errors.New("the cluster's metadata names no catalog for the p
 
 // listingKey names a piece's index, or with the zero name a partition's catalog.
 type listingKey struct {
-	id    metadata.PartitionID
+	id    replica.RemoteLog
 	piece metadata.ObjectName
 }
 
@@ -30,9 +31,9 @@ type listing struct {
 
 // catalog returns a catalog that reaches localStart, if any does. The pointer of a busy partition
 // changes every second, so a cached one serves for as long as it can. old reports such a one.
-func (r *Reader) catalog(ctx context.Context, id metadata.PartitionID, localStart int64,
+func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart int64,
 ) (c *archive.Catalog, old bool, err error) {
-	pointer := r.o.Pointer(id)
+	pointer := r.o.Pointer(id.PartitionID)
 	if !pointer.Exists() {
 		return nil, false, errNoPointer
 	}
@@ -42,7 +43,7 @@ func (r *Reader) catalog(ctx context.Context, id metadata.PartitionID, localStar
 			return p.Catalog == pointer.Catalog || p.End >= localStart && p.Start <= pointer.Start && p.End <= pointer.End
 		},
 		read: func(ctx context.Context, l *listing) (err error) {
-			if l.catalog, err = r.partition(id).Catalog(ctx, pointer.Catalog); err == nil {
+			if l.catalog, err = r.partition(id.PartitionID).Catalog(ctx, pointer.Catalog); err == nil {
 				l.catalog.Producers = nil
 			}
 			return err
@@ -56,7 +57,7 @@ func (r *Reader) catalog(ctx context.Context, id metadata.PartitionID, localStar
 
 // outdated forgets a partition's catalog if an object is missing, which a merge may have replaced.
 // It reports whether the current pointer is worth another attempt.
-func (r *Reader) outdated(id metadata.PartitionID, old bool, err error) bool {
+func (r *Reader) outdated(id replica.RemoteLog, old bool, err error) bool {
 	if !old || !errors.Is(err, objects.ErrNotFound) {
 		return false
 	}
@@ -68,11 +69,11 @@ func (r *Reader) outdated(id metadata.PartitionID, old bool, err error) bool {
 	return true
 }
 
-func (r *Reader) index(ctx context.Context, id metadata.PartitionID, piece archive.Piece) (*archive.Index, error) {
+func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.Piece) (*archive.Index, error) {
 	l, err := r.list(ctx, listingKey{id, piece.Name}, listingLoad{
 		objectBytes: piece.IndexBytes,
 		read: func(ctx context.Context, l *listing) (err error) {
-			l.index, err = r.partition(id).Index(ctx, piece)
+			l.index, err = r.partition(id.PartitionID).Index(ctx, piece)
 			return err
 		},
 	})
@@ -90,8 +91,8 @@ type listingLoad struct {
 	read        func(context.Context, *listing) error
 }
 
-// list returns a listing from the cache, or waits for its load. The load has a goroutine of its own,
-// because others may wait for it after this caller's deadline.
+// list returns a listing from the cache, or waits for its load. The load has a goroutine of its
+// own, because others may wait for it after this caller's deadline.
 func (r *Reader) list(ctx context.Context, key listingKey, how listingLoad) (*listing, error) {
 	for {
 		r.mu.Lock()

@@ -119,9 +119,9 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		return got, err
 	}
 	if whole {
-		got.batches, err = r.partition(s.id).Whole(ctx, piece)
+		got.batches, err = r.partition(s.id.PartitionID).Whole(ctx, piece)
 	} else {
-		got.batches, err = r.partition(s.id).Blocks(ctx, piece, blocks, nil)
+		got.batches, err = r.partition(s.id.PartitionID).Blocks(ctx, piece, blocks, nil)
 	}
 	r.metrics.loadedBytes.Add(float64(len(got.batches)))
 	return got, err

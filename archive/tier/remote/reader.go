@@ -57,7 +57,7 @@ type Reader struct {
 	loads, searches *workers
 
 	mu      sync.Mutex // guards what follows, and the entries
-	spans   map[metadata.PartitionID]spanList
+	spans   map[replica.RemoteLog]spanList
 	listing map[listingKey]*listing
 	// blocks has the spans, and listings the catalogs and indexes. They are apart so that a crowd of
 	// readers does not push out what each of its loads needs.
@@ -70,7 +70,7 @@ type Reader struct {
 // New makes a Reader, which works until Run ends.
 func New(o Options) *Reader {
 	r := &Reader{
-		o: o, tasks: tasks.New(), spans: map[metadata.PartitionID]spanList{}, listing: map[listingKey]*listing{},
+		o: o, tasks: tasks.New(), spans: map[replica.RemoteLog]spanList{}, listing: map[listingKey]*listing{},
 	}
 	r.rate.Burst = time.Second
 	r.loads, r.searches = newWorkers(r.tasks, loadWorkers, maxLoads), newWorkers(r.tasks, searchWorkers, maxSearches)
@@ -95,7 +95,7 @@ func (r *Reader) Run(ctx context.Context) error {
 func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPerSecond)) }
 
 // Read implements replica.Remote.
-func (r *Reader) Read(id metadata.PartitionID, q replica.RemoteRead) (replica.RemoteResult, error) {
+func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.RemoteResult, error) {
 	s, pending, err := r.find(id, q)
 	if s == nil {
 		return replica.RemoteResult{Pending: pending}, err
@@ -127,7 +127,7 @@ func (r *Reader) Read(id metadata.PartitionID, q replica.RemoteRead) (replica.Re
 }
 
 // find returns the loaded span that has q.From, or what to wait for, or why its load has failed.
-func (r *Reader) find(id metadata.PartitionID, q replica.RemoteRead) (*span, context.Context, error) {
+func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, context.Context, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.spans[id].at(q.From)

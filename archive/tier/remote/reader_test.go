@@ -144,7 +144,7 @@ func TestReadersThatLeaveHoldTheCacheForTenSecondsAtMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		gone, next := r.part(0, 0).fill(1, 2, 10), r.part(1, 0).fill(1, 1, 10)
-		_, _ = r.Read(gone.id, gone.request(0, 1))
+		_, _ = r.Read(gone.log(), gone.request(0, 1))
 		synctest.Wait()
 		began := time.Now()
 		next.consume(next.request(0, 1), func() {})
@@ -159,7 +159,7 @@ func TestAReaderThatNeverWaitsMakesProgressWhileThePointerChanges(t *testing.T) 
 		p := newRig(t, 1).part(0, 256).fill(3, 2, 200)
 		p.faults.SetFault(objectstest.Fault{Delay: 2 * time.Second}, objects.Get)
 		for from, polls := int64(0), 0; from < 6; polls++ {
-			res, err := p.Read(p.id, p.request(from, 1<<20))
+			res, err := p.Read(p.log(), p.request(from, 1<<20))
 			if from = max(from, res.End); err != nil || polls > 100 {
 				t.Fatalf("at offset %d after %d polls: %v", from, polls, err)
 			}
@@ -277,6 +277,17 @@ func TestAMissingPieceIsLookedForInTheCurrentCatalog(t *testing.T) {
 	})
 }
 
+func TestALogThatWasCopiedAnewIsNotServedFromTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1<<20)
+		old := r.part(0, 0).fill(2, 2, 10)
+		old.consume(old.request(0, 1), func() {})
+		anew := r.part(0, 0).fill(2, 2, 20)
+		anew.epoch++
+		anew.consume(anew.request(0, 1), func() {})
+	})
+}
+
 func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 	flip := func(key func(*part) string, at int) func(*part) {
 		return func(p *part) {
@@ -291,13 +302,16 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 		harm func(*part)
 		says string
 	}{
-		"an outage":          {func(p *part) { p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway}) }, "away"},
-		"a missing piece":    {func(p *part) { p.faults.SetRaw(piece(p), nil) }, ".piece: no such object"},
-		"a missing catalog":  {func(p *part) { p.faults.SetRaw(catalog(p), nil) }, ".catalog: no such object"},
-		"a changed offset":   {flip(piece, 7), ".piece cannot be used"},
-		"a changed index":    {flip(piece, -9), ".piece cannot be used"},
-		"a changed catalog":  {flip(catalog, -9), ".catalog cannot be used"},
-		"a later start":      {func(p *part) { p.catalog.Start, p.catalog.Pieces = 4, p.catalog.Pieces[2:]; p.commit(6) }, "lacks 2"},
+		"an outage":         {func(p *part) { p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway}) }, "away"},
+		"a missing piece":   {func(p *part) { p.faults.SetRaw(piece(p), nil) }, ".piece: no such object"},
+		"a missing catalog": {func(p *part) { p.faults.SetRaw(catalog(p), nil) }, ".catalog: no such object"},
+		"a changed offset":  {flip(piece, 7), ".piece cannot be used"},
+		"a changed index":   {flip(piece, -9), ".piece cannot be used"},
+		"a changed catalog": {flip(catalog, -9), ".catalog cannot be used"},
+		"a later start": {func(p *part) {
+			p.catalog.Start, p.catalog.Pieces = 4, p.catalog.Pieces[2:]
+			p.commit(6)
+		}, "lacks 2"},
 		"a cleared pointer":  {func(p *part) { delete(p.pointers, p.id) }, "no catalog"},
 		"an earlier pointer": {func(p *part) { p.catalog.Pieces, p.next = p.catalog.Pieces[:1], 2; p.commit(2) }, "lacks 2"},
 	} {
@@ -338,7 +352,7 @@ func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
 		}
 		for range 300 {
 			q := replica.RemoteRange{
-				PartitionID: p.id, Start: p.batches[random.IntN(len(p.batches))].BaseOffset(), LocalStart: p.next,
+				RemoteLog: p.log(), Start: p.batches[random.IntN(len(p.batches))].BaseOffset(), LocalStart: p.next,
 				Before: random.Int64N(2 * p.next),
 			}
 			from, _ := slices.BinarySearch(offsets, q.Start)
@@ -349,7 +363,8 @@ func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
 			if i := slices.IndexFunc(times[from:], func(x int64) bool { return x >= ts }); i >= 0 && offsets[from+i] < q.Before {
 				want = offsets[from+i]
 			}
-			if at, found, err := p.OffsetForTime(t.Context(), q, ts); err != nil || found != (want >= 0) || found && at.Offset != want {
+			at, found, err := p.OffsetForTime(t.Context(), q, ts)
+			if err != nil || found != (want >= 0) || found && at.Offset != want {
 				t.Fatalf("time %d in %+v: %+v, want offset %d: %v", ts, q, at, want, err)
 			}
 		}
@@ -360,7 +375,7 @@ func TestOnlyASearchThatNeedsTheStoreFailsWithoutIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newRig(t, 1<<20).part(0, 0).fill(2, 5, 10)
 		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
-		q := replica.RemoteRange{PartitionID: p.id, LocalStart: 10, Before: 20}
+		q := replica.RemoteRange{RemoteLog: p.log(), LocalStart: 10, Before: 20}
 		if _, found, err := p.OffsetForTime(t.Context(), q, 10); found || err != nil {
 			t.Errorf("a time after the archive: %v, %v", found, err)
 		}
@@ -376,7 +391,8 @@ func TestOnlyASearchThatNeedsTheStoreFailsWithoutIt(t *testing.T) {
 
 // BenchmarkOneReader reads 128 MiB from a directory, as a consumer with default settings does.
 func BenchmarkOneReader(b *testing.B) {
-	p := newRigOver(b, objects.New(objects.NewDir(b.TempDir()), objects.Options{}), 32<<20).part(0, 0).fill(2, 4096, 16<<10)
+	store := objects.New(objects.NewDir(b.TempDir()), objects.Options{})
+	p := newRigOver(b, store, 32<<20).part(0, 0).fill(2, 4096, 16<<10)
 	b.SetBytes(p.bytes())
 	p.batches = nil
 	b.ReportAllocs()

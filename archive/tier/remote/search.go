@@ -25,7 +25,7 @@ func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts in
 			if i == len(c.Pieces) || c.Pieces[i].Start >= q.Before {
 				break
 			}
-			index, err := r.index(ctx, q.PartitionID, c.Pieces[i])
+			index, err := r.index(ctx, q.RemoteLog, c.Pieces[i])
 			if err != nil {
 				return err
 			}
@@ -72,7 +72,7 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 		if len(pieces) == 0 || pieces[0].MaxMillis <= floor {
 			return nil
 		}
-		index, err := r.index(ctx, q.PartitionID, pieces[0])
+		index, err := r.index(ctx, q.RemoteLog, pieces[0])
 		if err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 	return floor, err
 }
 
-// search runs f on the partition's catalog, unless the pointer shows that all timestamps are below ts.
+// search runs f on the catalog, unless the pointer shows that all timestamps are below ts.
 func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
 	switch p := r.o.Pointer(q.PartitionID); {
 	case p.Exists() && p.End < q.LocalStart:
@@ -100,21 +100,22 @@ func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f 
 		return nil
 	}
 	for {
-		c, old, err := r.catalog(ctx, q.PartitionID, q.LocalStart)
+		c, old, err := r.catalog(ctx, q.RemoteLog, q.LocalStart)
 		if err == nil {
 			err = f(c)
 		}
-		if !r.outdated(q.PartitionID, old, err) {
+		if !r.outdated(q.RemoteLog, old, err) {
 			return err
 		}
 	}
 }
 
 // walk passes a block's batches from q.Start on to f. It waits for their load.
-func (r *Reader) walk(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error) error {
+func (r *Reader) walk(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error,
+) error {
 	read := replica.RemoteRead{LocalStart: q.LocalStart}
 	for read.From = max(q.Start, block.Start); read.From < block.End; {
-		s, pending, err := r.find(q.PartitionID, read)
+		s, pending, err := r.find(q.RemoteLog, read)
 		if err != nil {
 			return err
 		}

@@ -13,7 +13,8 @@ const (
 	// keepTime is how long a span waits for its reader. Without that, a crowd of readers would push
 	// out each other's spans before any was read.
 	keepTime = 10 * time.Second
-	// returnTime is how much of keepTime is left for a reader that has had a part, or is probably gone.
+	// returnTime is how much of keepTime is left for a reader that has had a part, or is probably
+	// gone.
 	returnTime = 2 * time.Second
 	// idleTime is how long an entry stays unused when no other needs its room.
 	idleTime = 30 * time.Second
@@ -36,8 +37,8 @@ type entry struct {
 	keepLimit time.Time // of keepUntil
 }
 
-// shelf bounds the bytes of some entries, loads in flight included. An entry that is larger than the
-// shelf gets it alone. All methods but admit need mu held.
+// shelf bounds the bytes of some entries, loads in flight included. An entry that is larger than
+// the shelf gets it alone. All methods but admit need mu held.
 type shelf struct {
 	mu         *sync.Mutex
 	account    memory.Account

@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/archive"
-	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/storage/files"
 )
 
 const (
 	// aheadBytes is the most that is loaded ahead of a reader, in requests of up to rangeBytes.
 	aheadBytes, rangeBytes = 8 << 20, 2 << 20
-	// leastAheadBytes is what a span counts for in aheadBytes. It bounds the requests for small pieces.
+	// leastAheadBytes is what a span counts for in aheadBytes. It bounds the requests for small
+	// pieces.
 	leastAheadBytes = 512 << 10
 )
 
@@ -23,7 +24,7 @@ const (
 // entry and wanted change afterwards.
 type span struct {
 	entry
-	id        metadata.PartitionID
+	id        replica.RemoteLog
 	from, end int64
 	placed    int64 // the bytes of its blocks, at least 1; 0: not placed yet
 
@@ -75,7 +76,8 @@ func (r *Reader) dropLocked(s *span) {
 }
 
 // place widens a span to the blocks that it will load, and returns those that no later span has, or
-// at least the first. Loads for single offsets in them are dropped, so their readers come to this one.
+// at least the first. Loads for single offsets in them are dropped, so their readers come to this
+// one.
 func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,7 +125,7 @@ func (r *Reader) readAheadLocked(had *span, next, localStart int64) {
 
 // fillWindowLocked starts the first load that is missing within window bytes from an offset. That
 // load starts the next one when it is placed.
-func (r *Reader) fillWindowLocked(id metadata.PartitionID, from, localStart, window int64) {
+func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window int64) {
 	for window >= rangeBytes && from < localStart {
 		s := r.spans[id].at(from)
 		switch {

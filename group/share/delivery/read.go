@@ -25,7 +25,7 @@ const (
 	usualBatchBytes = 2 << 20
 	// yieldBytes is how much is read before other goroutines may run.
 	yieldBytes = 1 << 20
-	// maxArchivedBytes bounds a response once it has archived records, because it holds those in memory.
+	// maxArchivedBytes bounds a response with archived records, which it holds in memory.
 	maxArchivedBytes = 2 << 20
 )
 
