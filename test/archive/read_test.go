@@ -280,12 +280,16 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 
 	s.produce("t", 0, "f")
 	s.awaitTiered("t", 0, 10)
-	release, misses := s.holdPieces(), s.metric("karst_archive_read_misses_total", "")
+	awaitMisses := func(more float64) {
+		before := s.metric("karst_archive_read_misses_total", "")
+		s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= before+more })
+	}
+	release := s.holdPieces()
 	change(private.MirrorResume)
-	const emptyFetches = 5 // each misses twice; by then the mirror has also asked for the partition alone
-	s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= misses+2*emptyFetches })
+	awaitMisses(1)
+	s.produce("t", 0, "g") // a session answers for a partition only if it has changed
+	awaitMisses(10)        // two for each empty fetch; then the mirror has asked for the partition alone
 	release()
-	s.produce("t", 0, "g")
 	s.equal(target.read("t", 0, len(want)+1), append(want, "9:f"))
 }
 
