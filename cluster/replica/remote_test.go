@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -147,6 +148,23 @@ func TestASearchFindsARecordThatLeavesTheLogMeanwhile(t *testing.T) {
 	if at, found, err := b.OffsetForTime(t.Context(), 1, 4, nil); err != nil || !found || at.Offset != 3 {
 		t.Errorf("%+v, %v: %v", at, found, err)
 	}
+}
+
+func TestReplicasCompareOnlyWhatTheLeaderHasOnItsDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newArchiveSite(t, []metadata.BrokerID{1}, tieredTopic)
+		p := s.elect("", "1:a 1:b")
+		if _, err := p.Append(keyed(t, 0, "k", "v", 0), AppendOptions{Now: testTime}); err != nil {
+			t.Fatal(err)
+		}
+		_, epoch := p.Leader()
+		for from, local := range []bool{false, false, true} {
+			sum, err := s.Sum(t.Context(), SumRequest{s.id, 0, epoch, int64(from), 3})
+			if (err == nil && sum.Whole) != local {
+				t.Errorf("from offset %d: %+v, %v", from, sum, err)
+			}
+		}
+	})
 }
 
 func TestALocalReadDoesNotAllocate(t *testing.T) {

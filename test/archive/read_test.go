@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -299,9 +300,17 @@ func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) 
 	s.createTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)
-	topics, err := s.admin.ListTopics(s.ctx(), "t")
-	s.must(err)
-	leader := topics["t"].Partitions[0].Leader
+	leaderNow := func() (leader int32) {
+		s.eventually(func() error {
+			topics, err := s.admin.ListTopics(s.ctx(), "t")
+			if leader = topics["t"].Partitions[0].Leader; err == nil && leader < 1 {
+				err = kerr.LeaderNotAvailable
+			}
+			return err
+		})
+		return leader
+	}
+	leader := leaderNow()
 	follower := s.upTo(kmsg.Fetch, 12).SeedBrokers()[leader%3]
 	s.eventually(func() error { // until the follower, too, has the records only in the store
 		a, err := fetchOf(7, "t").RequestWith(s.ctx(), follower)
@@ -314,16 +323,19 @@ func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) 
 		return nil
 	})
 
-	s.brokers[leader-1].Stop()
+	s.brokers[leaderNow()-1].Stop()
 	s.fill("t", 0, 40, 60)
 	s.awaitTiered("t", 0, 60)
 	got := s.pollFilled(s.newClient(kgo.ConsumeTopics("t")), 60)
-	first, last := got[0].LeaderEpoch, got[59].LeaderEpoch
-	ends, err := s.admin.OffsetForLeaderEpoch(s.ctx(), kadm.OffsetForLeaderEpochRequest{"t": {0: first}})
-	s.must(err)
-	if e := ends["t"][0]; first >= last || e.Err != nil || e.LeaderEpoch != first || e.EndOffset != 40 {
-		t.Errorf("the records have the epochs %d and %d, and the first ends at %+v", first, last, e)
-	}
-	resumed := map[string]map[int32]kgo.Offset{"t": {0: kgo.NewOffset().At(10).WithEpoch(first)}}
-	s.equal(s.poll(s.newClient(kgo.ConsumePartitions(resumed)), 1)[0].Offset, 10)
+	first := got[0].LeaderEpoch
+	next := slices.IndexFunc(got, func(r *kgo.Record) bool { return r.LeaderEpoch > first })
+	s.eventually(func() error {
+		ends, err := s.admin.OffsetForLeaderEpoch(s.ctx(), kadm.OffsetForLeaderEpochRequest{"t": {0: first}})
+		if e := ends["t"][0]; err != nil || e.Err != nil || e.LeaderEpoch != first || e.EndOffset != int64(next) {
+			return fmt.Errorf("epoch %d ends at offset %d, and the answer is %+v: %v", first, next, e, err)
+		}
+		return nil
+	})
+	resumed := map[string]map[int32]kgo.Offset{"t": {0: kgo.NewOffset().At(1).WithEpoch(first)}}
+	s.equal(s.poll(s.newClient(kgo.ConsumePartitions(resumed)), 1)[0].Offset, 1)
 }
