@@ -46,6 +46,9 @@ func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, li
 	return b.pos, limit, err
 }
 
+// Rolled reports whether a segment has closed at the log's end. It does not load the log.
+func (l Source) Rolled() bool { return l.segments.loaded() && l.segments.active().size.Load() == 0 }
+
 // Spans divides [from, before) by segments. It reads a few headers at most.
 func (l Source) Spans(from, before int64) (spans []Span, err error) {
 	now := l.o.Wall().UnixMilli()

@@ -344,7 +344,7 @@ func (s *site) awaitArchived(topic string, partition int32, end int64) private.A
 func (s *site) awaitTiered(topic string, partition int32, end int64) private.ArchivedPartition {
 	s.t.Helper()
 	return s.await(topic, partition, fmt.Sprint("the local start ", end),
-		func(p private.ArchivedPartition) bool { return p.LocalStart >= end })
+		func(p private.ArchivedPartition) bool { return min(p.LocalStart, p.ArchivedEnd) >= end })
 }
 
 // list returns the sorted names of the objects below dir, which is empty or ends in a slash.

@@ -1,13 +1,253 @@
 package archive_test
 
-import "testing"
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
 
-func TestTieredRecordsLeaveTheDiskAndStayReadable(t *testing.T) {
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func sweepsOften() karsttest.Option { return karsttest.Setting("karst.store.sweep.interval.ms", "100") }
+
+// awaitNoGarbage waits until topics/ has one catalog of that many bytes and its pieces, and nothing
+// else. With 0 bytes it may also be empty.
+func (s *site) awaitNoGarbage(bytes int64) {
+	s.t.Helper()
+	ctx := s.ctx()
+	s.eventually(func() error {
+		names := s.list(archive.TopicsPrefix)
+		var want []string
+		var sum int64
+		if i := slices.IndexFunc(names, func(n string) bool { return strings.HasSuffix(n, ".catalog") }); i >= 0 {
+			key, _ := archive.ParseKey(names[i])
+			c, err := stored.Partition{Store: s.store, ID: key.Partition}.Catalog(ctx, key.Name)
+			if err != nil {
+				return err
+			}
+			want = append(want, names[i])
+			for _, p := range c.Pieces {
+				want, sum = append(want, archive.PieceKey(key.Partition, p.Name)), sum+p.Bytes
+			}
+		}
+		if slices.Sort(want); !slices.Equal(names, want) || sum != bytes {
+			return fmt.Errorf("the store has %v; its first catalog needs %v with %d bytes of %d", names, want, sum, bytes)
+		}
+		return nil
+	})
+}
+
+func (s *site) leaderOf(topic string) int32 {
+	s.t.Helper()
+	leader := int32(-1)
+	s.eventually(func() error {
+		for _, a := range s.describe(topic) {
+			if len(a.Topics) > 0 && a.Topics[0].Led > 0 {
+				leader = a.Broker
+				return nil
+			}
+		}
+		return fmt.Errorf("nobody leads %s", topic)
+	})
+	return leader
+}
+
+func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1)
+	s := startSite(t, 3, sweepsOften())
 	s.createTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 100)
 	s.awaitTiered("clicks", 0, 100)
-	s.fill("clicks", 0, 100, 110)
-	s.checkFilled("clicks", 0, 0, 110)
+
+	var first atomic.Bool
+	held, release := make(chan string, 1), make(chan struct{})
+	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
+		if r.Op == objects.Put && strings.HasSuffix(r.Name, ".catalog") && !first.Swap(true) {
+			held <- r.Name
+			return objectstest.Fault{Hold: release, Late: true}
+		}
+		return objectstest.Fault{}
+	})
+	s.fill("clicks", 0, 100, 150)
+	s.eventually(func() error { return unless(len(held) == 1, "no catalog is being written") })
+	s.brokers[s.leaderOf("clicks")-1].Stop()
+	s.fill("clicks", 0, 150, 200)
+	bytes := s.awaitTiered("clicks", 0, 200).ArchivedBytes
+	s.awaitNoGarbage(bytes)
+
+	// The sweep must wait, or it could take the late catalog before the test has seen it.
+	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
+		if r.Op != objects.Get {
+			f.Err = objectstest.ErrAway
+		}
+		return f
+	})
+	close(release)
+	late := <-held
+	s.eventually(func() error { return unless(slices.Contains(s.list(archive.TopicsPrefix), late), "it has not landed") })
+	s.s3.SetFaults(nil)
+	s.awaitNoGarbage(bytes)
+	s.checkFilled("clicks", 0, 0, 200)
+}
+
+func unless(ok bool, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf(format, args...)
+}
+
+func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
+	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
+	s.fill("clicks", 0, 0, 100)
+	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 200 && p.LagBytes > 20_000 })
+	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
+	s.await("clicks", 0, "an error, with all records still local", func(p private.ArchivedPartition) bool {
+		return p.Error != "" && p.LocalStart == 0 && p.ArchivedEnd == -1 && p.LocalBytes == p.LagBytes
+	})
+	s.fill("clicks", 0, 100, 150)
+	s.checkFilled("clicks", 0, 0, 150)
+
+	s.s3.SetFaults(nil)
+	s.await("clicks", 0, "the end of the lag", func(p private.ArchivedPartition) bool {
+		return p.LocalStart == 150 && p.Upload == private.Upload{}
+	})
+	s.checkFilled("clicks", 0, 0, 150)
+}
+
+func TestCopyRateChangesAtRunTime(t *testing.T) {
+	t.Parallel()
+	const rate = "remote.log.manager.copy.max.bytes.per.second"
+	s := startSite(t, 1, karsttest.Setting(rate, "1")) // one piece passes, and the next takes an hour
+	s.createTopic("clicks", 1, tiered)
+	s.fill("clicks", 0, 0, 100)
+	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 300 })
+	if written := s.s3.Bytes(objects.Put); written > 10_000 {
+		t.Errorf("%d bytes were written at one a second", written)
+	}
+	s.alter("", rate+"=100000000")
+	s.awaitArchived("clicks", 0, 100)
+}
+
+func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, sweepsOften())
+	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.fill("clicks", 0, 0, 200)
+	s.awaitTiered("clicks", 0, 200)
+
+	deleted, err := s.admin.DeleteRecords(s.ctx(), kadm.Offsets{"clicks": {0: {Topic: "clicks", At: 52}}})
+	s.must(err)
+	s.must(deleted.Error())
+	s.checkFilled("clicks", 0, 52, 200)
+
+	s.alter("clicks", "retention.bytes=10000")
+	kept := s.await("clicks", 0, "retention", func(p private.ArchivedPartition) bool { return p.ArchivedBytes < 16_000 })
+	start := s.offset("clicks", 0, logStart)
+	if kept.ArchivedBytes < 10_000 || start <= 52 {
+		t.Errorf("the log starts at %d, and the status is %+v", start, kept)
+	}
+	s.awaitNoGarbage(kept.ArchivedBytes)
+	s.checkFilled("clicks", 0, start, 200)
+
+	s.alter("clicks", "retention.bytes=-1", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+	s.awaitOffset("clicks", 0, logStart, 200)
+	s.awaitNoGarbage(0)
+	s.fill("clicks", 0, 200, 250)
+	s.alter("clicks", tiered)
+	s.awaitNoGarbage(s.awaitTiered("clicks", 0, 250).ArchivedBytes)
+	s.checkFilled("clicks", 0, 200, 250)
+
+	_, err = s.admin.DeleteTopic(s.ctx(), "clicks")
+	s.must(err)
+	s.client.PurgeTopicsFromClient("clicks")
+	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.produce("clicks", 0, "new")
+	s.awaitNoGarbage(s.awaitTiered("clicks", 0, 1).ArchivedBytes)
+	if got := s.read("clicks", 0, 1); got[0] != "0:new" {
+		t.Errorf("the new topic has %v", got)
+	}
+}
+
+// inTurn gives the options to one broker after the other.
+func inTurn[F ~func(T), T any](options ...F) F {
+	return func(o T) {
+		options[0](o)
+		options = options[1:]
+	}
+}
+
+func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
+	t.Parallel()
+	where, elsewhere := directory(t), t.TempDir()
+	shared := karsttest.Setting("karst.store", where["karst.store"])
+	own := karsttest.Setting("karst.store", "file://"+elsewhere)
+	s := startSiteOn(t, where, 2, inTurn(shared, own))
+	s.createTopic("clicks", 2, tiered, keepsNone)
+	s.fill("clicks", 0, 0, 50)
+	s.fill("clicks", 1, 0, 50)
+	s.eventually(func() error {
+		all := s.describe("clicks")
+		first, second := all[0].Topics[0], all[1].Topics[0]
+		ok := first.Led+second.Led == 2 && strings.Contains(all[1].Halted, "a directory that they share")
+		for _, p := range first.Partitions {
+			ok = ok && p.LocalStart == 50
+		}
+		for _, p := range second.Partitions {
+			ok = ok && p.Error == all[1].Halted && p.LocalStart == 0
+		}
+		return unless(ok, "the status is %+v", all)
+	})
+	if written, err := os.ReadDir(elsewhere); len(written) > 0 || err != nil {
+		t.Errorf("the second broker's directory has %v (%v)", written, err)
+	}
+
+	// It has kept its replica of the partition that the other broker has archived.
+	dirs, err := s.admin.DescribeBrokerLogDirs(s.ctx(), 2, nil)
+	s.must(err)
+	dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
+		if p.Size < 10_000 {
+			t.Errorf("broker 2 has only %d bytes of partition %d", p.Size, p.Partition)
+		}
+	})
+}
+
+func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"))
+	s.createTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
+	var want []string
+	for i := range 60 { // only every seventh key stays
+		key := "again"
+		if i%7 == 3 || i == 59 {
+			key, want = fmt.Sprint(i), append(want, fmt.Sprintf("%d:%s", i, valueAt(int64(i))))
+		} else if i == 58 {
+			want = append(want, fmt.Sprintf("%d:%s", i, valueAt(int64(i))))
+		}
+		r := &kgo.Record{Topic: "table", Key: []byte(key), Value: []byte(valueAt(int64(i)))}
+		s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+	}
+	compacted := func() error {
+		got := s.read("table", 0, len(want))
+		return unless(slices.Equal(got, want), "the topic has %v", got)
+	}
+	s.eventually(compacted)
+	s.alter("table", "cleanup.policy=delete")
+	s.alter("table", tiered, keepsNone)
+	s.awaitTiered("table", 0, 60)
+	s.must(compacted())
 }

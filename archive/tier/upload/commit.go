@@ -29,6 +29,7 @@ type committer struct {
 
 type commit struct {
 	metadata.ArchiveCommit
+	decidedOn *metadata.Image
 	// usedStore makes the commit depend on the owner object. A pointer lets replicas delete segments,
 	// so it must not name objects in a prefix that was taken over, or below a mount that has gone.
 	usedStore bool
@@ -36,12 +37,12 @@ type commit struct {
 }
 
 // commit returns nil once this broker's partitions have the pointer.
-func (c *committer) commit(ctx context.Context, e metadata.ArchiveCommit, usedStore bool) error {
-	done := make(chan error, 1)
+func (c *committer) commit(ctx context.Context, e commit) error {
+	e.done = make(chan error, 1)
 	for queue := c.queue; ; queue = nil {
 		select {
-		case queue <- commit{e, usedStore, done}:
-		case err := <-done:
+		case queue <- e:
+		case err := <-e.done:
 			return err
 		case <-ctx.Done():
 			return ctx.Err()
@@ -89,22 +90,38 @@ func (c *committer) checkOwner(ctx context.Context, all []commit) []commit {
 // propose repeats the command until its outcome is known. Each entry names the pointer that it
 // replaces, so a repetition changes nothing, and the image shows which entries were taken.
 func (c *committer) propose(ctx context.Context, all []commit) {
-	cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(c.o.Image()).Claim().Generation}
-	for _, e := range all {
-		cmd.Entries = append(cmd.Entries, e.ArchiveCommit)
-	}
 	var err error
 	for again := true; again; again = undecided(err) && c.pause(ctx) {
-		c.proposals.Inc()
-		err = c.o.Propose(ctx, cmd)
+		im := c.o.Image()
+		cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(im).Claim().Generation}
+		for _, e := range all {
+			if !e.outdated(im) {
+				cmd.Entries = append(cmd.Entries, e.ArchiveCommit)
+			}
+		}
+		if err = nil; len(cmd.Entries) > 0 {
+			c.proposals.Inc()
+			err = c.o.Propose(ctx, cmd)
+		}
 	}
 	if c.o.Replicas.WaitApplied(ctx, c.o.Image().Index()) != nil {
 		return // the jobs have ended too
 	}
 	im := c.o.Replicas.Image()
 	for _, e := range all {
-		e.done <- outcome(im, e.ArchiveCommit, err)
+		e.done <- e.outcome(im, err)
 	}
+}
+
+// outdated holds for the clearing of a pointer once the topic's settings have changed: if it is
+// tiered now, its replicas delete segments on the strength of that pointer.
+func (e *commit) outdated(im *metadata.Image) bool {
+	t, ok := im.TopicByID(e.Topic)
+	if !ok || e.Pointer.Exists() {
+		return false
+	}
+	topic := metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}
+	return im.ConfigVersion(topic) != e.decidedOn.ConfigVersion(topic)
 }
 
 func undecided(err error) bool {
@@ -113,13 +130,13 @@ func undecided(err error) bool {
 }
 
 // outcome reads from im what became of an entry. err is the command's error.
-func outcome(im *metadata.Image, e metadata.ArchiveCommit, err error) error {
+func (e *commit) outcome(im *metadata.Image, err error) error {
 	p := metadata.ArchivesOf(im).Pointer(e.Topic, e.Partition)
 	t, exists := im.TopicByID(e.Topic)
 	switch {
 	case exists && p.Committed != e.Previous && p.Catalog == e.Pointer.Catalog:
 		return nil
-	case !exists || p.Committed != e.Previous || t.Partitions[e.Partition].LeaderEpoch != e.LeaderEpoch:
+	case !exists || p.Committed != e.Previous || t.Partitions[e.Partition].LeaderEpoch != e.LeaderEpoch, e.outdated(im):
 		return errRefused
 	case err != nil:
 		return err

@@ -66,7 +66,7 @@ func (j *job) run(ctx context.Context) error {
 
 func (j *job) commit(ctx context.Context, p metadata.Pointer) error {
 	e := metadata.ArchiveCommit{PartitionID: j.id, LeaderEpoch: j.epoch, Previous: j.Pointer.Committed, Pointer: p}
-	return j.u.commits.commit(ctx, e, !j.plan.Clear)
+	return j.u.commits.commit(ctx, commit{ArchiveCommit: e, decidedOn: j.im, usedStore: !j.plan.Clear})
 }
 
 // prepare returns the pointer to commit, if there is one.

@@ -184,6 +184,35 @@ func TestOnlyFullPiecesGoBeforeTheirTime(t *testing.T) {
 	})
 }
 
+func TestSegmentThatClosesByAgeIsUploaded(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, tiered, "segment.ms=20000")
+		p := r.part(0)
+		p.write(1)
+		pass(30 * time.Second)
+		p.checkArchived()
+	})
+}
+
+func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, backedUp)
+		p, release := r.part(0), make(chan struct{})
+		p.write(16)
+		pass(0)
+		r.intercept(func(func() error) error { <-release; return &quorum.BusyError{} })
+		r.alter("karst.backup=false")
+		pass(0)
+		r.alter(tiered, keepsNone)
+		pass(interval)
+		r.intercept(nil)
+		close(release)
+		if pass(interval); p.log().Start() != 0 || p.log().LocalStart() != 16 {
+			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
+		}
+	})
+}
+
 func TestFailingPartitionBacksOffAndHoldsUpNoOther(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.create(3, tiered, keepsNone)
@@ -310,17 +339,17 @@ func TestClaimsTakeEffectAtOnce(t *testing.T) {
 
 func TestDamageOnTheDiskIsNotArchived(t *testing.T) {
 	for name, c := range map[string]struct {
-		position     int64 // in the 21st batch
+		position     int64 // in the last batch of the second piece, whose offset is 31
 		whileWriting bool
-	}{"a record": {100, false}, "an offset": {6, false}, "after the check": {100, true}} {
+	}{"a record": {100, false}, "an offset": {7, false}, "after the check": {100, true}} {
 		withRig(t, func(t *testing.T, r *rig) {
 			r.create(1, tiered, keepsNone)
 			p := r.part(0)
-			p.write(21)
+			p.write(40)
 			damage := func() {
 				f, err := r.disk.OpenFile(files.SegmentPath(p.log().Dir(), 0, files.SuffixLog), os.O_RDWR, 0)
 				r.must(err)
-				_, err = f.WriteAt([]byte{1}, int64(len(p.written))/21*20+c.position)
+				_, err = f.WriteAt([]byte{32}, int64(len(p.written))/40*31+c.position)
 				r.must(err)
 				r.must(f.Close())
 			}
@@ -330,7 +359,7 @@ func TestDamageOnTheDiskIsNotArchived(t *testing.T) {
 			}
 			damage()
 			pass(time.Minute)
-			p.written = p.written[:len(p.written)/21*16] // the first piece is sound
+			p.written = p.written[:len(p.written)/40*16] // the first piece is sound
 			p.checkArchived()
 			if s := p.state(); s.Error == "" || s.LocalStart != 0 || p.log().Damaged() == nil {
 				t.Errorf("%s: the status is %+v, and the damage %v", name, s, p.log().Damaged())

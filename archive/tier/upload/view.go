@@ -121,11 +121,12 @@ func (v *view) continues() bool {
 func (u *Uploader) measure(v *view) error {
 	t := u.track(v, func(*track) {})
 	v.Diverged = !v.continues()
-	from, spans := v.Unarchived(), t.spans
+	from, spans, last := v.Unarchived(), t.spans, len(t.spans)-1
 	switch {
 	case from >= v.End:
 		spans = nil
-	case len(spans) == 0 || spans[0].Start != from || spans[len(spans)-1].End != v.End:
+	case last < 0 || spans[0].Start != from || spans[last].End != v.End,
+		!spans[last].Closed && v.log.Rolled():
 		var err error
 		if spans, err = spansOf(v.log, from, v.End); err != nil {
 			return err
