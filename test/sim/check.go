@@ -21,10 +21,11 @@ type truth struct {
 	current *replica // leads in the newest epoch
 	epoch   metadata.LeaderEpoch
 
-	minISR  int            // lowest min.insync.replicas since all replicas were in sync
-	damaged map[*node]bool // lost power or disk since they were in sync
-	victim  *node          // of damaged: its files were damaged, which it may not have noticed
-	losses  int            // number of unavoidable data losses
+	minISR  int                  // lowest min.insync.replicas since all replicas were in sync
+	damaged map[*node]bool       // lost power or disk since they were in sync
+	victim  *node                // of damaged: its files were damaged, which it may not have noticed
+	losses  int                  // number of unavoidable data losses
+	lostIn  metadata.LeaderEpoch // of the leader that showed the last one
 
 	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it
 	recopied recopied
@@ -205,7 +206,7 @@ func (w *World) checkLeader(r *replica) {
 		w.logf("%s-%d: lost from %d to %d", r.part.name, r.part.index, same, len(t.recs))
 		t.undecided = t.undecided || t.lostSynced && w.store != nil && endsOpen(w, t.recs[:same])
 		t.recs = t.recs[:same]
-		t.losses++
+		t.losses, t.lostIn = t.losses+1, r.view.LeaderEpoch
 	}
 	w.checkHolds(r, t, 0)
 }
@@ -252,8 +253,10 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 			return
 		}
 		w.mix(uint64(i), uint64(got.value), uint64(got.epoch))
+		// The archive makes records firm again while a replica may not have heard of the loss.
+		stale := i >= t.firm && r.view.LeaderEpoch < t.epoch || w.store != nil && r.view.LeaderEpoch < t.lostIn
 		switch {
-		case i >= t.firm && r.view.LeaderEpoch < t.epoch && (i >= int64(len(t.recs)) || t.recs[i] != got) && t.losses > 0:
+		case stale && (i >= int64(len(t.recs)) || t.recs[i] != got) && t.losses > 0:
 			return // from before an excused data loss
 		case i < int64(len(t.recs)) && t.recs[i] != got:
 			w.fail("%s: committed offset %d holds %v, elsewhere %v", r, i, got, t.recs[i])
