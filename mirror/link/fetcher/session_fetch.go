@@ -246,7 +246,7 @@ func (s *session) probe(ctx context.Context) error {
 	return nil
 }
 
-// onSourceDisk reports whether the offset that was just fetched is known not to be in tiered storage,
+// onSourceDisk reports whether the offset just fetched is known not to be in tiered storage,
 // whose slowness also gives empty responses. The copy is still compacted for a while after the
 // source has changed from compaction to tiering.
 func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
