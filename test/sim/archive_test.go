@@ -17,6 +17,7 @@ func archives(seed uint64, faults ...Fault) Options {
 // happened keeps a scenario from passing because it no longer gets to its subject.
 func happened(t *testing.T, counts map[string]int64) {
 	t.Helper()
+	t.Log(counts)
 	for what, n := range counts {
 		if n == 0 && *one == 0 {
 			t.Errorf("no world had %s", what)
@@ -86,8 +87,9 @@ func TestSweepsKeepWhatIsNeeded(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
 		o := archives(seed, StoreSlow, StoreFlaky, Resign, KillRaft, Recreate, Trim)
 		o.FaultEvery = 600 * time.Millisecond
-		if seed%2 == 0 {
-			o.SegmentBytes, o.Store.PieceBytes, o.FaultEvery = 1<<15, 1<<15, 1500*time.Millisecond
+		if seed%4 == 0 { // many small pieces in one segment
+			o.SegmentBytes, o.Store.PieceBytes, o.Store.RetentionBytes, o.Store.LocalBytes = 1<<16, 1<<16, -1, -1
+			o.Faults, o.Chaos = []Fault{Resign}, 5*time.Second
 		}
 		return o
 	})
