@@ -43,6 +43,13 @@ func (w witness) hasNoTopic(topic string) {
 	}
 }
 
+func (w witness) hasRecords(topic string, want int) {
+	w.Helper()
+	if got := strings.Count(w.says("consume "+topic+" -s start --exit -o value", 0), "\n"); got != want {
+		w.Errorf("%s has %d records, want %d", topic, got, want)
+	}
+}
+
 func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -57,11 +64,16 @@ func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 	w.fill("orders", "late", 7)
 	second := w.backUp()
 
+	w.until("no broker is halted", func() bool {
+		_, _, status := execute(t, "", w.argv("store status")...)
+		return status == 0
+	})
 	for _, b := range c.Bootstrap() { // two of them are not the controller
 		newWitness(t, b).says("backup status", 0, `point +`+second, `last good +\d+m?s ago`)
 	}
 	w.says("backup list", 0, `(?s)`+first+` .* complete .*`+second+` .* complete `)
 	w.says("backup verify --all --deep", 0, `(?s)intact.*intact`)
+	w.awaitOutput("topic describe orders", "to upload 0 B")
 	w.says("topic describe orders --partitions", 0,
 		`backed up: local \d.*, archived [1-9].*, to upload 0 B`, `LOCAL START`)
 	w.says("store status", 0, `orders +false +true +\S+ \S*B +[1-9]\S* \S*B +0 B`)
@@ -75,7 +87,7 @@ func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 	w.hasNoTopic("noon")
 	w.says(restore+" --as noon", 0, `noon .* done`)
 	w.check(w.write("noon")) // at once
-	w.awaitEnd("noon", 31)
+	w.hasRecords("noon", 30+20+1)
 	w.says("backup status --wait", 0, `topic noon from point `+first+`: DONE`)
 	w.says("backup cancel --yes", exit.NotFound)
 	w.says("backup restore --topic nosuch", exit.NotFound)
@@ -131,7 +143,7 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	w.says(restore, exit.Failed)
 	flip()
 	w.says(restore, 0, `has begun before`, `copy .* done`)
-	w.awaitEnd("copy", 100)
+	w.hasRecords("copy", 100)
 }
 
 func TestMissingPermissionIsNamed(t *testing.T) {
