@@ -7,11 +7,12 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// After each pause a mirror compares its last record with the source's. Here only the store has it.
+// At each start a mirror compares its last record with the source's. Here only the store has it.
 func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	t.Parallel()
 	source := startSiteOn(t, nil, 1)
-	s := startSiteOn(t, directory(t), 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
+	s := startSiteOn(t, directory(t), 1, karsttest.OnDisk(t.TempDir()),
+		karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
 	source.createTopic("t", 1)
 	source.fill("t", 0, 0, 10)
 	s.eventually(func() error {
@@ -23,11 +24,7 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	s.checkFilled("t", 0, 0, 10)
 	s.alter("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 10)
-	for _, action := range []private.MirrorAction{private.MirrorPause, private.MirrorResume} {
-		a, err := private.ChangeMirror.Call(s.ctx(), s.client, private.ChangeMirrorRequest{Name: "m", Action: action})
-		s.must(err)
-		s.must(a.Err())
-	}
+	s.brokers[0].Restart()
 	source.fill("t", 0, 10, 20)
 	s.checkFilled("t", 0, 0, 20)
 }
