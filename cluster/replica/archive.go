@@ -124,9 +124,12 @@ func (s *Set) checkArchive(p *Partition, old *role, m *metadata.Partition) *catc
 	}
 	w := &catchUp{p: p, epoch: m.LeaderEpoch}
 	p.awaits.Store(w)
-	pointer := PointerOf(p)
-	s.logger.Warn("new leader lacks archived records, and serves nobody until it has them", "topic", p.Topic(),
-		"partition", p.index, "epoch", m.LeaderEpoch, "end", p.log.End(), "archive_end", pointer.End)
+	report := s.logger.Warn
+	if m.Copying != nil && m.Copying.Hold { // a take-over begins with empty logs
+		report = s.logger.Info
+	}
+	report("new leader lacks archived records, and serves nobody until it has them", "topic", p.Topic(),
+		"partition", p.index, "epoch", m.LeaderEpoch, "end", p.log.End(), "archive_end", PointerOf(p).End)
 	return w
 }
 

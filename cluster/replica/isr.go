@@ -104,9 +104,12 @@ func (q *isrQueue) report(p *Partition, c *partition.Proposal) {
 	for _, ch := range c.Changes {
 		q.changed[ch.Reason].Add(1)
 		args := []any{"topic", p.Topic(), "partition", p.Index(), "broker", ch.Broker}
-		if ch.Reason == partition.CaughtUp {
+		switch copying := p.role.Load().meta.Copying; {
+		case ch.Reason == partition.CaughtUp:
 			q.log.info("follower joined the ISR", ch.Reason.String(), args...)
-		} else {
+		case ch.Reason == partition.LostRecords && copying != nil && copying.Hold && p.pointer.Load() != nil:
+			q.log.info("follower left the ISR until it has the restored records", ch.Reason.String(), args...)
+		default:
 			q.log.warn("follower left the ISR", ch.Reason.String(), args...)
 		}
 	}

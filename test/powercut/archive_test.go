@@ -161,14 +161,18 @@ func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 	cut([]*machine{two})
 
 	s.boot(three)
+	served := map[string]string{}
 	for topic := range kinds {
 		s.produce(topic, "d")
-		s.want(s.read(topic), "[a b c d]")
+		all := s.read(topic)
+		served[topic] = fmt.Sprint(all)
+		// An upload that began before the new settings may have saved that record.
+		s.want(slices.DeleteFunc(all, func(v string) bool { return v == "lost" }), "[a b c d]")
 	}
 	leadOnTwo := func() {
 		for topic := range kinds {
 			s.leadPreferred(topic)
-			s.want(s.read(topic), "[a b c d]")
+			s.want(s.read(topic), served[topic])
 			s.want(s.read(topic+"-alone"), "[a b]")
 		}
 	}
