@@ -1,0 +1,272 @@
+package archive_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// successor starts a new, empty cluster on the store of s.
+func (s *site) successor(n int, opts ...karsttest.Option) *site {
+	s.t.Helper()
+	next := startSiteOn(s.t, s.where, n, opts...)
+	next.s3 = s.s3
+	return next
+}
+
+// lose stops all brokers, whose data is in memory.
+func (s *site) lose() {
+	for _, b := range s.brokers {
+		b.Stop()
+	}
+}
+
+// imageAt returns the metadata in a point.
+func (s *site) imageAt(p private.Point) *metadata.Image {
+	s.t.Helper()
+	name, _ := archive.ParseName(p.Name)
+	point, err := points.Read(s.ctx(), s.store, name)
+	s.must(err)
+	return point.Image
+}
+
+func (s *site) addUser(name, password string) {
+	s.t.Helper()
+	s.eventually(func() error { // a new cluster needs a moment for the level
+		altered, err := s.admin.AlterUserSCRAMs(s.ctx(), nil,
+			[]kadm.UpsertSCRAM{{User: name, Password: password, Mechanism: kadm.ScramSha256, Iterations: 4096}})
+		return errors.Join(err, altered.Error())
+	})
+}
+
+func TestTakeOverRestoresAWholeCluster(t *testing.T) {
+	t.Parallel()
+	old := startSite(t, 1, restorable(karsttest.Setting("log.retention.hours", "-1"))...)
+	old.createTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
+	old.createTopic("cold", 1, tiered, keepsNone)
+	old.createTopic("scratch", 1, "karst.backup=false")
+	old.fill("cold", 0, 0, 100)
+	old.awaitTiered("cold", 0, 100)
+	old.produce("hot", 0, "shared")
+	old.takeShared("workers", "hot", 1)
+	old.produce("hot", 0, "plain")
+	old.leaveOpen("hot", "undecided", 1)
+	old.leaveOpen("hot", "decided", 2)
+	old.leaveOpen("cold", "cold-undecided", 1)
+	old.commitOffset("billing", "cold", 70)
+	old.alter("", "log.segment.bytes=2000000", "message.max.bytes=1234")
+	old.addUser("ann", "old")
+	old.addUser("root", "old")
+	point := old.completePoint()
+	old.decideCommit(point.Name, "decided")
+	old.editPoint(point.Name, func(*metadata.Image) []metadata.Command {
+		return []metadata.Command{
+			metadata.AlterSecurity{Put: []metadata.Record{
+				metadata.ACL{Type: 2, Name: "hot", Pattern: 3, Principal: "User:ann", Host: "*", Operation: 3, Permission: 3},
+				metadata.Quota{Key: "producer_byte_rate", Value: 1e9, Entity: metadata.QuotaEntity{
+					User: metadata.QuotaName{Scope: metadata.QuotaExact, Name: "ann"},
+				}},
+				metadata.DelegationToken{ID: "token", Owner: "User:ann", ExpiresMillis: 1 << 50, MaxMillis: 1 << 50},
+			}},
+			metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}, Set: settings("message.max.bytes=99")},
+		}
+	})
+	before := old.imageAt(point)
+	hot, cold := old.detailOf("hot"), old.idOf("cold")
+	old.lose()
+
+	s := old.successor(3, restorable(karsttest.Setting("offsets.topic.num.partitions", "3"))...)
+	s.addUser("root", "new")
+	s.alter("", "message.max.bytes=4321")
+	s.createTopic("early", 1)
+	s.commitOffset("early", "early", 0)
+	s.refusesRestore(private.RestoreRequest{TakeOver: true}, "such as early")
+	s.dropTopic("early")
+	release := s.holdReads(cold, 0) // it copies nothing of a tiered topic
+	plan := s.restore(private.RestoreRequest{TakeOver: true})
+	release()
+	if plan.Users != 1 || plan.ACLs != 1 || plan.Quotas != 1 || plan.Tokens != 1 || plan.Topics[2].CopyBytes != 0 {
+		t.Errorf("the plan is %+v", plan)
+	}
+	s.wantNote(plan.Notes, "scratch is not in the backup")
+	listed, err := points.List(s.ctx(), s.store)
+	if s.must(err); listed[len(listed)-1].Generation != 2 {
+		t.Errorf("the new generation has no point: %+v", listed)
+	}
+
+	now := s.detailOf("hot")
+	if now.ID != hot.ID || s.idOf("cold") != cold || now.Partitions[0].LeaderEpoch < hot.Partitions[0].LeaderEpoch+10_000 {
+		t.Errorf("hot was %+v and is %+v", hot, now)
+	}
+	for name, want := range settings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
+		"leader.replication.throttled.replicas=") {
+		if got := s.settingOf("hot", name); got != want {
+			t.Errorf("%s is %q, want %q", name, got, want)
+		}
+	}
+	s.wantOffset("billing", "cold", 70)
+	s.wantOffset("decided", "hot", 2)
+	s.wantOffset("undecided", "hot", -1)
+	if got := s.takeShared("workers", "hot", 1); got[0] != "plain" {
+		t.Errorf("the share group goes on with %q", got)
+	}
+	s.produce("cold", 0, "new")
+	s.commitOffset("billing", "cold", 101)
+	s.leaveOpen("scratch", "decided", 0) // the transactional id is free
+	s.awaitTiered("cold", 0, s.offset("cold", 0, logEnd))
+	after := s.imageAt(s.completePoint())
+	wantAdded(t, before, after)
+	s.lose()
+
+	third := old.successor(1, restorable()...)
+	third.restore(private.RestoreRequest{TakeOver: true})
+	third.checkFilled("cold", 0, 0, 100)
+	if got := third.records("cold", 0, 101)[100]; string(got.Value) != "new" {
+		t.Errorf("after the first cluster's records comes %q", got.Value)
+	}
+	third.wantValues("hot", "shared", "plain", "decided")
+	third.wantOffset("billing", "cold", 101)
+}
+
+// wantAdded compares the image of a backup with that of the cluster into which it was restored.
+func wantAdded(t *testing.T, before, after *metadata.Image) {
+	was, is := before.Security(), after.Security()
+	for c := range was.Users.All() {
+		if now, ok := is.Users.Get(c); !ok || slices.Equal(now.Salt, c.Salt) != (c.User == "ann") {
+			t.Errorf("the user %s: found %v, with the wrong password", c.User, ok)
+		}
+	}
+	if got := fmt.Sprint(len(slices.Collect(is.ACLs.All())), is.Quotas.Len(), is.Tokens.Len()); got != "1 1 1" {
+		t.Errorf("ACLs, quotas and tokens: %s", got)
+	}
+	all := after.Configs(metadata.Resource{Type: metadata.ResourceBroker})
+	own := after.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: "1"})
+	if _, open := after.Txn("undecided"); open || len(own) > 0 || all["message.max.bytes"] != "4321" {
+		t.Errorf("an old transactional id (%v), broker 1's settings %v, all brokers' %v", open, own, all)
+	}
+	if groups, _ := after.Topic(metadata.OffsetsTopic); len(groups.Partitions) != 2 {
+		t.Errorf("%s is not replaced: it has %d partitions", groups.Name, len(groups.Partitions))
+	}
+}
+
+// The point is older than the retention of its records and of its offsets.
+func TestRestoreOfAnOldPoint(t *testing.T) {
+	t.Parallel()
+	const age = 30 * 24 * time.Hour
+	old := startSiteOn(t, directory(t), 1, restorable()...)
+	old.createTopic("t", 1, "retention.ms=3600000")
+	old.fill("t", 0, 0, 30)
+	old.commitOffset("g", "t", 20)
+	old.completePoint()
+	old.lose()
+	objects := old.list("")
+
+	s := startSiteOn(t, nil, 1, karsttest.Clock(func() time.Time { return time.Now().Add(age) }),
+		karsttest.Setting("offsets.retention.check.interval.ms", "20"))
+	s.refusesRestore(private.RestoreRequest{}, "has no store")
+	s.wantNote(s.restore(private.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
+	if ms, _ := strconv.ParseInt(s.settingOf("t", "retention.ms"), 10, 64); ms < (age + time.Hour).Milliseconds() {
+		t.Errorf("retention.ms is %d", ms)
+	}
+	s.awaitRetention()
+	for _, probe := range []string{"a", "b", "c", "d"} { // each partition has expired a group without offsets
+		s.commitOffset(probe, "t", 0)
+		_, err := s.admin.DeleteOffsets(s.ctx(), probe, kadm.TopicsSet{"t": {0: {}}})
+		s.must(err)
+	}
+	s.eventually(func() error {
+		groups, err := s.admin.ListGroups(s.ctx())
+		if delete(groups, "g"); len(groups) > 0 {
+			return fmt.Errorf("the groups %v have not expired", groups.Groups())
+		}
+		return err
+	})
+	s.checkFilled("t", 0, 0, 30)
+	s.wantOffset("g", "t", 20)
+	if now := old.list(""); !slices.Equal(now, objects) {
+		t.Errorf("--from has changed the store from %v to %v", objects, now)
+	}
+}
+
+func TestRestoreFromAnEncryptedStore(t *testing.T) {
+	t.Parallel()
+	sealed := func(where map[string]string, digit string) map[string]string {
+		where = maps.Clone(where)
+		where["karst.store.key"] = strings.Repeat(digit, 64)
+		return where
+	}
+	old := startSiteOn(t, sealed(directory(t), "1"), 1, restorable()...)
+	old.createTopic("t", 1, tiered, keepsNone)
+	old.fill("t", 0, 0, 30)
+	point := old.completePoint()
+	old.lose()
+
+	wrong := startSiteOn(t, sealed(old.where, "2"), 1)
+	wrong.refusesRestore(private.RestoreRequest{TakeOver: true}, point.Name+" cannot be read")
+	wrong.refusesRestore(private.RestoreRequest{TakeOver: true}, "a key that is not in karst.store.key")
+	s := old.successor(1, restorable()...)
+	s.restore(private.RestoreRequest{TakeOver: true})
+	s.checkFilled("t", 0, 0, 30)
+}
+
+// A take-over copies nothing of a tiered topic, and still finds what is missing.
+func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
+	t.Parallel()
+	old := startSite(t, 1, restorable()...)
+	pieces := map[string]string{}
+	for topic, pairs := range map[string][]string{"cold": {tiered}, "hot": nil} {
+		old.createTopic(topic, 1, pairs...)
+		old.fill(topic, 0, 0, 1)
+	}
+	old.commitOffset("g", "hot", 1)
+	old.completePoint()
+	for _, topic := range []string{"cold", "hot"} {
+		pieces[topic] = old.piecesOf(old.idOf(topic), 0)[0]
+	}
+	old.lose()
+
+	s := old.successor(1, restorable()...)
+	fails := func(topic string) (id string, mend func()) {
+		whole, err := s.store.Get(s.ctx(), pieces[topic])
+		s.must(errors.Join(err, s.store.Delete(s.ctx(), pieces[topic])))
+		plan, err := s.startRestore(private.RestoreRequest{TakeOver: true})
+		s.must(err)
+		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, pieces[topic])
+		return plan.ID, func() { s.must(s.store.Put(s.ctx(), pieces[topic], objects.Bytes(whole))) }
+	}
+	id, mend := fails("cold")
+	q := kmsg.NewPtrOffsetFetchRequest()
+	q.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}
+	if a, err := q.RequestWith(s.ctx(), s.client.SeedBrokers()[0]); err != nil ||
+		a.Groups[0].ErrorCode != kerr.CoordinatorLoadInProgress.Code {
+		t.Errorf("the coordinator has loaded before the topics: %+v, %v", a, err)
+	}
+	_, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
+	s.must(err)
+	if _, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "x"}); err == nil {
+		t.Error("after a cancelled take-over, the empty cluster may make the newest backup")
+	}
+	mend()
+
+	// The way on without a topic that cannot be mended.
+	fails("hot")
+	s.dropTopic("hot")
+	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true}).Notes, "hot was deleted")
+	s.checkFilled("cold", 0, 0, 1)
+}

@@ -1,0 +1,315 @@
+package archive_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// restorable are the options of a site that backs everything up, and whose groups are quick.
+func restorable(more ...karsttest.Option) []karsttest.Option {
+	return append([]karsttest.Option{
+		karsttest.Setting("karst.backup", "true"), karsttest.Setting("group.initial.rebalance.delay.ms", "0"),
+		karsttest.Setting("share.coordinator.state.topic.num.partitions", "2"),
+	}, more...)
+}
+
+// completePoint makes a backup.
+func (s *site) completePoint() private.Point {
+	s.t.Helper()
+	var p private.Point
+	s.eventually(func() error { // a partial one comes of an election, which the tests provoke
+		ticket := rand.Text()
+		for {
+			a, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket})
+			if err != nil {
+				return err
+			} else if a.Point == nil {
+				continue
+			} else if p = *a.Point; p.Partial {
+				return fmt.Errorf("the point is partial: %v", p.Lagging)
+			}
+			return nil
+		}
+	})
+	return p
+}
+
+// askController sends a request to each running broker until one is the controller, at the level.
+func askController[Q any, A interface{ Err() error }](s *site, m private.Method[Q, A], q Q) (a A, err error) {
+	s.t.Helper()
+	s.eventually(func() error {
+		for _, b := range s.client.SeedBrokers() {
+			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			a, err = m.Call(ctx, b, q)
+			if cancel(); err != nil {
+				continue
+			}
+			if err = a.Err(); !errors.Is(err, kerr.NotController) && !strings.Contains(fmt.Sprint(err), "cluster level") {
+				return nil
+			}
+		}
+		return err
+	})
+	return a, err
+}
+
+func (s *site) startRestore(q private.RestoreRequest) (private.RestorePlan, error) {
+	s.t.Helper()
+	q.ID = rand.Text()
+	return askController(s, private.StartRestore, q)
+}
+
+// awaitRestore returns the controller's first status for which ok holds.
+func (s *site) awaitRestore(what string, ok func(private.Restore) bool) (r private.Restore) {
+	s.t.Helper()
+	s.eventually(func() error {
+		for _, a := range s.describe("") {
+			if a.Restore != nil {
+				if r = *a.Restore; ok(r) {
+					return nil
+				}
+			}
+		}
+		return fmt.Errorf("waited for %s of the restore, and its status is %+v", what, r)
+	})
+	return r
+}
+
+// restoreEnds waits until the restore with this id has stopped, which must be in the given state.
+func (s *site) restoreEnds(id, state string) private.Restore {
+	s.t.Helper()
+	r := s.awaitRestore("the end", func(r private.Restore) bool { return r.ID == id && r.State != private.RestoreRunning })
+	if r.State != state {
+		s.t.Fatalf("the restore has ended as %+v, want %s", r, state)
+	}
+	s.client.ForceMetadataRefresh()
+	return r
+}
+
+// restore returns the plan of a restore that is done, with the notes of its end.
+func (s *site) restore(q private.RestoreRequest) private.RestorePlan {
+	s.t.Helper()
+	plan, err := s.startRestore(q)
+	s.must(err)
+	plan.Notes = append(plan.Notes, s.restoreEnds(plan.ID, private.RestoreDone).Notes...)
+	return plan
+}
+
+func (s *site) refusesRestore(q private.RestoreRequest, words string) {
+	s.t.Helper()
+	if _, err := s.startRestore(q); err == nil || !strings.Contains(err.Error(), words) {
+		s.t.Errorf("%+v: %v, want a refusal with %q", q, err, words)
+	}
+}
+
+func (s *site) wantNote(notes []private.Note, words string) {
+	s.t.Helper()
+	if !slices.ContainsFunc(notes, func(n private.Note) bool { return strings.Contains(n.Text, words) }) {
+		s.t.Errorf("no note has %q: %v", words, notes)
+	}
+}
+
+// editPoint applies commands to the image in a point. That makes states which last only a moment.
+func (s *site) editPoint(name string, commands func(*metadata.Image) []metadata.Command) {
+	s.t.Helper()
+	parsed, _ := archive.ParseName(name)
+	p, err := points.Read(s.ctx(), s.store, parsed)
+	s.must(err)
+	for _, c := range commands(p.Image) {
+		p.Image, _, err = p.Image.Apply(p.Image.Index(), c)
+		s.must(err)
+	}
+	object, err := p.Encode()
+	s.must(err)
+	s.must(s.store.Put(s.ctx(), archive.PointKey(parsed), objects.Bytes(object)))
+}
+
+// decideCommit makes a point look as if its cut had come between a commit and the markers.
+func (s *site) decideCommit(point, transactionalID string) {
+	s.t.Helper()
+	s.editPoint(point, func(im *metadata.Image) []metadata.Command {
+		t, _ := im.Txn(transactionalID)
+		return []metadata.Command{metadata.PrepareTxn{
+			ID: t.ID, Revision: t.Revision, Commit: true, Epoch: t.Epoch + 1, LastEpoch: t.Epoch, NextProducerID: -1,
+		}}
+	})
+}
+
+// leaveOpen writes a value to partition 0, and an offset for the group, in a transaction that stays
+// open. Both the group and the transactional id have the value as their name.
+func (s *site) leaveOpen(topic, value string, offset int64) {
+	s.t.Helper()
+	c := s.newClient(kgo.TransactionalID(value), kgo.TransactionTimeout(10*time.Minute))
+	s.must(c.BeginTransaction())
+	s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+	id, epoch, err := c.ProducerID(s.ctx())
+	s.must(err)
+	q := kmsg.NewPtrTxnOffsetCommitRequest()
+	q.TransactionalID, q.Group, q.ProducerID, q.ProducerEpoch = value, value, id, epoch
+	q.Topics = []kmsg.TxnOffsetCommitRequestTopic{{
+		Topic: topic, TopicID: s.idOf(topic),
+		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}},
+	}}
+	s.eventually(func() error {
+		a, err := q.RequestWith(s.ctx(), c)
+		if err != nil {
+			return err
+		}
+		return kerr.ErrorForCode(a.Topics[0].Partitions[0].ErrorCode)
+	})
+}
+
+func (s *site) detailOf(topic string) kadm.TopicDetail {
+	s.t.Helper()
+	q := kmsg.NewPtrMetadataRequest()
+	q.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	a, err := q.RequestWith(s.ctx(), s.client)
+	s.must(err)
+	t := a.Topics[0]
+	d := kadm.TopicDetail{ID: t.TopicID, Err: kerr.ErrorForCode(t.ErrorCode), Partitions: kadm.PartitionDetails{}}
+	for _, p := range t.Partitions {
+		d.Partitions[p.Partition] = kadm.PartitionDetail{Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, Replicas: p.Replicas}
+	}
+	return d
+}
+
+func (s *site) idOf(topic string) (id uuid.UUID) {
+	s.t.Helper()
+	s.eventually(func() error {
+		d := s.detailOf(topic)
+		id = uuid.UUID(d.ID)
+		return d.Err
+	})
+	return id
+}
+
+// piecesOf names the pieces of a partition.
+func (s *site) piecesOf(topic uuid.UUID, partition int32) []string {
+	s.t.Helper()
+	names := s.list(archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition}))
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".piece") })
+}
+
+// holdReads makes the brokers wait for the pieces of a partition.
+func (s *site) holdReads(topic uuid.UUID, partition int32) (release func()) {
+	prefix := archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition})
+	hold := make(chan struct{})
+	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
+		if r.Op == objects.Get && strings.Contains(r.Name, prefix) && strings.HasSuffix(r.Name, ".piece") {
+			f.Hold = hold
+		}
+		return f
+	})
+	release = sync.OnceFunc(func() { close(hold) })
+	s.t.Cleanup(release)
+	return release
+}
+
+func (s *site) settingOf(topic, name string) string {
+	s.t.Helper()
+	described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
+	s.must(errors.Join(err, described[0].Err))
+	return described[0].Configs[slices.IndexFunc(described[0].Configs, func(c kadm.Config) bool { return c.Key == name })].MaybeValue()
+}
+
+// commitOffset commits in partition 0.
+func (s *site) commitOffset(group, topic string, offset int64) {
+	s.t.Helper()
+	var offsets kadm.Offsets
+	offsets.Add(kadm.Offset{Topic: topic, At: offset, LeaderEpoch: -1, Metadata: "by " + group})
+	s.eventually(func() error { return s.admin.CommitAllOffsets(s.ctx(), group, offsets) })
+}
+
+// wantOffset checks the stable offset of a group in partition 0; -1 is none.
+func (s *site) wantOffset(group, topic string, want int64) {
+	s.t.Helper()
+	var fetched kadm.OffsetResponses
+	s.eventually(func() (err error) {
+		if fetched, err = s.admin.FetchOffsets(kadm.RequireStable(s.ctx()), group); errors.Is(err, kerr.GroupIDNotFound) {
+			return nil
+		}
+		return errors.Join(err, fetched.Error())
+	})
+	if o, ok := fetched.Lookup(topic, 0); ok && o.At != want || !ok && want >= 0 {
+		s.t.Errorf("group %s is at %d of %s (found: %v), want %d", group, o.At, topic, ok, want)
+	}
+}
+
+// wantValues checks the committed values of partition 0, after writing one more. So the topic takes
+// records, no transaction is open in it, and it has no others.
+func (s *site) wantValues(topic string, want ...string) {
+	s.t.Helper()
+	last := "last-" + rand.Text()
+	c := s.newClient()
+	defer c.Close()
+	s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Key: []byte(last), Value: []byte(last)}).FirstErr())
+	from := map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}
+	reader := s.newClient(kgo.ConsumePartitions(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	defer reader.Close()
+	var got []string
+	for ctx := s.ctx(); !slices.Contains(got, last); {
+		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
+		if ctx.Err() != nil {
+			s.t.Fatalf("%s is stuck after %q", topic, got)
+		}
+	}
+	if got = got[:len(got)-1]; !slices.Equal(got, want) {
+		s.t.Errorf("%s has %q, want %q", topic, got, want)
+	}
+}
+
+// takeShared reads and accepts n records as the only member of a share group, which starts at the
+// beginning of a topic that is new to it.
+func (s *site) takeShared(group, topic string, n int) (values []string) {
+	s.t.Helper()
+	q := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	q.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+	}}
+	a, err := q.RequestWith(s.ctx(), s.client)
+	s.must(err)
+	s.must(kerr.ErrorForCode(a.Resources[0].ErrorCode))
+	c := s.newClient(kgo.ShareGroup(group), kgo.ConsumeTopics(topic))
+	defer c.Close()
+	for ctx := s.ctx(); len(values) < n; {
+		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+			values = append(values, string(r.Value))
+			r.Ack(kgo.AckAccept)
+		})
+		s.must(ctx.Err())
+	}
+	s.must(c.FlushAcks(s.ctx()))
+	return values
+}
+
+// awaitRetention returns once retention has run on the one broker of a site.
+func (s *site) awaitRetention() {
+	s.t.Helper()
+	topic := "probe-" + rand.Text()
+	s.createTopic(topic, 1, "retention.ms=1", "karst.backup=false")
+	for end := range int64(2) { // the second round began after the call
+		s.produce(topic, 0, "old")
+		s.awaitOffset(topic, 0, logStart, end+1)
+	}
+}

@@ -1,0 +1,339 @@
+package archive_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func (s *site) dropTopic(topic string) {
+	s.t.Helper()
+	_, err := s.admin.DeleteTopic(s.ctx(), topic)
+	s.must(err)
+}
+
+func (s *site) dropBelow(topic string, partition int32, offset int64) {
+	s.t.Helper()
+	var below kadm.Offsets
+	below.AddOffset(topic, partition, offset, -1)
+	deleted, err := s.admin.DeleteRecords(s.ctx(), below)
+	s.must(errors.Join(err, deleted.Error()))
+}
+
+func TestRestoreBringsBackADeletedTopic(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 3, restorable()...)
+	s.createTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
+	s.fill("orders", 0, 0, 60)
+	s.fill("orders", 1, 0, 10)
+	s.dropBelow("orders", 0, 27) // inside a batch and a piece
+	s.dropBelow("orders", 1, 10)
+	s.commitOffset("billing", "orders", 41)
+	s.commitOffset("ahead", "orders", 1000)
+	old, point := s.idOf("orders"), s.completePoint()
+	s.fill("orders", 0, 60, 65)
+	s.refusesRestore(private.RestoreRequest{Topic: "orders"}, "--as")
+	s.dropTopic("orders")
+	s.completePoint()
+
+	plan, err := s.startRestore(private.RestoreRequest{Topic: "orders", DryRun: true})
+	if s.must(err); plan.Point.Name != point.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
+		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", point.Name, plan)
+	}
+	s.restore(private.RestoreRequest{Topic: "orders"})
+	s.client = s.newClient() // the old one keeps the old id
+	s.admin = kadm.NewClient(s.client)
+	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
+		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
+	}
+	if size, age := s.settingOf("orders", "max.message.bytes"), s.settingOf("orders", "retention.ms"); size != "5000" || age != "-1" {
+		t.Errorf("max.message.bytes=%s retention.ms=%s", size, age)
+	}
+	s.checkFilled("orders", 0, 27, 60)
+	s.wantOffset("billing", "orders", 41)
+	end := s.offset("orders", 0, logEnd)
+	s.wantOffset("ahead", "orders", end)
+	if start, end := s.offset("orders", 1, logStart), s.offset("orders", 1, logEnd); start != 10 || end != 10 {
+		t.Errorf("the emptied partition has the offsets %d to %d, want 10 to 10", start, end)
+	}
+
+	// It goes on, and is backed up again.
+	s.fill("orders", 1, 10, 20)
+	s.completePoint()
+	s.restore(private.RestoreRequest{Topic: "orders", As: "again"})
+	s.checkFilled("again", 0, 27, 60)
+	s.checkFilled("again", 1, 10, 20)
+	s.wantOffset("billing", "again", 41)
+}
+
+// The subtests share a broker, which runs one restore at a time.
+func TestRestoreOfATopic(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, restorable(karsttest.Setting("log.cleaner.backoff.ms", "20"))...)
+	for _, c := range []struct {
+		name string
+		run  func(*site)
+	}{
+		{"refusals", restoreRefuses},
+		{"at and exact", restoreAtATime},
+		{"transactions", restoreEndsTransactions},
+		{"live producer", restoreForgetsProducers},
+		{"groups in use", restoreLeavesMembersAlone},
+		{"share group", restoreSharedOffsets},
+		{"compacted", restoreCompacted},
+		{"tiered", restoreTiered},
+		{"nothing is deleted meanwhile", restoreHoldsRetention},
+		{"damage", restoreFailsByName},
+	} {
+		t.Run(c.name, func(t *testing.T) { c.run(s.with(t)) })
+	}
+}
+
+func restoreRefuses(s *site) {
+	s.refusesRestore(private.RestoreRequest{Topic: "t"}, "has no backup")
+	s.createTopic("plain", 1, "karst.backup=false")
+	s.completePoint()
+	for words, q := range map[string]private.RestoreRequest{
+		"no backup has the topic plain": {Topic: "plain", As: "x"},
+		"no backup up to 1970":          {Topic: "plain", As: "x", AtMs: 1},
+		"there is no backup \"nope\"":   {Topic: "plain", As: "x", Point: "nope"},
+		"one without topics":            {},
+		"internal topic":                {Topic: "plain", As: metadata.OffsetsTopic},
+		"never writes":                  {TakeOver: true, From: "file:///elsewhere"},
+		"karst.store.endpoint":          {From: "http://127.0.0.1:1/bucket"},
+		"karst.store.access.key":        {From: "s3://key:secret@bucket/prefix"},
+	} {
+		s.refusesRestore(q, words)
+	}
+}
+
+func restoreAtATime(s *site) {
+	s.createTopic("timed", 1)
+	write := func(value string, at time.Time) {
+		s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: "timed", Value: []byte(value), Timestamp: at}).FirstErr())
+	}
+	write("a", time.Now().Add(30*time.Minute)) // from a producer with a wrong clock
+	write("b", time.Now())
+	at := s.completePoint().TimeMs
+	write("c", time.UnixMilli(at))
+	write("d", time.UnixMilli(at+1))
+	write("e", time.UnixMilli(at))
+	s.refusesRestore(private.RestoreRequest{Topic: "timed", As: "x", AtMs: at, Exact: true}, "kctl backup create")
+	s.completePoint()
+
+	s.restore(private.RestoreRequest{Topic: "timed", As: "timed-at", AtMs: at})
+	s.wantValues("timed-at", "a", "b")
+	s.wantNote(s.restore(private.RestoreRequest{Topic: "timed", As: "timed-exact", AtMs: at, Exact: true}).Notes, "in half")
+	s.wantValues("timed-exact", "a", "b", "c")
+}
+
+func restoreEndsTransactions(s *site) {
+	s.createTopic("txn", 1)
+	s.produce("txn", 0, "before")
+	s.leaveOpen("txn", "undecided", 1)
+	s.leaveOpen("txn", "decided", 1)
+	s.produce("txn", 0, "after")
+	s.decideCommit(s.completePoint().Name, "decided")
+
+	s.restore(private.RestoreRequest{Topic: "txn", As: "txn-2"})
+	s.wantValues("txn-2", "before", "decided", "after")
+	s.wantOffset("decided", "txn-2", 1)
+	s.wantOffset("undecided", "txn-2", -1)
+}
+
+// A producer's first batch in the restored topic has the id and the sequence of one in the backup.
+func restoreForgetsProducers(s *site) {
+	s.createTopic("ids", 1)
+	s.completePoint()
+	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-0"}) // it moves the counter, if no other has
+	recent := s.newClient()
+	write := func(topic, value string) {
+		for _, c := range []*kgo.Client{s.client, recent} {
+			s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+		}
+	}
+	s.must(recent.ProduceSync(s.ctx(), &kgo.Record{Topic: "ids-0", Value: []byte("old")}).FirstErr())
+	write("ids", "old")
+	s.completePoint()
+	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-1"})
+	write("ids-1", "new")
+	s.wantValues("ids-1", "old", "old", "new", "new")
+	s.restore(private.RestoreRequest{Topic: "ids-0", As: "ids-2"})
+	write("ids-2", "new")
+	s.wantValues("ids-2", "old", "new", "new")
+}
+
+func restoreLeavesMembersAlone(s *site) {
+	s.createTopic("read", 1)
+	s.produce("read", 0, "a", "b")
+	s.commitOffset("busy", "read", 1)
+	s.completePoint()
+	member := s.newClient(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
+	s.must(member.PollRecords(s.ctx(), 1).Err0())
+
+	s.wantNote(s.restore(private.RestoreRequest{Topic: "read", As: "read-2"}).Notes, `"busy" has members`)
+	s.wantOffset("busy", "read-2", -1)
+	s.wantOffset("busy", "read", 1)
+}
+
+func restoreSharedOffsets(s *site) {
+	s.createTopic("jobs", 1)
+	s.produce("jobs", 0, "done")
+	s.takeShared("workers", "jobs", 1)
+	s.produce("jobs", 0, "waiting")
+	s.completePoint()
+
+	s.restore(private.RestoreRequest{Topic: "jobs", As: "jobs-2"})
+	if got := s.takeShared("workers", "jobs-2", 1); !slices.Equal(got, []string{"waiting"}) {
+		s.t.Errorf("the share group goes on with %q", got)
+	}
+}
+
+func restoreCompacted(s *site) {
+	s.createTopic("table", 1, "cleanup.policy=compact", "segment.ms=20", "min.cleanable.dirty.ratio=0.01",
+		"delete.retention.ms=1")
+	put := func(key string, value []byte) {
+		s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: "table", Key: []byte(key), Value: value}).FirstErr())
+	}
+	put("deleted", []byte("x"))
+	put("kept", []byte("1"))
+	s.awaitArchived("table", 0, 2)
+	put("deleted", nil)
+	n := 0
+	s.eventually(func() error {
+		n++
+		put("counter", []byte(strconv.Itoa(n)))
+		if first := s.records("table", 0, 2); string(first[0].Key) != "kept" || string(first[1].Key) != "counter" {
+			return errors.New("the tombstone is not compacted away")
+		}
+		return nil
+	})
+	put("end", []byte("."))
+	s.completePoint()
+
+	s.restore(private.RestoreRequest{Topic: "table", As: "table-2"})
+	from := map[string]map[int32]kgo.Offset{"table-2": {0: kgo.NewOffset().AtStart()}}
+	table, reader := map[string]string{}, s.newClient(kgo.ConsumePartitions(from))
+	for ctx := s.ctx(); table["end"] == ""; s.must(ctx.Err()) {
+		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+			if table[string(r.Key)] = string(r.Value); r.Value == nil {
+				delete(table, string(r.Key))
+			}
+		})
+	}
+	if got, want := fmt.Sprint(table), fmt.Sprintf("map[counter:%d end:. kept:1]", n); got != want {
+		s.t.Errorf("the restored table is %s, want %s", got, want)
+	}
+}
+
+func restoreTiered(s *site) {
+	s.createTopic("cold", 1, tiered, keepsNone)
+	s.createTopic("only-cold", 1, tiered, keepsNone, "karst.backup=false")
+	for _, topic := range []string{"cold", "only-cold"} {
+		s.fill(topic, 0, 0, 50)
+		s.awaitTiered(topic, 0, 50)
+	}
+	s.completePoint()
+
+	s.refusesRestore(private.RestoreRequest{Topic: "only-cold", As: "x"}, "--partial")
+	s.restore(private.RestoreRequest{Topic: "only-cold", As: "only-cold-2", Partial: true})
+	s.checkFilled("only-cold-2", 0, 0, 50)
+	s.restore(private.RestoreRequest{Topic: "cold", As: "cold-2"})
+	s.dropTopic("cold")
+	s.produce("cold-2", 0, "new")
+	s.awaitTiered("cold-2", 0, s.offset("cold-2", 0, logEnd))
+	s.checkFilled("cold-2", 0, 0, 50)
+}
+
+func restoreHoldsRetention(s *site) {
+	s.createTopic("short", 2)
+	s.fill("short", 0, 0, 30)
+	s.fill("short", 1, 0, 30)
+	s.editPoint(s.completePoint().Name, func(*metadata.Image) []metadata.Command {
+		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "short"}
+		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: settings("retention.ms=1")}}
+	})
+	release := s.holdReads(s.idOf("short"), 1)
+	q := private.RestoreRequest{Topic: "short", As: "short-2"}
+	plan, err := s.startRestore(q)
+	s.must(err)
+	r := s.awaitRestore("one partition", func(r private.Restore) bool { return r.ID == plan.ID && r.Copying == 1 && r.LeftBytes > 0 })
+	if r.LeftBytes >= r.Bytes || r.Bytes != plan.Topics[0].CopyBytes {
+		s.t.Errorf("with one of two partitions copied, the status is %+v", r)
+	}
+	s.alter("short-2", "retention.ms=1") // without the point's age
+	s.awaitRetention()
+	s.checkFilled("short-2", 0, 0, 30)
+	err = s.newClient().ProduceSync(s.ctx(), &kgo.Record{Topic: "short-2"}).FirstErr()
+	if !errors.Is(err, kerr.PolicyViolation) {
+		s.t.Errorf("a write during the restore: %v", err)
+	}
+	s.refusesRestore(private.RestoreRequest{Topic: "short", As: "other"}, "is under way")
+	if again, err := s.startRestore(q); err != nil || again.ID != plan.ID || !again.Resumed {
+		s.t.Errorf("the same request again: %+v, %v", again, err)
+	}
+	release()
+	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.awaitOffset("short-2", 0, logStart, s.offset("short-2", 0, logEnd))
+}
+
+func restoreFailsByName(s *site) {
+	s.createTopic("frail", 1)
+	s.fill("frail", 0, 0, 10)
+	s.completePoint()
+	piece := s.piecesOf(s.idOf("frail"), 0)[0]
+	whole, err := s.store.Get(s.ctx(), piece)
+	s.must(err)
+	flipped := slices.Clone(whole)
+	flipped[100] ^= 1
+	q := private.RestoreRequest{Topic: "frail", As: "frail-2"}
+	fails := func() string {
+		plan, err := s.startRestore(q)
+		s.must(err)
+		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, piece)
+		return plan.ID
+	}
+
+	s.must(s.store.Put(s.ctx(), piece, objects.Bytes(flipped)))
+	cancelled, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: fails()})
+	if s.must(err); !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
+		s.t.Errorf("the cancelled restore has deleted %v", cancelled.Topics)
+	}
+	s.eventually(func() error {
+		if s.detailOf("frail-2").Err == nil {
+			return errors.New("the cancelled restore has left its topic")
+		}
+		return nil
+	})
+	s.must(s.store.Delete(s.ctx(), piece))
+	id := fails()
+
+	// An outage is no failure, and the mended restore goes on.
+	s.must(s.store.Put(s.ctx(), piece, objects.Bytes(whole)))
+	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
+		if strings.HasSuffix(r.Name, piece) {
+			f.Err = objectstest.ErrAway
+		}
+		return f
+	})
+	_, err = s.startRestore(q)
+	s.must(err)
+	s.awaitRestore("the outage", func(r private.Restore) bool { return r.State == private.RestoreRunning && len(r.Errors) > 0 })
+	s.s3.SetFaults(nil)
+	s.restoreEnds(id, private.RestoreDone)
+	s.checkFilled("frail-2", 0, 0, 10)
+}
