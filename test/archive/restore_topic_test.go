@@ -3,6 +3,8 @@ package archive_test
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,6 +57,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", point.Name, plan)
 	}
 	s.restore(private.RestoreRequest{Topic: "orders"})
+	s.refusesRestore(private.RestoreRequest{Topic: "orders"}, "from the last restore")
 	s.client = s.newClient() // the old one keeps the old id
 	s.admin = kadm.NewClient(s.client)
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
@@ -118,6 +121,11 @@ func restoreRefuses(s *site) {
 		"karst.store.access.key":        {From: "s3://key:secret@bucket/prefix"},
 	} {
 		s.refusesRestore(q, words)
+	}
+	nowhere := filepath.Join(s.t.TempDir(), "typo")
+	_, err := s.startRestore(private.RestoreRequest{Topic: "plain", As: "x", From: "file://" + nowhere})
+	if _, made := os.Stat(nowhere); err == nil || made == nil {
+		s.t.Errorf("--from with a directory that does not exist: %v; made it: %v", err, made == nil)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/karstlog/karst/archive"
@@ -46,6 +45,8 @@ type planner struct {
 	Plan
 	ageMillis int64
 	adoptions []metadata.ArchiveAdoption
+	// fewerReplicas counts the topics that had more replicas than this cluster has brokers.
+	fewerReplicas int
 }
 
 // Make plans a restore. The request has passed Check, and the source has the topic that it names.
@@ -67,6 +68,9 @@ func Make(in Input) (Plan, error) {
 	}
 	if err != nil {
 		return Plan{}, err
+	}
+	if p.fewerReplicas > 0 {
+		p.warnf("", "Topics that get fewer replicas than they had, for lack of brokers: %d.", p.fewerReplicas)
 	}
 	if p.ageMillis >= time.Second.Milliseconds() {
 		p.notef("", "The backup's age of %s is added to retention.ms, so that no record expires on arrival.",
@@ -127,8 +131,9 @@ func (p *planner) oneTopic() error {
 	q := p.Request
 	t, _ := p.Source.Topic(q.Topic)
 	name := cmp.Or(q.As, q.Topic)
-	if _, exists := p.View.Image.Topic(name); exists {
-		return fmt.Errorf("%w; restore it under a free name with --as", &metadata.TopicExistsError{Name: name})
+	if there, exists := p.View.Image.Topic(name); exists {
+		return fmt.Errorf("%w %s", &metadata.TopicExistsError{Name: name},
+			cmp.Or(alreadyDone(p.View.Image, there), "Restore it under a free name with --as."))
 	}
 	if !t.BackedUp() && !q.Partial {
 		return archive.Refusedf("the topic %s was only tiered, so its newest records are missing: "+
@@ -178,17 +183,22 @@ func (p *planner) cluster() error {
 }
 
 func checkEmpty(im *metadata.Image) error {
-	var names []string
 	for t := range im.Topics() {
 		if !metadata.IsOwn(t.Name) {
-			names = append(names, t.Name)
+			return archive.Refusedf("a whole cluster is restored only into one without topics, and this one has some, "+
+				"such as %s. %s", t.Name, cmp.Or(alreadyDone(im, t), "Restore single topics with --topic."))
 		}
 	}
-	if len(names) == 0 {
-		return nil
+	return nil
+}
+
+// alreadyDone is for somebody who repeats the command of a restore that has ended meanwhile.
+func alreadyDone(im *metadata.Image, t *metadata.Topic) string {
+	r := metadata.RestoreOf(im)
+	if r == nil || !slices.ContainsFunc(r.Topics, func(made metadata.RestoredTopic) bool { return made.ID == t.ID }) {
+		return ""
 	}
-	return archive.Refusedf("a whole cluster is restored only into one without topics, and this one has %d, "+
-		"such as %s: restore single topics with --topic", len(names), strings.Join(names[:min(3, len(names))], ", "))
+	return fmt.Sprintf("It comes from the last restore, which was done at %s.", timeOf(r.EndedMillis))
 }
 
 func (p *planner) clusterTopic(name string) error {
@@ -265,7 +275,7 @@ func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	had := len(first.Replicas) - len(first.Adding)
 	factor := min(had, len(p.View.Image.Brokers()))
 	if factor < had && !metadata.IsOwn(name) { // those gain replicas as brokers join
-		p.warnf(name, "The topic %s had %d replicas, and gets %d: this cluster has no more brokers.", name, had, factor)
+		p.fewerReplicas++
 	}
 	c, err := p.View.CreateTopic(controller.NewTopic{
 		Name: name, ReplicationFactor: int16(factor),

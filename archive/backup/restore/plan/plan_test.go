@@ -1,0 +1,201 @@
+package plan
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+var ordersID = uuid.UUID{7}
+
+func apply(t *testing.T, im *metadata.Image, cs ...metadata.Command) *metadata.Image {
+	t.Helper()
+	for _, c := range cs {
+		var err error
+		if im, _, err = im.Apply(im.Index()+1, c); err != nil {
+			t.Fatalf("%T: %v", c, err)
+		}
+	}
+	return im
+}
+
+func emptyCluster(t *testing.T) *metadata.Image {
+	return apply(t, metadata.Empty(), metadata.SetClusterID{ID: uuid.UUID{1}},
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
+}
+
+func nameOf(generation uint32, index uint64) metadata.ObjectName {
+	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: generation, Index: index}}
+}
+
+// pointWith is made at 1,000 ms, and has the offsets [start, end) of the topic orders in epoch 3.
+func pointWith(t *testing.T, start, end int64, configs map[string]string) *archive.Point {
+	im := apply(t, emptyCluster(t), metadata.CreateTopic{
+		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1, 2, 3}}, Configs: configs, LeaderEpoch: 3,
+	})
+	return &archive.Point{PointHead: archive.PointHead{Name: nameOf(1, 5), TimeMillis: 1000}, Image: im, Cuts: []archive.Cut{{
+		PartitionID: metadata.PartitionID{Topic: ordersID}, Start: start, End: end,
+		Pointer: metadata.Pointer{Catalog: nameOf(1, 4), Start: start, End: end, LastEpoch: 3, Bytes: 100},
+	}}}
+}
+
+// restored returns a new cluster after the first command of a restore at 61,000 ms.
+func restored(t *testing.T, in Input) (*metadata.Image, Plan) {
+	t.Helper()
+	in.View, in.NowMillis, in.HasStore = controller.View{Image: emptyCluster(t), Self: 1}, 61_000, true
+	in.Draw = func() controller.Draw { return controller.Draw{ID: uuid.UUID{8}} }
+	if in.Newest == nil {
+		in.Newest = in.Source.Last().Image
+	}
+	p, err := Make(in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sent, err := metadata.Decode(metadata.Encode([]metadata.Command{p.Begin}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return apply(t, in.View.Image, sent...), p
+}
+
+func TestRestoredTopicLosesNothingOnArrival(t *testing.T) {
+	most := strconv.FormatInt(math.MaxInt64, 10)
+	for _, c := range []struct{ own, brokers, want string }{
+		{"5", "-1", "60005"},
+		{"-1", "5", "-1"},
+		{"", "-1", "-1"},
+		{"", "7", "60007"},
+		{"", "604800000", "604860000"},
+		{strconv.FormatInt(math.MaxInt64-1, 10), "5", most},
+	} {
+		own := map[string]string{}
+		if c.own != "" {
+			own[retentionMs] = c.own
+		}
+		point := pointWith(t, 0, 10, own)
+		point.Defaults = map[string]string{retentionMs: c.brokers, "cleanup.policy": "compact"}
+		im, _ := restored(t, Input{Source: Source{Point: point}, Request: private.RestoreRequest{Topic: "orders"}})
+		got := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"})
+		if got[retentionMs] != c.want || got["cleanup.policy"] != "compact" {
+			t.Errorf("retention.ms of the topic %q and of its brokers %q: restored with %v", c.own, c.brokers, got)
+		}
+		if topic, _ := im.Topic("orders"); !topic.Partitions[0].Copying.Hold || topic.ID == ordersID {
+			t.Errorf("retention may run during the restore, or the id is the old one: %+v", topic)
+		}
+	}
+}
+
+func TestTakeOverLeavesTheOldClusterBehind(t *testing.T) {
+	point := pointWith(t, 0, 10, map[string]string{"remote.storage.enable": "true"})
+	newest := apply(t, emptyCluster(t), metadata.CreateTopic{
+		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1}}, LeaderEpoch: 50_000,
+	})
+	im, p := restored(t, Input{
+		Source: Source{Point: point}, Request: private.RestoreRequest{TakeOver: true}, Newest: newest, Generation: 4,
+	})
+	topic, _ := im.TopicByID(ordersID)
+	if epoch := topic.Partitions[0].LeaderEpoch; epoch < 60_000 || len(topic.Partitions[0].Replicas) != 1 {
+		t.Errorf("the partition is %+v", topic.Partitions[0])
+	}
+	archives := metadata.ArchivesOf(im)
+	if archives.Claim() != (metadata.Claim{State: metadata.ClaimPending, Generation: 5}) ||
+		archives.Pointer(ordersID, 0).End != 10 || p.Topics[0].CopyBytes != 0 || p.Topics[0].Bytes != 100 {
+		t.Errorf("claim %+v, pointer %+v, plan %+v", archives.Claim(), archives.Pointer(ordersID, 0), p.Topics)
+	}
+}
+
+func TestChoices(t *testing.T) {
+	heads := []archive.PointHead{
+		{Name: nameOf(1, 1), TimeMillis: 10},
+		{Name: nameOf(1, 2), TimeMillis: 20},
+		{Name: nameOf(1, 3), TimeMillis: 30, Partial: true},
+		{Name: nameOf(2, 4), TimeMillis: 40},
+		{Name: nameOf(2, 5), TimeMillis: 50, Partial: true},
+	}
+	for _, c := range []struct {
+		q    private.RestoreRequest
+		want string // the indexes of each point and its next, or a part of the error
+	}{
+		{private.RestoreRequest{}, "4+0 2+0 1+0 "},
+		{private.RestoreRequest{Partial: true, AtMs: 39}, "3+0 2+0 1+0 "},
+		{private.RestoreRequest{AtMs: 20}, "2+0 1+0 "},
+		{private.RestoreRequest{AtMs: 9}, "no backup up to"},
+		{private.RestoreRequest{AtMs: 9, Exact: true}, "0+1 "},
+		{private.RestoreRequest{AtMs: 19, Exact: true}, "1+2 "},
+		{private.RestoreRequest{AtMs: 25, Exact: true}, "needs a backup that continues"},
+		{private.RestoreRequest{AtMs: 45, Exact: true, Partial: true}, "4+5 3+0 2+3 1+2 "},
+		{private.RestoreRequest{Point: archive.FormatName(nameOf(1, 3))}, "add --partial"},
+	} {
+		choices, err := Choices(heads, c.q)
+		got := ""
+		for _, choice := range choices {
+			got += fmt.Sprintf("%d+%d ", choice.Point.Index, choice.Next.Index)
+		}
+		if got != c.want && (err == nil || !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("%+v: %q, %v; want %q", c.q, got, err, c.want)
+		}
+	}
+}
+
+func TestExactGoesOnFromTheEarlierPoint(t *testing.T) {
+	for _, c := range []struct {
+		nextStart, wantEnd int64
+	}{{0, 30}, {10, 30}, {11, 10}} { // the last would leave a hole
+		p := Source{pointWith(t, 5, 10, nil), pointWith(t, c.nextStart, 30, nil), 500}.Part(ordersID, 0)
+		if p.Cut.Start != 5 || p.Cut.End != 10 || p.Cut.UntilMillis != math.MaxInt64 ||
+			p.Later.Start != 10 || p.Later.End != c.wantEnd || p.Later.UntilMillis != 500 {
+			t.Errorf("the next point begins at %d: %+v", c.nextStart, p)
+		}
+	}
+}
+
+func outcomes(t *testing.T, markers []batch.Batch) (text string) {
+	for _, b := range markers {
+		kind, _, err := batch.ParseControl(b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text += fmt.Sprintf("%d:%v ", b.ProducerID(), kind == batch.ControlCommit)
+	}
+	return text
+}
+
+func TestOnlyDecidedTransactionsAreCommitted(t *testing.T) {
+	point := pointWith(t, 0, 10, nil)
+	var open []producer.Info
+	for id, outcome := range []string{"ongoing", "commit", "abort", "commit, and the next one after the cut"} {
+		point.Image = apply(t, point.Image, metadata.InitTxn{ID: outcome, ProducerID: int64(id), TimeoutMillis: 1})
+		x, _ := point.Image.Txn(outcome)
+		point.Image = apply(t, point.Image,
+			metadata.AddToTxn{ID: outcome, Revision: x.Revision, Partitions: []metadata.TxnPartition{{Topic: ordersID}}})
+		if x, _ = point.Image.Txn(outcome); outcome != "ongoing" {
+			point.Image = apply(t, point.Image, metadata.PrepareTxn{ID: outcome, Revision: x.Revision, Commit: outcome != "abort"})
+		}
+		open = append(open, producer.Info{ID: int64(id), TxnFirst: 7 + int64(id)})
+	}
+	s := Source{Point: point}
+	if got := outcomes(t, s.Commits(s.Part(ordersID, 0), open, 0)); got != "1:true " {
+		t.Errorf("the markers are %s", got)
+	}
+}
+
+func TestLogForgetsProducersThatMayBeLocal(t *testing.T) {
+	const next = 1 << 45
+	forgets := fmt.Sprintf("%d:false ", int64(producer.ForgetID))
+	for id, want := range map[int64]string{999: forgets, 1000: "", next - 5: forgets, next + 5: forgets, 1 << 50: ""} {
+		got := outcomes(t, Aborts([]producer.Info{{ID: id, TxnFirst: -1}}, &metadata.Copy{LocalIDsBelow: 1000}, next, 0))
+		if got != want {
+			t.Errorf("with producer %d the markers are %q, want %q", id, got, want)
+		}
+	}
+}
