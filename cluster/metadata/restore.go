@@ -31,6 +31,8 @@ type Restore struct {
 	Topics []RestoredTopic
 	// Whole says that it restores a cluster, with its internal topics.
 	Whole bool
+	// Partial lets the restore of a topic go on without the offsets of groups, if those are damaged.
+	Partial bool
 	// Generation is that of the claim which a take-over makes; otherwise 0.
 	Generation uint32
 

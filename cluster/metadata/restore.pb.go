@@ -93,6 +93,7 @@ type PbRestore struct {
 	StartedMillis int64                  `protobuf:"varint,14,opt,name=started_millis,json=startedMillis" json:"started_millis,omitempty"`
 	EndedMillis   int64                  `protobuf:"varint,15,opt,name=ended_millis,json=endedMillis" json:"ended_millis,omitempty"`
 	GroupsMillis  int64                  `protobuf:"varint,16,opt,name=groups_millis,json=groupsMillis" json:"groups_millis,omitempty"`
+	Partial       bool                   `protobuf:"varint,17,opt,name=partial" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -239,6 +240,13 @@ func (x *PbRestore) GetGroupsMillis() int64 {
 	return 0
 }
 
+func (x *PbRestore) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 type PbRestoredTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -366,7 +374,7 @@ const file_restore_proto_rawDesc = "" +
 	"\rrestore.proto\x12\x0ekarst.metadata\"Y\n" +
 	"\x0ePbAlterRestore\x123\n" +
 	"\arestore\x18\x01 \x01(\v2\x19.karst.metadata.PbRestoreR\arestore\x12\x12\n" +
-	"\x04with\x18\x02 \x01(\fR\x04with\"\x92\x04\n" +
+	"\x04with\x18\x02 \x01(\fR\x04with\"\xac\x04\n" +
 	"\tPbRestore\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
@@ -386,7 +394,8 @@ const file_restore_proto_rawDesc = "" +
 	"\x05notes\x18\r \x03(\v2\x1d.karst.metadata.PbRestoreNoteR\x05notes\x12%\n" +
 	"\x0estarted_millis\x18\x0e \x01(\x03R\rstartedMillis\x12!\n" +
 	"\fended_millis\x18\x0f \x01(\x03R\vendedMillis\x12#\n" +
-	"\rgroups_millis\x18\x10 \x01(\x03R\fgroupsMillis\"c\n" +
+	"\rgroups_millis\x18\x10 \x01(\x03R\fgroupsMillis\x12\x18\n" +
+	"\apartial\x18\x11 \x01(\bR\apartial\"c\n" +
 	"\x0fPbRestoredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +

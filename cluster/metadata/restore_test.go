@@ -14,7 +14,7 @@ func TestRestoreChangesAllOrNothing(t *testing.T) {
 	begin := AlterRestore{With: []Command{DeleteTopic{uuid.UUID{1}}, create}, Restore: Restore{
 		ID: "r", RestoreSource: RestoreSource{"file:///x", "p", "n", 1}, Whole: true, Generation: 2, Phase: RestorePoint,
 		Topics: []RestoredTopic{{"t", create.ID, uuid.UUID{3}, 4}}, Failure: RestoreNote{"t", "failed"}, Attempt: 5,
-		Notes: []RestoreNote{{"t", "note"}}, StartedMillis: 6, EndedMillis: 7, GroupsMillis: 8,
+		Notes: []RestoreNote{{"t", "note"}}, StartedMillis: 6, EndedMillis: 7, GroupsMillis: 8, Partial: true,
 	}}
 	sent, err := Decode(Encode([]Command{begin}))
 	if diff := cmp.Diff([]Command{begin}, sent); err != nil || diff != "" {

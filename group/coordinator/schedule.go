@@ -132,7 +132,7 @@ func (c *Coordinator) expire(ctx context.Context) {
 }
 
 // expire removes the offsets that are old by both clocks, so that a wall clock that jumps ahead expires nothing.
-// Restored offsets count from the restore, because no group could commit while the cluster was gone.
+// Restored offsets count from the restore: no group could commit while the cluster was gone.
 func (s *shard) expire() {
 	steady, keepUntil := s.c.steady().UnixMilli(), int64(0)
 	if r := metadata.RestoreOf(s.c.set.Image()); r != nil && r.GroupsMillis > 0 {

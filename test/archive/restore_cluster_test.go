@@ -84,7 +84,9 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 				}},
 				metadata.DelegationToken{ID: "token", Owner: "User:ann", ExpiresMillis: 1 << 50, MaxMillis: 1 << 50},
 			}},
-			metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}, Set: settings("message.max.bytes=99")},
+			metadata.SetConfigs{
+				Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}, Set: settings("message.max.bytes=99"),
+			},
 		}
 	})
 	before := old.imageAt(point)

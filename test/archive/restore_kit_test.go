@@ -229,7 +229,8 @@ func (s *site) settingOf(topic, name string) string {
 	s.t.Helper()
 	described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
 	s.must(errors.Join(err, described[0].Err))
-	return described[0].Configs[slices.IndexFunc(described[0].Configs, func(c kadm.Config) bool { return c.Key == name })].MaybeValue()
+	all := described[0].Configs
+	return all[slices.IndexFunc(all, func(c kadm.Config) bool { return c.Key == name })].MaybeValue()
 }
 
 // commitOffset commits in partition 0.
@@ -285,7 +286,9 @@ func (s *site) takeShared(group, topic string, n int) (values []string) {
 	q := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	q.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "share.auto.offset.reset", Value: new("earliest")},
+		},
 	}}
 	a, err := q.RequestWith(s.ctx(), s.client)
 	s.must(err)

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,7 +65,8 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
 		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
 	}
-	if size, age := s.settingOf("orders", "max.message.bytes"), s.settingOf("orders", "retention.ms"); size != "5000" || age != "-1" {
+	size, age := s.settingOf("orders", "max.message.bytes"), s.settingOf("orders", "retention.ms")
+	if size != "5000" || age != "-1" {
 		t.Errorf("max.message.bytes=%s retention.ms=%s", size, age)
 	}
 	s.checkFilled("orders", 0, 27, 60)
@@ -75,12 +78,47 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	}
 
 	// It goes on, and is backed up again.
-	s.fill("orders", 1, 10, 20)
+	s.fill("orders", 1, 10, 70)
+	s.fill("orders", 2, 0, 60)
 	s.completePoint()
-	s.restore(private.RestoreRequest{Topic: "orders", As: "again"})
+	s.restoreAcrossAnElection(private.RestoreRequest{Topic: "orders", As: "again"})
 	s.checkFilled("again", 0, 27, 60)
-	s.checkFilled("again", 1, 10, 20)
+	s.checkFilled("again", 1, 10, 70)
+	s.checkFilled("again", 2, 0, 60)
 	s.wantOffset("billing", "again", 41)
+}
+
+// restoreAcrossAnElection stops the controller when each partition has copied one piece. With as
+// many partitions as brokers, it leads one.
+func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
+	s.t.Helper()
+	hold := make(chan struct{})
+	var first sync.Map // piece by partition
+	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
+		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
+			if piece, _ := first.LoadOrStore(path.Dir(r.Name), r.Name); piece != r.Name {
+				f.Hold = hold
+			}
+		}
+		return f
+	})
+	plan, err := s.startRestore(q)
+	s.must(err)
+	for p := range int32(len(s.brokers)) {
+		s.eventually(func() error {
+			if s.offset(q.As, p, logEnd) == 0 {
+				return errors.New("nothing is copied")
+			}
+			return nil
+		})
+	}
+	for _, a := range s.describe("") {
+		if a.Restore != nil {
+			s.brokers[a.Broker-1].Stop()
+		}
+	}
+	close(hold)
+	s.restoreEnds(plan.ID, private.RestoreDone)
 }
 
 // The subtests share a broker, which runs one restore at a time.
@@ -145,7 +183,8 @@ func restoreAtATime(s *site) {
 
 	s.restore(private.RestoreRequest{Topic: "timed", As: "timed-at", AtMs: at})
 	s.wantValues("timed-at", "a", "b")
-	s.wantNote(s.restore(private.RestoreRequest{Topic: "timed", As: "timed-exact", AtMs: at, Exact: true}).Notes, "in half")
+	plan := s.restore(private.RestoreRequest{Topic: "timed", As: "timed-exact", AtMs: at, Exact: true})
+	s.wantNote(plan.Notes, "in half")
 	s.wantValues("timed-exact", "a", "b", "c")
 }
 
@@ -279,7 +318,9 @@ func restoreHoldsRetention(s *site) {
 	q := private.RestoreRequest{Topic: "short", As: "short-2"}
 	plan, err := s.startRestore(q)
 	s.must(err)
-	r := s.awaitRestore("one partition", func(r private.Restore) bool { return r.ID == plan.ID && r.Copying == 1 && r.LeftBytes > 0 })
+	r := s.awaitRestore("one partition", func(r private.Restore) bool {
+		return r.ID == plan.ID && r.Copying == 1 && r.LeftBytes > 0
+	})
 	if r.LeftBytes >= r.Bytes || r.Bytes != plan.Topics[0].CopyBytes {
 		s.t.Errorf("with one of two partitions copied, the status is %+v", r)
 	}
@@ -302,6 +343,7 @@ func restoreHoldsRetention(s *site) {
 func restoreFailsByName(s *site) {
 	s.createTopic("frail", 1)
 	s.fill("frail", 0, 0, 10)
+	s.commitOffset("frail", "frail", 1)
 	s.completePoint()
 	piece := s.piecesOf(s.idOf("frail"), 0)[0]
 	whole, err := s.store.Get(s.ctx(), piece)
@@ -340,8 +382,19 @@ func restoreFailsByName(s *site) {
 	})
 	_, err = s.startRestore(q)
 	s.must(err)
-	s.awaitRestore("the outage", func(r private.Restore) bool { return r.State == private.RestoreRunning && len(r.Errors) > 0 })
+	s.awaitRestore("the outage", func(r private.Restore) bool {
+		return r.State == private.RestoreRunning && len(r.Errors) > 0
+	})
 	s.s3.SetFaults(nil)
 	s.restoreEnds(id, private.RestoreDone)
 	s.checkFilled("frail-2", 0, 0, 10)
+
+	// Lost offsets of groups must not lock the records away.
+	groups := s.idOf(metadata.OffsetsTopic)
+	s.must(s.store.Delete(s.ctx(), slices.Concat(s.piecesOf(groups, 0), s.piecesOf(groups, 1))...))
+	q.As, piece = "frail-3", "--partial goes on"
+	fails()
+	q.Partial = true
+	s.wantNote(s.restore(q).Notes, "No group gets its offsets")
+	s.checkFilled("frail-3", 0, 0, 10)
 }

@@ -132,8 +132,8 @@ func (l *transfers) progress() (committed []string) {
 	return committed
 }
 
-// copy copies debits exactly once, until it fails or more returns false after a commit. Its member is
-// static, so it replaces the one that a backup remembers without a wait.
+// copy copies debits exactly once, until it fails or more returns false after a commit. Its member
+// is static, so it replaces the one that a backup remembers without a wait.
 func (b bank) copy(ctx context.Context, protocol int, more func(copied []*kgo.Record) bool) error {
 	name := fmt.Sprint("copies-", protocol)
 	s, err := kgo.NewGroupTransactSession(b.options("root", append(transactional(ctx, "copier", protocol),

@@ -137,7 +137,8 @@ func (b bank) ask(what string, ok func(private.Archive) bool) (controller *proc.
 	defer cl.Close()
 	testkit.Eventually(b.t, what, func() bool {
 		for _, seed := range cl.SeedBrokers() {
-			if a, err := private.DescribeArchive.Call(within(b.t), seed, private.ArchiveRequest{}); err == nil && a.Backups != nil && ok(a) {
+			a, err := private.DescribeArchive.Call(within(b.t), seed, private.ArchiveRequest{})
+			if err == nil && a.Backups != nil && ok(a) {
 				controller = b.Broker(int(a.Broker))
 			}
 		}
@@ -179,7 +180,7 @@ func (b bank) setUp() {
 	noError(b.t, err)
 }
 
-// bankPoint is a complete backup, with the transfers that were acknowledged before it was asked for.
+// bankPoint is a complete backup, with the transfers that were committed before it was asked for.
 type bankPoint struct {
 	name string
 	has  []string
@@ -282,7 +283,8 @@ func (b bank) judge(p bankPoint) {
 	}
 	ann := b.client("ann", kgo.DisableIdempotentWrite())
 	defer ann.Close()
-	if err := ann.ProduceSync(ctx, &kgo.Record{Topic: "debits"}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	err := ann.ProduceSync(ctx, &kgo.Record{Topic: "debits"}).FirstErr()
+	if !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		b.t.Errorf("%s: a write by a user who may only read: %v", p.name, err)
 	}
 	b.t.Logf("%s has %d transfers", p.name, len(debits))

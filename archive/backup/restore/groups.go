@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// The restore of a topic cannot replace the internal topics. The controller reads the topic's offsets
-// out of the backup's, and commits them before it opens the topic.
+// The restore of a topic cannot replace the internal topics. The controller reads the topic's
+// offsets out of the backup's, and commits them before it opens the topic.
 
 func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *metadata.Image) error {
 	if a.groups == nil {
@@ -32,8 +32,10 @@ func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *m
 			return errors.New("the controller has not read the backup yet")
 		}
 		groups, err := src.groups(ctx, r.Topics[0])
-		if err != nil {
-			return fmt.Errorf("read the offsets of groups: %w", err)
+		if points.Lost(err) && r.Partial { // the records may be worth more than the offsets
+			return a.openTopics(ctx, im, r.Topics, []string{fmt.Sprintf("No group gets its offsets: %v.", err)})
+		} else if err != nil {
+			return fmt.Errorf("read the offsets of groups (--partial goes on without them): %w", err)
 		}
 		a.groups = &groups
 	}
@@ -70,9 +72,10 @@ func (s *source) groups(ctx context.Context, restored metadata.RestoredTopic) ([
 		}
 	}
 	var groups []extras.RestoredGroup
-	for _, k := range slices.SortedFunc(maps.Keys(found.byGroup), func(a, b groupKey) int { return cmp.Compare(a.id, b.id) }) {
-		groups = append(groups, extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: found.byGroup[k]})
+	for k, positions := range found.byGroup {
+		groups = append(groups, extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: positions})
 	}
+	slices.SortFunc(groups, func(a, b extras.RestoredGroup) int { return cmp.Compare(a.ID, b.ID) })
 	return groups, nil
 }
 

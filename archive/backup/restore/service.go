@@ -1,7 +1,7 @@
 // Package restore brings topics back from a backup. Package plan makes the decisions.
 //
-// A restore begins with one command, which creates its topics as copies (metadata.Copy). Each leader
-// then appends the batches of its partition's catalog, and ends the transactions in them. The
+// A restore begins with one command, which creates its topics as copies (metadata.Copy). Each
+// leader then appends the batches of its partition's catalog, and ends their transactions. The
 // controller asks the leaders how far they are, and opens the topics once all logs are complete and
 // synced. Every step follows from the image and the logs, so any broker may be killed at any time.
 //
@@ -135,7 +135,7 @@ func (a *attempt) in(im *metadata.Image) *metadata.Restore {
 	return nil
 }
 
-// repeat calls round until ctx ends. The pause grows with its time, which bounds its share of a core.
+// repeat calls round until ctx ends. The pause grows with its time, to bound its share of a core.
 func repeat(ctx context.Context, round func() error) {
 	for {
 		began := time.Now()
@@ -162,7 +162,7 @@ func (a *attempt) alter(ctx context.Context, change func(*metadata.Image, *metad
 	})
 }
 
-// failIfLasting stops the restore if no retry can mend err. topic is the one that err names, if any.
+// failIfLasting stops the restore if no retry can mend err. topic is the one that it names.
 func (a *attempt) failIfLasting(ctx context.Context, topic string, err error) {
 	if !points.Lost(err) && !errors.Is(err, objects.ErrDenied) && !errors.Is(err, objects.ErrRefused) &&
 		!errors.As(err, new(*archive.RefusedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {

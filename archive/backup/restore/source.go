@@ -86,7 +86,7 @@ func (s *source) choose(ctx context.Context, l points.Listing, q private.Restore
 		archive.Unknownf("no backup has the topic %s: it did not exist, or lacked karst.backup=true", q.Topic))
 }
 
-// unreadable refuses to pass over a point that cannot be read and may be the one that was asked for.
+// unreadable refuses to pass over a point that cannot be read and may be the one asked for.
 // If there is none, it returns otherwise.
 func unreadable(l points.Listing, q private.RestoreRequest, chosen metadata.Stamp, otherwise error) error {
 	for _, u := range l.Unreadable {
@@ -108,8 +108,8 @@ func later(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) 
 	return false
 }
 
-// scan calls each with a span's batches from an offset on, many at a time. It reports whether a batch
-// was too late.
+// scan calls each with a span's batches from an offset on, many at a time. It reports whether a
+// batch was too late.
 func (s *source) scan(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
 ) (stopped bool, _ error) {
 	if from = max(from, span.Start); from >= span.End {

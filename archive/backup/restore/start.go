@@ -135,7 +135,8 @@ func busy(r *metadata.Restore) error {
 }
 
 // join answers a request that asks for the restore r again, and resumes r if it has failed.
-func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) (private.RestorePlan, error) {
+func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.RestoreRequest,
+) (private.RestorePlan, error) {
 	src, err := s.reopen(ctx, r)
 	if err != nil {
 		return private.RestorePlan{}, err
@@ -150,7 +151,7 @@ func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.Resto
 		return a, nil
 	}
 	next := *r
-	next.Failure, next.Attempt = metadata.RestoreNote{}, r.Attempt+1
+	next.Failure, next.Attempt, next.Partial = metadata.RestoreNote{}, r.Attempt+1, r.Partial || q.Partial
 	return a, s.o.Quorum.Propose(ctx, metadata.AlterRestore{Restore: next})
 }
 
@@ -159,7 +160,8 @@ func (s *source) answers(ctx context.Context, r *metadata.Restore, q private.Res
 	if r.Whole != (q.Topic == "") || (r.Generation != 0) != q.TakeOver || r.From != q.From {
 		return false
 	}
-	if t, ok := s.Topic(q.Topic); !r.Whole && (!ok || t.ID != r.Topics[0].Source || cmp.Or(q.As, q.Topic) != r.Topics[0].Name) {
+	t, ok := s.Topic(q.Topic)
+	if !r.Whole && (!ok || t.ID != r.Topics[0].Source || cmp.Or(q.As, q.Topic) != r.Topics[0].Name) {
 		return false
 	}
 	if q.Point == "" && q.AtMs == 0 {

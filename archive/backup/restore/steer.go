@@ -83,8 +83,8 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 	return true, err
 }
 
-// next returns the step that the restore is in, and what the controller has to do in it, if anything.
-// The internal topics are opened last, so that coordinators load their groups after all other topics.
+// next returns the restore's step, and what the controller has to do in it, if anything. The
+// internal topics are opened last, so that coordinators load their groups after all other topics.
 func (a *attempt) next(r *metadata.Restore, im *metadata.Image, p *progress) (string, func(context.Context) error) {
 	users, internal, usersEnd, anyEnds := unopened(r, im)
 	claim := metadata.ArchivesOf(im).Claim()
@@ -112,7 +112,8 @@ func (a *attempt) next(r *metadata.Restore, im *metadata.Image, p *progress) (st
 }
 
 // unopened returns the restore's topics that take batches, and says which kinds are being opened.
-func unopened(r *metadata.Restore, im *metadata.Image) (users, internal []metadata.RestoredTopic, usersEnd, anyEnds bool) {
+func unopened(r *metadata.Restore, im *metadata.Image,
+) (users, internal []metadata.RestoredTopic, usersEnd, anyEnds bool) {
 	for at, p := range partitionsOf(r, im) {
 		switch t := r.Topics[at.topic]; {
 		case p.Copying.Ending():
@@ -136,7 +137,8 @@ func (a *attempt) gather(ctx context.Context, r *metadata.Restore, im *metadata.
 			problem = report.GetProblem()
 		}
 		if name := r.Topics[at.topic].Name; problem != "" && len(p.problems) < maxProblems {
-			p.problems = append(p.problems, private.Note{Topic: name, Text: fmt.Sprintf("%s-%d: %s", name, at.partition, problem)})
+			text := fmt.Sprintf("%s-%d: %s", name, at.partition, problem)
+			p.problems = append(p.problems, private.Note{Topic: name, Text: text})
 		}
 		if partition.Copying.TakesBatches() {
 			p.add(partition.Copying, report)
@@ -238,8 +240,8 @@ func (a *attempt) drain(ctx context.Context, topics []metadata.RestoredTopic) er
 
 var errElection = errors.New("a leader has changed, and checks its log again")
 
-// openTopics ends the copies, if their leaders are still those that have reported in the image then.
-// Nothing is copied after that.
+// openTopics ends the copies, if their leaders are still those of the image then, who have
+// reported. Nothing is copied after that.
 func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
 ) error {
 	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {

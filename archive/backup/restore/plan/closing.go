@@ -41,8 +41,8 @@ func Aborts(producers []producer.Info, c *metadata.Copy, nextProducerID, nowMill
 	return producer.ClosingMarkers(producers, below, nowMillis)
 }
 
-// Stamp joins markers for a log that ends at end. epoch must be one that the backed-up cluster never
-// had, because that went on with other records at these offsets.
+// Stamp joins markers for a log that ends at end. epoch must be one that the backed-up cluster
+// never had, because that went on with other records at these offsets.
 func Stamp(markers []batch.Batch, end int64, epoch metadata.LeaderEpoch) (batches []byte) {
 	for i, b := range markers {
 		b.SetBaseOffset(end + int64(i))

@@ -53,7 +53,10 @@ type planner struct {
 func Make(in Input) (Plan, error) {
 	p := planner{Input: in, ageMillis: max(0, in.NowMillis-in.Source.Main().TimeMillis)}
 	q, r := in.Request, &p.Begin.Restore
-	*r = metadata.Restore{ID: q.ID, RestoreSource: in.Source.Names(q.From), Whole: q.Topic == "", StartedMillis: in.NowMillis}
+	*r = metadata.Restore{
+		ID: q.ID, RestoreSource: in.Source.Names(q.From), Whole: q.Topic == "", Partial: q.Partial,
+		StartedMillis: in.NowMillis,
+	}
 	if last := metadata.RestoreOf(in.View.Image); last != nil {
 		r.Version, r.GroupsMillis = last.Version, last.GroupsMillis
 	}
@@ -268,8 +271,8 @@ func (p *planner) warnAbout(t Topic, name string, part Part) {
 	}
 }
 
-// create places a topic. Only the topics of a whole cluster keep their ids. An internal topic gets a
-// new one even then, because the topic that it replaces may have the old one.
+// create places a topic. Only the topics of a whole cluster keep their ids. An internal topic gets
+// a new one even then, because the topic that it replaces may have the old one.
 func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	first := &t.Partitions[0]
 	had := len(first.Replicas) - len(first.Adding)

@@ -43,7 +43,8 @@ func pointWith(t *testing.T, start, end int64, configs map[string]string) *archi
 	im := apply(t, emptyCluster(t), metadata.CreateTopic{
 		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1, 2, 3}}, Configs: configs, LeaderEpoch: 3,
 	})
-	return &archive.Point{PointHead: archive.PointHead{Name: nameOf(1, 5), TimeMillis: 1000}, Image: im, Cuts: []archive.Cut{{
+	head := archive.PointHead{Name: nameOf(1, 5), TimeMillis: 1000}
+	return &archive.Point{PointHead: head, Image: im, Cuts: []archive.Cut{{
 		PartitionID: metadata.PartitionID{Topic: ordersID}, Start: start, End: end,
 		Pointer: metadata.Pointer{Catalog: nameOf(1, 4), Start: start, End: end, LastEpoch: 3, Bytes: 100},
 	}}}
@@ -179,7 +180,8 @@ func TestOnlyDecidedTransactionsAreCommitted(t *testing.T) {
 		point.Image = apply(t, point.Image,
 			metadata.AddToTxn{ID: outcome, Revision: x.Revision, Partitions: []metadata.TxnPartition{{Topic: ordersID}}})
 		if x, _ = point.Image.Txn(outcome); outcome != "ongoing" {
-			point.Image = apply(t, point.Image, metadata.PrepareTxn{ID: outcome, Revision: x.Revision, Commit: outcome != "abort"})
+			point.Image = apply(t, point.Image,
+				metadata.PrepareTxn{ID: outcome, Revision: x.Revision, Commit: outcome != "abort"})
 		}
 		open = append(open, producer.Info{ID: int64(id), TxnFirst: 7 + int64(id)})
 	}

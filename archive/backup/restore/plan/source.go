@@ -14,8 +14,8 @@ import (
 // Source is what a restore reads: all of Point, and with --exact what Next has beyond it, up to the
 // first batch that is later than UntilMillis. Either point may be nil.
 //
-// Timestamps are the producers' own. So they are not asked about what Point has: one record from the
-// future would cut off everything after it. Point also has what was deleted before Next.
+// Timestamps are the producers' own. So they are not asked about what Point has: one record from
+// the future would cut off everything after it. Point also has what was deleted before Next.
 type Source struct {
 	Point, Next *archive.Point
 	UntilMillis int64
