@@ -85,7 +85,7 @@ func (p *part) update(table map[string]string, random *rand.Rand, n int) {
 
 // eager makes compaction remove what it can, as soon as it can.
 func eager() []string {
-	return []string{compacted, rolling, "delete.retention.ms=0", "min.cleanable.dirty.ratio=0"}
+	return []string{compacted, rolling, "delete.retention.ms=0", "min.cleanable.dirty.ratio=0", "flush.ms=1000"}
 }
 
 func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {

@@ -73,6 +73,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 		owner := &Owner{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
 		r.set = replica.NewSet(replica.Options{
 			BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
+			Static: map[string]string{"karst.flush.interval.ms": "0"}, // only uploads ask for a sync
 		})
 		r.elect()
 		r.claim(1)
@@ -250,6 +251,9 @@ func (p *part) checkArchived() {
 	}
 	if got := p.archived(); string(got) != string(p.written) {
 		p.t.Fatalf("the archive has %d bytes that differ from the %d written: %+v", len(got), len(p.written), p.state())
+	}
+	if synced := p.log().SyncedEnd(); p.pointer().End > synced {
+		p.t.Errorf("a power cut would take the log back to offset %d, below the pointer %+v", synced, p.pointer())
 	}
 	if strays := p.strays(); len(strays) > 0 {
 		p.t.Errorf("no sweep would delete %v", strays)
