@@ -17,9 +17,9 @@ import (
 //     of a decided transaction were below the high watermarks before the window.
 //   - A marker is written only after PrepareTxn. So no transaction that is undecided in the point's
 //     image has a marker below the cut.
-//   - A completed transaction had its markers committed before the window. A power cut may have taken
-//     one since; then the image keeps its decision, and the leader takes no part until it has written
-//     the marker again.
+//   - A completed transaction had its markers committed before the window. A power cut may have
+//     taken one since; then the image keeps its decision, and the leader takes no part until it has
+//     written the marker again.
 //   - A prepared transaction may lack markers. Its producer cannot begin the next one before
 //     CompleteTxn, so what is open under its id is that transaction (Point.Commits).
 //   - An offset or a share group's state in an internal topic refers to records that were committed

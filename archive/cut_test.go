@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// cutRig is an image with the topic "t" of two partitions, and the transactional id "x" of producer 7.
+// cutRig is an image with the topic "t" of two partitions, and the transactional id "x" of producer
+// 7.
 type cutRig struct {
 	t  *testing.T
 	im *metadata.Image
@@ -127,7 +128,8 @@ func TestReportLagsUnlessItsPointerEndsAtTheCut(t *testing.T) {
 		{"deposed", Report{Target: Target{inT(0), 1, 20}, Pointer: pointer(0, 20)}, 0, 20, "leader changed"},
 	} {
 		got, reason := c.report.Cut(im)
-		if got.Start != c.start || got.End != c.end || got.Lagging != (c.reason != "") || !strings.Contains(reason, c.reason) {
+		if got.Start != c.start || got.End != c.end || got.Lagging != (c.reason != "") ||
+			!strings.Contains(reason, c.reason) {
 			t.Errorf("%s: %+v because %q", c.name, got, reason)
 		}
 	}

@@ -57,7 +57,8 @@ type Point struct {
 // Cut is one partition in a point.
 type Cut struct {
 	metadata.PartitionID
-	// Start and End are the log start and the high watermark at the cut. A restore gives these records.
+	// Start and End are the log start and the high watermark at the cut. A restore gives these
+	// records.
 	Start, End int64
 	// Pointer is a committed one, no older than the image's. It ends at End, unless Start equals End:
 	// then it may end anywhere, or not exist.

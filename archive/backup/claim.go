@@ -59,7 +59,9 @@ func (t *term) claim(ctx context.Context, dry bool, a *private.Claimed) error {
 	if err := t.o.Quorum.Propose(ctx, metadata.SetClaim{Previous: pending, Claim: held}); err != nil {
 		return err
 	}
-	t.fail(nil)
+	t.mu.Lock()
+	t.mu.failed, t.mu.sweepError = nil, ""
+	t.mu.Unlock()
 	t.o.Logger.Info("claimed the store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	return nil
 }

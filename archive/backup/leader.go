@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -154,10 +153,14 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 		c.read(l.o.Quorum.Image, q.GetStep() == stepInternal)
 	case stepUpload:
 		c.startUpload()
-		if !tick.SleepOr(c.done, ctx.Done(), pollTime) && ctx.Err() == nil {
+		select {
+		case <-c.done:
 			if a.Uploaded, a.Reports = true, c.reports; c.reports == nil {
 				return errNoCut
 			}
+		case <-time.After(pollTime):
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	default:
 		c.abandon()
@@ -209,8 +212,8 @@ func (l *leader) led() (parts []cutPart) {
 	return parts
 }
 
-// read cuts the internal topics, or the others. It loads no log but those with kept decisions, which
-// their leader looks at anyway.
+// read cuts the internal topics, or the others. It loads no log but those with kept decisions,
+// which their leader looks at anyway.
 func (c *leaderCut) read(image func() *metadata.Image, internal bool) {
 	kept := map[metadata.PartitionID][]txn.Log{}
 	for k := range metadata.LedgerOf(image()).All() {

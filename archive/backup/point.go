@@ -55,10 +55,7 @@ func (t *term) owned(ctx context.Context) (*metadata.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	if metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld {
-		return nil, archive.Refusedf("the cluster has no claim on its store: run kctl store claim")
-	}
-	return im, points.CheckOwner(ctx, t.o.Store, archive.OwnerOf(im))
+	return im, points.CheckOwner(ctx, t.o.Store, im)
 }
 
 // awaitBacklog waits until no partition has more than a piece to upload. A cut pauses the other

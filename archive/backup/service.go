@@ -27,10 +27,20 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
+// Quorum is the metadata log. *quorum.Quorum is one.
+type Quorum interface {
+	Image() *metadata.Image
+	Propose(context.Context, ...metadata.Command) error
+	Barrier(context.Context) error
+	IsLeader() bool
+	Term() uint64
+	LeadershipChanged() <-chan struct{}
+}
+
 // Options configures a Service.
 type Options struct {
 	Self    metadata.BrokerID
-	Quorum  *quorum.Quorum
+	Quorum  Quorum
 	Level   func() metadata.Level // in force
 	Set     *replica.Set
 	Peers   wire.Caller

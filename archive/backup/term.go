@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -96,20 +97,31 @@ func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 func (t *term) backUp(ctx context.Context) {
 	look := time.NewTimer(0)
 	defer look.Stop()
-	for pause := lookInterval; ; {
+	var retry struct { // after a failure; a change of the claim may have mended it
+		at    time.Time
+		pause time.Duration
+		claim metadata.Claim
+	}
+	for {
 		select {
 		case j := <-t.jobs:
 			j.err = j.run(ctx, j)
 			close(j.done)
 		case <-look.C:
-			wait, err := t.tend(ctx)
-			if err != nil && ctx.Err() == nil {
-				t.fail([]private.Note{{Text: err.Error()}})
-				wait, pause = pause, min(2*pause, maxRetryPause)
-			} else {
-				pause = lookInterval
+			claim := metadata.ArchivesOf(t.o.Quorum.Image()).Claim()
+			if left := time.Until(retry.at); left > 0 && claim == retry.claim {
+				look.Reset(min(left, lookInterval))
+				continue
 			}
-			look.Reset(wait)
+			wait, err := t.tend(ctx)
+			if look.Reset(wait); err == nil || ctx.Err() != nil {
+				retry.at, retry.pause = time.Time{}, 0
+				continue
+			}
+			t.fail([]private.Note{{Text: err.Error()}})
+			retry.pause = min(max(2*retry.pause, lookInterval), maxRetryPause)
+			// Two clusters that step back from one prefix must not meet again.
+			retry.at, retry.claim = time.Now().Add(retry.pause-rand.N(retry.pause/4)), claim
 		case <-ctx.Done():
 			return
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ClaimEmpty makes a cluster the owner of a prefix in generation 1, unless Karst has stored anything
-// there. It also succeeds if that was done before, and nothing was uploaded since.
+// ClaimEmpty makes a cluster the owner of a prefix in generation 1, unless Karst has stored
+// anything there. It also succeeds if that was done before, and nothing was uploaded since.
 func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) error {
 	first := archive.Owner{Cluster: cluster, Generation: 1}
 	owner, err := ReadOwner(ctx, store)
@@ -168,8 +168,8 @@ func (s *survey) adopt(ctx context.Context, plan *ClaimPlan) error {
 // newestWhole returns the pointer that a partition is to have.
 //
 // The last pointer that is known to have been committed is the image's or the newest point's. Each
-// catalog named after it may have been committed too, and local segments deleted because of that. So
-// the one that ends highest wins. An earlier name is garbage, which a sweep may be deleting.
+// catalog named after it may have been committed too, and local segments deleted because of that.
+// So the one that ends highest wins. An earlier name is garbage, which a sweep may be deleting.
 func (s *survey) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // claimsPrefix holds a flag for each cluster that is about to write the owner object.
@@ -29,8 +30,8 @@ func ReadOwner(ctx context.Context, store objects.Store) (archive.Owner, error) 
 // that try at the same time, at most one succeeds; the others get an *archive.RefusedError.
 //
 // Stores may ignore conditional writes, so this is Dekker's rule: raise a flag, look for those of
-// others, and only then read the owner. The flag stays until the owner is written for certain, since
-// a PUT that failed may still land.
+// others, and only then read the owner. The flag stays until the owner is written for certain,
+// since a PUT that failed may still land.
 func Seize(ctx context.Context, store objects.Store, previous, next archive.Owner) error {
 	// A flag is for one previous owner, so that of a dead cluster does not outlast a take-over.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
@@ -80,19 +81,19 @@ func Occupied(ctx context.Context, store objects.Store, dir string) (bool, error
 	return false, err
 }
 
-// CheckOwner returns an *archive.RefusedError unless want owns the store.
-func CheckOwner(ctx context.Context, store objects.Store, want archive.Owner) error {
+// CheckOwner returns an *archive.RefusedError unless the cluster of an image holds the store.
+func CheckOwner(ctx context.Context, store objects.Store, im *metadata.Image) error {
 	switch have, err := ReadOwner(ctx, store); {
-	case err != nil || have == want:
+	case err != nil:
 		return err
 	case have == archive.Owner{}:
 		return archive.Refusedf("the store has no owner object: check that it is the right one, and mounted")
-	case have.Cluster != want.Cluster:
+	case have.Cluster != im.ClusterID():
 		return Foreign(have)
-	default:
-		return archive.Refusedf("the store is in generation %d and the cluster in %d: run kctl store claim",
-			have.Generation, want.Generation)
+	case have != archive.OwnerOf(im) || metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld:
+		return archive.Refusedf("the cluster has no current claim on its store: run kctl store claim")
 	}
+	return nil
 }
 
 // Foreign is the *archive.RefusedError for a store of another cluster.

@@ -163,7 +163,8 @@ func Describe(h archive.PointHead) private.Point {
 	return p
 }
 
-// ParseName reads the name of a point that somebody has typed. Its error is an *archive.UnknownError.
+// ParseName reads the name of a point that somebody has typed. Its error is an
+// *archive.UnknownError.
 func ParseName(text string) (metadata.ObjectName, error) {
 	name, ok := archive.ParseName(text)
 	if !ok {

@@ -199,7 +199,8 @@ func TestDamagedNewestPointIsListedAndNotPassedOver(t *testing.T) {
 	key := archive.PointKey(r.backUp(false).Name)
 	r.flip(key, 90)
 	list, err := List(t.Context(), r.store)
-	if err != nil || len(list) != 3 || list[0].Partial || len(list[1].Lagging) != 1 || !strings.Contains(list[2].Error, key) {
+	if err != nil || len(list) != 3 || list[0].Partial || len(list[1].Lagging) != 1 ||
+		!strings.Contains(list[2].Error, key) {
 		t.Errorf("listed %+v, %v", list, err)
 	}
 	if _, err := Verify(t.Context(), r.store, private.VerifyRequest{}); err == nil || !strings.Contains(err.Error(), key) {
@@ -294,7 +295,9 @@ func TestUsedPrefixIsNotClaimedByItself(t *testing.T) {
 		cluster uuid.UUID
 		owner   []byte
 		says    string
-	}{{theirs, owner, "belongs to cluster " + ours.String()}, {ours, owner, "kctl store claim"}, {theirs, nil, "no owner"}} {
+	}{
+		{theirs, owner, "belongs to cluster " + ours.String()}, {ours, owner, "kctl store claim"}, {theirs, nil, "no owner"},
+	} {
 		r.store.SetRaw(archive.OwnerKey, c.owner)
 		err := ClaimEmpty(t.Context(), r.store, c.cluster)
 		if !strings.Contains(fmt.Sprint(err), c.says) || !bytes.Equal(r.store.Raw(archive.OwnerKey), c.owner) {

@@ -113,8 +113,8 @@ type part struct {
 	spans   []span // nil until its catalog is read; then at least one
 }
 
-// span is a unit of work: the blocks of a piece that begin in [from, from+spanBytes). The first span
-// of a partition stands for its catalog, and has what the comparison with the listing found.
+// span is a unit of work: the blocks of a piece that begin in [from, from+spanBytes). The first
+// span of a partition stands for its catalog, and has what the comparison with the listing found.
 type span struct {
 	part           *part
 	piece          archive.Piece

@@ -71,7 +71,8 @@ func (s *Sweeper) Know(name metadata.ObjectName) {
 	s.mu.known[name] = true
 }
 
-// Doubt names a point whose PUT has failed. It may still land, so what it needs stays for an interval.
+// Doubt names a point whose PUT has failed. It may still land, so what it needs stays for an
+// interval.
 func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,13 +158,13 @@ func (s *Sweeper) permit(ctx context.Context, generation uint32) (*metadata.Imag
 	if err != nil {
 		return nil, err
 	}
-	switch claim := metadata.ArchivesOf(im).Claim(); {
-	case metadata.RestoreOf(im).UnderWay():
+	if metadata.RestoreOf(im).UnderWay() {
 		return nil, ErrRestoring
-	case claim.State != metadata.ClaimHeld || generation != 0 && claim.Generation != generation:
-		return nil, archive.Refusedf("the cluster does not hold the store; kctl store claim says why")
 	}
-	return im, points.CheckOwner(ctx, s.o.Store, archive.OwnerOf(im))
+	if generation != 0 && metadata.StampOf(im).Generation != generation {
+		return nil, archive.Refusedf("the store was claimed anew during the sweep")
+	}
+	return im, points.CheckOwner(ctx, s.o.Store, im)
 }
 
 // renewInterim writes an interim point if one is due. A store that was never used gets none.
@@ -298,7 +299,8 @@ func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) 
 	return nil
 }
 
-// Delete removes one point, also one that cannot be read. The next sweep removes what only it needed.
+// Delete removes one point, also one that cannot be read. The next sweep removes what only it
+// needed.
 func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
 	name, err := points.ParseName(q.Point)
 	if err != nil {

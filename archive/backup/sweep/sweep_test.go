@@ -142,8 +142,21 @@ func TestDelete(t *testing.T) {
 	}
 	clear(w.unreadable)
 	for _, name := range []string{q.Point, "", "../owner"} {
-		if _, err := w.sweeper.Delete(ctx, private.DeleteBackupRequest{Point: name}); !errors.As(err, new(*archive.UnknownError)) {
+		_, err := w.sweeper.Delete(ctx, private.DeleteBackupRequest{Point: name})
+		if !errors.As(err, new(*archive.UnknownError)) {
 			t.Errorf("deleting %q gave %v", name, err)
 		}
 	}
+}
+
+func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
+	w, _, _ := calmWorld(t)
+	late := w.newPoint()
+	w.sweeper.Doubt(late)
+	for _, p := range w.stored() {
+		w.remove([]string{archive.PointKey(p.Name)})
+	}
+	w.deleteTopic()
+	w.must(w.sweep())
+	w.land(late)
 }

@@ -271,7 +271,8 @@ func (w *world) newLeader() {
 func (w *world) commitOf(id metadata.PartitionID, next metadata.Pointer) metadata.CommitArchives {
 	t, _ := w.im.TopicByID(id.Topic)
 	return metadata.CommitArchives{Generation: metadata.StampOf(w.im).Generation, Entries: []metadata.ArchiveCommit{{
-		PartitionID: id, LeaderEpoch: t.Partitions[id.Partition].LeaderEpoch, Previous: w.pointer(id).Committed, Pointer: next,
+		PartitionID: id, LeaderEpoch: t.Partitions[id.Partition].LeaderEpoch, Previous: w.pointer(id).Committed,
+		Pointer: next,
 	}}}
 }
 
@@ -280,7 +281,8 @@ func (w *world) beginUpload() {
 	id, _ := w.anyPartition()
 	old := w.pointer(id)
 	u := &upload{of: w.cluster, objects: map[string][]byte{}, givenUp: w.chance(10)}
-	c := archive.Catalog{Start: old.Start, End: old.End, Pieces: slices.Clone(w.pieces[archive.CatalogKey(id, old.Catalog)])}
+	c := archive.Catalog{Start: old.Start, End: old.End}
+	c.Pieces = slices.Clone(w.pieces[archive.CatalogKey(id, old.Catalog)])
 	add := func(start int64) {
 		p := archive.Piece{Name: archive.NewName(w.im, w.rand.Uint64()), Start: start, End: c.End, Bytes: 1, IndexBytes: 1}
 		c.Pieces, u.objects[archive.PieceKey(id, p.Name)] = append(c.Pieces, p), []byte{1, 2}
@@ -497,7 +499,8 @@ func (w *world) takeOver() {
 	w.writeInterim()
 }
 
-// recover goes back to an earlier image, and claims the store again. No archived record may be lost.
+// recover goes back to an earlier image, and claims the store again. No archived record may be
+// lost.
 func (w *world) recover() {
 	if len(w.history) == 0 || w.restored != "" {
 		return

@@ -1,0 +1,309 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/test/logkit"
+)
+
+// rig is three brokers in a bubble, with real logs and one image. Broker 1 is the controller at
+// first, 2 leads the groups' topic and 3 the topic "t".
+type rig struct {
+	t       *testing.T
+	store   *objectstest.Memory
+	brokers map[metadata.BrokerID]*broker
+	jump    atomic.Int64 // of the wall clock
+
+	mu struct {
+		sync.Mutex
+		im         *metadata.Image
+		controller metadata.BrokerID
+		term       uint64
+		changed    chan struct{}
+		// onStep runs before a broker gets a step from another. Its error is the call's.
+		onStep func(ctx context.Context, to metadata.BrokerID, step int32) error
+	}
+}
+
+var (
+	groups = metadata.PartitionID{Topic: uuid.UUID{1}}
+	data   = metadata.PartitionID{Topic: uuid.UUID{2}}
+)
+
+// broker is a Quorum, Peers and Uploads.
+type broker struct {
+	*Service
+	rig     *rig
+	id      metadata.BrokerID
+	pauses  atomic.Int32
+	backlog atomic.Int64
+	purgeTo atomic.Int64 // the start of the pointers that it commits
+}
+
+func inBubble(t *testing.T, test func(*rig), static ...string) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{t: t, store: objectstest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
+		r.mu.im, r.mu.changed = metadata.Empty(), make(chan struct{})
+		settings := map[string]string{"karst.backup": "true", "karst.backup.interval.ms": "0"}
+		for i := 0; i < len(static); i += 2 {
+			settings[static[i]] = static[i+1]
+		}
+		for id := range metadata.BrokerID(3) {
+			r.join(id+1, settings)
+		}
+		r.apply(metadata.SetClusterID{ID: uuid.UUID{7}})
+		for id := range metadata.BrokerID(3) {
+			r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: id + 1, Incarnation: uuid.UUID{byte(id + 1)}}})
+		}
+		r.apply(metadata.CreateTopic{ID: groups.Topic, Name: metadata.OffsetsTopic, Partitions: [][]metadata.BrokerID{{2}}})
+		r.apply(metadata.CreateTopic{ID: data.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{3}}})
+		r.apply(metadata.InitTxn{ID: "x", ProducerID: 7, TimeoutMillis: 1})
+		for _, b := range r.brokers {
+			t.Cleanup(testkit.Run(t, b.Run))
+		}
+		r.elect(1)
+		test(r)
+	})
+}
+
+func (r *rig) join(id metadata.BrokerID, static map[string]string) {
+	dirs := logkit.OpenDirs(r.t, storage.DirsOptions{NodeID: int32(id), OnSynced: func(*commitlog.Log, int64) {}})
+	r.t.Cleanup(func() { _ = dirs.Close() })
+	b := &broker{rig: r, id: id}
+	b.Service = New(Options{
+		Self: id, Quorum: b, Level: func() metadata.Level { return metadata.ArchiveLevel }, Peers: b, Uploads: b,
+		Set: replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: static}), Gate: &Gate{}, Store: r.store,
+		Wall:   func() time.Time { return time.Now().Add(time.Duration(r.jump.Load())) },
+		Steady: time.Now, Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(),
+	})
+	r.brokers[id] = b
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) image() *metadata.Image {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.im
+}
+
+func (r *rig) propose(c metadata.Command) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	im, delta, err := r.mu.im.Apply(r.mu.im.Index()+1, c)
+	r.mu.im = im
+	for _, b := range r.brokers {
+		err = errors.Join(err, b.o.Set.Apply(context.Background(), im, delta))
+	}
+	return err
+}
+
+func (r *rig) apply(c metadata.Command) {
+	if err := r.propose(c); err != nil {
+		r.t.Errorf("%#v: %v", c, err)
+	}
+}
+
+func (r *rig) depose(successor metadata.BrokerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	close(r.mu.changed)
+	r.mu.controller, r.mu.term, r.mu.changed = successor, r.mu.term+1, make(chan struct{})
+}
+
+func (r *rig) elect(id metadata.BrokerID) {
+	r.depose(id)
+	synctest.Wait()
+}
+
+func (r *rig) controller() *broker {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.brokers[r.mu.controller]
+}
+
+func (r *rig) onStep(f func(ctx context.Context, to metadata.BrokerID, step int32) error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.onStep = f
+}
+
+// once runs f when a broker gets a step for the first time.
+func (r *rig) once(at metadata.BrokerID, step int32, f func()) {
+	var done atomic.Bool
+	r.onStep(func(_ context.Context, to metadata.BrokerID, s int32) error {
+		if to == at && s == step && !done.Swap(true) {
+			f()
+		}
+		return nil
+	})
+}
+
+func (r *rig) partition(id metadata.PartitionID) *replica.Partition {
+	t, _ := r.image().TopicByID(id.Topic)
+	p, _ := r.brokers[t.Partitions[id.Partition].Leader].o.Set.ByID(id.Topic, id.Partition)
+	return p
+}
+
+// write appends one record, which is in a transaction of "x" if asked.
+func (r *rig) write(id metadata.PartitionID, transactional bool) {
+	var o batch.BuilderOptions
+	if transactional {
+		o = batch.BuilderOptions{ProducerID: 7, Transactional: true}
+	}
+	builder := batch.NewBuilder(o)
+	err := builder.Append(batch.Record{Key: []byte("k"), Value: []byte("v")})
+	b, built := builder.Build()
+	_, appended := r.partition(id).Append(b, replica.AppendOptions{Acks: 1, Now: time.Now()})
+	if err := errors.Join(err, built, appended); err != nil {
+		r.t.Error(err)
+	}
+}
+
+func (r *rig) txn() *metadata.Txn {
+	t, _ := r.image().Txn("x")
+	return t
+}
+
+// begin opens a transaction in "t", and returns the command that commits it.
+func (r *rig) begin() metadata.Command {
+	r.apply(metadata.AddToTxn{
+		ID: "x", Revision: r.txn().Revision, Partitions: []metadata.TxnPartition{metadata.TxnPartition(data)},
+	})
+	r.write(data, true)
+	return metadata.PrepareTxn{ID: "x", Revision: r.txn().Revision, Commit: true, Epoch: 1, NextProducerID: -1}
+}
+
+// create asks the controller for a backup until it has one.
+func (r *rig) create(keep bool) (a private.CreatedBackup, err error) {
+	q := private.CreateBackupRequest{Ticket: archive.FormatName(archive.NewName(r.image(), rand.Uint64())), Keep: keep}
+	for a.Point == nil && err == nil {
+		a, err = r.controller().Create(r.t.Context(), q)
+	}
+	return a, err
+}
+
+func (r *rig) backUp() (*archive.Point, private.CreatedBackup) {
+	r.t.Helper()
+	a, err := r.create(false)
+	r.must(err)
+	name, _ := archive.ParseName(a.Point.Name)
+	p, err := points.Read(r.t.Context(), r.store, name)
+	r.must(err)
+	return p, a
+}
+
+// backups are the points that are not interim ones.
+func (r *rig) backups() (heads []archive.PointHead) {
+	r.t.Helper()
+	synctest.Wait()
+	l, err := points.Scan(r.t.Context(), r.store)
+	r.must(err)
+	for _, h := range l.Heads {
+		if !h.Interim {
+			heads = append(heads, h)
+		}
+	}
+	return heads
+}
+
+func (r *rig) wantUploadsGoOn() {
+	r.t.Helper()
+	synctest.Wait()
+	for id, b := range r.brokers {
+		if b.pauses.Load() != 0 {
+			r.t.Errorf("the uploads of broker %d are still paused", id)
+		}
+	}
+}
+
+func (b *broker) Image() *metadata.Image            { return b.rig.image() }
+func (b *broker) Barrier(ctx context.Context) error { return ctx.Err() }
+func (b *broker) IsLeader() bool                    { return b.rig.controller() == b }
+
+func (b *broker) Propose(_ context.Context, cs ...metadata.Command) error {
+	return b.rig.propose(cs[0])
+}
+
+func (b *broker) Term() uint64 {
+	b.rig.mu.Lock()
+	defer b.rig.mu.Unlock()
+	return b.rig.mu.term
+}
+
+func (b *broker) LeadershipChanged() <-chan struct{} {
+	b.rig.mu.Lock()
+	defer b.rig.mu.Unlock()
+	return b.rig.mu.changed
+}
+
+func (b *broker) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	q := &wire.PbCutStep{}
+	err := proto.Unmarshal(req.AppendTo(nil), q)
+	b.rig.mu.Lock()
+	onStep := b.rig.mu.onStep
+	b.rig.mu.Unlock()
+	if onStep != nil {
+		err = errors.Join(err, onStep(ctx, to, q.GetStep()))
+	}
+	if err := errors.Join(err, ctx.Err()); err != nil {
+		return nil, err
+	}
+	answer, err := proto.Marshal(b.rig.brokers[to].leader.serve(ctx, q))
+	resp := req.ResponseKind()
+	return resp, errors.Join(err, resp.ReadFrom(answer))
+}
+
+func (b *broker) Backlog() (total, largest int64) { return b.backlog.Load(), b.backlog.Load() }
+
+func (b *broker) Pause() func() {
+	b.pauses.Add(1)
+	return func() { b.pauses.Add(-1) }
+}
+
+// UploadTo commits catalogs without pieces.
+func (b *broker) UploadTo(_ context.Context, targets []archive.Target) []error {
+	errs := make([]error, len(targets))
+	for i, t := range targets {
+		im := b.Image()
+		old, name := metadata.ArchivesOf(im).Pointer(t.Topic, t.Partition), archive.NewName(im, rand.Uint64())
+		if old.End == t.End {
+			continue
+		}
+		object, next, _ := (&archive.Catalog{Start: b.purgeTo.Load(), End: t.End}).Encode(t.PartitionID, name)
+		b.rig.store.SetRaw(archive.CatalogKey(t.PartitionID, name), object)
+		errs[i] = b.rig.propose(metadata.CommitArchives{Generation: name.Generation, Entries: []metadata.ArchiveCommit{
+			{PartitionID: t.PartitionID, LeaderEpoch: t.Epoch, Previous: old.Committed, Pointer: next},
+		}})
+	}
+	return errs
+}

@@ -1,0 +1,181 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/scram"
+)
+
+func (r *rig) set(name, value string) {
+	all := metadata.Resource{Type: metadata.ResourceBroker}
+	r.apply(metadata.SetConfigs{Resource: all, Set: map[string]string{name: value}})
+}
+
+func (r *rig) wantBackups(after time.Duration, want int) {
+	r.t.Helper()
+	if time.Sleep(after); len(r.backups()) != want {
+		r.t.Fatalf("the store has %d backups, want %d", len(r.backups()), want)
+	}
+}
+
+func TestScheduleSurvivesControllersAndClocks(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.wantBackups(0, 1)
+		for _, id := range []metadata.BrokerID{2, 3, 1} {
+			time.Sleep(15 * time.Second)
+			r.elect(id)
+		}
+		r.wantBackups(14*time.Second, 1)
+		r.wantBackups(time.Second, 2)
+		r.jump.Store(int64(-time.Hour))
+		r.wantBackups(time.Second, 3)
+		r.wantBackups(time.Minute, 4)
+	}, "karst.backup.interval.ms", "60000")
+}
+
+func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		kept, err := r.create(true)
+		r.must(err)
+		r.wantBackups(time.Minute, 1)
+		r.set("karst.backup.retention.ms", "25000")
+		r.set("karst.backup.interval.ms", "10000")
+		r.jump.Store(int64(24 * time.Hour)) // it expires nothing
+		r.wantBackups(25*time.Second, 1+3)
+		r.wantBackups(100*time.Second, 1+3)
+		r.set("karst.backup.interval.ms", "0")
+		r.wantBackups(time.Minute, 1+1) // the newest stays
+		s, left := r.controller().Status(), r.backups()
+		if archive.FormatName(left[0].Name) != kept.Point.Name || s.LastGoodMs != left[1].TimeMillis || s.SweepError != "" {
+			t.Errorf("the status is %+v, and the store has %+v", s, left)
+		}
+		_, err = r.controller().Delete(r.t.Context(), private.DeleteBackupRequest{Point: s.LastGood})
+		r.must(err)
+		if r.wantBackups(time.Second, 1); r.controller().Status().LastGood != kept.Point.Name {
+			t.Errorf("after the deletion, the status is %+v", r.controller().Status())
+		}
+	}, "karst.store.sweep.interval.ms", "1000")
+}
+
+func TestBackupsGoOnAfterAnOutage(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Put)
+		r.wantBackups(5*time.Minute, 1)
+		s := r.controller().Status()
+		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objects.Put) > 20 {
+			t.Errorf("after %d PUTs, the status is %+v", r.store.Requests(objects.Put), s)
+		}
+		r.store.SetFaults(nil)
+		for range 60 {
+			if len(r.backups()) == 1 {
+				time.Sleep(time.Second)
+			}
+		}
+		if r.wantBackups(0, 2); r.controller().Status().Failed != nil {
+			t.Errorf("the status is %+v", r.controller().Status())
+		}
+	}, "karst.backup.interval.ms", "60000")
+}
+
+func TestCreateShowsTheBacklogAndWaitsWhileItShrinks(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		q := private.CreateBackupRequest{Ticket: "a"}
+		for _, left := range []int64{3 << 30, 2 << 30, 1 << 30} {
+			r.brokers[3].backlog.Store(left)
+			if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point != nil || a.LeftBytes != left {
+				t.Fatalf("with %d bytes left, got %+v, %v", left, a, err)
+			}
+			r.wantBackups(backlogPatience*2/3, 0)
+		}
+		r.wantBackups(backlogPatience, 1)
+		if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point == nil || len(r.backups()) != 1 {
+			t.Errorf("the ticket got %+v, %v", a, err)
+		}
+	})
+}
+
+func TestNoBackupWithoutATopicOrTheStore(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "no topic is backed up") {
+			t.Errorf("got %v", err)
+		}
+		r.apply(metadata.SetConfigs{
+			Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}, Set: map[string]string{"karst.backup": "TRUE"},
+		})
+		if p, _ := r.backUp(); p.Partial || len(p.Cuts) != 1 {
+			t.Errorf("the cuts are %+v", p.Cuts)
+		}
+		r.once(3, stepUpload, func() {
+			r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{8}, Generation: 2}.Encode())
+		})
+		if _, err := r.create(false); !errors.As(err, new(*archive.RefusedError)) || len(r.backups()) != 1 {
+			t.Errorf("after a take-over, got %v and %d backups", err, len(r.backups()))
+		}
+	}, "karst.backup", "false")
+}
+
+func TestPasswordHashesWithoutAKeyAreWarnedOf(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		if _, a := r.backUp(); a.Notes != nil || r.controller().Status().Unsealed {
+			t.Errorf("without users, got %v", a.Notes)
+		}
+		c, err := scram.Derive(scram.SHA256, "secret", []byte("0123456789abcdef"), 4096)
+		r.must(err)
+		r.apply(metadata.AlterSecurity{Put: []metadata.Record{metadata.SCRAMCredential{User: "alice", Credential: c}}})
+		_, a := r.backUp()
+		if !strings.Contains(fmt.Sprint(a.Notes), "karst.store.key") || !r.controller().Status().Unsealed {
+			t.Errorf("with a user, got %v", a.Notes)
+		}
+	})
+}
+
+func TestClaimAfterARecovery(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.write(data, false)
+		r.backUp()
+		r.apply(metadata.ReleaseClaim{})
+		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "kctl store claim") {
+			t.Errorf("without a claim, got %v", err)
+		}
+		claim := func(dry bool) (private.Claimed, error) {
+			return r.controller().Claim(r.t.Context(), private.ClaimRequest{DryRun: dry})
+		}
+		if a, err := claim(true); err != nil || a.Generation != 2 || metadata.StampOf(r.image()).Generation != 1 {
+			t.Errorf("a dry run gave %+v, %v", a, err)
+		}
+		r.store.SetFault(objectstest.Fault{Lose: true}, objects.Put)
+		if _, err := claim(false); err == nil {
+			t.Error("a claim succeeded without the store")
+		}
+		r.store.SetFaults(nil)
+		for _, already := range []bool{false, true} {
+			if a, err := claim(false); err != nil || a.Already != already || a.Generation != 3 {
+				t.Errorf("the claim gave %+v, %v", a, err)
+			}
+		}
+		if p, _ := r.backUp(); p.Partial || p.Name.Generation != 3 || endOf(p, data) != 1 {
+			t.Errorf("the next point is %+v", p.PointHead)
+		}
+	})
+}
+
+// A take-over changes the claim, after the controller has failed to claim the prefix for long.
+func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.apply(metadata.ReleaseClaim{})
+		r.wantBackups(10*time.Minute, 1)
+		_, err := r.controller().Claim(r.t.Context(), private.ClaimRequest{})
+		r.must(err)
+		r.wantBackups(lookInterval, 2)
+	}, "karst.backup.interval.ms", "60000")
+}
