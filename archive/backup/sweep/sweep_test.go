@@ -19,12 +19,7 @@ func calmWorld(t *testing.T) (w *world, first, second *archive.Point) {
 	w = newWorld(t, 1)
 	w.faults = false
 	backUp := func() *archive.Point {
-		for range 20 {
-			w.beginUpload()
-			for len(w.uploads) > 0 {
-				w.continueUpload()
-			}
-		}
+		w.uploadSome()
 		p := w.newPoint()
 		p.ExpiresMillis = w.now + retention
 		w.write(p)
@@ -35,6 +30,15 @@ func calmWorld(t *testing.T) (w *world, first, second *archive.Point) {
 	second = backUp()
 	w.now += retention / 2
 	return w, first, second
+}
+
+func (w *world) uploadSome() {
+	for range 20 {
+		w.beginUpload()
+		for len(w.uploads) > 0 {
+			w.continueUpload()
+		}
+	}
 }
 
 func (w *world) names() []string { return slices.Sorted(maps.Keys(w.objects)) }
@@ -159,4 +163,22 @@ func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
 	w.deleteTopic()
 	w.must(w.sweep())
 	w.land(late)
+}
+
+// The leaders report to a deposed controller after its successor has written a point.
+func TestLaterPointWithOlderPointersStaysWhole(t *testing.T) {
+	w := newWorld(t, 1)
+	w.faults = false
+	earlier := w.newPoint()
+	w.uploadSome()
+	later := w.newPoint()
+	w.write(later)
+	w.uploadSome()
+	id, _ := w.anyPartition()
+	earlier.Cuts = []archive.Cut{{PartitionID: id, Pointer: w.pointer(id)}}
+	w.land(earlier)
+	if w.must(w.sweep()); len(w.removed) == 0 {
+		t.Error("the sweep deleted nothing")
+	}
+	w.checkPoint(later)
 }
