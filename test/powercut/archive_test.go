@@ -78,7 +78,8 @@ func (s *site) leadPreferred(topic string) *machine {
 }
 
 // No log is synced in the background, and no checkpoint is written. A transaction is open in the
-// archive while the power is cut, and another one while a replica returns that has missed it.
+// archive while the power is cut, and another one while a replica returns from below the local
+// start.
 func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 	t.Parallel()
 	run := func(s *site) {
@@ -90,12 +91,12 @@ func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 		s.awaitArchived(x.name, 2, true)
 		s.cycle()
 		x.end(abort)
+		x.write("aborted too") // before the cut: its client would stay with a dead coordinator
 		var absent []*machine
 		if len(s.machines) > 1 {
 			absent = append(absent, s.leadPreferred(x.name))
 			cut(absent)
 		}
-		x.write("aborted too")
 		s.produce(x.name, "second")
 		s.awaitArchived(x.name, 5, true)
 		s.boot(absent...)
