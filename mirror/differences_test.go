@@ -123,13 +123,13 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 		sourceTopic("a", 1, "*retention.ms=-1", "*retention.bytes=5000", "*cleanup.policy=compact", "*flush.ms=7",
 			"flush.messages=9", "min.insync.replicas=3", "remote.storage.enable=true", "*local.retention.ms=5",
 			"message.format.version=0.10.0", "*message.downconversion.enable=true", "*segment.bytes=100",
-			"*message.timestamp.difference.max.ms=60000", "max.message.bytes=78"),
+			"*message.timestamp.difference.max.ms=60000", "max.message.bytes=78", "karst.backup=false"),
 		sourceTopic("b", 1, "retention.ms=soon", "max.compaction.lag.ms=5", "min.compaction.lag.ms=6"))
 	wantNotes(t, c.poll().Skipped, "message.format.version=0.10.0 is not copied: there is no such setting",
 		"tiering is local", "segment.bytes=100 is not copied", "retention.ms=soon", "min.compaction.lag.ms=6")
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=5000", "cleanup.policy=compact", "flush.ms=",
 		"flush.messages=9", "min.insync.replicas=", "local.retention.ms=", "message.timestamp.after.max.ms=60000",
-		"message.timestamp.before.max.ms=60000", "max.message.bytes=")
+		"message.timestamp.before.max.ms=60000", "max.message.bytes=", "karst.backup=")
 	c.wantSettings("b", "retention.ms=-1", "retention.bytes=-1", "cleanup.policy=delete") // unknown: keep all
 
 	c.source[0].Settings["flush.messages"] = SourceSetting{Value: "1000"} // the topic's own value was removed
