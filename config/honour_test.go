@@ -260,6 +260,11 @@ var changedBy = map[string]string{
 	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveKeepsToItsRate",
 	"transaction.partition.verification.enable":      "TestVerificationOfTransactionsIsSwitchedOff",
 
+	"karst.backup.interval.ms":                      "TestBackupIntervalAndRetentionChangeAtRunTime",
+	"karst.backup.retention.ms":                     "TestBackupIntervalAndRetentionChangeAtRunTime",
+	"remote.log.manager.copy.max.bytes.per.second":  "TestCopyRateChangesAtRunTime",
+	"remote.log.manager.fetch.max.bytes.per.second": "TestRightsQuotasAndTheRateLimitApplyToArchivedRecords",
+
 	"karst.ssl.key.location":         "TestListenerSecurityChangesAtRunTime",
 	"sasl.enabled.mechanisms":        "TestListenerSecurityChangesAtRunTime",
 	"sasl.jaas.config":               "TestListenerSecurityChangesAtRunTime",

@@ -81,6 +81,8 @@ fi
 # The tests that run side by side mostly wait.
 (cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m -parallel 3 ${1:+-run "$1"} ./...)
 [ -z "${1:-}" ] || exit 0
+# These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
+go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
 
 if [ ! -d "$SUITES" ]; then
   echo "no test suites at $SUITES: skipped"

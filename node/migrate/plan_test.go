@@ -50,7 +50,8 @@ func TestPlanSaysWhatIsLostOrLeftOut(t *testing.T) {
 			kafka: func(k *kafka) { k.meta(shutdown, k.isr("t", 2)); k.meta(unfence); k.meta(shutdown) }, want: []string{refused},
 		},
 		"tiered storage": {
-			kafka: func(k *kafka) { k.set(ofTopic, "t", "remote.storage.enable=true") }, want: []string{refused, "tiered"},
+			kafka:  func(k *kafka) { k.set(ofTopic, "t", "remote.storage.enable=true") },
+			static: []string{"karst.store=file:///store"}, want: []string{refused, "tiered", "kctl mirror create"},
 		},
 		"a gap under ZooKeeper": {kafka: func(k *kafka) {
 			k.topic("__consumer_offsets", []int32{1}, []int32{2}, []int32{1})

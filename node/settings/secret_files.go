@@ -15,6 +15,8 @@ func (l *loader) secretFiles() (files []string) {
 		s := l.raw[name]
 		switch o, _ := config.Lookup(config.ScopeBroker, name); {
 		case !o.Sensitive || strings.Contains(name, "certificate"):
+		case name == "karst.store.key" && l.has(name) && l.host.exists(l.value(name)):
+			files = append(files, l.value(name))
 		case strings.HasSuffix(s.source, "_FILE"):
 			files = append(files, l.getenv(s.source))
 		case s.written != "" && !strings.Contains(s.written, "${") &&

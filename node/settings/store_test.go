@@ -76,3 +76,12 @@ func TestAKeyInTheStoresAddressIsNotShown(t *testing.T) {
 		}
 	}
 }
+
+func TestTheFileOfTheStoresKeyHoldsASecret(t *testing.T) {
+	for value, want := range map[string]string{"/key": "[/key]", strings.Repeat("01", 32): "[]"} {
+		l, err := Load(loadCase{env: "KARST_STORE_KEY=" + value, dirs: "/key"}.options(t))
+		if err != nil || fmt.Sprint(l.Broker.SecretFiles) != want {
+			t.Errorf("%s: %+v, %v", value, l.Broker, err)
+		}
+	}
+}

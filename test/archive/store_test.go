@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
@@ -113,10 +114,12 @@ func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 	s := startSiteOn(t, directory(t), 1)
 	s.alter("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
 	s.createTopic("delayed", 1, tiered, "segment.ms=1")
-	s.createTopic("prompt", 1, tiered, "remote.copy.lag.ms=0")
 	s.fill("delayed", 0, 0, 50)
-	s.fill("prompt", 0, 0, 50)
-	s.awaitArchived("prompt", 0, 50)
+	for topic, own := range map[string]string{"prompt": "remote.copy.lag.bytes=0", "soon": "remote.copy.lag.ms=1"} {
+		s.createTopic(topic, 1, tiered, own, "local.retention.bytes=1GiB")
+		s.fill(topic, 0, 0, 50)
+		s.awaitArchived(topic, 0, 50)
+	}
 	if got := s.offset("delayed", 0, lastArchived); got != -1 {
 		t.Errorf("offset %d is uploaded before its time", got)
 	}
@@ -126,6 +129,45 @@ func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 	s.alter("", "log.local.retention.ms=1", "log.remote.copy.lag.ms=0")
 	s.awaitTiered("prompt", 0, 50)
 	s.checkFilled("delayed", 0, 0, 50)
+}
+
+func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
+	t.Parallel()
+	s := startSiteOn(t, directory(t), 1)
+	s.createTopic("orders", 1, "karst.backup=true")
+	s.produce("orders", 0, "a")
+	s.alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
+	s.eventually(func() error {
+		a, err := private.ListBackups.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
+		if s.must(err); len(a.Points) < 2 {
+			return fmt.Errorf("the backups are %+v", a)
+		}
+		if p := a.Points[len(a.Points)-1]; p.ExpiresMs-p.TimeMs != (3 * time.Hour).Milliseconds() {
+			return fmt.Errorf("the last backup is %+v", p)
+		}
+		return nil
+	})
+}
+
+func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
+	t.Parallel()
+	server, dir := s3test.Start(t), karsttest.OnDisk(t.TempDir())
+	start := func() *site {
+		opts := []karsttest.Option{dir, karsttest.Setting("remote.log.storage.system.enable", "true")}
+		for name, value := range settings(
+			"storage.s3.bucket.name="+s3test.Bucket, "key.prefix=karst/", "storage.s3.endpoint.url="+server.Endpoint,
+			"storage.s3.region=us-east-1", "storage.aws.access.key.id=a", "storage.aws.secret.access.key=s",
+		) {
+			opts = append(opts, karsttest.Setting("rsm.config."+name, value))
+		}
+		return startSiteOn(t, nil, 1, opts...)
+	}
+	s := start()
+	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.fill("clicks", 0, 0, 50)
+	s.awaitTiered("clicks", 0, 50)
+	s.brokers[0].Stop()
+	start().checkFilled("clicks", 0, 0, 50)
 }
 
 // takeOverAll takes the store over, and waits until it is done.

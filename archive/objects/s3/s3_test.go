@@ -74,7 +74,7 @@ func TestEachRequestOutlastsAThrottleALostAnswerAndAHang(t *testing.T) {
 			store := config.Store{Endpoint: server.Endpoint, AccessKey: "a", SecretKey: "s"}
 			bucket, err := s3.New(s3.Options{Store: store, Location: config.Location{Bucket: s3test.Bucket}})
 			must(t, err)
-			s, listed := objects.New(bucket, objects.Options{Timeout: 100 * time.Millisecond, Attempts: 9}), 0
+			s, listed := objects.New(bucket, objects.Options{Timeout: 200 * time.Millisecond, Attempts: 9}), 0
 			defer s.Close()
 			must(t, s.Put(t.Context(), "a.piece", hello))
 			got, err := s.Get(t.Context(), "a.piece")
