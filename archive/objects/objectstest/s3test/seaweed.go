@@ -46,7 +46,8 @@ func StartReal(t testing.TB) *Server {
 	return s
 }
 
-// startSeaweed returns the address of its S3 port once the bucket takes uploads.
+// startSeaweed returns the address of its S3 port once the bucket takes uploads. A new master
+// then pauses about 13 s before it adds more volumes, and one upload may wait for that.
 func startSeaweed(t testing.TB, program string) (addr string) {
 	// No client's socket gets a port on this host, so the free ones stay free.
 	dir, host := t.TempDir(), fmt.Sprintf("127.250.%d.%d", os.Getpid()/250%250, 1+os.Getpid()%250)
@@ -117,7 +118,7 @@ func createBucket(ctx context.Context, addr string) error {
 	if err != nil && !strings.HasPrefix(minio.ToErrorResponse(err).Code, "BucketAlready") {
 		return err
 	}
-	const size = 64 << 10 // a smaller object is stored before the volume server is up
+	const size = 64 << 10
 	_, err = c.PutObject(ctx, Bucket, "ready", bytes.NewReader(make([]byte, size)), size, minio.PutObjectOptions{})
 	return err
 }
