@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -164,7 +165,9 @@ func sayPlan(s *ui.Session, p private.RestorePlan) {
 // finishRestore sets the status to done once clients can use the topics on every broker.
 func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r *restored) error {
 	ended, err := follow(s, c, cluster, r.ID)
-	if r.Notes = append(r.Notes, ended.Notes...); err != nil {
+	news := slices.DeleteFunc(ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
+	sayNotes(s, news)
+	if r.Notes = append(r.Notes, news...); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.Context, cluster.Timeout)
@@ -182,7 +185,6 @@ func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r 
 
 func follow(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
 	ended, err := cluster.FollowRestore(c.Context, id, progress(s))
-	sayNotes(s, ended.Notes)
 	if errors.Is(err, context.Canceled) {
 		s.Say("the brokers go on with it; `kctl backup status --wait` follows it, and `kctl backup cancel` ends it")
 	}

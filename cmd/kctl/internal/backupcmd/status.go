@@ -111,7 +111,8 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 	case r == nil && c.Bool("wait"):
 		return &status, &exit.Error{Status: exit.NotFound, Text: "no controller reports a restore to wait for"}
 	case c.Bool("wait"):
-		if _, err := follow(s, c, cluster, r.ID); err != nil {
+		ended, err := follow(s, c, cluster, r.ID)
+		if sayNotes(s, ended.Notes); err != nil {
 			return nil, err
 		}
 		if status, err = cluster.Status(c.Context); err != nil {
