@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/archive"
@@ -271,4 +272,71 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	s.dropTopic("hot")
 	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true}).Notes, "hot was deleted")
 	s.checkFilled("cold", 0, 0, 1)
+}
+
+// The old cluster lives on, and has deleted since what the older point has. Its points expire.
+func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
+	t.Parallel()
+	old := startSite(t, 1, restorable(karsttest.Setting("karst.backup.retention.ms", "1"))...)
+	old.createTopic("cold", 1, tiered, keepsNone)
+	old.createTopic("hot", 1)
+	old.fill("cold", 0, 0, 50)
+	old.produce("hot", 0, "early")
+	first := old.completePoint()
+	old.dropBelow("cold", 0, 50)
+	old.fill("cold", 0, 50, 80)
+	old.produce("hot", 0, "late")
+	old.completePoint()
+	pieces := old.piecesOf(old.idOf("cold"), 0)
+
+	s := old.successor(1, restorable(karsttest.Setting("karst.store.sweep.interval.ms", "20"),
+		karsttest.Setting("karst.backup.retention.ms", "1"))...)
+	release := s.holdReads(old.idOf("hot"), 0)
+	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Point: first.Name})
+	s.must(err)
+	s.awaitOwner()
+	old.produce("hot", 0, "fenced")
+	if _, err := askController(old, private.CreateBackup, private.CreateBackupRequest{Ticket: "x"}); err == nil {
+		t.Error("the old cluster still makes backups")
+	}
+	release()
+	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.produce("cold", 0, "new")
+	s.completePoint()
+	s.eventually(func() error {
+		if last := pieces[len(pieces)-1]; slices.Contains(s.list(archive.TopicsPrefix), last) {
+			return fmt.Errorf("%s, which came after the restored point, is not swept", last)
+		}
+		return nil
+	})
+	s.checkFilled("cold", 0, 0, 50)
+	s.wantValues("hot", "early")
+}
+
+func TestRestoreOfAClusterToAnExactTime(t *testing.T) {
+	t.Parallel()
+	old := startSiteOn(t, directory(t), 1, restorable()...)
+	write := func(topic, value string, at int64) {
+		r := &kgo.Record{Topic: topic, Value: []byte(value), Timestamp: time.UnixMilli(at)}
+		old.must(old.client.ProduceSync(old.ctx(), r).FirstErr())
+	}
+	old.createTopic("cold", 1, tiered, keepsNone)
+	old.createTopic("gone", 1)
+	old.produce("cold", 0, "a")
+	old.produce("gone", 0, "a")
+	at := old.completePoint().TimeMs
+	old.createTopic("young", 1)
+	for _, topic := range []string{"cold", "young"} {
+		write(topic, "b", at)
+		write(topic, "c", at+1)
+	}
+	old.dropTopic("gone")
+	old.completePoint()
+	old.lose()
+
+	s := old.successor(1, restorable()...)
+	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true, AtMs: at, Exact: true}).Notes, "gone-0 ends as it did")
+	s.wantValues("cold", "a", "b")
+	s.wantValues("gone", "a")
+	s.wantValues("young", "b")
 }

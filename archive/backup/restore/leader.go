@@ -71,33 +71,13 @@ type job struct {
 func (a *attempt) jobs() iter.Seq[job] {
 	return func(yield func(job) bool) {
 		im := a.o.Replicas.Image()
-		for at, p := range partitionsOf(a.first, im) {
+		for at, p := range plan.Unopened(a.first, im) {
 			if p.Leader != a.o.Self || !p.Copying.TakesBatches() {
 				continue
 			}
-			local, err := a.o.Replicas.ByID(a.first.Topics[at.topic].ID, at.partition)
-			if err == nil && !yield(job{at.topic, local, p.LeaderEpoch, p.Copying}) {
+			local, err := a.o.Replicas.ByID(a.first.Topics[at.Topic].ID, at.Partition)
+			if err == nil && !yield(job{at.Topic, local, p.LeaderEpoch, p.Copying}) {
 				return
-			}
-		}
-	}
-}
-
-// place is a partition of a restore.
-type place struct {
-	topic     int
-	partition int32
-}
-
-// partitionsOf walks the partitions that a restore has not opened yet.
-func partitionsOf(r *metadata.Restore, im *metadata.Image) iter.Seq2[place, *metadata.Partition] {
-	return func(yield func(place, *metadata.Partition) bool) {
-		for n := range r.Topics {
-			t, ok := im.TopicByID(r.Topics[n].ID)
-			for i := 0; ok && i < len(t.Partitions); i++ {
-				if p := &t.Partitions[i]; p.Copying != nil && p.Copying.Hold && !yield(place{n, int32(i)}, p) {
-					return
-				}
 			}
 		}
 	}

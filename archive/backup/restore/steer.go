@@ -16,15 +16,25 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// The steps as people see them.
-const (
-	stepClaim  = "taking the store over"
-	stepCopy   = "copying records"
-	stepSync   = "syncing the replicas"
-	stepGroups = "committing group offsets"
-	stepOpen   = "opening the topics"
-	stepPoint  = "writing the first point"
-)
+const stepCopy = "copying records"
+
+// describe names a step for people.
+func describe(step plan.Step, whole bool) string {
+	switch step {
+	case plan.Seize:
+		return "taking the store over"
+	case plan.AwaitCopies:
+		return stepCopy
+	case plan.Drain, plan.AwaitSyncs:
+		return "syncing the replicas"
+	case plan.WritePoint:
+		return "writing the first point"
+	}
+	if step == plan.Open && !whole {
+		return "committing group offsets"
+	}
+	return "opening the topics"
+}
 
 const (
 	reportTimeout = 3 * time.Second // for one broker's report
@@ -35,16 +45,14 @@ const (
 type progress struct {
 	step      string
 	leftBytes int64 // -1: unknown
-	// These count the partitions that take batches: those that lack some, those that are not on the
-	// disks of their replicas, and those that do not sync at once.
-	copying, unsynced, running int
-	problems                   []private.Note
+	plan.Counts
+	problems []private.Note
 }
 
 // fill adds to a status. p may be nil.
 func (p *progress) fill(a *private.Restore) {
 	if p != nil {
-		a.Step, a.LeftBytes, a.Copying, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.copying, slices.Clone(p.problems)
+		a.Step, a.LeftBytes, a.Copying, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.Copying, slices.Clone(p.problems)
 	}
 }
 
@@ -66,15 +74,16 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 		return false, nil
 	}
 	p := a.gather(ctx, r, im)
-	var act func(context.Context) error
-	p.step, act = a.next(r, im, &p)
-	if last := a.view.Load(); act == nil || last == nil || last.step != p.step { // an error stays in sight
+	step, topics := plan.Next(r, im, p.Counts)
+	p.step = describe(step, r.Whole)
+	waits := step == plan.AwaitCopies || step == plan.AwaitSyncs || step == plan.AwaitOpening
+	if last := a.view.Load(); waits || last == nil || last.step != p.step { // an error stays in sight
 		a.view.Store(new(p))
 	}
-	if act == nil {
+	if waits {
 		return false, nil
 	}
-	err := act(ctx)
+	err := a.act(ctx, step, im, topics)
 	if err != nil && ctx.Err() == nil {
 		p.problems = append(slices.Clip(p.problems), private.Note{Text: err.Error()})
 		a.failIfLasting(ctx, "", err)
@@ -83,90 +92,59 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 	return true, err
 }
 
-// next returns the restore's step, and what the controller has to do in it, if anything. The
-// internal topics are opened last, so that coordinators load their groups after all other topics.
-func (a *attempt) next(r *metadata.Restore, im *metadata.Image, p *progress) (string, func(context.Context) error) {
-	users, internal, usersEnd, anyEnds := unopened(r, im)
-	claim := metadata.ArchivesOf(im).Claim()
-	switch {
-	case claim == metadata.Claim{State: metadata.ClaimPending, Generation: r.Generation}:
-		return stepClaim, a.seize
-	case p.copying > 0:
-		return stepCopy, nil
-	case p.running > 0:
-		return stepSync, func(ctx context.Context) error { return a.drain(ctx, slices.Concat(users, internal)) }
-	case p.unsynced > 0:
-		return stepSync, nil
-	case len(users) > 0 && !r.Whole:
-		return stepGroups, func(ctx context.Context) error { return a.openWithGroups(ctx, r, im) }
-	case len(users) > 0:
-		return stepOpen, func(ctx context.Context) error { return a.openTopics(ctx, im, users, nil) }
-	case len(internal) > 0 && !usersEnd:
-		return stepOpen, func(ctx context.Context) error { return a.openTopics(ctx, im, internal, nil) }
-	case anyEnds:
-		return stepOpen, nil
-	case claim == metadata.Claim{State: metadata.ClaimHeld, Generation: r.Generation}:
-		return stepPoint, func(ctx context.Context) error { return a.writePoint(ctx, r) }
+// act carries out a step that was decided on im.
+func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic) error {
+	switch r := metadata.RestoreOf(im); {
+	case step == plan.Seize:
+		return a.seize(ctx)
+	case step == plan.Drain:
+		return a.drain(ctx, topics)
+	case step == plan.Open && r.Whole:
+		return a.openTopics(ctx, im, topics, nil)
+	case step == plan.Open:
+		return a.openWithGroups(ctx, r, im)
+	case step == plan.WritePoint:
+		return a.writePoint(ctx, r)
 	}
-	return stepOpen, a.finish
-}
-
-// unopened returns the restore's topics that take batches, and says which kinds are being opened.
-func unopened(r *metadata.Restore, im *metadata.Image,
-) (users, internal []metadata.RestoredTopic, usersEnd, anyEnds bool) {
-	for at, p := range partitionsOf(r, im) {
-		switch t := r.Topics[at.topic]; {
-		case p.Copying.Ending():
-			usersEnd, anyEnds = usersEnd || !metadata.IsOwn(t.Name), true
-		case at.partition > 0: // all partitions of a topic end with one command
-		case metadata.IsOwn(t.Name):
-			internal = append(internal, t)
-		default:
-			users = append(users, t)
-		}
-	}
-	return users, internal, usersEnd, anyEnds
+	return a.finish(ctx)
 }
 
 // gather asks all brokers. It takes a partition's report only from its present leadership.
 func (a *attempt) gather(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
 	reports := a.reports(ctx, im)
-	for at, partition := range partitionsOf(r, im) {
+	for at, partition := range plan.Unopened(r, im) {
 		report, problem := reports[leadership{at, partition.Leader, partition.LeaderEpoch}], "it has no leader"
 		if partition.Leader != metadata.NoBroker {
 			problem = report.GetProblem()
 		}
-		if name := r.Topics[at.topic].Name; problem != "" && len(p.problems) < maxProblems {
-			text := fmt.Sprintf("%s-%d: %s", name, at.partition, problem)
+		if name := r.Topics[at.Topic].Name; problem != "" && len(p.problems) < maxProblems {
+			text := fmt.Sprintf("%s-%d: %s", name, at.Partition, problem)
 			p.problems = append(p.problems, private.Note{Topic: name, Text: text})
 		}
 		if partition.Copying.TakesBatches() {
-			p.add(partition.Copying, report)
+			p.add(report)
 		}
 	}
 	return p
 }
 
 // add counts a partition. report may be nil.
-func (p *progress) add(c *metadata.Copy, report *wire.PbRestoreProgress) {
+func (p *progress) add(report *wire.PbRestoreProgress) {
 	if p.leftBytes < 0 || report == nil || report.GetLeftBytes() < 0 {
 		p.leftBytes = -1
 	} else {
 		p.leftBytes += report.GetLeftBytes()
 	}
 	if !report.GetCopied() {
-		p.copying++
+		p.Copying++
 	}
 	if !report.GetSynced() {
-		p.unsynced++
-	}
-	if c.Phase == metadata.CopyRunning {
-		p.running++
+		p.Unsynced++
 	}
 }
 
 type leadership struct {
-	place
+	plan.Place
 	leader metadata.BrokerID
 	epoch  metadata.LeaderEpoch
 }
@@ -188,7 +166,7 @@ func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadershi
 	reports := map[leadership]*wire.PbRestoreProgress{}
 	for i, answer := range answers {
 		for _, p := range answer.GetPartitions() {
-			at := place{int(p.GetTopic()), p.GetPartition()}
+			at := plan.Place{Topic: int(p.GetTopic()), Partition: p.GetPartition()}
 			reports[leadership{at, brokers[i].ID, metadata.LeaderEpoch(p.GetLeaderEpoch())}] = p
 		}
 	}
@@ -246,8 +224,8 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 ) error {
 	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		r := &c.Restore
-		for at, p := range partitionsOf(r, im) {
-			if t, ok := then.TopicByID(r.Topics[at.topic].ID); !ok || t.Partitions[at.partition].LeaderEpoch != p.LeaderEpoch {
+		for at, p := range plan.Unopened(r, im) {
+			if t, ok := then.TopicByID(r.Topics[at.Topic].ID); !ok || t.Partitions[at.Partition].LeaderEpoch != p.LeaderEpoch {
 				return errElection
 			}
 		}
