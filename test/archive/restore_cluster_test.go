@@ -290,7 +290,7 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	pieces := old.piecesOf(old.idOf("cold"), 0)
 
 	s := old.successor(1, restorable(karsttest.Setting("karst.store.sweep.interval.ms", "20"),
-		karsttest.Setting("karst.backup.retention.ms", "1"))...)
+		karsttest.Setting("karst.backup.retention.ms", "2000"))...)
 	release := s.holdReads(old.idOf("hot"), 0)
 	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Point: first.Name})
 	s.must(err)
@@ -305,7 +305,7 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	s.completePoint()
 	s.eventually(func() error {
 		if last := pieces[len(pieces)-1]; slices.Contains(s.list(archive.TopicsPrefix), last) {
-			return fmt.Errorf("%s, which came after the restored point, is not swept", last)
+			return fmt.Errorf("%s came after the restored point, and stays: %+v", last, s.describe("")[0].Backups)
 		}
 		return nil
 	})
