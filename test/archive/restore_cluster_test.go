@@ -47,6 +47,19 @@ func (s *site) imageAt(p private.Point) *metadata.Image {
 	return point.Image
 }
 
+func (s *site) wantNoBackup() {
+	s.t.Helper()
+	s.eventually(func() error {
+		a, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "refused"})
+		if a.Point != nil {
+			s.t.Fatalf("a cluster that does not own the store has made the backup %+v", a.Point)
+		} else if err == nil {
+			return fmt.Errorf("the backup is not refused: %+v", a)
+		}
+		return nil
+	})
+}
+
 func (s *site) addUser(name, password string) {
 	s.t.Helper()
 	s.eventually(func() error { // a new cluster needs a moment for the level
@@ -262,9 +275,7 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	}
 	_, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
 	s.must(err)
-	if _, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "x"}); err == nil {
-		t.Error("after a cancelled take-over, the empty cluster may make the newest backup")
-	}
+	s.wantNoBackup() // it would be the newest, and empty
 	mend()
 
 	// The way on without a topic that cannot be mended.
@@ -296,9 +307,7 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	s.must(err)
 	s.awaitOwner()
 	old.produce("hot", 0, "fenced")
-	if _, err := askController(old, private.CreateBackup, private.CreateBackupRequest{Ticket: "x"}); err == nil {
-		t.Error("the old cluster still makes backups")
-	}
+	old.wantNoBackup()
 	release()
 	s.restoreEnds(plan.ID, private.RestoreDone)
 	s.produce("cold", 0, "new")

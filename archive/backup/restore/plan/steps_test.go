@@ -35,7 +35,8 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 		return topics
 	}
 	next(Counts{}, Seize, "")
-	im = apply(t, im, metadata.SetClaim{Previous: pending, Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 2}})
+	held := metadata.Claim{State: metadata.ClaimHeld, Generation: 2}
+	im = apply(t, im, metadata.SetClaim{Previous: pending, Claim: held})
 	next(Counts{Copying: 1, Unsynced: 1}, AwaitCopies, "")
 	next(Counts{Unsynced: 1}, Drain, "orders"+metadata.OffsetsTopic, metadata.UpdateCopy)
 	next(Counts{Unsynced: 1}, AwaitSyncs, "")
