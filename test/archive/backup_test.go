@@ -1,0 +1,320 @@
+package archive_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// backup reads a point straight from the store, without a restore.
+type backup struct {
+	*site
+	*archive.Point
+}
+
+func (s *site) openBackup(name string) backup {
+	s.t.Helper()
+	parsed, err := points.ParseName(name)
+	s.must(err)
+	p, err := points.Read(s.ctx(), s.store, parsed)
+	s.must(err)
+	return backup{s, p}
+}
+
+type backedUpRecord struct {
+	offset     int64
+	key, value []byte
+}
+
+// committed returns what a read_committed consumer would get after a restore, in no order.
+func (b backup) committed(topic string, partition int32) (records []backedUpRecord, end int64) {
+	b.t.Helper()
+	t, ok := b.Image.Topic(topic)
+	if !ok {
+		return nil, 0
+	}
+	id := metadata.PartitionID{Topic: t.ID, Partition: partition}
+	cut, _ := b.Cut(id)
+	open, epochs := map[int64][]backedUpRecord{}, map[int64]int16{}
+	b.eachBatch(cut, func(next batch.Batch) {
+		switch producer := next.ProducerID(); {
+		case next.Control() && next.RecordCount() > 0:
+			kind, _, err := batch.ParseControl(next)
+			if b.must(err); kind == batch.ControlCommit {
+				records = append(records, open[producer]...)
+			}
+			delete(open, producer)
+		case next.Transactional():
+			open[producer], epochs[producer] = append(open[producer], b.recordsOf(next)...), next.ProducerEpoch()
+		default:
+			records = append(records, b.recordsOf(next)...)
+		}
+	})
+	for producer, left := range open {
+		if b.Commits(id, producer, epochs[producer]) {
+			records = append(records, left...)
+		}
+	}
+	return records, cut.End
+}
+
+func (b backup) eachBatch(cut archive.Cut, each func(batch.Batch)) {
+	b.t.Helper()
+	if cut.Start == cut.End {
+		return
+	}
+	ctx, p := b.ctx(), stored.Partition{Store: b.store, ID: cut.PartitionID}
+	c, err := p.Catalog(ctx, cut.Pointer.Catalog)
+	if b.must(err); c.End != cut.End {
+		b.t.Fatalf("the catalog ends at %d, and the cut is at %d", c.End, cut.End)
+	}
+	for cursor := p.Open(c, cut.Start); ; {
+		batches, err := cursor.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		for b.must(err); len(batches) > 0; {
+			var next batch.Batch
+			next, batches, err = batch.Next(batches)
+			b.must(err)
+			each(next)
+		}
+	}
+}
+
+func (b backup) recordsOf(of batch.Batch) (records []backedUpRecord) {
+	r := batch.NewReader(1 << 20)
+	defer r.Close()
+	for b.must(r.Reset(of)); r.Next(); {
+		rec := r.Record()
+		records = append(records, backedUpRecord{rec.Offset, slices.Clone(rec.Key), slices.Clone(rec.Value)})
+	}
+	b.must(r.Err())
+	return records
+}
+
+func (s *site) listBackups() []private.Point {
+	s.t.Helper()
+	a, err := askController(s, private.ListBackups, private.Empty{})
+	s.must(err)
+	return a.Points
+}
+
+func (s *site) verifyBackup(name string) {
+	s.t.Helper()
+	for q := (private.VerifyRequest{Point: name, Deep: true}); ; {
+		a, err := askController(s, private.VerifyBackup, q)
+		if s.must(err); len(a.Problems) > 0 {
+			s.t.Fatalf("backup %s: %v", name, a.Problems)
+		}
+		if q.Next = a.Next; q.Next == "" {
+			return
+		}
+	}
+}
+
+// keepRunning repeats work until the returned function is called, or the test ends.
+func (s *site) keepRunning(work ...func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	for _, w := range work {
+		running.Go(func() {
+			for ctx.Err() == nil {
+				w(ctx)
+			}
+		})
+	}
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	s.t.Cleanup(stop)
+	return stop
+}
+
+// Record n sets one of 20 keys to n, or deletes it. Every third key is written only in the first
+// rounds, and half of those are deleted then, so that only old pieces ever had them.
+func compactedRecord(n int64) *kgo.Record {
+	key := n % 20
+	if n >= 60 && key%3 == 0 {
+		key++
+	}
+	r := &kgo.Record{Topic: "table", Key: fmt.Append(nil, key), Value: []byte(valueAt(n))}
+	if n%7 == 0 || n >= 40 && key%6 == 0 {
+		r.Value = nil
+	}
+	return r
+}
+
+func (b backup) checkTable() (records int, end int64) {
+	b.t.Helper()
+	all, end := b.committed("table", 0)
+	got, want := map[string]string{}, map[string]string{}
+	for _, r := range all {
+		got[string(r.key)] = string(r.value)
+	}
+	for n := range end {
+		r := compactedRecord(n)
+		want[string(r.Key)] = string(r.Value)
+	}
+	for _, table := range []map[string]string{got, want} {
+		maps.DeleteFunc(table, func(_, value string) bool { return value == "" })
+	}
+	if !maps.Equal(got, want) {
+		b.t.Fatalf("at offset %d the backup has the keys %v, want %v with the last values",
+			end, slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)))
+	}
+	return len(all), end
+}
+
+// The sweep runs all the while, and the store must end up with nothing but the last backup.
+func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, karsttest.Setting("karst.store.sweep.interval.ms", "200"),
+		karsttest.Setting("log.cleaner.backoff.ms", "10"))
+	s.createTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
+		"delete.retention.ms=0", "karst.backup=true")
+	s.createTopic("dropped", 1, "karst.backup=true")
+	s.fill("dropped", 0, 0, 50)
+	var n int64
+	var names []string
+	s.eventually(func() error {
+		// Each cut falls among the writes.
+		for ctx, end := s.ctx(), n+30; n < end; n++ {
+			s.client.Produce(ctx, compactedRecord(n), nil)
+		}
+		names = append(names, s.completePoint().Name)
+		s.must(s.client.Flush(s.ctx()))
+		if records, end := s.openBackup(names[len(names)-1]).checkTable(); len(names) < 6 || int64(records) > end/2 {
+			return fmt.Errorf("the backup has %d of %d records: its compacted log was not uploaded", records, end)
+		}
+		return nil
+	})
+	_, err := s.admin.DeleteTopic(s.ctx(), "dropped")
+	s.must(err)
+	last := s.completePoint().Name
+	for _, name := range names { // each deletion moves the horizon
+		s.verifyBackup(name)
+		s.openBackup(name).checkTable()
+		_, err := askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: name})
+		s.must(err)
+	}
+	s.eventually(func() error {
+		last = s.completePoint().Name
+		for _, p := range s.listBackups() {
+			if p.Name != last { // the sweep may be faster with an interim point
+				_, _ = askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: p.Name})
+			}
+		}
+		if got, want := s.list(archive.TopicsPrefix), s.openBackup(last).objects(); !slices.Equal(got, want) {
+			return fmt.Errorf("the store has %v, want %v", got, want)
+		}
+		return nil
+	})
+	s.verifyBackup(last)
+	s.openBackup(last).checkTable()
+}
+
+// objects returns the sorted keys that the point lists.
+func (b backup) objects() (keys []string) {
+	for id, p := range b.Pointers() {
+		c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.ctx(), p.Catalog)
+		b.must(err)
+		keys = append(keys, archive.CatalogKey(id, p.Catalog))
+		for _, piece := range c.Pieces {
+			keys = append(keys, archive.PieceKey(id, piece.Name))
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
+	t.Parallel()
+	backedUp := karsttest.Setting("karst.backup", "true")
+	first := startSite(t, 1, backedUp)
+	first.createTopic("t", 1)
+	first.fill("t", 0, 0, 30)
+	point, objects := first.completePoint().Name, first.list("")
+
+	second := startSiteOn(t, first.where, 1, backedUp, karsttest.Setting("karst.store.sweep.interval.ms", "10"))
+	second.createTopic("t", 1)
+	second.fill("t", 0, 0, 30)
+	_, create := askController(second, private.CreateBackup, private.CreateBackupRequest{Ticket: "a"})
+	_, claim := askController(second, private.ClaimStore, private.ClaimRequest{})
+	_, remove := askController(second, private.DeleteBackup, private.DeleteBackupRequest{Point: point})
+	for _, err := range []error{create, claim, remove} {
+		if !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
+			t.Errorf("the second cluster said %v", err)
+		}
+	}
+	second.eventually(func() error {
+		if status := second.describe("")[0].Backups; !strings.Contains(fmt.Sprint(status), "belongs to cluster") {
+			return fmt.Errorf("its status is %+v", status)
+		}
+		return nil
+	})
+	if now := first.list(""); !slices.Equal(now, objects) {
+		t.Errorf("the store has %v, and had %v", now, objects)
+	}
+}
+
+// The recovered metadata is older than the archive, and the disk has only the newest records.
+func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
+	t.Parallel()
+	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
+	s := startSite(t, 1, karsttest.OnDisk(dir), karsttest.Setting("karst.store.sweep.interval.ms", "100"))
+	s.createTopic("t", 1, tiered, keepsNone)
+	s.fill("t", 0, 0, 40)
+	s.awaitTiered("t", 0, 40)
+	s.brokers[0].Stop()
+	s.must(os.CopyFS(old, os.DirFS(filepath.Join(dir, "raft"))))
+	s.brokers[0].Restart()
+	s.fill("t", 0, 40, 100)
+	s.awaitTiered("t", 0, 100)
+	s.brokers[0].Stop()
+	s.must(os.RemoveAll(filepath.Join(dir, "raft")))
+	s.must(os.Rename(old, filepath.Join(dir, "raft")))
+	if r, err := node.Recover(dir, false); err != nil || !r.ReleasesStore {
+		t.Fatalf("recover: %+v, %v", r, err)
+	}
+	s.brokers[0].Restart()
+	s.eventually(func() error {
+		if halted := s.describe("")[0].Halted; !strings.Contains(halted, "claim") {
+			return fmt.Errorf("the recovered broker says %q", halted)
+		}
+		return nil
+	})
+	if a, err := askController(s, private.ClaimStore, private.ClaimRequest{}); err != nil || a.Partitions != 1 {
+		t.Fatalf("claim: %+v, %v", a, err)
+	}
+	s.awaitOwner()
+	s.fill("t", 0, 100, 120)
+	s.awaitTiered("t", 0, 120)
+	s.eventually(func() error {
+		if list := s.listBackups(); len(list) == 0 || list[len(list)-1].Generation != 2 {
+			return fmt.Errorf("no sweep has run since the claim: %+v", list)
+		}
+		return nil
+	})
+	s.checkFilled("t", 0, 0, 120)
+}
