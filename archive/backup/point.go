@@ -21,6 +21,9 @@ const (
 	firstPause = 250 * time.Millisecond
 	// backlogPatience is how long a cut waits for a large backlog that does not shrink.
 	backlogPatience = time.Minute
+	// minInterimTime lets an interim point outlast the sweep that needs it, however short the
+	// retention.
+	minInterimTime = time.Hour
 )
 
 // create makes a backup. It is an error only if no point is written.
@@ -138,8 +141,12 @@ func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
 		return archive.Refusedf("the store was claimed anew during the backup")
 	}
 	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.defaults(p.Image)
+	lasts := t.settings(im).BackupRetention
+	if p.Interim {
+		lasts = max(lasts, minInterimTime)
+	}
 	if !keep {
-		p.ExpiresMillis = t.o.Steady().UnixMilli() + t.settings(im).BackupRetention.Milliseconds()
+		p.ExpiresMillis = t.o.Steady().UnixMilli() + lasts.Milliseconds()
 	}
 	object, err := p.Encode()
 	if err != nil {

@@ -179,3 +179,15 @@ func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
 		r.wantBackups(lookInterval, 2)
 	}, "karst.backup.interval.ms", "60000")
 }
+
+func TestSweepsWorkWithTheShortestRetention(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.store.SetFault(objectstest.Fault{Delay: 10 * time.Millisecond})
+		r.backUp()
+		r.backUp()
+		r.wantBackups(time.Minute, 1)
+		if s := r.controller().Status(); s.SweepError != "" || len(r.store.Names()) > 4 {
+			t.Errorf("the status is %+v, and the store has %v", s, r.store.Names())
+		}
+	}, "karst.backup.retention.ms", "1", "karst.store.sweep.interval.ms", "1000")
+}
