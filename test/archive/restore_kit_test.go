@@ -55,7 +55,8 @@ func (s *site) completePoint() private.Point {
 }
 
 // askController sends a request to each running broker until one is the controller, at the level.
-func askController[Q any, A interface{ Err() error }](s *site, m private.Method[Q, A], q Q) (a A, err error) {
+func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q,
+) (a A, err error) {
 	s.t.Helper()
 	s.eventually(func() error {
 		for _, b := range s.client.SeedBrokers() {
@@ -64,7 +65,8 @@ func askController[Q any, A interface{ Err() error }](s *site, m private.Method[
 			if cancel(); err != nil {
 				continue
 			}
-			if err = a.Err(); !errors.Is(err, kerr.NotController) && !strings.Contains(fmt.Sprint(err), "cluster level") {
+			f := a.Refusal()
+			if err = f.Err(); f.Code != kerr.NotController.Code && !strings.Contains(f.Reason, "cluster level") {
 				return nil
 			}
 		}
