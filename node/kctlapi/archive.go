@@ -119,6 +119,9 @@ func (h *Handlers) verifyBackup(ctx context.Context, q private.VerifyRequest) (a
 func (h *Handlers) createBackup(ctx context.Context, q private.CreateBackupRequest) (a private.CreatedBackup) {
 	failure := h.asController(func(o *Archive) (err error) {
 		a, err = o.Backups.Create(ctx, q)
+		if failed := o.Backups.Status().Failed; a.Waiting != "" && len(failed) > 0 {
+			a.Waiting += " (the last attempt: " + failed[0].Text + ")" // a silent store takes minutes to fail
+		}
 		return err
 	})
 	a.Failure = failure

@@ -65,9 +65,7 @@ func (a Archive) Topics() (topics []private.ArchivedTopic) {
 	delete(sums, private.Hidden)
 	for _, name := range slices.Sorted(maps.Keys(sums)) {
 		t := sums[name]
-		if t.Led != t.PartitionCount {
-			t.LocalBytes, t.LagBytes, t.LagMs = -1, -1, -1
-		}
+		t.Upload = ifComplete(t.Upload, t.Led, t.PartitionCount)
 		slices.SortFunc(t.Partitions, func(p, q private.ArchivedPartition) int {
 			return cmp.Compare(p.Partition, q.Partition)
 		})
@@ -76,12 +74,26 @@ func (a Archive) Topics() (topics []private.ArchivedTopic) {
 	return topics
 }
 
-// Total sums up Topics.
+// Total sums up all topics, the hidden ones too. Each report lists them all.
 func (a Archive) Total() (archivedBytes int64, u private.Upload) {
-	for _, t := range a.Topics() {
-		archivedBytes, u = archivedBytes+t.ArchivedBytes, addUploads(u, t.Upload)
+	var led, partitions int
+	for _, r := range a {
+		bytes, listed := int64(0), 0
+		for _, t := range r.Topics {
+			bytes, listed, led = bytes+t.ArchivedBytes, listed+t.PartitionCount, led+t.Led
+			u = addUploads(u, t.Upload)
+		}
+		archivedBytes, partitions = max(archivedBytes, bytes), max(partitions, listed)
 	}
-	return archivedBytes, u
+	return archivedBytes, ifComplete(u, led, partitions)
+}
+
+// ifComplete makes a sum unknown unless it has as many leaders as partitions.
+func ifComplete(u private.Upload, led, partitions int) private.Upload {
+	if led != partitions {
+		u.LocalBytes, u.LagBytes, u.LagMs = -1, -1, -1
+	}
+	return u
 }
 
 func addUploads(a, b private.Upload) private.Upload {

@@ -85,6 +85,13 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 			"all report", reported(func(*private.Archive) {}),
 			"local 200 B, archived 900 B, to upload 14 B; last good backup: 60s ago",
 		},
+		{
+			"the topic is hidden",
+			archived(func(a Archive, _ *private.BackupStatus) {
+				a[0].Topics[0].Name, a[1].Topics[0].Name = private.Hidden, private.Hidden
+			}),
+			"local 200 B, archived 900 B, to upload 14 B; last good backup: 60s ago",
+		},
 		{"a leader is silent", reported(func(r *private.Archive) { r.Topics = nil }), unknown + "60s ago"},
 		{"two lead one partition", reported(func(r *private.Archive) { r.Topics[0].Led = 2 }), unknown + "60s ago"},
 		{
@@ -100,6 +107,11 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 		s := sound()
 		if c.cause(s); s.Archive.Summary(s.Taken) != "store s3://b/p: "+c.want {
 			t.Errorf("%s: %s", c.name, s.Archive.Summary(s.Taken))
+		}
+		for _, topic := range s.Archive.Topics() { // it is the only one
+			if _, total := s.Archive.Total(); topic.Upload != total {
+				t.Errorf("%s: the topic has %+v", c.name, topic.Upload)
+			}
 		}
 	}
 }
