@@ -38,6 +38,7 @@ import (
 )
 
 func main() {
+	delayFirstCollection()
 	os.Exit(runMain())
 }
 
