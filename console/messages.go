@@ -224,10 +224,10 @@ func printablePattern(pattern string) string {
 	return b.String()
 }
 
-var plainWord = regexp.MustCompile(`^[\w.:-]+$`)
+var plainWord = pattern.Lazy(`^[\w.:-]+$`)
 
 func shellWord(s string) string {
-	if plainWord.MatchString(s) {
+	if plainWord().MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"

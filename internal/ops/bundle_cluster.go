@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -12,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // BundleCluster adds a snapshot to b, and what else the brokers say about themselves, their topics
@@ -39,7 +39,7 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 
 // plainText matches the settings whose text is shown. Any other text may be a URL with a password,
 // a user's name, or a secret under the wrong name.
-var plainText = regexp.MustCompile(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
+var plainText = pattern.Lazy(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
 	`broker\.rack|.*(cleanup\.policy|compression\.type|timestamp\.type|ssl\.client\.auth|` +
 	`sasl\.enabled\.mechanisms|throttled\.replicas)|` +
 	`karst\.(data|join|durability|record\.validation|disk\.reserve|memory\.limit|cluster\.tls|` +
@@ -49,7 +49,7 @@ func bundledValue(s kmsg.DescribeConfigsResponseResourceConfig) string {
 	harmless := []kmsg.ConfigType{
 		kmsg.ConfigTypeBoolean, kmsg.ConfigTypeShort, kmsg.ConfigTypeInt, kmsg.ConfigTypeLong, kmsg.ConfigTypeDouble,
 	}
-	if s.IsSensitive || s.Value == nil || !slices.Contains(harmless, s.ConfigType) && !plainText.MatchString(s.Name) {
+	if s.IsSensitive || s.Value == nil || !slices.Contains(harmless, s.ConfigType) && !plainText().MatchString(s.Name) {
 		return "[left out]"
 	}
 	return *s.Value

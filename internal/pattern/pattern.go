@@ -1,5 +1,5 @@
-// Package pattern compiles the regular expressions that clients send. Their length does not bound
-// what Go's compiler makes of them: a{1000} is a thousand instructions, and \pL five kilobytes.
+// Package pattern compiles regular expressions: our own at first use, and those of clients within
+// bounds.
 package pattern
 
 import (
@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"regexp/syntax"
 	"strings"
+	"sync"
 )
 
 const (
@@ -15,7 +16,14 @@ const (
 	maxClasses = 100
 )
 
-// Compile is regexp.Compile within those bounds.
+// Lazy is regexp.MustCompile for a package's variable. Compiling all of those at the start would
+// cost every command a millisecond.
+func Lazy(expr string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
+}
+
+// Compile is regexp.Compile for what a client sends. Its length does not bound what Go's compiler
+// makes of it: a{1000} is a thousand instructions, and \pL five kilobytes.
 func Compile(expr string) (*regexp.Regexp, error) {
 	if len(expr) > 2*maxTerms {
 		return nil, fmt.Errorf("it is longer than %d bytes", 2*maxTerms)

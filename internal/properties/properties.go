@@ -4,11 +4,12 @@ package properties
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // Property is one entry of a file.
@@ -66,7 +67,7 @@ type reader struct {
 	verbatim bool // the logical line has no escapes
 }
 
-var neededEscape = regexp.MustCompile(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
+var neededEscape = pattern.Lazy(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
 
 // next reads the next logical line that is neither empty nor a comment.
 func (r *reader) next() bool {
@@ -77,7 +78,7 @@ func (r *reader) next() bool {
 		}
 		r.start = r.line
 		name, value := split(s)
-		r.verbatim = r.plain(name) && strings.Contains(neededEscape.ReplaceAllString(value, ""), `\`)
+		r.verbatim = r.plain(name) && strings.Contains(neededEscape().ReplaceAllString(value, ""), `\`)
 		var b strings.Builder
 		for continued(s) && !r.verbatim {
 			b.WriteString(s[:len(s)-1])

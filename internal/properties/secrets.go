@@ -2,8 +2,9 @@ package properties
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // The format accepts any text, so a slip moves a secret into a place that messages print. Without
@@ -12,13 +13,13 @@ import (
 // part of the value before it.
 
 var (
-	secretName = regexp.MustCompile(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
-	gluedName  = regexp.MustCompile(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
+	secretName = pattern.Lazy(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
+	gluedName  = pattern.Lazy(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
 		`jaas\.config|\.token)[^.]`)
-	dottedName = regexp.MustCompile(`^[^"'+/;]+\.[^"'+/;]*$`)
-	singleWord = regexp.MustCompile(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
+	dottedName = pattern.Lazy(`^[^"'+/;]+\.[^"'+/;]*$`)
+	singleWord = pattern.Lazy(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
 
-	secretValue = regexp.MustCompile(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
+	secretValue = pattern.Lazy(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
 		`(passwords?|secret|passphrase|(keystore|secret)\.key|jaas\.config)\s*=`)
 )
 
@@ -40,26 +41,26 @@ func Mask(lines []Property, known func(name string) bool) (out []Property) {
 		default:
 			out = append(out, Property{Name: fmt.Sprintf("line %d", p.Line), Line: p.Line, Masked: true})
 		}
-		afterSecret = masked || secretName.MatchString(p.Name) || HoldsSecret(p.Value)
+		afterSecret = masked || secretName().MatchString(p.Name) || HoldsSecret(p.Value)
 	}
 	return out
 }
 
 func isName(p Property, afterSecret bool) bool {
-	dotted := dottedName.MatchString(p.Name)
+	dotted := dottedName().MatchString(p.Name)
 	switch {
 	case HasGluedSecret(p.Name):
 		return false
 	case dotted && p.assigned:
 		return true
 	}
-	return !afterSecret && strings.Trim(p.Value, "=") != "" && (dotted || singleWord.MatchString(p.Name))
+	return !afterSecret && strings.Trim(p.Value, "=") != "" && (dotted || singleWord().MatchString(p.Name))
 }
 
 // HasGluedSecret reports whether a name goes on after the name of a secret, as it does without the
 // '='.
-func HasGluedSecret(name string) bool { return gluedName.MatchString(name) }
+func HasGluedSecret(name string) bool { return gluedName().MatchString(name) }
 
 // HoldsSecret reports whether a value contains a private key, a JAAS line, a URL with a password or
 // the setting of a secret.
-func HoldsSecret(value string) bool { return secretValue.MatchString(value) }
+func HoldsSecret(value string) bool { return secretValue().MatchString(value) }

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/properties"
 	"github.com/karstlog/karst/internal/textfile"
 )
@@ -28,7 +29,7 @@ const Setting = "config.providers"
 const kafkaPackage = "org.apache.kafka.common.config.provider."
 
 // reference is ${PROVIDER:[PATH:]KEY}.
-var reference = regexp.MustCompile(`\$\{([^}:]*):(?:([^}]*?):)?([^}]*)\}`)
+var reference = pattern.Lazy(`\$\{([^}:]*):(?:([^}]*?):)?([^}]*)\}`)
 
 // Resolver resolves references with the providers that Settings configure.
 type Resolver struct {
@@ -48,8 +49,8 @@ type Result struct {
 // further references. An error names the reference, and never quotes a file or a variable.
 func (r Resolver) Resolve(value string) (result Result, err error) {
 	result.Literal = value
-	result.Value = reference.ReplaceAllStringFunc(value, func(found string) string {
-		m := reference.FindStringSubmatch(found)
+	result.Value = reference().ReplaceAllStringFunc(value, func(found string) string {
+		m := reference().FindStringSubmatch(found)
 		if !slices.Contains(list(r.Settings[Setting]), m[1]) {
 			return found
 		}
@@ -64,7 +65,7 @@ func (r Resolver) Resolve(value string) (result Result, err error) {
 }
 
 // HasReference reports whether a value contains something of the form ${PROVIDER:KEY}.
-func HasReference(value string) bool { return reference.MatchString(value) }
+func HasReference(value string) bool { return reference().MatchString(value) }
 
 // Honoured lists the names of those settings of the providers that have an effect.
 func (r Resolver) Honoured() (names []string) {

@@ -6,13 +6,14 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
-var durationPart = regexp.MustCompile(`^([0-9.]+)([^0-9.]+)`)
+var durationPart = pattern.Lazy(`^([0-9.]+)([^0-9.]+)`)
 
 // Duration reads what Go reads, and days and weeks: "90s", "1h30m", "7d", "1w2d". A bare number is
 // milliseconds, as in Kafka's settings.
@@ -24,7 +25,7 @@ func Duration(s string) (time.Duration, error) {
 	}
 	var total time.Duration
 	for rest != "" {
-		part := durationPart.FindStringSubmatch(rest)
+		part := durationPart().FindStringSubmatch(rest)
 		if part == nil {
 			return 0, bad
 		}
@@ -90,11 +91,11 @@ func Time(s string, now time.Time) (time.Time, error) {
 }
 
 var (
-	dateForm = regexp.MustCompile(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
+	dateForm = pattern.Lazy(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
 	// A name after an offset only repeats it: Go prints "+0100 CET", Java "+01:00[Europe/Paris]".
-	offsetForm = regexp.MustCompile(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
-	utcForm    = regexp.MustCompile(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
-	regionForm = regexp.MustCompile(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
+	offsetForm = pattern.Lazy(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
+	utcForm    = pattern.Lazy(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
+	regionForm = pattern.Lazy(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
 )
 
 // Date reads a date as ISO 8601, SQL, HTTP and mail write it, with an optional time and zone.
@@ -106,7 +107,7 @@ func Date(s string) (time.Time, error) {
 	}
 	bad := fmt.Errorf("%.60q is not a time such as 2026-01-31T14:00Z, 2026-01-31, -2h or milliseconds since 1970 "+
 		"(UTC unless it says otherwise)", s)
-	m := dateForm.FindStringSubmatch(s)
+	m := dateForm().FindStringSubmatch(s)
 	if m == nil {
 		return time.Time{}, bad
 	}
@@ -123,13 +124,13 @@ func Date(s string) (time.Time, error) {
 
 // inZone returns the moment at which the clocks of a zone show what clock shows in UTC.
 func inZone(clock time.Time, zone string) (time.Time, error) {
-	if zone == "" || utcForm.MatchString(zone) {
+	if zone == "" || utcForm().MatchString(zone) {
 		return clock, nil
 	}
-	if m := regionForm.FindStringSubmatch(zone); m != nil {
+	if m := regionForm().FindStringSubmatch(zone); m != nil {
 		return inRegion(clock, m[1])
 	}
-	if m := offsetForm.FindStringSubmatch(strings.Replace(zone, "−", "-", 1)); m != nil {
+	if m := offsetForm().FindStringSubmatch(strings.Replace(zone, "−", "-", 1)); m != nil {
 		n, _ := strconv.Atoi(strings.Replace(m[2], ":", "", 1)) // digits
 		hours, minutes := n, 0
 		if len(m[2]) > 2 {

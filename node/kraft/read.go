@@ -9,10 +9,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -26,7 +26,7 @@ const (
 )
 
 // fileName matches a segment, named by its first offset, and a snapshot, named by its end offset and epoch.
-var fileName = regexp.MustCompile(`^(\d{20})(\.log|-\d{10}\.checkpoint)$`)
+var fileName = pattern.Lazy(`^(\d{20})(\.log|-\d{10}\.checkpoint)$`)
 
 // Read replays the newest snapshot in dir and the log after it.
 func Read(fsys vfs.FS, dir string) (*State, error) {
@@ -38,7 +38,7 @@ func Read(fsys vfs.FS, dir string) (*State, error) {
 	var snapshot string
 	var segments []string
 	for _, e := range entries { // sorted, and the offsets have leading zeros
-		m := fileName.FindStringSubmatch(e.Name())
+		m := fileName().FindStringSubmatch(e.Name())
 		if m == nil {
 			continue
 		}

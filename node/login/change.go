@@ -6,15 +6,15 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
-	"regexp"
 	"strings"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/security/certs"
 )
 
 // placeholder is a reference to one of Kafka's config providers. Unresolved, it would serve as a password.
-var placeholder = regexp.MustCompile(`\$\{[\w.-]+:[^}]*\}`)
+var placeholder = pattern.Lazy(`\$\{[\w.-]+:[^}]*\}`)
 
 // securitySettings selects the TLS and SASL settings among those that were made for one broker at run time.
 func securitySettings(dynamic map[string]string) map[string]string {
@@ -45,7 +45,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 		return nil
 	}
 	for name, value := range after {
-		if placeholder.MatchString(value) {
+		if placeholder().MatchString(value) {
 			return fmt.Errorf("%s: config providers do not resolve values that are set at run time; set the value itself", name)
 		}
 	}

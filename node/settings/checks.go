@@ -2,12 +2,12 @@ package settings
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
@@ -18,10 +18,10 @@ var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.l
 var addressOptions = []string{"listeners", "advertised.listeners", "broker.rack", "karst.join", "karst.cluster.advertise", "karst.gossip.advertise"}
 
 var (
-	trailingComment = regexp.MustCompile(`(?s)\s+(#|//|;\s).*$`)
-	pathEscape      = regexp.MustCompile(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
-	driveLetter     = regexp.MustCompile(`^[A-Za-z]:`)
-	placeholder     = regexp.MustCompile(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
+	trailingComment = pattern.Lazy(`(?s)\s+(#|//|;\s).*$`)
+	pathEscape      = pattern.Lazy(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
+	driveLetter     = pattern.Lazy(`^[A-Za-z]:`)
+	placeholder     = pattern.Lazy(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
 )
 
 // correction recognizes syntax of other formats in a value, and returns the end of a message with the line to write.
@@ -30,7 +30,7 @@ func correction(s setting) string {
 		return ""
 	}
 	value := strings.TrimSpace(s.value)
-	bare := trailingComment.ReplaceAllString(value, "")
+	bare := trailingComment().ReplaceAllString(value, "")
 	clean := strings.Trim(bare, `"'“”‘’;`)
 	switch {
 	case bare != value:
@@ -46,14 +46,14 @@ func (l *loader) checkLocations() {
 	for _, name := range directoryOptions {
 		s, value := l.raw[name], l.value(name)
 		switch {
-		case strings.Contains(pathEscape.ReplaceAllString(s.written, ""), `\`):
+		case strings.Contains(pathEscape().ReplaceAllString(s.written, ""), `\`):
 			l.refuseNew(fmt.Sprintf("a backslash starts an escape in a properties file, so this names the directory %q; write %s=%s",
 				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
 		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
 			l.refuseNew(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
 		case strings.Contains(value, ";/") || strings.Contains(strings.Join(config.SplitList(value), ","), " /") && correction(s) == "":
 			l.refuseNew(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
-		case driveLetter.MatchString(value):
+		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)
 		}
 		l.checkLiteral(name)
@@ -73,7 +73,7 @@ func (l *loader) checkLiteral(name string) {
 		l.refuseNew(strings.TrimPrefix(fix, "; "), name)
 	} else if !utf8.ValidString(value) && l.raw[name].written != "" {
 		l.refuseNew(textfile.ErrNotUTF8.Error(), name)
-	} else if found := placeholder.FindString(value); found != "" && l.raw[name].source != flagSource {
+	} else if found := placeholder().FindString(value); found != "" && l.raw[name].source != flagSource {
 		l.refuseNew(found+" is not expanded here; write the value itself", name)
 	}
 }

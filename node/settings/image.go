@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // Karst's container images set KARST_IMAGE. It turns on defaults that are weaker than every other source of settings.
@@ -149,7 +149,7 @@ var commandVariables = []struct{ variable, option string }{
 }
 
 // commandPlaceholder stands for the output of the command in the variable that it names.
-var commandPlaceholder = regexp.MustCompile(`_\{(HOSTNAME|PORT)_COMMAND\}`)
+var commandPlaceholder = pattern.Lazy(`_\{(HOSTNAME|PORT)_COMMAND\}`)
 
 // runCommands fills in the settings that come from shell commands.
 func (l *loader) runCommands() {
@@ -165,7 +165,7 @@ func (l *loader) runCommands() {
 		l.derive("advertised.host.name", "_{HOSTNAME_COMMAND}", "HOSTNAME_COMMAND")
 	}
 	for _, name := range l.names() {
-		l.rewrite(name, commandPlaceholder.ReplaceAllStringFunc(l.raw[name].value, func(placeholder string) string {
+		l.rewrite(name, commandPlaceholder().ReplaceAllStringFunc(l.raw[name].value, func(placeholder string) string {
 			if out, ok := l.commandOutput(strings.Trim(placeholder, "_{}"), name); ok {
 				return out
 			}

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/properties"
 	"github.com/karstlog/karst/internal/providers"
 )
@@ -80,14 +80,14 @@ func (l secrets) reportMisplacedSecret(s setting) {
 	}
 }
 
-var wordSeparators = regexp.MustCompile(`[\s,;="'\\]+|://|@`)
+var wordSeparators = pattern.Lazy(`[\s,;="'\\]+|://|@`)
 
 // redactor returns a function that hides the secrets in a text. Checks split lists, quote and
 // change the case of letters, so it also looks for each word of a secret, in any case.
 func (l secrets) redactor() func(string) string {
 	var parts []string
 	for _, secret := range l.secretTexts {
-		for _, part := range append(wordSeparators.Split(secret, -1), strings.TrimSpace(secret)) {
+		for _, part := range append(wordSeparators().Split(secret, -1), strings.TrimSpace(secret)) {
 			if _, isOption := config.Lookup(config.ScopeBroker, part); len(part) >= minRedacted && !isOption {
 				parts = append(parts, part)
 			}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // keywords are the attributes that Java prints by name.
@@ -69,15 +71,15 @@ type rule struct {
 }
 
 var (
-	ruleSyntax      = regexp.MustCompile(`^(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,[\s,]*|$)`)
-	replacementPart = regexp.MustCompile(`\\.|\$\{\w+\}|\$\d*`)
+	ruleSyntax      = pattern.Lazy(`^(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,[\s,]*|$)`)
+	replacementPart = pattern.Lazy(`\\.|\$\{\w+\}|\$\d*`)
 )
 
 // ParseRules reads a list of DEFAULT and RULE:pattern/replacement/[L|U]. The empty list means DEFAULT.
 func ParseRules(text string) (Rules, error) {
 	var rules Rules
 	for text = cmp.Or(strings.TrimSpace(text), "DEFAULT"); text != ""; {
-		m := ruleSyntax.FindStringSubmatch(text)
+		m := ruleSyntax().FindStringSubmatch(text)
 		if m == nil {
 			return nil, fmt.Errorf("invalid rule at %q: expected DEFAULT or RULE:pattern/replacement/ and then L, U or nothing", text)
 		}
@@ -99,7 +101,7 @@ func ParseRules(text string) (Rules, error) {
 
 // template converts Java's replacement syntax. $12 is the longest group number that exists, or else literal text.
 func template(replacement string, groups int) string {
-	return replacementPart.ReplaceAllStringFunc(replacement, func(part string) string {
+	return replacementPart().ReplaceAllStringFunc(replacement, func(part string) string {
 		if strings.HasPrefix(part, "${") {
 			return part
 		}

@@ -11,11 +11,12 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	keystore "github.com/pavlo-v-chernykh/keystore-go/v4"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 var (
@@ -119,12 +120,12 @@ const pemBegin = "-----BEGIN "
 
 // encoding/pem needs real line ends. Settings and environment variables also bring spaces or a literal \n.
 var (
-	pemBlock = regexp.MustCompile(`(?s)` + pemBegin + `([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
+	pemBlock = pattern.Lazy(`(?s)` + pemBegin + `([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
 	pemSpace = strings.NewReplacer(`\n`, "", `\r`, "", `\`, "", " ", "", "\t", "")
 )
 
 func (c *contents) readPEM(text string) error {
-	blocks := pemBlock.FindAllStringSubmatch(text, -1)
+	blocks := pemBlock().FindAllStringSubmatch(text, -1)
 	if len(blocks) != strings.Count(text, pemBegin) {
 		return errors.New("a PEM block has no END line")
 	}

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // Module is one login module of a JAAS configuration.
@@ -19,9 +20,9 @@ type Module struct {
 }
 
 var (
-	jaasToken  = regexp.MustCompile(`(?s)/\*.*?\*/|//[^\r\n]*|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s=;"'{}/]+|\S`)
-	jaasEscape = regexp.MustCompile(`(?s)\\(?:[0-3][0-7]{2}|[0-7]{1,2}|.)`)
-	jaasWord   = regexp.MustCompile(`^[\pL_$*][\pL\pN_$.*-]*$`)
+	jaasToken  = pattern.Lazy(`(?s)/\*.*?\*/|//[^\r\n]*|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s=;"'{}/]+|\S`)
+	jaasEscape = pattern.Lazy(`(?s)\\(?:[0-3][0-7]{2}|[0-7]{1,2}|.)`)
+	jaasWord   = pattern.Lazy(`^[\pL_$*][\pL\pN_$.*-]*$`)
 	jaasFlags  = []string{"required", "requisite", "sufficient", "optional"}
 )
 
@@ -65,11 +66,11 @@ func JAASPath(location string) string {
 
 // jaasPlaceholder matches what Java replaces, with the name as its group, and
 // the ${{...}} that it passes over.
-var jaasPlaceholder = regexp.MustCompile(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
+var jaasPlaceholder = pattern.Lazy(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
 
 // ExpandJAAS replaces each ${name} in a value of a JAAS file by a system property, as Java does.
 func ExpandJAAS(value string, properties map[string]string) (_ string, err error) {
-	return jaasPlaceholder.ReplaceAllStringFunc(value, func(found string) string {
+	return jaasPlaceholder().ReplaceAllStringFunc(value, func(found string) string {
 		switch {
 		case strings.HasPrefix(found, "${{"):
 			return found
@@ -103,7 +104,7 @@ type tokens struct {
 func tokenize(text string) *tokens {
 	text = strings.TrimPrefix(text, "\ufeff")
 	t, line, counted := &tokens{}, 1, 0
-	for _, at := range jaasToken.FindAllStringIndex(text, -1) {
+	for _, at := range jaasToken().FindAllStringIndex(text, -1) {
 		line, counted = line+strings.Count(text[counted:at[0]], "\n"), at[0]
 		if s := text[at[0]:at[1]]; !strings.HasPrefix(s, "//") && !strings.HasPrefix(s, "/*") {
 			t.rest = append(t.rest, token{s, line})
@@ -126,7 +127,7 @@ func (t *tokens) skip(text string) bool {
 
 func (t *tokens) module() (Module, error) {
 	m := Module{Class: t.next(), Options: map[string]string{}, Lines: map[string]int{}}
-	if !jaasWord.MatchString(m.Class) || !slices.Contains(jaasFlags, strings.ToLower(t.next())) {
+	if !jaasWord().MatchString(m.Class) || !slices.Contains(jaasFlags, strings.ToLower(t.next())) {
 		return Module{}, errors.New(`expected a login module of the form CLASS required NAME="VALUE"`)
 	}
 	for !t.skip(";") {
@@ -147,9 +148,9 @@ func (t *tokens) module() (Module, error) {
 // UnquoteJAAS reads a bare word, or a string with the escapes of Java's StreamTokenizer.
 func UnquoteJAAS(token string) (string, bool) {
 	if len(token) < 2 || token[0] != '"' && token[0] != '\'' {
-		return token, jaasWord.MatchString(token)
+		return token, jaasWord().MatchString(token)
 	}
-	return jaasEscape.ReplaceAllStringFunc(token[1:len(token)-1], func(escape string) string {
+	return jaasEscape().ReplaceAllStringFunc(token[1:len(token)-1], func(escape string) string {
 		if n, err := strconv.ParseUint(escape[1:], 8, 8); err == nil {
 			return string(rune(n))
 		}

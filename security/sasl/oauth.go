@@ -7,11 +7,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol"
 )
 
@@ -31,7 +31,7 @@ type Bearer struct {
 	Now          func() time.Time
 }
 
-var bearerField = regexp.MustCompile(`^[A-Za-z]+=`)
+var bearerField = pattern.Lazy(`^[A-Za-z]+=`)
 
 // Step is the protocol.Exchange of OAUTHBEARER.
 func (b *Bearer) Step(_ context.Context, message []byte) protocol.Step {
@@ -73,7 +73,7 @@ func parseBearer(message string) (authorizationID, token string, ok bool) {
 		return "", "", false
 	}
 	for field := range strings.SplitSeq(rest, "\x01") {
-		if !bearerField.MatchString(field) {
+		if !bearerField().MatchString(field) {
 			return "", "", false
 		}
 		if scheme, value, _ := strings.Cut(field, " "); strings.EqualFold(scheme, "auth=bearer") {

@@ -7,12 +7,11 @@ import (
 	"crypto/subtle"
 	"encoding/base64"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"unicode/utf8"
 
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/scram"
 )
@@ -64,14 +63,10 @@ const (
 )
 
 var (
-	firstMessage = lazyPattern(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
+	firstMessage = pattern.Lazy(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
 		`r=(` + printable + `)(` + extensions + `))$`)
-	finalMessage = lazyPattern(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
+	finalMessage = pattern.Lazy(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
 )
-
-func lazyPattern(text string) func() *regexp.Regexp {
-	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
-}
 
 func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
 	fields := firstMessage().FindStringSubmatch(message)

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -222,7 +222,7 @@ func certificates(state string) func(*Snapshot) []Finding {
 	}
 }
 
-var hostName = regexp.MustCompile(`^[\pL\pN_.-]+$`)
+var hostName = pattern.Lazy(`^[\pL\pN_.-]+$`)
 
 // usableHost is false also for what Go would dial as this machine, so that kctl works while other
 // clients fail.
@@ -230,7 +230,7 @@ func usableHost(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return !ip.IsUnspecified()
 	}
-	return hostName.MatchString(host)
+	return hostName().MatchString(host)
 }
 
 func unusableListeners(s *Snapshot) (out []Finding) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -15,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/properties"
 )
 
@@ -163,16 +163,16 @@ func fromLatin1(written string) string {
 }
 
 var (
-	addressName  = regexp.MustCompile(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
-	addressValue = regexp.MustCompile(`[\w.\]-]:\d{2,5}["',;]*$`)
+	addressName  = pattern.Lazy(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
+	addressValue = pattern.Lazy(`[\w.\]-]:\d{2,5}["',;]*$`)
 )
 
 // checkFileAddress is for a file without a usable bootstrap.servers. If it seems to name brokers in
 // another way, the default address or the current profile may be another cluster.
 func checkFileAddress(file string, values map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if addressName.MatchString(name) && !strings.Contains(name, "rebootstrap") ||
-			!isKnownProperty(name) && !strings.Contains(name, "url") && addressValue.MatchString(values[name]) {
+		if addressName().MatchString(name) && !strings.Contains(name, "rebootstrap") ||
+			!isKnownProperty(name) && !strings.Contains(name, "url") && addressValue().MatchString(values[name]) {
 			return exit.Usagef("%s: %.60s gives no address that kctl can use; write bootstrap.servers=HOST:PORT, or give -b", file, name)
 		}
 	}

@@ -1,14 +1,14 @@
 package admin
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/security/sasl"
 )
 
-var jaasToken = regexp.MustCompile(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
+var jaasToken = pattern.Lazy(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
 
 // jaasOptions reads `Module required name=value ...;`. As in Kafka, a value is in double quotes, single quotes or none.
 // It accepts more than a broker does, such as a missing semicolon.
@@ -18,7 +18,7 @@ func jaasOptions(text string) (map[string]string, error) {
 		return m.Options, nil
 	}
 	var tokens []string
-	for _, t := range jaasToken.FindAllString(text, -1) {
+	for _, t := range jaasToken().FindAllString(text, -1) {
 		if t == `"` || t == "'" {
 			return nil, exit.Usagef("sasl.jaas.config: a quote is not closed")
 		}

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/security/sasl"
 )
@@ -23,8 +23,8 @@ var jvmVariables = []string{
 }
 
 var (
-	jvmArgument = regexp.MustCompile(`(?:"[^"]*"|'[^']*'|\S)+`)
-	jvmQuoted   = regexp.MustCompile(`"([^"]*)"|'([^']*)'`)
+	jvmArgument = pattern.Lazy(`(?:"[^"]*"|'[^']*'|\S)+`)
+	jvmQuoted   = pattern.Lazy(`"([^"]*)"|'([^']*)'`)
 )
 
 func (p *Properties) systemProperties() map[string]string {
@@ -34,8 +34,8 @@ func (p *Properties) systemProperties() map[string]string {
 		"file.separator": string(filepath.Separator),
 	}
 	for _, variable := range jvmVariables {
-		for _, argument := range jvmArgument.FindAllString(p.getenv(variable), -1) {
-			if property, ok := strings.CutPrefix(jvmQuoted.ReplaceAllString(argument, "$1$2"), "-D"); ok {
+		for _, argument := range jvmArgument().FindAllString(p.getenv(variable), -1) {
+			if property, ok := strings.CutPrefix(jvmQuoted().ReplaceAllString(argument, "$1$2"), "-D"); ok {
 				name, value, _ := strings.Cut(property, "=")
 				found[name] = value
 			}

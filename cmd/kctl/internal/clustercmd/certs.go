@@ -8,7 +8,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // brokerSettings is the server.properties of a broker; DIR stands for its directory.
@@ -39,8 +39,8 @@ authorizer.class.name=karst
 `
 
 var (
-	hostPattern   = regexp.MustCompile(`^(\*\.)?\w[\w.-]*$`)
-	clientPattern = regexp.MustCompile(`^\w[\w.@-]*$`)
+	hostPattern   = pattern.Lazy(`^(\*\.)?\w[\w.-]*$`)
+	clientPattern = pattern.Lazy(`^\w[\w.@-]*$`)
 )
 
 type issuedRow struct {
@@ -81,13 +81,13 @@ func checkCertNames(brokers, clients []string) error {
 	}
 	for _, broker := range brokers {
 		for host := range strings.SplitSeq(broker, ",") {
-			if ip := net.ParseIP(host); ip.IsUnspecified() || ip == nil && !hostPattern.MatchString(host) {
+			if ip := net.ParseIP(host); ip.IsUnspecified() || ip == nil && !hostPattern().MatchString(host) {
 				return exit.Usagef("%q is not a host name or address that others can connect to; give it without a port", host)
 			}
 		}
 	}
 	for _, name := range clients {
-		if !clientPattern.MatchString(name) {
+		if !clientPattern().MatchString(name) {
 			return exit.Usagef("--client %q: use letters, digits and . _ - @", name)
 		}
 	}

@@ -3,7 +3,6 @@ package cmdline
 import (
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 const ExamplesHeading = "Examples:"
@@ -112,7 +112,7 @@ func writeTerms(w io.Writer, pairs [][]string, width int) {
 }
 
 // shellUnit is a word of the shell, quotes included, together with the flag in front of it.
-var shellUnit = regexp.MustCompile(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
+var shellUnit = pattern.Lazy(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
 
 // wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.
 func wrapExample(example string, width int) string {
@@ -120,7 +120,7 @@ func wrapExample(example string, width int) string {
 		return "  " + example
 	}
 	done, line := "", " "
-	for i, unit := range shellUnit.FindAllString(example, -1) {
+	for i, unit := range shellUnit().FindAllString(example, -1) {
 		if i > 0 && len(line)+len(unit)+3 > width {
 			done, line = done+line+" \\\n", "     "
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"runtime"
 
 	"github.com/urfave/cli/v2"
@@ -15,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/inspect"
@@ -161,7 +161,7 @@ func dataDirs(c *cli.Context) ([]string, error) {
 	return dirs, nil
 }
 
-var partitionDirName = regexp.MustCompile(`^.+-[0-9]+$`)
+var partitionDirName = pattern.Lazy(`^.+-[0-9]+$`)
 
 // partitionDirs finds the directories of partitions in a data directory, a log directory, or the directory itself. It
 // includes those that a log directory records and does not hold.
@@ -177,13 +177,13 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	var out []string
 	for _, e := range entries {
 		switch {
-		case !e.IsDir() && filepath.Ext(e.Name()) == ".log" && partitionDirName.MatchString(filepath.Base(filepath.Clean(root))):
+		case !e.IsDir() && filepath.Ext(e.Name()) == ".log" && partitionDirName().MatchString(filepath.Base(filepath.Clean(root))):
 			return []string{root}, nil
 		case !e.IsDir() && e.Name() == ".lock":
 			if err := refuseInUse(fs, root); err != nil {
 				return nil, err
 			}
-		case vfs.IsDir(fs, root, e) && partitionDirName.MatchString(e.Name()):
+		case vfs.IsDir(fs, root, e) && partitionDirName().MatchString(e.Name()):
 			out = append(out, filepath.Join(root, e.Name()))
 		case e.IsDir() && e.Name() == "log" && len(entries) < 20:
 			inner, err := partitionDirs(fs, filepath.Join(root, "log"))

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -260,9 +260,9 @@ func entryText(b acl.Binding) string {
 		b.Principal, b.Host, javaEnum(b.Operation), javaEnum(b.Permission)))
 }
 
-var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
+var wordBoundary = pattern.Lazy(`([a-z])([A-Z])`)
 
 // javaEnum writes a name in capitals with underscores.
 func javaEnum(v fmt.Stringer) string {
-	return strings.ToUpper(wordBoundary.ReplaceAllString(v.String(), "${1}_$2"))
+	return strings.ToUpper(wordBoundary().ReplaceAllString(v.String(), "${1}_$2"))
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -82,7 +82,7 @@ func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set ma
 	return l.WaitForQuota(ctx, q)
 }
 
-var credentialPattern = regexp.MustCompile(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
+var credentialPattern = pattern.Lazy(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
 
 func alterCredentials(ctx context.Context, l *admin.Client, user string, set map[string]string, unset []string) error {
 	want, passwords := ops.Credentials{}, map[scram.Mechanism]string{}
@@ -91,7 +91,7 @@ func alterCredentials(ctx context.Context, l *admin.Client, user string, set map
 		want[m] = 0
 	}
 	for name, text := range set {
-		parts := credentialPattern.FindStringSubmatch(text)
+		parts := credentialPattern().FindStringSubmatch(text)
 		if parts == nil {
 			return toolError("Invalid credential property %s: want [password=SECRET] or [iterations=N,password=SECRET]", name)
 		}

@@ -4,18 +4,18 @@ import (
 	"cmp"
 	"crypto/rand"
 	"encoding/base64"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/security/scram"
 )
 
 var (
-	scramArgument = regexp.MustCompile(`^([\w-]+)=\[(.*)\]$`)
-	scramField    = regexp.MustCompile(`^\s*(name|password|saltedpassword|salt|iterations)=(?:"(.*?)"|([^,]*))(?:,|$)`)
+	scramArgument = pattern.Lazy(`^([\w-]+)=\[(.*)\]$`)
+	scramField    = pattern.Lazy(`^\s*(name|password|saltedpassword|salt|iterations)=(?:"(.*?)"|([^,]*))(?:,|$)`)
 
 	// errScramSyntax does not quote the argument, which holds a password.
 	errScramSyntax = exit.Usagef("--add-scram: want SCRAM-SHA-256 or SCRAM-SHA-512, then =[name=NAME,password=SECRET]; " +
@@ -24,13 +24,13 @@ var (
 
 // parseScramUser reads one value of --add-scram.
 func parseScramUser(text string) (firstusers.User, error) {
-	parts := scramArgument.FindStringSubmatch(strings.TrimSpace(text))
+	parts := scramArgument().FindStringSubmatch(strings.TrimSpace(text))
 	if parts == nil {
 		return firstusers.User{}, errScramSyntax
 	}
 	fields := map[string]string{}
 	for rest := parts[2]; rest != ""; {
-		f := scramField.FindStringSubmatch(rest)
+		f := scramField().FindStringSubmatch(rest)
 		if f == nil {
 			return firstusers.User{}, errScramSyntax
 		}

@@ -1,19 +1,19 @@
 package recordio
 
 import (
-	"regexp"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // RetryLog remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each
 // response; TestProduceNamesTheReasonOfItsRetries fails if an upgrade changes the line.
 type RetryLog struct{ last atomic.Pointer[error] }
 
-var retriedBatch = regexp.MustCompile(`retrying@[^(]*\(([A-Z_]+):`)
+var retriedBatch = pattern.Lazy(`retrying@[^(]*\(([A-Z_]+):`)
 
 // Level implements kgo.Logger.
 func (*RetryLog) Level() kgo.LogLevel { return kgo.LogLevelDebug }
@@ -35,7 +35,7 @@ func (r *RetryLog) Log(level kgo.LogLevel, message string, keysAndValues ...any)
 }
 
 func (r *RetryLog) noteRefusal(summary string) {
-	if m := retriedBatch.FindStringSubmatch(summary); m != nil {
+	if m := retriedBatch().FindStringSubmatch(summary); m != nil {
 		if found := exit.ErrorsNamed(m[1:]); len(found) > 0 {
 			r.last.Store(new(error(found[0])))
 		}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // People redirect the output of one of Kafka's tools into a file and give that to the next command.
@@ -14,43 +16,43 @@ import (
 
 // kafkaOutputs recognises each by a line. The first that matches wins.
 var kafkaOutputs = []struct {
-	line       *regexp.Regexp
+	line       func() *regexp.Regexp
 	tool, keep string
 }{
 	{
-		regexp.MustCompile(`(?m)^\s*Proposed partition reassignment configuration`), "kafka-reassign-partitions --generate",
+		pattern.Lazy(`(?m)^\s*Proposed partition reassignment configuration`), "kafka-reassign-partitions --generate",
 		`keep only the JSON below "Proposed partition reassignment configuration"; the one below "Current" is for a rollback`,
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*(Current partition replica assignment|Save this to use as the --reassignment-json-file)`),
+		pattern.Lazy(`(?m)^\s*(Current partition replica assignment|Save this to use as the --reassignment-json-file)`),
 		"kafka-reassign-partitions", "keep only the JSON, which is the assignment before the move, to roll back",
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*(Status of partition reassignment|Current partition reassignments|No partition reassignments)`),
+		pattern.Lazy(`(?m)^\s*(Status of partition reassignment|Current partition reassignments|No partition reassignments)`),
 		"kafka-reassign-partitions --verify or --list", "it holds no plan; --generate prints one",
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*Querying brokers for log directories`), "kafka-log-dirs",
+		pattern.Lazy(`(?m)^\s*Querying brokers for log directories`), "kafka-log-dirs",
 		"it holds no plan; kafka-reassign-partitions --generate prints one",
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*Topic: ?\S+\s+(TopicId|Partition)`), "kafka-topics --describe",
+		pattern.Lazy(`(?m)^\s*Topic: ?\S+\s+(TopicId|Partition)`), "kafka-topics --describe",
 		"it holds no plan; kafka-reassign-partitions --generate prints one",
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*Executing records delete operation`), "kafka-delete-records",
+		pattern.Lazy(`(?m)^\s*Executing records delete operation`), "kafka-delete-records",
 		"it is a report; give the file that the tool was run with",
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*GROUP +TOPIC +PARTITION +`), "kafka-consumer-groups",
+		pattern.Lazy(`(?m)^\s*GROUP +TOPIC +PARTITION +`), "kafka-consumer-groups",
 		"it is a table for people; --reset-offsets --to-current --dry-run --export prints a file for --from-file",
 	},
 	{
-		regexp.MustCompile(`\A(\s*[\w.-]+:\d+:-?\d*\s*\n)*\s*[\w.-]+:\d+:-?\d*\s*\z`), "kafka-get-offsets",
+		pattern.Lazy(`\A(\s*[\w.-]+:\d+:-?\d*\s*\n)*\s*[\w.-]+:\d+:-?\d*\s*\z`), "kafka-get-offsets",
 		`write its lines as TOPIC,PARTITION,OFFSET for a group, or as {"partitions":[{"topic":"T","partition":0,"offset":1}]} to delete records`,
 	},
 	{
-		regexp.MustCompile(`(?m)^\s*(\[\d{4}-[^]]*\] (WARN|INFO|ERROR)|SLF4J|WARN(ING)?:|Warning:|Picked up \w+_OPTIONS)`),
+		pattern.Lazy(`(?m)^\s*(\[\d{4}-[^]]*\] (WARN|INFO|ERROR)|SLF4J|WARN(ING)?:|Warning:|Picked up \w+_OPTIONS)`),
 		"one of Kafka's tools, with its log lines", "remove those lines",
 	},
 }
@@ -61,7 +63,7 @@ func ExplainKafkaOutput(text []byte, err error) error {
 		return err
 	}
 	for _, o := range kafkaOutputs {
-		if o.line.Match(text) {
+		if o.line().Match(text) {
 			return fmt.Errorf("this is the output of %s: %s%s", o.tool, o.keep, jsonLines(text))
 		}
 	}
