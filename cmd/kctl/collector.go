@@ -6,8 +6,8 @@ import (
 	"runtime/debug"
 )
 
-// delayFirstCollection moves the first garbage collection from a heap of 4 MiB to one of 12. A start
-// allocates less than that and keeps most of it, so collecting took a tenth of its time for nothing.
+// delayFirstCollection moves the first garbage collection from a heap of 4 MiB to one of 12. A
+// start allocates less and keeps most of it, so collecting would cost a tenth of its time in vain.
 func delayFirstCollection() {
 	if os.Getenv("GOGC") != "" {
 		return

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A pattern that is compiled at the start slows every command. A wrong one that is compiled at first
-// use would end a broker.
+// A pattern that is compiled at the start slows every command. A wrong one that is compiled at
+// first use would end a broker.
 func TestPatternsOfPackagesAreLazyAndValid(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, d := range s.file.Decls {
