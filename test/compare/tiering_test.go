@@ -70,6 +70,7 @@ func measureTiering(t *testing.T, addr, store string) (m tiering) {
 	t.Logf("written after %.0f s", time.Since(began).Seconds())
 	await(t, "the records are archived", func() bool { return bytesBelow(store) >= *archivedMiB<<20 })
 	t.Logf("archived after %.0f s", time.Since(began).Seconds())
+	awaitIdleStore(t, store)
 	syscall.Sync()
 	m.inSync = assign(t, admin, 1, 2).Seconds()
 	assign(t, admin, 1)
@@ -106,6 +107,18 @@ func createOnFirst(t *testing.T, c *kgo.Client, topic string, partitions int32, 
 	await(t, "the topic has leaders", func() bool {
 		_, answered := ends(t, c, topic)
 		return answered == int(partitions)
+	})
+}
+
+// awaitIdleStore waits for the last uploads, which a new replica would otherwise copy or compete
+// with. Karst looks for work every 5 s.
+func awaitIdleStore(t *testing.T, store string) {
+	size, since := int64(-1), time.Now()
+	await(t, "the uploads have ended", func() bool {
+		if now := bytesBelow(store); now != size {
+			size, since = now, time.Now()
+		}
+		return time.Since(since) > 7*time.Second
 	})
 }
 
