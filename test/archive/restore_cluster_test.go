@@ -114,7 +114,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	s.commitOffset("early", "early", 0)
 	s.refusesRestore(private.RestoreRequest{TakeOver: true}, "such as early")
 	s.dropTopic("early")
-	release := s.holdReads(cold, 0) // it copies nothing of a tiered topic
+	release := s.holdReads(cold, 0, 4) // it opens a few pieces of a tiered topic, and copies none
 	plan := s.restore(private.RestoreRequest{TakeOver: true})
 	release()
 	if plan.Users != 1 || plan.ACLs != 1 || plan.Quotas != 1 || plan.Tokens != 1 || plan.Topics[2].CopyBytes != 0 {
@@ -276,6 +276,10 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	_, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
 	s.must(err)
 	s.wantNoBackup() // it would be the newest, and empty
+	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
+	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
+		t.Errorf("after a cancelled take-over, a claim gave %v", err)
+	}
 	mend()
 
 	// The way on without a topic that cannot be mended.

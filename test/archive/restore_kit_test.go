@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -212,12 +213,14 @@ func (s *site) piecesOf(topic uuid.UUID, partition int32) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }
 
-// holdReads makes the brokers wait for the pieces of a partition.
-func (s *site) holdReads(topic uuid.UUID, partition int32) (release func()) {
+// holdReads makes the brokers wait for the pieces of a partition, after some requests.
+func (s *site) holdReads(topic uuid.UUID, partition, after int32) (release func()) {
 	prefix := archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition})
 	hold := make(chan struct{})
+	var reads atomic.Int32
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op == objects.Get && strings.Contains(r.Name, prefix) && strings.HasSuffix(r.Name, ".piece") {
+		if r.Op == objects.Get && strings.Contains(r.Name, prefix) && strings.HasSuffix(r.Name, ".piece") &&
+			reads.Add(1) > after {
 			f.Hold = hold
 		}
 		return f

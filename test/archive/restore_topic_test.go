@@ -131,6 +131,7 @@ func TestRestoreOfATopic(t *testing.T) {
 	}{
 		{"refusals", restoreRefuses},
 		{"at and exact", restoreAtATime},
+		{"created again", restoreNamesTheOlderTopic},
 		{"transactions", restoreEndsTransactions},
 		{"live producer", restoreForgetsProducers},
 		{"groups in use", restoreLeavesMembersAlone},
@@ -186,6 +187,27 @@ func restoreAtATime(s *site) {
 	plan := s.restore(private.RestoreRequest{Topic: "timed", As: "timed-exact", AtMs: at, Exact: true})
 	s.wantNote(plan.Notes, "in half")
 	s.wantValues("timed-exact", "a", "b", "c")
+}
+
+// A client has created the deleted topic anew, and the backups went on.
+func restoreNamesTheOlderTopic(s *site) {
+	s.createTopic("twice", 1)
+	s.produce("twice", 0, "old")
+	at := s.completePoint().TimeMs
+	s.dropTopic("twice")
+	s.createTopic("twice", 1)
+	s.completePoint()
+	s.completePoint()
+
+	q := private.RestoreRequest{Topic: "twice", As: "twice-2", DryRun: true}
+	plan, err := s.startRestore(q)
+	s.must(err)
+	s.wantNote(plan.Notes, "deleted and created again")
+	q.AtMs, q.DryRun = at, false
+	if notes := fmt.Sprint(s.restore(q).Notes); strings.Contains(notes, "created again") {
+		s.t.Errorf("the notes of the old topic are %s", notes)
+	}
+	s.wantValues("twice-2", "old")
 }
 
 func restoreEndsTransactions(s *site) {
@@ -314,7 +336,7 @@ func restoreHoldsRetention(s *site) {
 		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "short"}
 		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: settings("retention.ms=1")}}
 	})
-	release := s.holdReads(s.idOf("short"), 1)
+	release := s.holdReads(s.idOf("short"), 1, 0)
 	q := private.RestoreRequest{Topic: "short", As: "short-2"}
 	plan, err := s.startRestore(q)
 	s.must(err)

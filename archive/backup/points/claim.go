@@ -35,7 +35,8 @@ func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) err
 	}
 	switch {
 	case used && owner.Cluster == cluster:
-		return archive.Refusedf("the store is newer than the metadata of this cluster: run kctl store claim")
+		return archive.Refusedf("the store is newer than the metadata of this cluster: if this one replaces a lost " +
+			"one, run kctl backup restore --take-over; if it was recovered from a copy, kctl store claim")
 	case used:
 		return errOwnerless
 	}
@@ -76,6 +77,10 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 	}
 	if claim.State == metadata.ClaimNone && owner == (archive.Owner{}) && len(s.sizes) > 0 {
 		return ClaimPlan{}, errOwnerless
+	}
+	if s.unrestored(claim) {
+		return ClaimPlan{}, archive.Refusedf("this cluster has none of the topics in the store, and its backups would " +
+			"displace theirs: run kctl backup restore --take-over, or give it another prefix")
 	}
 	plan := ClaimPlan{Previous: owner, Next: archive.Owner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
 	return plan, s.adopt(ctx, &plan)
@@ -128,6 +133,24 @@ func (s *survey) list(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// unrestored reports whether the cluster is a new one that lacks the store's topics, although the
+// owner object names it: it got the old karst.cluster.id, or its take-over was cancelled.
+func (s *survey) unrestored(claim metadata.Claim) (lacks bool) {
+	r := metadata.RestoreOf(s.im)
+	cancelled := r != nil && r.Phase == metadata.RestoreCancelled && r.Generation == claim.Generation
+	if claim.State != metadata.ClaimNone && !cancelled {
+		return false
+	}
+	for id := range s.catalogs {
+		t, ok := s.im.TopicByID(id.Topic)
+		if ok && !metadata.IsOwn(t.Name) {
+			return false
+		}
+		lacks = lacks || !ok
+	}
+	return lacks
 }
 
 // adopt fills the plan's adoptions and notes.

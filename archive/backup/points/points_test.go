@@ -341,3 +341,39 @@ func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.upload(0)
+	r.backUp(false)
+	r.im = metadata.Empty()
+	r.apply(metadata.SetClusterID{ID: ours})
+	_, err := PlanClaim(t.Context(), r.store, r.im)
+	for _, err := range []error{err, ClaimEmpty(t.Context(), r.store, ours)} {
+		if !strings.Contains(fmt.Sprint(err), "restore --take-over") {
+			t.Errorf("got %v", err)
+		}
+	}
+	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
+	r.apply(metadata.CreateTopic{ID: inT(0).Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
+	if plan, err := PlanClaim(t.Context(), r.store, r.im); err != nil || len(plan.Adopt) != 1 {
+		t.Errorf("a copy from before the first claim got %+v, %v", plan, err)
+	}
+}
+
+func TestVerifyNoticesThatAnOldKeyIsGone(t *testing.T) {
+	r := newRig(t, 1, nil)
+	piece := r.upload(0)
+	for range 9 {
+		r.upload(0)
+	}
+	r.backUp(false)
+	dropped, err := objects.ParseKeys(strings.Repeat("1", 64))
+	r.must(err)
+	content := objects.Bytes(r.store.Raw(piece))
+	r.store.SetRaw(piece, nil)
+	r.must(objects.New(r.store.Backend(), objects.Options{Keys: dropped}).Put(t.Context(), piece, content))
+	if a, _ := r.verify(false); len(a.Problems) != 1 || !strings.Contains(a.Problems[0].Text, "karst.store.key") {
+		t.Errorf("verify gave %+v", a)
+	}
+}

@@ -25,7 +25,7 @@ const (
 )
 
 // Verify checks a point for a few seconds: that each catalog is whole and agrees with its pointer,
-// and that each piece has its size. With Deep it also reads every batch. Call it again with the
+// and that its pieces pass CheckPieces. With Deep it also reads every batch. Call it again with the
 // answer's point and Next, until that is empty. What is missing or damaged is in Problems; an error
 // means that the check could not be made.
 func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (private.Verified, error) {
@@ -167,25 +167,15 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 		p.spans = []span{first}
 		return unlessLost(err)
 	}
-	sizes := map[archive.Key]int64{}
-	if err := Walk(ctx, v.store, archive.PartitionPrefix(p.ID), func(k archive.Key, size int64) error {
-		sizes[k] = size
-		return nil
-	}); err != nil {
+	problems, err := CheckPieces(ctx, v.store, p.ID, c.Pieces)
+	if err != nil {
 		return err
 	}
 	var rest []span
-	for _, piece := range c.Pieces {
-		first.objects++
-		key := archive.Key{Kind: archive.KindPiece, Partition: p.ID, Name: piece.Name}
-		switch size, listed := sizes[key]; {
-		case !listed:
-			first.problems = append(first.problems,
-				fmt.Errorf("%s with offsets %d to %d is missing", key, piece.Start, piece.End-1))
-		case size != piece.ObjectBytes():
-			first.problems = append(first.problems,
-				fmt.Errorf("%s has %d bytes, expected %d", key, size, piece.ObjectBytes()))
-		case v.deep:
+	for i, piece := range c.Pieces {
+		if first.objects++; problems[i] != nil {
+			first.problems = append(first.problems, problems[i])
+		} else if v.deep {
 			first.bytes -= piece.Bytes
 			for from := int64(0); from < piece.Bytes; from += spanBytes {
 				rest = append(rest, span{part: p, piece: piece, from: from, bytes: min(spanBytes, piece.Bytes-from)})
@@ -194,6 +184,41 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 	}
 	p.spans = append([]span{first}, rest...)
 	return nil
+}
+
+// samples is how many pieces of a partition CheckPieces opens.
+const samples = 4
+
+// CheckPieces returns for each piece nil, or why it is Lost. It compares all with a listing, and
+// opens the oldest and a few more: a catalog is written with the newest key, so it does not show
+// that the key of older pieces is gone.
+func CheckPieces(ctx context.Context, store objects.Store, id metadata.PartitionID, pieces []archive.Piece,
+) (problems []error, _ error) {
+	sizes := map[archive.Key]int64{}
+	if err := Walk(ctx, store, archive.PartitionPrefix(id), func(k archive.Key, size int64) error {
+		sizes[k] = size
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	problems = make([]error, len(pieces))
+	for i, piece := range pieces {
+		key := archive.Key{Kind: archive.KindPiece, Partition: id, Name: piece.Name}
+		switch size, listed := sizes[key]; {
+		case !listed:
+			problems[i] = fmt.Errorf("%s with offsets %d to %d: %w", key, piece.Start, piece.End-1, objects.ErrNotFound)
+		case size != piece.ObjectBytes():
+			problems[i] = &archive.DamageError{
+				Key: key.String(), Reason: fmt.Sprintf("it has %d bytes, expected %d", size, piece.ObjectBytes()),
+			}
+		case i%(len(pieces)/samples+1) == 0:
+			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
+		}
+		if err := unlessLost(problems[i]); err != nil {
+			return nil, err
+		}
+	}
+	return problems, nil
 }
 
 func agrees(c *archive.Catalog, p *part) error {

@@ -1,10 +1,12 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
@@ -82,8 +84,25 @@ func (s *source) choose(ctx context.Context, l points.Listing, q private.Restore
 			return unreadable(l, q, s.Main().Name.Stamp, nil)
 		}
 	}
-	return unreadable(l, q, metadata.Stamp{},
-		archive.Unknownf("no backup has the topic %s: it did not exist, or lacked karst.backup=true", q.Topic))
+	return unreadable(l, q, metadata.Stamp{}, plan.NoTopic(l.Heads, q))
+}
+
+// namesake returns the time of an older point in which another topic had the name, or 0. Clients
+// create a topic anew as soon as it is deleted, and then the newest points have the wrong one. It
+// looks 1, 2, 4 and more points back, and passes over those that it cannot read.
+func (s *source) namesake(ctx context.Context, heads []archive.PointHead, name string) (millis int64) {
+	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
+	defer cancel()
+	chosen, _ := s.Topic(name)
+	at := slices.IndexFunc(heads, func(h archive.PointHead) bool { return h.Name == chosen.In.Name })
+	for back := 1; at > 0 && back < 2*at; back *= 2 {
+		if p, err := points.Read(ctx, s.store, heads[max(0, at-back)].Name); err == nil {
+			if t, ok := (plan.Source{Point: p}).Topic(name); ok && t.ID != chosen.ID && t.Stored() {
+				return p.TimeMillis
+			}
+		}
+	}
+	return 0
 }
 
 // unreadable refuses to pass over a point that cannot be read and may be the one asked for.
@@ -142,26 +161,12 @@ func (s *source) scan(ctx context.Context, id metadata.PartitionID, span plan.Sp
 	return stopped, nil
 }
 
-// checkPieces finds the pieces that are missing or cut short in a span that stays in the store.
+// checkPieces finds a piece that cannot be read in a span that stays in the store.
 func (s *source) checkPieces(ctx context.Context, id metadata.PartitionID, span plan.Span) error {
 	catalog, err := stored.Partition{Store: s.store, ID: id}.Catalog(ctx, span.Pointer.Catalog)
 	if err != nil {
 		return err
 	}
-	sizes := map[string]int64{}
-	if err := s.store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
-		sizes[o.Name] = o.Size
-		return nil
-	}); err != nil {
-		return err
-	}
-	for _, piece := range catalog.Pieces[catalog.Find(span.Start):] {
-		if key := archive.PieceKey(id, piece.Name); sizes[key] != piece.ObjectBytes() {
-			// A listing may be stale, so a read of the last byte decides, and names the object.
-			if err := s.store.GetRange(ctx, key, piece.ObjectBytes()-1, make([]byte, 1)); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	problems, err := points.CheckPieces(ctx, s.store, id, catalog.Pieces[catalog.Find(span.Start):])
+	return cmp.Or(err, cmp.Or(problems...))
 }

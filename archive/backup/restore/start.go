@@ -89,7 +89,10 @@ func (s *source) fill(ctx context.Context, in *plan.Input) error {
 	if err := s.choose(ctx, l, in.Request); err != nil {
 		return err
 	}
-	in.Source, in.Newest = s.Source, s.Last().Image
+	in.Source, in.Heads, in.Newest = s.Source, l.Heads, s.Last().Image
+	if in.Request.Topic != "" {
+		in.NamesakeMillis = s.namesake(ctx, l.Heads, in.Request.Topic)
+	}
 	newest := l.Heads[len(l.Heads)-1].Name
 	if newest != s.Last().Name && in.Request.Topic == "" { // a single topic gets a new id
 		p, err := points.Read(ctx, s.store, newest)

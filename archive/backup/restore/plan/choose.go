@@ -57,6 +57,9 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 		}
 		next = h.Name
 	}
+	if err := checkNotEmptied(usable, q); err != nil {
+		return nil, err
+	}
 	switch {
 	case len(choices) > 0:
 		return choices, nil
@@ -70,6 +73,57 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 			"a transaction: add --partial to accept that")
 	}
 	return nil, archive.Unknownf("the store has no backup")
+}
+
+// checkNotEmptied refuses to restore a cluster without its topics, unless that point is asked for.
+// Backups go on after somebody has deleted them all.
+func checkNotEmptied(usable []archive.PointHead, q private.RestoreRequest) error {
+	if q.Topic != "" || q.AtMs != 0 {
+		return nil
+	}
+	for i, h := range slices.Backward(usable) {
+		if h.Topics > 0 && i < len(usable)-1 {
+			return archive.Refusedf("the newest backup has no topics: the last one with some is --point %s, of %s",
+				archive.FormatName(h.Name), timeOf(h.TimeMillis))
+		} else if h.Topics > 0 {
+			break
+		}
+	}
+	return nil
+}
+
+// passedOver returns the newest point that a request could mean, if it and all others after chosen
+// are partial, and were not allowed. One partition without a leader makes them so, for days.
+func passedOver(heads []archive.PointHead, chosen metadata.ObjectName, q private.RestoreRequest,
+) (newest archive.PointHead, ok bool) {
+	for _, h := range slices.Backward(heads) {
+		switch {
+		case h.Name == chosen:
+			return newest, ok
+		case q.AtMs != 0 && h.TimeMillis > q.AtMs:
+		case !h.Partial || q.Partial || q.Exact:
+			return newest, false
+		case !ok:
+			newest, ok = h, true
+		}
+	}
+	return newest, false
+}
+
+// NoTopic is the error for a topic that none of the Choices has. It says where nobody has looked.
+func NoTopic(heads []archive.PointHead, q private.RestoreRequest) error {
+	if q.Point != "" && !q.Exact {
+		return archive.Unknownf("the backup %s lacks the topic %s", q.Point, q.Topic)
+	}
+	when, partial := "", ""
+	if q.AtMs != 0 {
+		when = " up to " + timeOf(q.AtMs)
+	}
+	if !q.Partial && slices.ContainsFunc(heads, func(h archive.PointHead) bool { return h.Partial }) {
+		partial = " (only --partial looks into the partial ones)"
+	}
+	return archive.Unknownf("no backup%s has the topic %s%s: it did not exist, or lacked karst.backup=true",
+		when, q.Topic, partial)
 }
 
 func named(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {

@@ -24,6 +24,9 @@ type Input struct {
 	View    controller.View
 	Request private.RestoreRequest
 	Source  Source
+	Heads   []archive.PointHead // of all points, oldest first
+	// NamesakeMillis is the time of an older point with another topic of the requested name, or 0.
+	NamesakeMillis int64
 	// Newest is the image of the store's newest point. Clients may have seen its leader epochs.
 	Newest *metadata.Image
 	// Generation is the highest one that the store's owner object and points have.
@@ -71,6 +74,10 @@ func Make(in Input) (Plan, error) {
 	}
 	if err != nil {
 		return Plan{}, err
+	}
+	if h, ok := passedOver(in.Heads, in.Source.Last().Name, q); ok {
+		p.warnf("", "The store has newer records, up to %s, but only in partial backups. --partial restores those.",
+			timeOf(h.TimeMillis))
 	}
 	if p.fewerReplicas > 0 {
 		p.warnf("", "Topics that get fewer replicas than they had, for lack of brokers: %d.", p.fewerReplicas)
@@ -142,6 +149,10 @@ func (p *planner) oneTopic() error {
 		return archive.Refusedf("the topic %s was only tiered, so its newest records are missing: "+
 			"add --partial to accept that", q.Topic)
 	}
+	if p.NamesakeMillis != 0 {
+		p.warnf(name, "The topic %s was deleted and created again after %s, and this is the new one. "+
+			"For the old one, give --at a time just before its deletion.", q.Topic, timeOf(p.NamesakeMillis))
+	}
 	if groups, ok := p.Source.Topic(metadata.OffsetsTopic); ok && !groups.Stored() {
 		p.warnf("", noGroups)
 	}
@@ -169,7 +180,12 @@ func (p *planner) cluster() error {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}
 	}
+	claim := metadata.ArchivesOf(here).Claim()
 	if !p.Request.TakeOver {
+		if p.Request.From == "" && claim.State != metadata.ClaimHeld {
+			p.warnf("", "Without --take-over this cluster does not own its store, so it backs up and tiers nothing. "+
+				"That cannot be added once the restore is done.")
+		}
 		return nil
 	}
 	if defaults, _ := config.ParseTopic(p.View.Layers()); !defaults.Archive.Backup &&
@@ -177,7 +193,6 @@ func (p *planner) cluster() error {
 		p.warnf("", "This cluster's default is not karst.backup=true, so the backups do not go on.")
 	}
 	// The controller writes the owner object before it makes this a held claim.
-	claim := metadata.ArchivesOf(here).Claim()
 	generation := max(p.Generation, claim.Generation) + 1
 	p.Begin.Restore.Generation = generation
 	return p.add(
@@ -189,7 +204,8 @@ func checkEmpty(im *metadata.Image) error {
 	for t := range im.Topics() {
 		if !metadata.IsOwn(t.Name) {
 			return archive.Refusedf("a whole cluster is restored only into one without topics, and this one has some, "+
-				"such as %s. %s", t.Name, cmp.Or(alreadyDone(im, t), "Restore single topics with --topic."))
+				"such as %s. %s", t.Name, cmp.Or(alreadyDone(im, t),
+				"If clients have created them, stop those and delete the topics. Or restore single ones with --topic."))
 		}
 	}
 	return nil

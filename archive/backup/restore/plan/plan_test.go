@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -198,6 +199,63 @@ func TestLogForgetsProducersThatMayBeLocal(t *testing.T) {
 		got := outcomes(t, Aborts([]producer.Info{{ID: id, TxnFirst: -1}}, &metadata.Copy{LocalIDsBelow: 1000}, next, 0))
 		if got != want {
 			t.Errorf("with producer %d the markers are %q, want %q", id, got, want)
+		}
+	}
+}
+
+func hasNote(p Plan, words string) bool {
+	return slices.ContainsFunc(p.Begin.Restore.Notes, func(n metadata.RestoreNote) bool {
+		return strings.Contains(n.Text, words)
+	})
+}
+
+func TestNewerPartialBackupsAreNamed(t *testing.T) {
+	point := pointWith(t, 0, 10, nil)
+	heads := []archive.PointHead{
+		point.PointHead,
+		{Name: nameOf(1, 6), TimeMillis: 2000, Partial: true},
+		{Name: nameOf(1, 7), TimeMillis: 3000, Partial: true},
+		{Name: nameOf(1, 8), TimeMillis: 4000},
+	}
+	for _, c := range []struct {
+		heads int
+		at    int64
+		want  string
+	}{{1, 0, ""}, {3, 0, "03Z"}, {4, 0, ""}, {4, 2500, "02Z"}, {4, 1500, ""}} {
+		q := private.RestoreRequest{AtMs: c.at}
+		_, p := restored(t, Input{Source: Source{Point: point}, Heads: heads[:c.heads], Request: q})
+		if hasNote(p, c.want+", but only in partial") != (c.want != "") {
+			t.Errorf("%+v: %v", c, p.Notes)
+		}
+	}
+	if err := NoTopic(heads, private.RestoreRequest{Topic: "young"}); !strings.Contains(err.Error(), "--partial") {
+		t.Errorf("a topic that only partial backups may have: %v", err)
+	}
+}
+
+func TestForgottenTakeOverIsNamed(t *testing.T) {
+	for q, want := range map[private.RestoreRequest]bool{
+		{}: true, {TakeOver: true}: false, {From: "file:///other"}: false, {Topic: "orders"}: false,
+	} {
+		_, p := restored(t, Input{Source: Source{Point: pointWith(t, 0, 10, nil)}, Request: q})
+		if hasNote(p, "Without --take-over") != want {
+			t.Errorf("%+v: %v", q, p.Notes)
+		}
+	}
+}
+
+func TestEmptiedClusterIsRestoredOnlyOnRequest(t *testing.T) {
+	heads := []archive.PointHead{
+		{Name: nameOf(1, 1), TimeMillis: 10}, {Name: nameOf(1, 2), TimeMillis: 20, Topics: 3},
+		{Name: nameOf(1, 3), TimeMillis: 30}, {Name: nameOf(1, 4), TimeMillis: 40},
+	}
+	_, err := Choices(heads, private.RestoreRequest{})
+	if !strings.Contains(fmt.Sprint(err), archive.FormatName(heads[1].Name)) {
+		t.Errorf("got %v", err)
+	}
+	for _, q := range []private.RestoreRequest{{Topic: "t"}, {AtMs: 40}, {Point: archive.FormatName(heads[3].Name)}} {
+		if choices, err := Choices(heads, q); err != nil || choices[0].Point != heads[3].Name {
+			t.Errorf("%+v: %v, %v", q, choices, err)
 		}
 	}
 }
