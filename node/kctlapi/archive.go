@@ -65,7 +65,9 @@ func (h *Handlers) archiveAPIs() []protocol.API {
 func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive) {
 	if o := h.o.Archive; o != nil {
 		a = o.Uploads(q)
-		a.Store = o.Store
+		defaults := h.o.Set.Layers(h.o.Quorum.Image(), "")
+		backup, _ := defaults.TopicValue("karst.backup")
+		a.Store, a.BackupDefault = o.Store, backup.Value == "true"
 		if h.o.Quorum.IsLeader() {
 			a.Backups = new(o.Backups.Status())
 		}

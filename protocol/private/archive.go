@@ -31,6 +31,8 @@ type Archive struct {
 	// Halted says why the broker neither uploads nor deletes local segments: the cluster's level is
 	// too low, the store is not claimed, or another cluster owns it.
 	Halted string `json:"halted,omitempty"`
+	// BackupDefault is the broker's karst.backup. Its file may have another one than the others.
+	BackupDefault bool `json:"backup_default,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
 	// Only the controller reports Backups and Restore.

@@ -38,6 +38,7 @@ func ArchiveChecks() []Check {
 		lasting("store-halted", "brokers that may not write to their store", storeHalted),
 		lasting("upload-failing", "partitions whose uploads fail", uploadsFailing),
 		check("upload-behind", "uploads that have been due for more than five minutes", uploadsBehind),
+		lasting("backup-differs", "brokers that lack the karst.backup=true of others", backupDiffers),
 		check("backup-overdue", "no complete backup in three intervals", ofBackups(backupOverdue)),
 		check("backup-failing", "the last backup failed or is partial", ofBackups(backupFailing)),
 		check("backup-unencrypted", "backups that hold password hashes in the clear", ofBackups(backupUnencrypted)),
@@ -66,6 +67,22 @@ func storeHalted(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: checkStore,
 				Evidence: "uploads nothing and keeps its local segments: " + r.Halted,
+			})
+		}
+	}
+	return out
+}
+
+// backupDiffers finds what no backup can: the controller goes by its own default and its leaders'.
+func backupDiffers(s *Snapshot) (out []Finding) {
+	if !slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return r.BackupDefault }) {
+		return nil
+	}
+	for _, r := range s.Archive {
+		if r.Store != "" && !r.BackupDefault {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: "give every broker the same karst.backup",
+				Evidence: "lacks karst.backup=true, so backups may stop or leave topics out while it is the controller",
 			})
 		}
 	}
@@ -134,6 +151,8 @@ func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 		return Finding{}
 	case b.LastGoodMs < 0:
 		f.Evidence, f.Fix = "the age of the last one is unknown: the controller has not read the store", checkStore
+	case b.LastGoodMs == 0 && len(b.Failed) > 0:
+		f.Severity, f.Evidence = Critical, "there is no complete backup, and the last attempt gave none"
 	case b.LastGoodMs == 0:
 		f.Evidence = "there is no complete backup yet"
 	case b.IntervalMs > 0 && age/3 > b.IntervalMs && age > time.Minute.Milliseconds():

@@ -43,6 +43,10 @@ var archiveFaults = []example{
 	{"backup-overdue", "critical backups: the last complete one is 46m old", false, backedUp(
 		func(b *private.BackupStatus) { b.LastGoodMs -= 45 * 60_000 })},
 	{"backup-overdue", "no complete backup yet", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = 0 })},
+	{"backup-overdue", "critical backups: there is no complete", false, backedUp(
+		func(b *private.BackupStatus) { b.LastGoodMs, b.Failed = 0, []private.Note{{Text: "t-0 lags"}} })},
+	{"backup-differs", "critical broker 1: lacks karst.backup", false, reported(
+		func(r *private.Archive) { r.BackupDefault = true })},
 	{"backup-overdue", "is unknown", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = -1 })},
 	{"backup-failing", "the last attempt: t-0 lags", false, backedUp(
 		func(b *private.BackupStatus) { b.Failed = []private.Note{{Topic: "t", Text: "t-0 lags."}} })},
