@@ -76,7 +76,7 @@ func Make(in Input) (Plan, error) {
 		return Plan{}, err
 	}
 	if h, ok := passedOver(in.Heads, in.Source.Last().Name, q); ok {
-		p.warnf("", "The store has newer records, up to %s, but only in partial backups. --partial restores those.",
+		p.warnf("", "The store has a later state, of %s, but only in partial backups. --partial restores that.",
 			timeOf(h.TimeMillis))
 	}
 	if p.fewerReplicas > 0 {
