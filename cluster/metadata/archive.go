@@ -153,7 +153,8 @@ func (a Archives) Pointers() iter.Seq2[PartitionID, Pointer] {
 // claim returns only with a higher one.
 type SetClaim struct{ Previous, Claim Claim }
 
-// ReleaseClaim gives up the claim, whatever it is. It changes nothing if there is none.
+// ReleaseClaim gives up the claim, whatever it is. It changes nothing if there is none. All leader
+// epochs rise by EpochGap, since the store may have other records under the next ones.
 type ReleaseClaim struct{}
 
 // CommitArchives replaces the pointers of a leader's partitions. It needs a held claim of this

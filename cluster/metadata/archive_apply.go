@@ -31,7 +31,17 @@ func releaseClaim(im *Image) Delta {
 		return Delta{}
 	}
 	putClaim(im, Claim{ClaimReleased, now.Generation})
-	return Delta{Claim: true}
+	d := Delta{Claim: true}
+	for t := range im.Topics() {
+		next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
+		for i := range next.Partitions {
+			next.Partitions[i].LeaderEpoch += EpochGap
+			next.Partitions[i].PartitionEpoch++
+		}
+		d.Topics = append(d.Topics, TopicChange{t.ID, t.Name, t, next})
+	}
+	im.putTopics(d.Topics)
+	return d
 }
 
 func putClaim(im *Image, c Claim) {

@@ -112,8 +112,8 @@ func TestCommitChangesOnlyItsPointers(t *testing.T) {
 func TestReleasedClaimReturnsOnlyInANewGeneration(t *testing.T) {
 	r := newArchiveRig(t)
 	old := r.upload(archived(1), 10).Pointer
-	old.LastEpoch = 40
-	adoption := AdoptArchives{1, []ArchiveAdoption{{archived(1), old, 0}, {archived(2), old, 10_000}}}
+	old.LastEpoch = EpochGap + 40
+	adoption := AdoptArchives{1, []ArchiveAdoption{{archived(1), old, 0}, {archived(2), old, 3 * EpochGap}}}
 	r.must(ReleaseClaim{})
 	released := Claim{ClaimReleased, 1}
 	for _, c := range []Command{
@@ -132,8 +132,8 @@ func TestReleasedClaimReturnsOnlyInANewGeneration(t *testing.T) {
 	r.must(adoption)
 	topic, _ := r.im.Topic("t")
 	old.Committed = Stamp{2, r.im.Index()}
-	if p := topic.Partitions; p[0].LeaderEpoch != 0 || p[1].LeaderEpoch != 41 || p[2].LeaderEpoch != 10_000 ||
-		p[1].PartitionEpoch != 1 || r.pointer(archived(1)) != old {
+	if p := topic.Partitions; p[0].LeaderEpoch != EpochGap || p[1].LeaderEpoch != EpochGap+41 ||
+		p[2].LeaderEpoch != 3*EpochGap || p[1].PartitionEpoch != 2 || r.pointer(archived(1)) != old {
 		t.Errorf("adopted %+v with %+v", r.pointer(archived(1)), p)
 	}
 }
@@ -204,7 +204,7 @@ func TestArchiveFormatStays(t *testing.T) {
 	}
 	sums := fmt.Sprintf("%08x %08x %016x",
 		crc32.ChecksumIEEE(Encode(commands)), crc32.ChecksumIEEE(snapshot.Bytes()), r.im.Checksum())
-	if want := "ab648e68 6a028b01 1c11a01b5f4c10db"; sums != want {
+	if want := "ab648e68 07a25efd 8eadde368c747145"; sums != want {
 		t.Errorf("the entry, the snapshot and the image have the sums %s, and had %s", sums, want)
 	}
 }

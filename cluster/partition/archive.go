@@ -26,16 +26,22 @@ type Archived struct {
 // offset or -1, only if the log's last epoch does not decide.
 func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	switch {
-	case log.Start >= a.End:
+	case max(log.Start, log.LocalStart) >= a.End: // it has no record that could differ
 		return true
 	case log.End < a.End || log.LastEpoch < a.LastEpoch:
 		return false
 	case log.LastEpoch == a.LastEpoch, a.LastEpoch < 0:
 		return true
 	}
-	// A log that has lost its archived epochs has compared them before it deleted those segments.
-	epoch := epochAt(a.End - 1)
-	return epoch == a.LastEpoch || epoch < 0 && log.LocalStart >= a.End
+	return epochAt(a.End-1) == a.LastEpoch
+}
+
+// Outlived reports whether a log that is only backed up has gone on without its archive: it has
+// committed records of a later epoch. That follows a recovery of the metadata, or a time without
+// the store. A backup must not take acknowledged records back, so such a log leads as it is. Its
+// archive begins anew, and the points keep the old one.
+func (a Archived) Outlived(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
+	return !a.Tiered && log.LastEpoch > a.LastEpoch && epochAt(log.HighWatermark-1) > a.LastEpoch
 }
 
 // RepairInput is what Repair compares.

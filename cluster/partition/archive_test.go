@@ -19,15 +19,15 @@ func TestLeaderMustHoldTheArchive(t *testing.T) {
 		at99 metadata.LeaderEpoch
 		want bool
 	}{
-		"empty":                      {LogState{LastEpoch: -1}, notAsked, false},
-		"shorter":                    {LogState{End: 99, LastEpoch: 3}, notAsked, false},
-		"longer, of an older epoch":  {LogState{End: 200, LastEpoch: 2}, notAsked, false},
-		"the same":                   {LogState{End: 100, LastEpoch: 3}, notAsked, true},
-		"starts at the end":          {LogState{Start: 100, End: 100, LastEpoch: -1}, notAsked, true},
-		"goes on in a later epoch":   {LogState{End: 200, LastEpoch: 4}, 3, true},
-		"diverged in a later epoch":  {LogState{End: 200, LastEpoch: 4}, 4, false},
-		"unknown epoch":              {LogState{End: 200, LastEpoch: 4}, -1, false},
-		"unknown, and deleted there": {LogState{LocalStart: 100, End: 200, LastEpoch: 4}, -1, true},
+		"empty":                     {LogState{LastEpoch: -1}, notAsked, false},
+		"shorter":                   {LogState{End: 99, LastEpoch: 3}, notAsked, false},
+		"longer, of an older epoch": {LogState{End: 200, LastEpoch: 2}, notAsked, false},
+		"the same":                  {LogState{End: 100, LastEpoch: 3}, notAsked, true},
+		"starts at the end":         {LogState{Start: 100, End: 100, LastEpoch: -1}, notAsked, true},
+		"goes on in a later epoch":  {LogState{End: 200, LastEpoch: 4}, 3, true},
+		"diverged in a later epoch": {LogState{End: 200, LastEpoch: 4}, 4, false},
+		"unknown epoch":             {LogState{End: 200, LastEpoch: 4}, -1, false},
+		"deleted there":             {LogState{LocalStart: 100, End: 200, LastEpoch: 4}, notAsked, true},
 	} {
 		got := archive.HeldBy(c.log, func(offset int64) metadata.LeaderEpoch {
 			if offset != 99 || c.at99 == notAsked {

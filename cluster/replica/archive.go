@@ -90,40 +90,46 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	if start > p.log.Start() && p.followStart(start) == nil {
 		p.advance(-1, 0, nil) // notify the followers
 	}
-	if w := p.awaits.Load(); w != nil && !config.Archive.Exists {
+	if w := p.awaits.Load(); w != nil && !config.Archive.Exists && !(w.unclaimed && config.Archive.Tiered) {
 		s.endWait(w, im)
 	}
 }
 
 // holdsArchive reports whether a replica may lead. atRest avoids loading an idle log.
 func holdsArchive(p *Partition, atRest bool) bool {
-	return archivedOf(p).HeldBy(p.logState(), func(offset int64) metadata.LeaderEpoch {
+	a, log := archivedOf(p), p.logState()
+	epochAt := func(offset int64) metadata.LeaderEpoch {
 		if atRest {
 			return metadata.LeaderEpoch(commitlog.EpochAtRest(p.log, offset))
 		}
 		return p.EpochAt(offset)
-	})
+	}
+	return a.HeldBy(log, epochAt) || a.Outlived(log, epochAt)
 }
 
 // checkArchive decides whether a replica must catch up with the archive before it leads in m. old
 // is its role before this image. It returns the work, which the caller queues after Become.
-func (s *Set) checkArchive(p *Partition, old *role, m *metadata.Partition) *catchUp {
+func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metadata.Partition) *catchUp {
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.Leader == old.meta.Leader {
 		return nil
 	}
 	if w := p.awaits.Swap(nil); w != nil {
 		w.stop()
 	}
-	if m.Leader != s.self || p.pointer.Load() == nil || p.role.Load().err != nil {
+	claim := metadata.ArchivesOf(im).Claim()
+	unclaimed := p.Settings().Topic.Archive.Tiered && claim.State == metadata.ClaimReleased
+	if m.Leader != s.self || p.pointer.Load() == nil && !unclaimed || p.role.Load().err != nil {
 		return nil
 	}
 	// First the epoch, so that no earlier leader's truncation follows the check. Become reports
 	// errors.
-	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || holdsArchive(p, true) {
+	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && holdsArchive(p, true) {
 		return nil
 	}
-	w := &catchUp{p: p, epoch: m.LeaderEpoch}
-	p.awaits.Store(w)
+	w := &catchUp{p: p, epoch: m.LeaderEpoch, unclaimed: unclaimed, generation: claim.Generation}
+	if p.awaits.Store(w); unclaimed {
+		return w
+	}
 	report := s.logger.Warn
 	if m.Copying != nil && m.Copying.Hold { // a take-over begins with empty logs
 		report = s.logger.Info
@@ -147,9 +153,22 @@ func awaitedArchive(p *Partition) *AwaitsArchiveError {
 	if w == nil || p.role.Load().err != nil {
 		return nil
 	}
-	e := &AwaitsArchiveError{End: p.log.End(), ArchiveEnd: PointerOf(p).End}
+	e := &AwaitsArchiveError{End: p.log.End(), ArchiveEnd: PointerOf(p).End, Unclaimed: w.unclaimed}
 	if err := w.failure.Load(); err != nil {
 		e.Err = *err
 	}
 	return e
+}
+
+// LacksStore reports whether this broker has replicas of a tiered or backed-up topic, and no store.
+// Their retention or compaction then waits for uploads that never come.
+func LacksStore(s *Set) bool {
+	if s.env.remote == nil && metadata.ArchivesOf(s.Image()).Claim().State != metadata.ClaimNone {
+		for t := range s.byID.all() {
+			if t.settings.Load().archives() {
+				return true
+			}
+		}
+	}
+	return false
 }

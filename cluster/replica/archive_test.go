@@ -33,6 +33,8 @@ type fakeArchive struct {
 	Remote
 	batches  []batch.Batch
 	away     atomic.Bool
+	newer    bool // than any pointer
+	noPieces bool
 	requests atomic.Int32
 }
 
@@ -60,10 +62,17 @@ func (a *fakeArchive) State(ctx context.Context, _ metadata.PartitionID, _ metad
 	return s, a.request(ctx)
 }
 
+func (a *fakeArchive) Newer(ctx context.Context, _ metadata.PartitionID, _ metadata.Pointer) (bool, error) {
+	return a.newer, a.request(ctx)
+}
+
 func (a *fakeArchive) Batches(ctx context.Context, _ metadata.PartitionID, _ metadata.Pointer, from int64,
 	f func([]byte) error,
 ) error {
 	err := a.request(ctx)
+	if a.noPieces {
+		return errAway
+	}
 	for _, b := range a.batches {
 		if err == nil && b.NextOffset() > from {
 			err = f(b)
@@ -137,7 +146,8 @@ func (s *archiveSite) batches(records string) (all []batch.Batch) {
 	return all
 }
 
-// elect gives the log some committed records and the archive others, and begins a leader epoch.
+// elect gives the log some records and the archive others, and begins a leader epoch. All are
+// committed but those named unacked.
 func (s *archiveSite) elect(local, archived string) *Partition {
 	s.t.Helper()
 	p := s.get("t", 0)
@@ -146,18 +156,24 @@ func (s *archiveSite) elect(local, archived string) *Partition {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		p.log.SetHighWatermark(end)
+		if !strings.Contains(string(b), "unacked") {
+			p.log.SetHighWatermark(end)
+		}
 	}
+	s.adopt(archived)
+	return p
+}
+
+func (s *archiveSite) adopt(archived string) {
 	s.archive.batches = s.batches(archived)
 	last := s.archive.batches[len(s.archive.batches)-1]
-	s.apply(metadata.AdoptArchives{Generation: 1, Entries: []metadata.ArchiveAdoption{{
+	s.apply(metadata.AdoptArchives{Generation: metadata.StampOf(s.im).Generation, Entries: []metadata.ArchiveAdoption{{
 		PartitionID: partitionID(s.id, 0), MinEpoch: 10, Pointer: metadata.Pointer{
 			Catalog: metadata.ObjectName{Stamp: metadata.StampOf(s.im)},
 			End:     last.NextOffset(), LastEpoch: metadata.LeaderEpoch(last.LeaderEpoch()),
 		},
 	}}})
 	synctest.Wait()
-	return p
 }
 
 func (s *archiveSite) configure(name, value string) {
@@ -191,7 +207,7 @@ func TestArchiveWins(t *testing.T) {
 		"empty":             {backedUp, "", archived},
 		"short":             {backedUp, "1:kept 1:txn 3:kept", "1:kept 1:txn 3:kept 3:d"},
 		"diverged":          {backedUp, "1:kept 1:txn 1:x 2:y 2:z", "1:kept 1:txn 3:c 3:d"},
-		"diverged later":    {backedUp, "1:kept 1:txn 4:x 4:y 4:z", "1:kept 1:txn 3:c 3:d"},
+		"diverged later":    {backedUp, "1:kept 1:txn 4:unacked 4:unacked", "1:kept 1:txn 3:c 3:d"},
 		"compacted":         {backedUp + " cleanup.policy=compact", "1:stale 1:txn", archived},
 		"tiered and empty":  {tieredTopic, "", "1: 1: 3: 3:"},
 		"tiered, diverged":  {tieredTopic, "1:a 1:txn 4:x 4:y 4:z", "1: 1: 3: 3:"},
@@ -238,6 +254,56 @@ func TestLeaderServesNobodyWhileItLacksArchivedRecords(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			if _, err := p.Ends(-1); err != nil || describe(t, p.log) != want || len(s.Problems()) > 0 {
 				t.Errorf("the log is %q, want %q: %v", describe(t, p.log), want, err)
+			}
+		})
+	}
+}
+
+func TestLeaderKeepsItsRecordsIfTheStoreCannotReplaceThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newArchiveSite(t, []metadata.BrokerID{1}, backedUp, "cleanup.policy=compact")
+		s.archive.noPieces = true
+		p := s.elect("1:a 1:b", "1:a 1:b 1:c")
+		s.configure("karst.backup", "false")
+		if _, err := p.Ends(-1); err != nil || describe(t, p.log) != "1:a 1:b" {
+			t.Errorf("the log is %q: %v", describe(t, p.log), err)
+		}
+	})
+}
+
+// The cluster is recovered from an old copy, and producers write before anybody claims the store.
+func TestClaimTakesNoAcknowledgedRecordBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		setting      string
+		newer, takes bool
+		want         string
+	}{
+		"backed up":             {backedUp, true, true, "1:a 1:b 10011:new"},
+		"tiered":                {tieredTopic, true, false, "1: 1: 11:"},
+		"tiered and up to date": {tieredTopic, false, true, "1:a 1:b 10011:new"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newArchiveSite(t, []metadata.BrokerID{1}, c.setting)
+			p := s.elect("1:a 1:b", "1:a")
+			s.archive.newer = c.newer
+			s.apply(metadata.ReleaseClaim{})
+			s.register()
+			s.configure("segment.ms", "86400000")
+			time.Sleep(time.Minute)
+			_, err := p.Append(keyed(t, 0, "new", "new", 0), AppendOptions{Now: testTime})
+			problems := s.Problems()
+			if (err == nil) != c.takes || !c.takes && !strings.Contains(problems[0].Awaits.Error(), "kctl store claim") {
+				t.Errorf("%s: %v; problems: %+v", name, err, problems)
+			}
+			pending := metadata.Claim{State: metadata.ClaimPending, Generation: 2}
+			s.apply(metadata.SetClaim{Previous: metadata.ArchivesOf(s.im).Claim(), Claim: pending})
+			if c.newer {
+				s.adopt("1:a 1:b 11:old") // the lost cluster has used the next epoch
+			}
+			s.apply(metadata.SetClaim{Previous: pending, Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 2}})
+			time.Sleep(time.Minute)
+			if _, err := p.Ends(-1); err != nil || describe(t, p.log) != c.want {
+				t.Errorf("%s: the log is %q, want %q: %v", name, describe(t, p.log), c.want, err)
 			}
 		})
 	}

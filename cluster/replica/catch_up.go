@@ -31,8 +31,9 @@ const (
 )
 
 var (
-	errStopped = errors.New("the partition no longer waits for its archive")
-	errMore    = errors.New("more is to be copied")
+	errStopped   = errors.New("the partition no longer waits for its archive")
+	errMore      = errors.New("more is to be copied")
+	errUnclaimed = errors.New("run kctl store claim")
 )
 
 // catchUp brings one replica up to its archive, in one leader epoch. One worker has it at a time.
@@ -43,6 +44,11 @@ type catchUp struct {
 	follower *followed
 	moved    bool  // the follower's leader lacks the records; otherwise the store may be skipped
 	start    int64 // the log start that the follower's leader has reported
+
+	// unclaimed is set for a tiered leader that was elected after a recovery of the metadata. newer
+	// says that the store is known to be ahead of its pointer.
+	unclaimed, newer bool
+	generation       uint32 // of the claim at the election
 
 	prepared bool // the leader's log is a prefix of the archive
 	pause    time.Duration
@@ -177,7 +183,11 @@ func (c *catchUp) restartAfter(at metadata.Pointer, state RemoteState, start int
 // repairLeader takes one step, and then lets the leader serve or queues the next.
 func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 	p := c.p
-	switch err := c.repair(ctx); {
+	err := c.awaitClaim(ctx, s.Image())
+	if err == nil {
+		err = c.repair(ctx)
+	}
+	switch {
 	case err == nil:
 		s.logger.Info("leader has caught up with the archive", "topic", p.Topic(), "partition", p.index)
 		s.applying.Lock()
@@ -196,6 +206,23 @@ func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 		c.pause = min(max(2*c.pause, minCatchUpPause), maxCatchUpPause)
 		time.AfterFunc(c.pause/2+rand.N(c.pause/2), func() { s.env.catchUps.add(c) })
 	}
+}
+
+// awaitClaim fails while a claim may still bring a newer archive. That would win against all that
+// is written until then, and a tiered log cannot do without its archive.
+func (c *catchUp) awaitClaim(ctx context.Context, im *metadata.Image) (err error) {
+	claim := metadata.ArchivesOf(im).Claim()
+	claimed := claim.State == metadata.ClaimHeld && claim.Generation > c.generation
+	if !c.unclaimed || claimed || !c.p.Settings().Topic.Archive.Tiered {
+		return nil
+	}
+	if !c.newer {
+		c.newer, err = c.p.env.remote.Newer(ctx, c.id(), PointerOf(c.p))
+	}
+	if c.newer {
+		return errUnclaimed
+	}
+	return err
 }
 
 // repair returns nil when the log holds the archive, and errMore after catchUpStep bytes.
@@ -218,6 +245,12 @@ func (c *catchUp) repair(ctx context.Context) error {
 		})
 		if a.Kind == partition.RestartAtArchive {
 			return c.restartAfter(pointer, state, a.LogStart)
+		}
+		if a.To < p.log.HighWatermark() { // committed records go only if the store can replace them
+			alive := func([]byte) error { return c.change(func(*commitlog.Log) error { return nil }) }
+			if err := p.env.remote.Batches(ctx, c.id(), pointer, a.To, alive); err != nil {
+				return err
+			}
 		}
 		if err := c.change(func(log *commitlog.Log) error { return c.prepare(log, a, pointer.End) }); err != nil {
 			return err

@@ -119,12 +119,16 @@ func (e *CopyBacklogError) Error() string { return "the copy waits for its in-sy
 // has them.
 type AwaitsArchiveError struct {
 	End, ArchiveEnd int64
+	Unclaimed       bool  // the archive's true end is unknown until the store is claimed
 	Err             error // of its last attempt to get them; nil if that has not failed
 }
 
 func (e *AwaitsArchiveError) Error() string {
 	text := fmt.Sprintf("the leader's log ends at offset %d and must first catch up with the archive, which ends at %d",
 		e.End, e.ArchiveEnd)
+	if e.Unclaimed {
+		text = "the cluster was recovered, and the store may have records that this leader lacks"
+	}
 	if e.Err != nil {
 		text += ": " + e.Err.Error()
 	}

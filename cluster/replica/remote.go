@@ -24,6 +24,8 @@ type Remote interface {
 
 	// State returns what a log needs to go on at the pointer's end.
 	State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (RemoteState, error)
+	// Newer reports whether the store has a catalog that a claim might prefer to the pointer's.
+	Newer(ctx context.Context, id metadata.PartitionID, than metadata.Pointer) (bool, error)
 	// Batches passes whole batches to f, from the one that holds from to the pointer's end.
 	Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64, f func([]byte) error) error
 }

@@ -77,7 +77,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
-	behind := s.checkArchive(p, old, &m)
+	behind := s.checkArchive(p, im, old, &m)
 	p.Become(m, peers(im, m.Replicas)...)
 	if behind != nil {
 		s.env.catchUps.add(behind)

@@ -17,6 +17,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -40,7 +42,7 @@ const (
 
 // Options configures a Reader.
 type Options struct {
-	Store stored.Store
+	Store objects.Store
 	// Pointer returns a partition's pointer. It must be at least as new as the one that its log has.
 	Pointer  func(metadata.PartitionID) metadata.Pointer
 	Memory   *memory.Budget // with a StoreCache
@@ -200,6 +202,16 @@ func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata
 		return replica.RemoteState{}, err
 	}
 	return replica.RemoteState{Epochs: c.Epochs, Producers: c.Producers}, nil
+}
+
+// Newer implements replica.Remote.
+func (r *Reader) Newer(ctx context.Context, id metadata.PartitionID, than metadata.Pointer) (found bool, err error) {
+	err = r.o.Store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
+		k, ok := archive.ParseKey(o.Name)
+		found = found || ok && k.Kind == archive.KindCatalog && k.Name.Compare(than.Committed) >= 0
+		return nil
+	})
+	return found, err
 }
 
 // Batches implements replica.Remote. It bypasses the cache and the rate limit: a partition has no

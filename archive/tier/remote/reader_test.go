@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -403,4 +404,19 @@ func BenchmarkOneReader(b *testing.B) {
 			from = res.End
 		}
 	}
+}
+
+func TestOnlyACatalogSinceThePointersCommitIsNewer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1<<20)
+		p, other := r.part(1, 1024).fill(1, 1, 10), r.part(10, 1024)
+		for index, want := range []bool{true, false} { // the catalog's stamp has index 0
+			than := metadata.Pointer{Committed: metadata.Stamp{Generation: 1, Index: uint64(index)}}
+			newer, err := r.Newer(t.Context(), p.id, than)
+			elsewhere, _ := r.Newer(t.Context(), other.id, than)
+			if newer != want || elsewhere || err != nil {
+				t.Errorf("since index %d: %t, in another partition %t, %v", index, newer, elsewhere, err)
+			}
+		}
+	})
 }

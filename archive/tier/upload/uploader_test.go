@@ -319,17 +319,19 @@ func TestClaimsTakeEffectAtOnce(t *testing.T) {
 		p := r.part(0)
 		p.write(16)
 		pass(0)
+		log := p.log()
 		r.change(metadata.ReleaseClaim{})
 		pass(time.Minute)
 		halted := r.Status(private.ArchiveRequest{}).Halted
-		if !strings.Contains(halted, "store claim") || p.log().LocalStart() != 0 {
-			t.Errorf("halted is %q, and the local log starts at %d", halted, p.log().LocalStart())
+		if !strings.Contains(halted, "store claim") || log.LocalStart() != 0 {
+			t.Errorf("halted is %q, and the local log starts at %d", halted, log.LocalStart())
 		}
 
 		r.claim(2)
 		if time.Sleep(time.Second); r.o.Owner.Halted() != nil {
 			t.Errorf("a second after a new claim: %v", r.o.Owner.Halted())
 		}
+		r.elect() // without a reader of the store, the leader of the recovered cluster has waited
 		r.alter(backedUp)
 		p.write(1)
 		r.claim(3)

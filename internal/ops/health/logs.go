@@ -90,8 +90,9 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
 		return Finding{
 			Severity: Critical, Evidence: l.Reason,
-			Fix: "nothing while the store answers; `kctl store check` shows why it does not. To give up the archived " +
-				"records instead, turn tiering and backup off for the topic",
+			Fix: "`kctl store claim` after a recovery; else nothing while the store answers, and `kctl store check` " +
+				"shows why it does not. To give up the archived records instead, " +
+				"turn tiering and backup off for the topic",
 		}
 	})
 }

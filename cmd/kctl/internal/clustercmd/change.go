@@ -291,7 +291,8 @@ func recoverQuorum(s *ui.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Out, "  given up: %s\n", l)
 	}
 	if r.ReleasesStore {
-		fmt.Fprintln(s.Out, "  uploads and backups stop until you run `kctl store claim` on the recovered cluster")
+		fmt.Fprintln(s.Out, "  run `kctl store claim` before clients return: until then, uploads and backups stop, "+
+			"and tiered partitions may not serve")
 	}
 	if c.Bool("dry-run") {
 		return nil
