@@ -30,3 +30,18 @@ func DecodeOwner(p []byte) (Owner, error) {
 	o := Owner{d.id(), uint32(d.int())}
 	return o, d.finish()
 }
+
+// NewestCatalog returns the key of the catalog that was written last, and so with the newest
+// encryption key; "" if the image names none.
+func NewestCatalog(im *metadata.Image) string {
+	newest := Key{Kind: KindCatalog}
+	for id, p := range metadata.ArchivesOf(im).Pointers() {
+		if p.Catalog.Compare(newest.Name.Stamp) > 0 {
+			newest.Partition, newest.Name = id, p.Catalog
+		}
+	}
+	if newest.Name.Generation == 0 {
+		return ""
+	}
+	return newest.String()
+}

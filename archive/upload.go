@@ -44,6 +44,9 @@ type Leader struct {
 	// Diverged says that the log does not continue the archive. A leader checks that when it is
 	// elected, but not while tiering and backup are off.
 	Diverged bool
+	// GaveUp says that a repair has accepted the loss of the records between the archive's end and
+	// LocalStart. The archive then goes on after them.
+	GaveUp bool
 	// Hold is set while a restore keeps retention from deleting anything.
 	Hold     bool
 	DiskFull bool
@@ -68,7 +71,12 @@ type Plan struct {
 }
 
 // Unarchived is the first offset that an upload has to look at.
-func (l *Leader) Unarchived() int64 { return max(l.Start, l.Pointer.End) }
+func (l *Leader) Unarchived() int64 {
+	if l.GaveUp {
+		return l.LocalStart
+	}
+	return max(l.Start, l.Pointer.End)
+}
 
 // Copies reports whether records are uploaded. A backup overrides remote.log.copy.disable.
 func (p *Policy) Copies() bool { return p.Backup || p.Tiered && !p.CopyDisabled }
@@ -127,10 +135,10 @@ func (l *Leader) plan(due, end int64, bloated bool) (Plan, error) {
 	uploads := due > p.From
 	trims := l.Pointer.Exists() && l.Start > l.Pointer.Start
 	switch {
-	case !uploads && !trims:
-		return Plan{}, nil
 	case p.From < l.LocalStart:
 		return Plan{}, fmt.Errorf("offsets %d to %d are neither in the archive nor on this broker", p.From, l.LocalStart-1)
+	case !uploads && !trims && !l.GaveUp:
+		return Plan{}, nil
 	}
 	p.Write = true
 	return p, nil

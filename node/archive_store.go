@@ -121,15 +121,9 @@ func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
 	return nil
 }
 
-// checkCatalog reads one byte of the catalog that was committed last, and so with the newest key.
+// checkCatalog reads one byte of the newest catalog.
 func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error {
-	var key string
-	var newest metadata.Stamp
-	for id, p := range metadata.ArchivesOf(im).Pointers() {
-		if p.Exists() && p.Committed.Compare(newest) > 0 {
-			key, newest = archive.CatalogKey(id, p.Catalog), p.Committed
-		}
-	}
+	key := archive.NewestCatalog(im)
 	if key == "" {
 		return nil
 	}

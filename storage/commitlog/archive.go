@@ -171,6 +171,7 @@ func (c *completeness) checkArchivedProducers() (*files.CorruptError, error) {
 	if intact, err := snapshotIntact(c.o.FS, path); intact || err != nil {
 		return nil, err
 	}
-	const reason = "the producer state of the archived records is missing or damaged"
+	const reason = "the producer state of the archived records is missing or damaged; " +
+		"without it, transactions that are open there count as committed"
 	return &files.CorruptError{Path: path, Pos: -1, Reason: reason}, nil
 }

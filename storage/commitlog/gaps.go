@@ -17,6 +17,7 @@ import (
 type gapMarks struct {
 	deleted   gapMark // the first segment may begin here or below: retention
 	archived  gapMark // it may also begin here or below, above the log's start; 0: never tiered
+	lost      gapMark // a repair has given up the segments before one that begins exactly here
 	compacted gapMark // segments that begin here or below need not touch the previous one
 	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
 	// rewound is no offset but the leader epoch of the last Log.Rewind. It is stored and moved alike.
@@ -37,6 +38,7 @@ func newGapMarks() *gapMarks {
 	return &gapMarks{
 		deleted:   gapMark{prefix: "karst.deleted-below-"},
 		archived:  gapMark{prefix: "karst.archived-below-"},
+		lost:      gapMark{prefix: "karst.lost-below-"},
 		compacted: gapMark{prefix: "karst.compacted-below-"},
 		skipped:   gapMark{prefix: "karst.skipped-below-"},
 		rewound:   gapMark{prefix: "karst.rewound-in-epoch-"},
@@ -44,7 +46,7 @@ func newGapMarks() *gapMarks {
 }
 
 func (g *gapMarks) all() []*gapMark {
-	return []*gapMark{&g.deleted, &g.archived, &g.compacted, &g.skipped, &g.rewound}
+	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound}
 }
 
 // read takes the marks from the listing of a partition's directory.

@@ -247,6 +247,9 @@ func (s *Survey) MarkGaps(first int64) error {
 	var err error
 	if s.gaps.archived.get() > 0 { // a higher start would expire the archive, which may have the records
 		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
+		if first > s.leastStart() {
+			err = errors.Join(err, s.gaps.lost.set(s.o.FS, s.o.Dir, first))
+		}
 	}
 	err = errors.Join(err, mark.raise(s.o.FS, s.o.Dir, first))
 	err = errors.Join(err, s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))

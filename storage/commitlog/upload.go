@@ -136,6 +136,11 @@ func (l Source) explainsGap(end int64) bool {
 	return !l.gaps.tracked.Load() || end <= l.removals.Compacted()
 }
 
+// GaveUp reports whether a repair has accepted the loss of the segments before localStart.
+func (l Source) GaveUp(localStart int64) bool {
+	return l.Load() == nil && l.gaps.lost.get() == localStart
+}
+
 // Epochs returns the leader epoch history. Do not modify it.
 func (l Source) Epochs() ([]files.EpochStart, error) {
 	err := l.Load()

@@ -28,14 +28,15 @@ var (
 
 // Owner compares the store's owner object with the cluster's claim. Unless they are known to agree,
 // a broker neither uploads nor deletes local segments: the objects may be another cluster's to
-// delete, or in a place that the other brokers cannot see.
+// delete, or in a place that the other brokers cannot see. Its key must fit, too.
 type Owner struct {
 	Store    objects.Store
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
 
-	last atomic.Pointer[verdict]
+	last   atomic.Pointer[verdict]
+	hasKey atomic.Bool // it has read a catalog; its keys do not change while it runs
 }
 
 type verdict struct {
@@ -96,7 +97,10 @@ func (o *Owner) check(ctx context.Context) error {
 		return err
 	}
 	v := &verdict{want: archive.OwnerOf(im), at: time.Now()}
-	if v.err = o.compare(ctx, v.want); ctx.Err() != nil {
+	if v.err = o.compare(ctx, v.want); v.err == nil {
+		v.err = o.checkKey(ctx, im)
+	}
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	before := o.last.Swap(v)
@@ -126,4 +130,21 @@ func (o *Owner) compare(ctx context.Context, want archive.Owner) error {
 			have.Cluster, have.Generation, want.Cluster, want.Generation)
 	}
 	return nil
+}
+
+// checkKey reads a byte of the newest catalog. A broker with a wrong key could otherwise begin
+// archives that nobody can read once its setting is corrected.
+func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
+	if o.hasKey.Load() {
+		return nil
+	}
+	key := archive.NewestCatalog(im)
+	if key == "" {
+		return nil
+	}
+	err := o.Store.GetRange(ctx, key, 0, make([]byte, 1))
+	if o.hasKey.Store(err == nil); err == nil || lost(err) { // a loss concerns only its partition
+		return nil
+	}
+	return fmt.Errorf("cannot read what the cluster has written last: %w", err)
 }

@@ -35,7 +35,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
 		if at >= j.plan.Due { // only full pieces
 			spans, err := spansOf(j.log, at, j.plan.End)
-			if err != nil || spans[0].Bytes < j.PieceBytes {
+			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes { // none: all are deleted
 				return at, err
 			}
 		}
@@ -159,9 +159,9 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 }
 
 // continueProducers returns the state to which the new batches are applied. It is nil if they do
-// not continue one: compaction may have removed the marker of a transaction that is open in it.
+// not continue one: the marker of a transaction that is open in it may be compacted away, or lost.
 func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
-	if j.plan.Anew || j.log.Compactor().Reach() > j.plan.From {
+	if j.plan.Anew || j.GaveUp || j.log.Compactor().Reach() > j.plan.From {
 		return nil
 	}
 	ps, _, _ := producer.DecodeSnapshot(previous.Producers, math.MaxInt)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -54,6 +55,7 @@ type rig struct {
 	set    *replica.Set
 	store  *objectstest.Memory
 	starts byte
+	stop   func()
 
 	mu        sync.Mutex
 	im        *metadata.Image
@@ -64,33 +66,48 @@ type rig struct {
 
 func withRig(t *testing.T, test func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := slog.New(slog.DiscardHandler)
 		r := &rig{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objectstest.NewMemory()}
-		r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
-			FS: r.disk, RetentionInterval: interval, Cleaner: storage.CleanerOptions{Threads: 1, DedupeBytes: 1 << 16},
-		})
-		t.Cleanup(func() { r.must(r.dirs.Close()) })
-		owner := &Owner{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
-		r.set = replica.NewSet(replica.Options{
-			BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
-			Static: map[string]string{"karst.flush.interval.ms": "0"}, // only uploads ask for a sync
-		})
-		r.elect()
-		r.claim(1)
-		r.Uploader = New(Options{
-			Self: 1, Store: r.store, Owner: owner, Replicas: r.set, Propose: r.propose, Image: r.image,
-			Config: config.Archive{
-				PieceBytes: pieceBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
-				CopyBytesPerSecond: math.MaxInt64,
-			},
-			Memory: memory.New(memory.Options{Cache: 1}), Now: time.Now, Logger: quiet, Registry: prometheus.NewRegistry(),
-		})
-		for _, run := range []func(context.Context) error{r.dirs.Run, owner.Run, r.Run} {
-			t.Cleanup(testkit.Run(t, run))
-		}
-		synctest.Wait()
+		r.start()
+		t.Cleanup(func() { r.stop() })
 		test(t, r)
 	})
+}
+
+func (r *rig) start() {
+	quiet := slog.New(slog.DiscardHandler)
+	r.dirs = logkit.OpenDirs(r.t, storage.DirsOptions{
+		FS: r.disk, RetentionInterval: interval, Cleaner: storage.CleanerOptions{Threads: 1, DedupeBytes: 1 << 16},
+	})
+	owner := &Owner{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
+	r.set = replica.NewSet(replica.Options{
+		BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
+		Static: map[string]string{"karst.flush.interval.ms": "0"}, // only uploads ask for a sync
+	})
+	if r.elect(); r.starts == 1 {
+		r.claim(1)
+	}
+	r.Uploader = New(Options{
+		Self: 1, Store: r.store, Owner: owner, Replicas: r.set, Propose: r.propose, Image: r.image,
+		Config: config.Archive{
+			PieceBytes: pieceBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
+			CopyBytesPerSecond: math.MaxInt64,
+		},
+		Memory: memory.New(memory.Options{Cache: 1}), Now: time.Now, Logger: quiet, Registry: prometheus.NewRegistry(),
+	})
+	stops := []func(){testkit.Run(r.t, r.dirs.Run), testkit.Run(r.t, owner.Run), testkit.Run(r.t, r.Run)}
+	r.stop = func() {
+		for _, stop := range slices.Backward(stops) {
+			stop()
+		}
+		r.must(r.dirs.Close())
+	}
+	synctest.Wait()
+}
+
+func (r *rig) restart(meanwhile func()) {
+	r.stop()
+	meanwhile()
+	r.start()
 }
 
 func (r *rig) must(err error) {

@@ -121,6 +121,7 @@ func (v *view) continues() bool {
 func (u *Uploader) measure(v *view) error {
 	t := u.track(v, func(*track) {})
 	v.Diverged = !v.continues()
+	v.GaveUp = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.GaveUp(v.LocalStart)
 	from, spans, last := v.Unarchived(), t.spans, len(t.spans)-1
 	switch {
 	case from >= v.End:

@@ -1,0 +1,100 @@
+package upload
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
+)
+
+func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, backedUp)
+		p := r.part(0)
+		p.write(40) // one piece is due, and more may follow if they are full
+		r.store.SetFault(objectstest.Fault{Delay: 3 * interval}, objects.Put)
+		pass(0)
+		_, err := p.DeleteRecords(-1)
+		r.must(err)
+		pass(time.Minute)
+		p.written = nil
+		p.write(16)
+		pass(time.Minute)
+		p.checkArchived()
+	})
+}
+
+// Its uploads would be unreadable once the key is corrected.
+func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		withKeys := func(digits ...string) *objects.Client {
+			var keys objects.Keys
+			for _, digit := range digits {
+				key, err := objects.ParseKeys(strings.Repeat(digit, 64))
+				r.must(err)
+				keys = append(keys, key...)
+			}
+			return objects.New(r.store.Backend(), objects.Options{Keys: keys})
+		}
+		r.create(1, tiered)
+		p := r.part(0)
+		p.write(16)
+		pass(0)
+		key := archive.CatalogKey(p.id, p.pointer().Catalog)
+		catalog := r.store.Raw(key)
+		r.store.SetRaw(key, nil)
+		r.must(withKeys("1").Put(t.Context(), key, objects.Bytes(catalog)))
+		for store, want := range map[*objects.Client]error{
+			withKeys("2"): objects.ErrWrongKey, withKeys(): objects.ErrNoKey, withKeys("2", "1"): nil,
+		} {
+			owner := &Owner{Store: store, Image: r.image, Logger: r.o.Logger}
+			if err := owner.await(t.Context()); !errors.Is(err, want) || !errors.Is(owner.Halted(), want) {
+				t.Errorf("%v, want %v", err, want)
+			}
+		}
+	})
+}
+
+// The first local segments are lost, with the end of the archive and the start of its last epoch.
+func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, tiered, keepsNone, rolling)
+		p := r.part(0)
+		p.write(16)
+		pass(interval)
+		r.alter("local.retention.ms=-2")
+		r.elect()
+		p.write(16)
+		pass(interval)
+		r.alter("remote.log.copy.disable=true")
+		kept := len(p.written)
+		p.write(2)
+		lost := len(p.written)
+		pass(interval)
+		r.elect()
+		p.write(3)
+		written, dir := append(p.written[:kept:kept], p.written[lost:]...), p.log().Dir()
+		r.restart(func() {
+			r.must(r.disk.Remove(files.SegmentPath(dir, 16, files.SuffixLog)))
+			r.must(r.disk.Remove(files.SegmentPath(dir, 32, files.SuffixLog)))
+			_, err := inspect.Repair(r.disk, dir, false)
+			r.must(err)
+		})
+		p = r.part(0)
+		p.written = written
+		if pass(interval); p.pointer().End != 34 || p.log().Start() != 0 {
+			t.Errorf("readers cannot get from the archive to the log: %+v", p.state())
+		}
+		r.alter("remote.log.copy.disable=false", keepsNone)
+		pass(2 * interval)
+		if p.checkArchived(); p.log().LocalStart() != 37 {
+			t.Errorf("local retention does not go on: %+v", p.state())
+		}
+	})
+}
