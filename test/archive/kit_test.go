@@ -82,9 +82,15 @@ func startSiteOn(t *testing.T, where map[string]string, n int, opts ...karsttest
 			s.brokers = append(s.brokers, c.Broker(id))
 		}
 	}
+	s.connect()
+	return s
+}
+
+// connect gives the site a new client.
+func (s *site) connect() {
 	s.client = s.newClient()
 	s.admin = kadm.NewClient(s.client)
-	return s
+	s.admin.SetTimeoutMillis(int32(patience.Milliseconds()))
 }
 
 // with returns the site for a subtest.
@@ -109,6 +115,7 @@ func (s *site) newClient(opts ...kgo.Opt) *kgo.Client {
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.UnknownTopicRetries(-1), kgo.FetchMaxWait(100 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
+		kgo.RequestRetries(3000), kgo.RetryTimeout(patience), kgo.RequestTimeoutOverhead(patience),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0),
 	}, opts...)...)
 	s.must(err)
@@ -141,6 +148,13 @@ func (s *site) eventually(check func() error) {
 	}
 }
 
+func unless(ok bool, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf(format, args...)
+}
+
 // settings makes a map of "name=value".
 func settings(pairs ...string) map[string]string {
 	values := map[string]string{}
@@ -162,6 +176,7 @@ func (s *site) createTopic(topic string, partitions int32, pairs ...string) {
 	if err != nil {
 		s.t.Fatalf("create %s: %v: %s", topic, err, created.ErrMessage)
 	}
+	s.awaitImage()
 }
 
 // alter sets "name=value" for a topic, or for all brokers if topic is empty.
@@ -182,6 +197,52 @@ func (s *site) alter(topic string, pairs ...string) {
 	if a := answers[0]; a.Err != nil {
 		s.t.Fatalf("set %v: %v: %s", pairs, a.Err, a.ErrMessage)
 	}
+	s.awaitImage()
+}
+
+// running returns the brokers that were not stopped, by their place. Another test may have the port
+// of a stopped one by now.
+func (s *site) running() (places []int) {
+	for i, b := range s.brokers {
+		select {
+		case <-b.Broker().Done():
+		default:
+			places = append(places, i)
+		}
+	}
+	return places
+}
+
+// awaitImage waits until every broker knows what any of them knows now, so that any may be asked.
+func (s *site) awaitImage() {
+	s.t.Helper()
+	if len(s.brokers) == 1 {
+		return
+	}
+	indexes := func() (all []float64) {
+		for _, i := range s.running() {
+			all = append(all, s.metricOf(i, "karst_quorum_image_index", ""))
+		}
+		return all
+	}
+	newest := slices.Max(indexes())
+	s.eventually(func() error { return unless(slices.Min(indexes()) >= newest, "a broker lacks image %v", newest) })
+}
+
+// metricOf returns a counter or a gauge, with the given value of its only label.
+func (s *site) metricOf(broker int, name, label string) float64 {
+	s.t.Helper()
+	families, err := s.brokers[broker].Broker().Metrics().Gather()
+	s.must(err)
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if f.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
+				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			}
+		}
+	}
+	s.t.Fatalf("there is no metric %s %s", name, label)
+	return 0
 }
 
 // produce writes one batch for each value, which is also the key.
@@ -283,14 +344,9 @@ func (s *site) describe(topic string) (all []private.Archive) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	for i, b := range s.client.SeedBrokers() {
-		select {
-		case <-s.brokers[i].Broker().Done():
-			continue
-		default:
-		}
+	for _, i := range s.running() {
 		s.eventually(func() error { // a restart has closed the connection
-			a, err := private.DescribeArchive.Call(ctx, b, private.ArchiveRequest{Topic: topic})
+			a, err := private.DescribeArchive.Call(ctx, s.client.SeedBrokers()[i], private.ArchiveRequest{Topic: topic})
 			if err == nil {
 				all = append(all, a)
 			}
@@ -298,6 +354,17 @@ func (s *site) describe(topic string) (all []private.Archive) {
 		})
 	}
 	return all
+}
+
+// controller returns the controller once the brokers agree on one.
+func (s *site) controller() *karsttest.Broker {
+	s.t.Helper()
+	var claims []private.Archive
+	s.eventually(func() error {
+		claims = slices.DeleteFunc(s.describe(""), func(a private.Archive) bool { return a.Backups == nil })
+		return unless(len(claims) == 1, "%d brokers are the controller", len(claims))
+	})
+	return s.brokers[claims[0].Broker-1]
 }
 
 // awaitOwner waits until every broker knows that the store is this cluster's.

@@ -42,7 +42,7 @@ func (s readSite) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.ListOffsets), 11)
 	versions.SetMaxKeyVersion(int16(key), version)
-	return s.newClient(append(opts, kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(patience))...)
+	return s.newClient(append(opts, kgo.MaxVersions(versions))...)
 }
 
 // tier makes a topic whose records below archived are only in the store. Those up to end stay
@@ -149,21 +149,6 @@ func (s readSite) pollFilled(c *kgo.Client, n int) []*kgo.Record {
 
 // metric returns a counter or a gauge of the first broker, with the given value of its only label.
 func (s readSite) metric(name, label string) float64 { return s.metricOf(0, name, label) }
-
-func (s readSite) metricOf(broker int, name, label string) float64 {
-	s.t.Helper()
-	families, err := s.brokers[broker].Broker().Metrics().Gather()
-	s.must(err)
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			if f.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
-				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	s.t.Fatalf("there is no metric %s %s", name, label)
-	return 0
-}
 
 func (s readSite) awaitMetric(name, label string, ok func(float64) bool) {
 	s.t.Helper()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -163,8 +164,11 @@ func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 	})
 	t.Run("a right that ends during the load", func(t *testing.T) {
 		s := s.sub(t)
+		s.awaitMetric("karst_archive_read_loads", "", func(n float64) bool { return n == 0 })
 		release := s.holdPieces()
-		go func() {
+		var denying sync.WaitGroup
+		defer denying.Wait()
+		denying.Go(func() {
 			defer release()
 			s.awaitMetric("karst_archive_read_loads", "", func(n float64) bool { return n > 0 })
 			deny := kadm.NewACLs().Deny("User:ANONYMOUS").DenyHosts("*").Topics("secret").
@@ -172,7 +176,7 @@ func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 			if _, err := s.admin.CreateACLs(s.ctx(), deny); err != nil {
 				t.Error(err)
 			}
-		}()
+		})
 		p := s.fetch(fetchOf(0, "secret"))[0]
 		s.equal([]int{int(p.ErrorCode), len(p.RecordBatches)}, []int{int(kerr.TopicAuthorizationFailed.Code), 0})
 		s.equal(s.lookUp(lookupOf("secret", 0)).ErrorCode, kerr.TopicAuthorizationFailed.Code)

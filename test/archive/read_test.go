@@ -27,17 +27,21 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 	site := startReadSite(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
 		"share.coordinator.state.topic.num.partitions=1", "errors.deadletterqueue.auto.create.topics.enable=true")
 	site.s3.SetFault(objectstest.Fault{Delay: 5 * time.Millisecond}, objects.Get)
-	for name, read := range map[string]func(readSite, string){
-		"consumer":     readSite.consumerInASession,
-		"old-consumer": readSite.oldConsumers,
-		"no-wait":      readSite.fetchesWithoutWaiting,
-		"offsets":      readSite.specialOffsets,
-		"times":        readSite.searchesByTime,
-		"transactions": readSite.abortedTransactions,
-		"share":        readSite.shareGroupWithDeadLetters,
-		"console":      readSite.consolePages,
+	for _, c := range []struct {
+		name string
+		read func(readSite, string)
+	}{
+		// The console comes first. It waits for less time than the cache keeps what a reader has left.
+		{"console", readSite.consolePages},
+		{"consumer", readSite.consumerInASession},
+		{"old-consumer", readSite.oldConsumers},
+		{"no-wait", readSite.fetchesWithoutWaiting},
+		{"offsets", readSite.specialOffsets},
+		{"times", readSite.searchesByTime},
+		{"share", readSite.shareGroupWithDeadLetters},
+		{"transactions", readSite.abortedTransactions},
 	} {
-		t.Run(name, func(t *testing.T) { read(site.sub(t), name) })
+		t.Run(c.name, func(t *testing.T) { c.read(site.sub(t), c.name) })
 	}
 }
 

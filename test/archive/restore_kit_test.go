@@ -60,14 +60,15 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 ) (a A, err error) {
 	s.t.Helper()
 	s.eventually(func() error {
-		for _, b := range s.client.SeedBrokers() {
+		for _, i := range s.running() {
 			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			a, err = m.Call(ctx, b, q)
+			a, err = m.Call(ctx, s.client.SeedBrokers()[i], q)
 			if cancel(); err != nil {
 				continue
 			}
 			f := a.Refusal()
-			if err = f.Err(); f.Code != kerr.NotController.Code && !strings.Contains(f.Reason, "cluster level") {
+			failover := f.Code == kerr.NotController.Code || f.Code == kerr.RequestTimedOut.Code // as for kctl
+			if err = f.Err(); !failover && !strings.Contains(f.Reason, "cluster level") {
 				return nil
 			}
 		}
@@ -105,6 +106,7 @@ func (s *site) restoreEnds(id, state string) private.Restore {
 	if r.State != state {
 		s.t.Fatalf("the restore has ended as %+v, want %s", r, state)
 	}
+	s.awaitImage()
 	s.client.ForceMetadataRefresh()
 	return r
 }

@@ -28,6 +28,7 @@ func (s *site) dropTopic(topic string) {
 	s.t.Helper()
 	_, err := s.admin.DeleteTopic(s.ctx(), topic)
 	s.must(err)
+	s.awaitImage()
 }
 
 func (s *site) dropBelow(topic string, partition int32, offset int64) {
@@ -60,8 +61,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	}
 	s.restore(private.RestoreRequest{Topic: "orders"})
 	s.refusesRestore(private.RestoreRequest{Topic: "orders"}, "from the last restore")
-	s.client = s.newClient() // the old one keeps the old id
-	s.admin = kadm.NewClient(s.client)
+	s.connect() // the old client keeps the old id
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
 		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
 	}
@@ -112,11 +112,7 @@ func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
 			return nil
 		})
 	}
-	for _, a := range s.describe("") {
-		if a.Restore != nil {
-			s.brokers[a.Broker-1].Stop()
-		}
-	}
+	s.controller().Stop()
 	close(hold)
 	s.restoreEnds(plan.ID, private.RestoreDone)
 }
@@ -292,6 +288,7 @@ func restoreCompacted(s *site) {
 		return nil
 	})
 	put("end", []byte("."))
+	s.alter("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
 	s.completePoint()
 
 	s.restore(private.RestoreRequest{Topic: "table", As: "table-2"})

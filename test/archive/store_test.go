@@ -142,7 +142,8 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		if s.must(err); len(a.Points) < 2 {
 			return fmt.Errorf("the backups are %+v", a)
 		}
-		if p := a.Points[len(a.Points)-1]; p.ExpiresMs-p.TimeMs != (3 * time.Hour).Milliseconds() {
+		p := a.Points[len(a.Points)-1] // its retention counts from the end of its uploads
+		if lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond; lasts.Round(2*patience) != 3*time.Hour {
 			return fmt.Errorf("the last backup is %+v", p)
 		}
 		return nil
@@ -215,13 +216,7 @@ func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 	old.fill("orders", 0, 0, 50)
 	old.fill("clicks", 0, 0, 50)
 	old.awaitTiered("clicks", 0, 50)
-	old.eventually(func() error {
-		a, err := private.CreateBackup.Call(old.ctx(), old.client.SeedBrokers()[0], private.CreateBackupRequest{Ticket: "1"})
-		if err != nil || a.Point == nil || a.Point.Partial {
-			return fmt.Errorf("the backup: %+v, %v", a, err)
-		}
-		return nil
-	})
+	old.completePoint()
 	old.brokers[0].Stop()
 
 	server, files := s3test.StartReal(t), map[string][]byte{".tmp/leftover": []byte("half")}

@@ -101,13 +101,6 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	s.checkFilled("clicks", 0, 0, 200)
 }
 
-func unless(ok bool, format string, args ...any) error {
-	if ok {
-		return nil
-	}
-	return fmt.Errorf(format, args...)
-}
-
 func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
@@ -202,6 +195,9 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	s.fill("clicks", 1, 0, 50)
 	s.eventually(func() error {
 		all := s.describe("clicks")
+		if len(all[0].Topics)+len(all[1].Topics) < 2 {
+			return fmt.Errorf("the status is %+v", all)
+		}
 		first, second := all[0].Topics[0], all[1].Topics[0]
 		ok := first.Led+second.Led == 2 && strings.Contains(all[1].Halted, "a directory that they share")
 		for _, p := range first.Partitions {
@@ -219,11 +215,11 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	// It has kept its replica of the partition that the other broker has archived.
 	dirs, err := s.admin.DescribeBrokerLogDirs(s.ctx(), 2, nil)
 	s.must(err)
-	dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
-		if p.Size < 10_000 {
-			t.Errorf("broker 2 has only %d bytes of partition %d", p.Size, p.Partition)
+	for partition := range int32(2) {
+		if p, _ := dirs.LookupPartition("clicks", partition); p.Size < 10_000 {
+			t.Errorf("broker 2 has only %d bytes of partition %d", p.Size, partition)
 		}
-	})
+	}
 }
 
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
