@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -31,6 +32,16 @@ func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 		c.Warn("no report about %s: %s", g.What, g.Why)
 	}
 	return reports, nil
+}
+
+// SettledStatus is Status, and asks again after a pause if a finding may pass by itself.
+func (c *Client) SettledStatus(ctx context.Context) (health.Archive, error) {
+	first, err := c.Status(ctx)
+	pause := (&health.Snapshot{Archive: first}).SecondLook(health.ArchiveChecks())
+	if err != nil || pause == 0 || !tick.Sleep(ctx.Done(), pause) {
+		return first, err
+	}
+	return c.Status(ctx)
 }
 
 // statusOnly asks for a topic that cannot exist, which keeps the answer small.
