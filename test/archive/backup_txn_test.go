@@ -236,8 +236,7 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 
 // stopControllerInACut stops it while the leaders upload to its cut.
 func (s *site) stopControllerInACut() {
-	m, err := s.admin.BrokerMetadata(s.ctx())
-	s.must(err)
+	controller := s.controller()
 	uploading, stopped := make(chan struct{}), make(chan struct{})
 	arrived := sync.OnceFunc(func() { close(uploading) })
 	s.s3.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
@@ -256,7 +255,7 @@ func (s *site) stopControllerInACut() {
 			return fmt.Errorf("no leader uploads to the cut: %v", err)
 		}
 	})
-	s.brokers[m.Controller-1].Stop()
+	controller.Stop()
 	close(stopped)
 	s.s3.SetFaults(nil)
 }
