@@ -306,7 +306,7 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 
 	s := old.successor(1, restorable(karsttest.Setting("karst.store.sweep.interval.ms", "20"),
 		karsttest.Setting("karst.backup.retention.ms", "2000"))...)
-	release := s.holdReads(old.idOf("hot"), 0)
+	release := s.holdReads(old.idOf("hot"), 0, 0)
 	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Point: first.Name})
 	s.must(err)
 	s.awaitOwner()
