@@ -181,8 +181,10 @@ func TestUnsoundBatchesAreNotArchived(t *testing.T) {
 
 func TestCatalogFindsPieces(t *testing.T) {
 	c := &Catalog{End: 50, Pieces: []Piece{
-		{Start: 0, End: 10, MaxMillis: 500, AbortedFrom: 2}, {Start: 10, End: 20, MaxMillis: 100, AbortedFrom: -1},
-		{Start: 25, End: 30, MaxMillis: 300, AbortedFrom: 26}, {Start: 30, End: 40, MaxMillis: 200, AbortedFrom: 12},
+		{Start: 0, End: 10, MaxMillis: 500, AbortedFrom: 2},
+		{Start: 10, End: 20, MaxMillis: 100, AbortedFrom: -1},
+		{Start: 25, End: 30, MaxMillis: 300, AbortedFrom: 26},
+		{Start: 30, End: 40, MaxMillis: 200, AbortedFrom: 12},
 	}}
 	got := []int{c.Find(9), c.Find(20), c.Find(40), c.FindTime(0, 300), c.FindTime(10, 300), c.FindTime(10, 301)}
 	if want := []int{0, 2, 4, 0, 2, 4}; !slices.Equal(got, want) {

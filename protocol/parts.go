@@ -18,8 +18,8 @@ type FileRange interface {
 	Release()
 }
 
-// memoryRange is a FileRange that may hold memory, for which its connection is charged.
-type memoryRange interface{ Held() int }
+// heldRange is a FileRange that may hold memory, for which its connection is charged.
+type heldRange interface{ Held() int }
 
 // headRoom is the space reserved before the body of an answer: size, correlation id, and one byte for no tagged fields.
 const headRoom = 4 + 4 + 1
@@ -58,7 +58,7 @@ func (p *Parts) Bytes(b []byte) { p.buf = append(p.buf, b...) }
 func (p *Parts) File(f FileRange) {
 	p.files = append(p.files, filePart{at: len(p.buf), file: f})
 	p.fileBytes += f.Len()
-	if m, ok := f.(memoryRange); ok {
+	if m, ok := f.(heldRange); ok {
 		p.held += m.Held()
 	}
 }

@@ -134,8 +134,10 @@ func writeTiered(t *testing.T, bootstrap string) (passes []pass, last int64) {
 	random, at := rand.NewChaCha8([32]byte{}), time.Now().Add(15*time.Minute).Truncate(time.Second)
 	middle := at.Add(rounds*perTransaction*time.Second + 17500*time.Millisecond).UnixMilli() // inside a batch
 	passes = []pass{
-		{isolation: "read_uncommitted"}, {isolation: "read_committed"},
-		{isolation: "read_uncommitted", time: middle}, {isolation: "read_committed", time: middle},
+		{isolation: "read_uncommitted"},
+		{isolation: "read_committed"},
+		{isolation: "read_uncommitted", time: middle},
+		{isolation: "read_committed", time: middle},
 	}
 	for round := range rounds + 1 {
 		if round == rounds {

@@ -33,7 +33,8 @@ func TestStoreWaitsForTheLastUpgrade(t *testing.T) {
 
 	tier := []string{"topic", "alter", "t", "-c", "remote.storage.enable=true"}
 	for _, command := range [][]string{
-		tier, {"topic", "create", "new", "-c", "remote.storage.enable=true"},
+		tier,
+		{"topic", "create", "new", "-c", "remote.storage.enable=true"},
 		{"topic", "create", "new", "-c", "karst.backup=true"},
 	} {
 		if out, said, status := s.Kctl(command...); status == 0 {

@@ -190,9 +190,22 @@ func (w *world) event() {
 		weight int
 		run    func()
 	}{
-		{200, w.beginUpload}, {420, w.continueUpload}, {8, w.createTopic}, {4, w.deleteTopic}, {3, w.addPartition},
-		{35, w.beginCut}, {35, w.finishCut}, {6, w.landDeposed}, {15, w.elect}, {10, w.jump}, {10, w.deletePoint},
-		{15, w.landDelete}, {20, w.damage}, {10, w.restore}, {4, w.takeOver}, {10, w.newLeader},
+		{200, w.beginUpload},
+		{420, w.continueUpload},
+		{8, w.createTopic},
+		{4, w.deleteTopic},
+		{3, w.addPartition},
+		{35, w.beginCut},
+		{35, w.finishCut},
+		{6, w.landDeposed},
+		{15, w.elect},
+		{10, w.jump},
+		{10, w.deletePoint},
+		{15, w.landDelete},
+		{20, w.damage},
+		{10, w.restore},
+		{4, w.takeOver},
+		{10, w.newLeader},
 	}
 	for n := w.rand.IntN(805); ; events = events[1:] {
 		if n -= events[0].weight; n < 0 {
