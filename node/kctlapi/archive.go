@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
@@ -71,6 +72,8 @@ func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive)
 		if h.o.Quorum.IsLeader() {
 			a.Backups = new(o.Backups.Status())
 		}
+	} else if replica.LacksStore(h.o.Set) {
+		a.Halted = "it has topics that are tiered or backed up, and karst.store is not set"
 	}
 	a.Broker, a.Restore = int32(h.o.ID), h.o.Restores.Status()
 	return a

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -150,7 +151,7 @@ func (h *Handlers) DescribeNode() private.Node {
 		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,
 		Applied: h.o.Quorum.Image().Index(), Snapshot: stats.LastIndex,
 		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Cluster.Level()),
-		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil,
+		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil || replica.LacksStore(h.o.Set),
 	}
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()

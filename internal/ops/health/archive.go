@@ -63,7 +63,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
-		if r.Halted != "" {
+		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") { // else it is storeMissing's
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: checkStore,
 				Evidence: "uploads nothing and keeps its local segments: " + r.Halted,
