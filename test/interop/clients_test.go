@@ -56,6 +56,7 @@ func compare(t *testing.T, records []got) {
 }
 
 func TestSarama(t *testing.T) {
+	t.Parallel()
 	for _, version := range []sarama.KafkaVersion{sarama.V0_11_0_0, sarama.V2_4_0_0, sarama.V2_8_0_0, sarama.V4_0_0_0} {
 		for _, codec := range []sarama.CompressionCodec{
 			sarama.CompressionNone, sarama.CompressionGZIP, sarama.CompressionSnappy, sarama.CompressionLZ4, sarama.CompressionZSTD,
@@ -70,6 +71,7 @@ func TestSarama(t *testing.T) {
 
 // TestSaramaMessageSets speaks the formats from before 0.11, which have no headers.
 func TestSaramaMessageSets(t *testing.T) {
+	t.Parallel()
 	for _, version := range []sarama.KafkaVersion{sarama.V0_8_2_0, sarama.V0_9_0_0, sarama.V0_10_0_0, sarama.V0_10_2_0} {
 		for _, codec := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionGZIP, sarama.CompressionSnappy, sarama.CompressionLZ4} {
 			if codec == sarama.CompressionLZ4 && !version.IsAtLeast(sarama.V0_10_0_0) {
@@ -165,6 +167,7 @@ func saramaRoundTrip(t *testing.T, version sarama.KafkaVersion, codec sarama.Com
 }
 
 func TestKafkaGo(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	topic := topicName(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -230,6 +233,7 @@ func TestKafkaGo(t *testing.T) {
 }
 
 func TestConfluentKafkaGo(t *testing.T) {
+	t.Parallel()
 	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		t.Run(codec, func(t *testing.T) {
 			s := serve(t)
@@ -308,6 +312,7 @@ func parseTable(t *testing.T, text string) []got {
 }
 
 func TestKcat(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	topic := topicName(t)
 	var in strings.Builder
@@ -331,11 +336,13 @@ func TestKcat(t *testing.T) {
 }
 
 func TestKafkaPython(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	run(t, nil, tool(t, "PYTHON"), filepath.Join("clients", "kafka_python.py"), s.addr, topicName(t), strconv.Itoa(count))
 }
 
 func TestKafkaJS(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	topic := topicName(t)
 	run(t, nil, "node", filepath.Join(tool(t, "NODE_CLIENTS"), "kafkajs_produce.js"), s.addr, topic, strconv.Itoa(count))

@@ -208,6 +208,7 @@ func readUntilTold(t *testing.T, s *server, version, topic string, n int) {
 // TestOldKafkaPython writes and reads with kafka-python 1.4 as a client of brokers from 0.8.2 on does: message sets of both
 // formats and all codecs of the time, and record batches, in one topic.
 func TestOldKafkaPython(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	run(t, nil, tool(t, "OLD_PYTHON"), filepath.Join("clients", "kafka_python_old.py"), s.addr, topicName(t))
 }

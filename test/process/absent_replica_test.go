@@ -215,6 +215,7 @@ func (a *absence) strays() int {
 }
 
 func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
+	t.Parallel()
 	a := newAbsence(t, proc.Binary(t))
 	a.missEverything()
 	a.c.Broker(3).Start()
@@ -288,6 +289,7 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 }
 
 func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
+	t.Parallel()
 	old := proc.ReleasedAt(t, 2)
 	a := newAbsence(t, old)
 	a.missEverything()

@@ -46,6 +46,7 @@ func firstUsersTaken(b *proc.Broker) bool {
 }
 
 func TestFirstUsersOfAFormingCluster(t *testing.T) {
+	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(secret, []byte("root-secret\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -96,6 +97,7 @@ func securedKafka(t *testing.T) string {
 }
 
 func TestImportTakesOverKafkasMetadata(t *testing.T) {
+	t.Parallel()
 	for _, way := range []string{"in place", "metadata.log.dir", "storage import"} {
 		t.Run(way, func(t *testing.T) {
 			logs, data := securedKafka(t), t.TempDir()
@@ -157,6 +159,7 @@ func demandKafkasMetadata(t *testing.T, addr string) {
 }
 
 func TestImportOfDamagedMetadataStopsOnlyWithAnAuthorizer(t *testing.T) {
+	t.Parallel()
 	logs := securedKafka(t)
 	snapshot := filepath.Join(logs, "__cluster_metadata-0", "00000000000000000086-0000000001.checkpoint")
 	if err := os.Truncate(snapshot, 1000); err != nil {
@@ -172,6 +175,7 @@ func TestImportOfDamagedMetadataStopsOnlyWithAnAuthorizer(t *testing.T) {
 }
 
 func TestImportAfterLostMetadataIgnoresKafkasOutdatedLog(t *testing.T) {
+	t.Parallel()
 	logs := securedKafka(t)
 	for _, want := range []int{3, 0} {
 		b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})
@@ -185,6 +189,7 @@ func TestImportAfterLostMetadataIgnoresKafkasOutdatedLog(t *testing.T) {
 
 // A schema registry creates its compacted topic, checks the policy, elects a leader in a group, writes and reads back.
 func TestRightsOfASchemaRegistry(t *testing.T) {
+	t.Parallel()
 	b := proc.New(t, proc.Options{
 		Settings: append([]string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"}, scramAndACLs...),
 		Env: []string{
@@ -218,6 +223,7 @@ func TestRightsOfASchemaRegistry(t *testing.T) {
 
 // Applications use these variables for their own admin clients.
 func TestKafkaAdminVariablesCreateNoUser(t *testing.T) {
+	t.Parallel()
 	b := proc.New(t, proc.Options{Env: []string{"KAFKA_ADMIN_USER=a", "KAFKA_ADMIN_PASSWORD=b", "KAFKA_CLIENT_USERS=c"}})
 	b.Start()
 	if users, err := kadm.NewClient(client(t, b.Addr)).DescribeUserSCRAMs(within(t)); err != nil || len(users) > 0 {

@@ -21,6 +21,7 @@ import (
 
 // TestBrokersAmongThemselvesAreProtected: with keys and certificates, strangers on the network neither hear nor join.
 func TestBrokersAmongThemselvesAreProtected(t *testing.T) {
+	t.Parallel()
 	c := proc.NewCluster(t, 3)
 	dir := t.TempDir()
 	key := make([]byte, 32)

@@ -16,6 +16,7 @@ import (
 
 // The new brokers have only a listener that needs a login, and the old one cannot serve the console's requests.
 func TestConsoleBesideAReleasedBroker(t *testing.T) {
+	t.Parallel()
 	old := proc.Released(t)
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		if id == 3 {

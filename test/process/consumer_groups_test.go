@@ -16,6 +16,7 @@ import (
 
 // Apache Kafka 4.4 wrote the directory during TestConsumerProtocolMatchesKafka, and was stopped while members were active.
 func TestImportKeepsConsumerGroups(t *testing.T) {
+	t.Parallel()
 	const name = "w170524" // of the topic, and of the group of the member "probe"
 	logs := unpack(t, "testdata/kafka-4.4-consumer-groups.tgz")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})
@@ -51,6 +52,7 @@ func TestImportKeepsConsumerGroups(t *testing.T) {
 }
 
 func TestConsumerProtocolWaitsForTheLastReleasedBroker(t *testing.T) {
+	t.Parallel()
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		return proc.Options{Binary: map[int]string{3: proc.Released(t)}[id], Settings: []string{"offsets.topic.num.partitions=1"}}
 	})

@@ -45,6 +45,7 @@ func followAdvice(t *testing.T, c *proc.Cluster, doctor, word string, more ...st
 
 // The markers of a committed transaction are lost, as in a power cut just after EndTxn.
 func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
+	t.Parallel()
 	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	c.Start()
 	c.MustKctl("topic", "create", "in", "out")
@@ -110,6 +111,7 @@ func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ 
 }
 
 func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
+	t.Parallel()
 	logs := unpack(t, "../../storage/testdata/kafka-4.4-logdir.tgz")
 	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
 	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.cleaner.backoff.ms=6M")

@@ -51,6 +51,7 @@ func TestDoctorNamesTheDeadBroker(t *testing.T) {
 }
 
 func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
+	t.Parallel()
 	c, stranger := proc.NewCluster(t, 1), proc.New(t, proc.Options{Together: true, Flags: []string{"--bootstrap"}})
 	stranger.Start() // it must have a cluster of its own before the two meet
 	stranger.Stop()
@@ -67,6 +68,7 @@ func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
 }
 
 func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
+	t.Parallel()
 	c := healthyThree(t)
 	refuse := func(id int, cause string) {
 		t.Helper()
@@ -98,6 +100,7 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 }
 
 func TestDoctorSeesAFullDirectory(t *testing.T) {
+	t.Parallel()
 	c := proc.NewCluster(t, 1)
 	c.Broker(1).SetFlags("--bootstrap")
 	c.Start()

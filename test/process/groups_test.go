@@ -90,6 +90,7 @@ func committed(t *testing.T, addr, group string) int64 {
 
 // A member keeps its place, its generation and its assignment when the coordinator is killed.
 func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
+	t.Parallel()
 	b := proc.New(t, proc.Options{Settings: []string{"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0"}})
 	b.Start()
 	w := dial(t, b.Addr)
@@ -131,6 +132,7 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 
 // The offsets topic that the first broker made with one replica gets three when brokers join, and so outlives the first.
 func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
+	t.Parallel()
 	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=3")
 	first := c.Broker(1)
 	first.SetFlags("--bootstrap")

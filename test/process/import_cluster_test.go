@@ -13,6 +13,7 @@ import (
 
 // The first import would decide where all partitions are, and the other broker would set its only copies aside.
 func TestSeveralBrokersDoNotFormAClusterOverExistingLogs(t *testing.T) {
+	t.Parallel()
 	c := proc.NewCluster(t, 2, "karst.import=true")
 	c.Start()
 	c.AwaitHealth()

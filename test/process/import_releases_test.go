@@ -33,6 +33,7 @@ func keepForever(t *testing.T, b *proc.Broker, topic string) {
 }
 
 func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
+	t.Parallel()
 	proc.EachRelease(t, func(t *testing.T, released string) {
 		b := proc.New(t, proc.Options{
 			Binary: released, Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t), "log.retention.hours=-1"},
@@ -57,6 +58,7 @@ func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
 }
 
 func TestReleaseOpensAnImportAndChangesMarkedTopics(t *testing.T) {
+	t.Parallel()
 	b := proc.New(t, proc.Options{Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t)}})
 	b.Start()
 	if !doctorNames(t, b, "plain") {

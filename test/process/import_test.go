@@ -22,6 +22,7 @@ const kafkaLogs = "../../storage/testdata/kafka-4.4-logdir.tgz"
 
 // A log directory that Apache Kafka 4.4 wrote and closed is served whole, after somebody has said that it may be.
 func TestImportServesWhatKafkaWrote(t *testing.T) {
+	t.Parallel()
 	logs := unpack(t, kafkaLogs)
 	before := tree(t, logs)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}})
@@ -57,6 +58,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 
 // Each start lives a little longer than the last, until one serves.
 func TestImportGoesOnAfterKills(t *testing.T) {
+	t.Parallel()
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
 	for life := 10 * time.Millisecond; ; life += life / 4 {
 		b.Launch()
@@ -82,6 +84,7 @@ func demandNewProducerID(t *testing.T, addr string) {
 }
 
 func TestEveryWayToImportRefusesAlike(t *testing.T) {
+	t.Parallel()
 	logs := unpack(t, kafkaLogs)
 	if err := os.RemoveAll(filepath.Join(logs, "plain-0")); err != nil {
 		t.Fatal(err)

@@ -47,6 +47,7 @@ func newMachines(t *testing.T) *machines {
 
 // TestOperations does what docs/operations.md says.
 func TestOperations(t *testing.T) {
+	t.Parallel()
 	text, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)

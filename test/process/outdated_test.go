@@ -8,6 +8,7 @@ import (
 )
 
 func TestValuesOfAReleaseKeepTheirMeaning(t *testing.T) {
+	t.Parallel()
 	old := proc.Released(t)
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })
 	b := c.Broker(1)

@@ -14,6 +14,7 @@ import (
 
 // Scripts and dashboards written for the released binary depend on its names.
 func TestReleasedNamesStillExist(t *testing.T) {
+	t.Parallel()
 	current := namesOf(t, proc.Binary(t))
 	proc.EachRelease(t, func(t *testing.T, released string) { demandNames(t, namesOf(t, released), current) })
 }

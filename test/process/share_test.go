@@ -19,6 +19,7 @@ import (
 // In Kafka's directory the share group "work" has accepted 4 of 10 records and released the others twice. The last change
 // is an update record on top of a snapshot.
 func TestImportKeepsShareGroups(t *testing.T) {
+	t.Parallel()
 	logs := unpack(t, "testdata/kafka-4.4-share-group.tgz")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}, Flags: []string{"--import"}})
 	b.Start()
@@ -51,6 +52,7 @@ func TestImportKeepsShareGroups(t *testing.T) {
 }
 
 func TestShareGroupsWaitForTheLastUpgrade(t *testing.T) {
+	t.Parallel()
 	old := proc.Released(t)
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		o := proc.Options{Settings: []string{"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"}}

@@ -14,6 +14,7 @@ import (
 // TestTopicIsThereWhenItsCreationIsAnswered: whoever creates a topic through a broker can write to it by that broker's word
 // at once. An answer that came before the broker itself knew of the topic would show as an unknown one.
 func TestTopicIsThereWhenItsCreationIsAnswered(t *testing.T) {
+	t.Parallel()
 	c := proc.NewCluster(t, 3)
 	c.Start()
 	c.AwaitHealth()

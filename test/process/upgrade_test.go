@@ -93,6 +93,7 @@ func (u *upgrade) end() {
 
 // No feature of a later level is used, so the way back stays open, also after a kill.
 func TestRollingUpgradeFromLevelTwoAndBack(t *testing.T) {
+	t.Parallel()
 	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
 	u := beginUpgrade(t, old)
 	for id := 1; id <= 3; id++ {
@@ -109,6 +110,7 @@ func TestRollingUpgradeFromLevelTwoAndBack(t *testing.T) {
 }
 
 func TestRollingUpgradeAndDowngrade(t *testing.T) {
+	t.Parallel()
 	old, current := proc.Released(t), proc.Binary(t)
 	u := beginUpgrade(t, old)
 	c, restart := u.c, u.restart
@@ -192,6 +194,7 @@ func setDefault(t *testing.T, addr, name, value string) string {
 
 // Each binary opens what the other has written, after a clean stop and after a kill, and adds to it.
 func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
+	t.Parallel()
 	proc.EachRelease(t, moveDataBackAndForth)
 }
 
