@@ -150,7 +150,7 @@ func TestOtherModulesBuildWithIt(t *testing.T) {
 	}
 	dir := t.TempDir()
 	files := map[string]string{
-		"go.mod": "module example.org/outside\n\ngo 1.26.0\n\nrequire github.com/karstlog/karst v0.0.0\n\nreplace github.com/karstlog/karst => " + tree + "\n",
+		"go.mod": "module example.org/outside\n\ngo 1.26.0\n\nrequire github.com/karstlog/karst v1.2.3\n\nreplace github.com/karstlog/karst => " + tree + "\n",
 		"outside_test.go": `package outside
 
 import (
@@ -173,6 +173,7 @@ func TestBroker(t *testing.T) { karsttest.Start(t) }
 		}
 	}
 	// The tree is compiled anew under another version, so leave the optimizer out.
+	// TestGoInstall in packaging has the same version and flags, and finds the packages in the cache.
 	cmd := exec.Command("go", "test", "-mod=mod", "-gcflags=github.com/karstlog/karst/...=-N -l -dwarf=false", "./...")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "GOWORK=off")

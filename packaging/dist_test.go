@@ -124,6 +124,8 @@ func TestGoInstall(t *testing.T) {
 	}
 	run(t, "go", "mod", "download", "-C", "..")
 	run(t, "env", "GOPROXY=file://"+dir+"/proxy,file://"+run(t, "go", "env", "GOMODCACHE")+"/cache/download",
-		"GOSUMDB=off", "GOMODCACHE="+dir+"/modules", "GOBIN="+dir, "go", "install", "-modcacherw", version.Path+"/cmd/kctl@v1.2.3")
+		"GOSUMDB=off", "GOMODCACHE="+dir+"/modules", "GOBIN="+dir, "go", "install", "-modcacherw",
+		"-gcflags="+version.Path+"/...=-N -l -dwarf=false", // as in karsttest's TestOtherModulesBuildWithIt
+		version.Path+"/cmd/kctl@v1.2.3")
 	contains(t, run(t, dir+"/kctl", "version"), "v1.2.3")
 }
