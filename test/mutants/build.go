@@ -37,6 +37,25 @@ func (b *build) path(name string) string {
 	return filepath.Join(b.dir, strings.ReplaceAll(name, "/", "_"))
 }
 
+// compile does the compiler's part of building the tests of the mutants.
+func compile(mutants []mutant) error {
+	for _, group := range builds(mutants) {
+		b, err := newBuild(group)
+		if err != nil {
+			return err
+		}
+		list := exec.Command("go", "list", "-export", "-test", "-overlay", b.path("overlay.json"))
+		for _, checks := range byPackage(group) {
+			list.Args = append(list.Args, checks[0].pkg)
+		}
+		list.Stderr = os.Stderr
+		if err := errors.Join(list.Run(), os.RemoveAll(b.dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 
 // catch returns the name of a test that passes without the mutant and fails with it. passes has the
@@ -45,9 +64,9 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 	t := c.tests
 	binary := b.path(t.pkg + ".test")
 	if _, err := os.Stat(binary); err != nil {
-		compile := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.path("overlay.json"), "-o", binary, t.pkg)
-		compile.Env = append(os.Environ(), "GOGC=800") // compiles faster
-		if out, err := compile.CombinedOutput(); err != nil {
+		cmd := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.path("overlay.json"), "-o", binary, t.pkg)
+		cmd.Env = append(os.Environ(), "GOGC=800") // compiles faster
+		if out, err := cmd.CombinedOutput(); err != nil {
 			return "", fmt.Errorf("does not compile: %w\n%s", err, tail(out))
 		}
 	}

@@ -20,9 +20,14 @@ const patches = "test/mutants/patches"
 
 func main() {
 	onlyApply := flag.Bool("check", false, "only apply the patches")
+	onlyCompile := flag.Bool("compile", false, "only fill the build cache for a later run")
 	flag.Parse()
 	mutants, err := loadAll(".", flag.Args())
-	if err == nil && !*onlyApply {
+	switch {
+	case err != nil || *onlyApply:
+	case *onlyCompile:
+		err = compile(mutants)
+	default:
 		err = hunt(mutants)
 	}
 	if err != nil {
