@@ -7,9 +7,9 @@ TOOL     = go tool -modfile=internal/tools/go.mod
 FUZZTIME ?= 5s
 
 export CGO_ENABLED ?= 0
-# Builds, tests and the Dockerfile use the same flags, so that they share the build cache. The
-# linker drops debug information anyway, so the compiler need not make it.
-SHARED_FLAGS = -trimpath -gcflags=all=-dwarf=false
+# Builds, tests and the Dockerfile use the same flags, so that they share the build cache. They
+# leave out debug information, which would be most of the linker's work.
+SHARED_FLAGS = -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 export GOFLAGS := $(filter-out $(SHARED_FLAGS),$(shell go env GOFLAGS)) $(SHARED_FLAGS)
 
 SEEDS ?= 3000
@@ -17,7 +17,7 @@ SEEDS ?= 3000
 # With RAPID_SEED=0 they draw new ones.
 export RAPID_SEED ?= 1
 
-.PHONY: all build man run cluster dist test test-all test-slow test-brokers check lint race fuzz
+.PHONY: all build man run cluster dist test test-all test-slow test-brokers check lint race race-build fuzz
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop packagingtest generate clean
 
@@ -86,10 +86,15 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
 ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestOtherModulesBuildWithIt
 
-# Tests of whole processes run a binary that is built without it. By default each kctl that a script runs would sleep 1 s at its exit.
+# The longest begin first. Tests of whole processes would run a binary that is built without it.
+RACED = ./cmd/kctl ./storage ./test/mirror ./test/archive $(shell go list ./... | grep -v /test/)
+
+# By default each kctl that a script runs would sleep 1 s at its exit.
 race: ## the tests under the race detector (needs a C compiler)
-	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' \
-		$$(go list ./... | grep -v /test/) ./test/mirror ./test/archive
+	@GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $(RACED)
+
+race-build:
+	@CGO_ENABLED=1 go list -race -export -test $(RACED) >/dev/null
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
