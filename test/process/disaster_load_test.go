@@ -137,7 +137,7 @@ func (l *transfers) progress() (committed []string) {
 func (b bank) copy(ctx context.Context, protocol int, more func(copied []*kgo.Record) bool) error {
 	name := fmt.Sprint("copies-", protocol)
 	s, err := kgo.NewGroupTransactSession(b.options("root", append(transactional(ctx, "copier", protocol),
-		kgo.ConsumerGroup(name), kgo.InstanceID("only"), kgo.ConsumeTopics("debits"), kgo.RequireStableFetchOffsets())...)...)
+		kgo.ConsumerGroup(name), kgo.InstanceID("only"), kgo.ConsumeTopics("debits"))...)...)
 	if err != nil {
 		return err
 	}
