@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -31,6 +32,7 @@ type Dir struct {
 	calls   chan struct{} // one element for each such goroutine
 	buffers sync.Pool
 	cleaned atomic.Int64 // when leftovers were last removed, in Unix seconds
+	used    atomic.Bool  // an object was written or found
 }
 
 const (
@@ -40,6 +42,9 @@ const (
 	pageObjects = 1000
 	maxDirCalls = 2 * (readSlots + uploadSlots + upkeepSlots)
 )
+
+var errVanished = errors.New("the directory had objects, and is empty or missing now: " +
+	"mount it again, or restart the broker to begin an empty one")
 
 // NewDir does not touch root, which the first upload creates.
 func NewDir(root string) *Dir {
@@ -98,6 +103,8 @@ func (d *Dir) Put(ctx context.Context, name string, body Body) error {
 		}
 		if err != nil {
 			_ = d.fs.Remove(tmp)
+		} else {
+			d.used.Store(true)
 		}
 		return err
 	}))
@@ -125,6 +132,10 @@ func (d *Dir) prepare() error {
 	now, tmp := time.Now(), filepath.Join(d.root, tmpDir)
 	if now.Sub(time.Unix(d.cleaned.Load(), 0)) < leftoverAge {
 		return nil
+	}
+	// An upload to the bare mount point would be out of sight once the directory is back.
+	if entries, err := d.fs.ReadDir(d.root); d.used.Load() && len(entries) == 0 {
+		return cmp.Or(ignoreMissing(err), errVanished)
 	}
 	if err := d.fs.MkdirAll(tmp, 0o750); err != nil {
 		return err
@@ -198,6 +209,7 @@ func (d *Dir) openFile(name string) (vfs.File, int64, error) {
 	} else if err != nil {
 		return nil, 0, err
 	}
+	d.used.Store(true)
 	size, err := f.Size()
 	if err != nil {
 		return nil, 0, errors.Join(err, f.Close())

@@ -89,3 +89,18 @@ func TestAReadOnlyDirectoryIsDenied(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestNothingIsWrittenBelowAMountThatHasGone(t *testing.T) {
+	root := filepath.Join(t.TempDir(), "store")
+	store := objects.New(objects.NewDir(root), objects.Options{Attempts: 2})
+	put := func() error { return store.Put(t.Context(), "topics/a.piece", objects.Bytes([]byte("a"))) }
+	if err := errors.Join(put(), os.Rename(root, root+".away"), os.Mkdir(root, 0o750)); err != nil {
+		t.Fatal(err)
+	}
+	if err := put(); err == nil || !strings.Contains(err.Error(), "mount it again") {
+		t.Fatalf("an upload to the mount point: %v", err)
+	}
+	if err := errors.Join(os.Remove(root), os.Rename(root+".away", root), put()); err != nil {
+		t.Error(err)
+	}
+}
