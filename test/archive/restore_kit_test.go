@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -215,14 +214,23 @@ func (s *site) piecesOf(topic uuid.UUID, partition int32) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }
 
-// holdReads makes the brokers wait for the pieces of a partition, after some requests.
-func (s *site) holdReads(topic uuid.UUID, partition, after int32) (release func()) {
+// holdReads makes the brokers wait for the pieces of a partition, except for the first few
+// that they ask for. A new leader may read those again.
+func (s *site) holdReads(topic uuid.UUID, partition int32, few int) (release func()) {
 	prefix := archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition})
 	hold := make(chan struct{})
-	var reads atomic.Int32
+	var mu sync.Mutex
+	var asked []string
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op == objects.Get && strings.Contains(r.Name, prefix) && strings.HasSuffix(r.Name, ".piece") &&
-			reads.Add(1) > after {
+		if r.Op != objects.Get || !strings.Contains(r.Name, prefix) || !strings.HasSuffix(r.Name, ".piece") {
+			return f
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if !slices.Contains(asked, r.Name) {
+			asked = append(asked, r.Name)
+		}
+		if slices.Index(asked, r.Name) >= few {
 			f.Hold = hold
 		}
 		return f
