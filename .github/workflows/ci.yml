@@ -18,4 +18,5 @@ jobs:
         with:
           fetch-depth: 0 # the tests of upgrades build earlier releases from history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2 # SeaweedFS comes from conda-forge
       - run: bash .ci/run

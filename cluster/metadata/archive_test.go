@@ -117,7 +117,9 @@ func TestReleasedClaimReturnsOnlyInANewGeneration(t *testing.T) {
 	r.must(ReleaseClaim{})
 	released := Claim{ClaimReleased, 1}
 	for _, c := range []Command{
-		adoption, SetClaim{released, Claim{ClaimHeld, 1}}, SetClaim{released, Claim{}},
+		adoption,
+		SetClaim{released, Claim{ClaimHeld, 1}},
+		SetClaim{released, Claim{}},
 		SetClaim{Claim{ClaimHeld, 1}, Claim{ClaimHeld, 2}},
 	} {
 		if err := r.apply(c); err == nil {
@@ -144,8 +146,11 @@ func TestRewindTakesArchivedRecordsAlong(t *testing.T) {
 		to              int64
 		refused, exists bool
 	}{
-		{"false", 10, false, true}, {"false", 9, false, false},
-		{"true", 10, false, true}, {"true", 9, true, true}, {"true", 0, false, false},
+		{"false", 10, false, true},
+		{"false", 9, false, false},
+		{"true", 10, false, true},
+		{"true", 9, true, true},
+		{"true", 0, false, false},
 	} {
 		r, id := newArchiveRig(t), PartitionID{copyID, 0}
 		r.must(CreateTopic{
@@ -167,7 +172,10 @@ func TestArchivesNeedTheirLevel(t *testing.T) {
 	r := newLedgerRig(t)
 	r.must(SetLevel(2))
 	for _, c := range []Command{
-		SetClaim{}, ReleaseClaim{}, CommitArchives{}, AdoptArchives{},
+		SetClaim{},
+		ReleaseClaim{},
+		CommitArchives{},
+		AdoptArchives{},
 		CreateTopic{Configs: map[string]string{tieringSetting: " True"}},
 		SetConfigs{Resource: allBrokers, Set: map[string]string{backupSetting: "true"}},
 	} {
@@ -188,7 +196,9 @@ func TestArchiveFormatStays(t *testing.T) {
 	r := newArchiveRig(t)
 	commit := r.commit(r.upload(archived(0), 10), r.upload(archived(2), 11))
 	commands := []Command{
-		commit, ReleaseClaim{}, SetClaim{Claim{ClaimReleased, 1}, Claim{ClaimPending, 2}},
+		commit,
+		ReleaseClaim{},
+		SetClaim{Claim{ClaimReleased, 1}, Claim{ClaimPending, 2}},
 		AdoptArchives{2, []ArchiveAdoption{{archived(1), commit.Entries[0].Pointer, 8}}},
 	}
 	got, err := Decode(Encode(commands))

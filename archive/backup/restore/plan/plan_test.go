@@ -246,8 +246,10 @@ func TestForgottenTakeOverIsNamed(t *testing.T) {
 
 func TestEmptiedClusterIsRestoredOnlyOnRequest(t *testing.T) {
 	heads := []archive.PointHead{
-		{Name: nameOf(1, 1), TimeMillis: 10}, {Name: nameOf(1, 2), TimeMillis: 20, Topics: 3},
-		{Name: nameOf(1, 3), TimeMillis: 30}, {Name: nameOf(1, 4), TimeMillis: 40},
+		{Name: nameOf(1, 1), TimeMillis: 10},
+		{Name: nameOf(1, 2), TimeMillis: 20, Topics: 3},
+		{Name: nameOf(1, 3), TimeMillis: 30},
+		{Name: nameOf(1, 4), TimeMillis: 40},
 	}
 	_, err := Choices(heads, private.RestoreRequest{})
 	if !strings.Contains(fmt.Sprint(err), archive.FormatName(heads[1].Name)) {
