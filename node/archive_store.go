@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/open"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -95,37 +95,19 @@ func permissionFor(op objects.Op, inBucket bool) string {
 	return "write access to the directory"
 }
 
+// checkOwner accepts a store that the cluster can still claim.
 func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
-	held := metadata.ArchivesOf(im).Claim().State == metadata.ClaimHeld
-	content, err := s.Get(ctx, archive.OwnerKey)
-	switch {
-	case errors.Is(err, objects.ErrNotFound) && held:
-		return errors.New("the cluster has claimed its store, but this one has no owner: " +
-			"all brokers need the same bucket and prefix, or one shared directory")
-	case errors.Is(err, objects.ErrNotFound):
-		return nil
-	case err != nil:
-		return err
+	if metadata.ArchivesOf(im).Claim().State == metadata.ClaimHeld {
+		return stored.CheckOwner(ctx, s, im)
 	}
-	owner, err := archive.DecodeOwner(content)
-	switch {
-	case err != nil:
-		return err
-	case owner.Cluster != im.ClusterID():
-		return fmt.Errorf("cluster %s owns this store: choose another prefix, or replace that cluster with "+
-			"kctl backup restore --take-over", owner.Cluster)
-	case held && owner != archive.OwnerOf(im):
-		return fmt.Errorf("the store's owner has generation %d, and this cluster has %d", owner.Generation,
-			archive.OwnerOf(im).Generation)
+	owner, err := stored.ReadOwner(ctx, s)
+	if err == nil && !owner.Cluster.IsZero() && owner.Cluster != im.ClusterID() {
+		return stored.Foreign(owner)
 	}
-	return nil
+	return err
 }
 
-// checkCatalog reads one byte of the newest catalog.
 func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error {
-	key := archive.NewestCatalog(im)
-	if key == "" {
-		return nil
-	}
-	return s.GetRange(ctx, key, 0, make([]byte, 1))
+	_, err := stored.ReadNewest(ctx, s, im)
+	return err
 }

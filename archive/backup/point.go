@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
@@ -58,7 +59,7 @@ func (t *term) owned(ctx context.Context) (*metadata.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	return im, points.CheckOwner(ctx, t.o.Store, im)
+	return im, stored.CheckOwner(ctx, t.o.Store, im)
 }
 
 // awaitBacklog waits until no partition has more than a piece to upload. A cut pauses the other

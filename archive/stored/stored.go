@@ -1,4 +1,4 @@
-// Package stored reads a partition's catalogs and pieces from a store. It verifies every checksum,
+// Package stored reads a store's owner, catalogs and pieces. It verifies every checksum,
 // caches nothing, and waits for each request. Damage is an *archive.DamageError.
 package stored
 

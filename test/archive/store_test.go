@@ -74,7 +74,7 @@ func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 		t.Errorf("the checks have left %v", left)
 	}
 	s.must(s.store.Delete(s.ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
-	says("owner: the cluster has claimed its store, but this one has no owner")
+	says("owner: the store has no owner object")
 }
 
 func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {

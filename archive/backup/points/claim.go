@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
@@ -19,11 +20,11 @@ import (
 // anything there. It also succeeds if that was done before, and nothing was uploaded since.
 func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) error {
 	first := archive.Owner{Cluster: cluster, Generation: 1}
-	owner, err := ReadOwner(ctx, store)
+	owner, err := stored.ReadOwner(ctx, store)
 	if err != nil {
 		return err
 	} else if owner != (archive.Owner{}) && owner.Cluster != cluster {
-		return Foreign(owner)
+		return stored.Foreign(owner)
 	}
 	used := owner.Generation > first.Generation
 	for _, dir := range []string{archive.PointsPrefix, archive.TopicsPrefix} {
@@ -58,12 +59,12 @@ type ClaimPlan struct {
 // refuses another cluster's store, and one that lacks the records of a tiered topic.
 func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (ClaimPlan, error) {
 	claim := metadata.ArchivesOf(im).Claim()
-	owner, err := ReadOwner(ctx, store)
+	owner, err := stored.ReadOwner(ctx, store)
 	switch {
 	case err != nil:
 		return ClaimPlan{}, err
 	case owner != archive.Owner{} && owner.Cluster != im.ClusterID():
-		return ClaimPlan{}, Foreign(owner)
+		return ClaimPlan{}, stored.Foreign(owner)
 	}
 	s := survey{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
 	if err := s.readPoints(ctx, owner); err != nil {

@@ -9,22 +9,11 @@ import (
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
-	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/archive/stored"
 )
 
 // claimsPrefix holds a flag for each cluster that is about to write the owner object.
 const claimsPrefix = "claims/"
-
-// ReadOwner returns the zero Owner if the store has none.
-func ReadOwner(ctx context.Context, store objects.Store) (archive.Owner, error) {
-	object, err := store.Get(ctx, archive.OwnerKey)
-	if errors.Is(err, objects.ErrNotFound) {
-		return archive.Owner{}, nil
-	} else if err != nil {
-		return archive.Owner{}, err
-	}
-	return archive.DecodeOwner(object)
-}
 
 // Seize replaces the owner, if it is still previous. It succeeds if it is next already. Of clusters
 // that try at the same time, at most one succeeds; the others get an *archive.RefusedError.
@@ -51,7 +40,7 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 	}); err != nil {
 		return err
 	}
-	owner, err := ReadOwner(ctx, store)
+	owner, err := stored.ReadOwner(ctx, store)
 	switch {
 	case err != nil:
 		return err
@@ -79,25 +68,4 @@ func Occupied(ctx context.Context, store objects.Store, dir string) (bool, error
 		return true, nil
 	}
 	return false, err
-}
-
-// CheckOwner returns an *archive.RefusedError unless the cluster of an image holds the store.
-func CheckOwner(ctx context.Context, store objects.Store, im *metadata.Image) error {
-	switch have, err := ReadOwner(ctx, store); {
-	case err != nil:
-		return err
-	case have == archive.Owner{}:
-		return archive.Refusedf("the store has no owner object: check that it is the right one, and mounted")
-	case have.Cluster != im.ClusterID():
-		return Foreign(have)
-	case have != archive.OwnerOf(im) || metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld:
-		return archive.Refusedf("the cluster has no current claim on its store: run kctl store claim")
-	}
-	return nil
-}
-
-// Foreign is the *archive.RefusedError for a store of another cluster.
-func Foreign(owner archive.Owner) error {
-	return archive.Refusedf("the store belongs to cluster %s: give this cluster another prefix, "+
-		"or replace that one with kctl backup restore --take-over", owner.Cluster)
 }

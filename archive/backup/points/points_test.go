@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
@@ -259,7 +260,7 @@ func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
 			if errs[0] != nil && errs[1] != nil { // both have stepped back, so the next try wins
 				errs[0] = ClaimEmpty(t.Context(), store, ours)
 			}
-			owner, err := ReadOwner(t.Context(), store)
+			owner, err := stored.ReadOwner(t.Context(), store)
 			for i, id := range clusters {
 				if err != nil || (errs[i] == nil) != (owner.Cluster == id) || len(store.Names()) != 1 {
 					t.Fatalf("order %09b: errors %v, owner %v (%v), objects %v", order, errs, owner, err, store.Names())

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
@@ -114,7 +115,7 @@ func (s *source) fill(ctx context.Context, in *plan.Input) error {
 }
 
 func readOwner(ctx context.Context, s *source) (archive.Owner, error) {
-	owner, err := points.ReadOwner(ctx, s.store)
+	owner, err := stored.ReadOwner(ctx, s.store)
 	if points.Lost(err) {
 		err = archive.Refusedf("%v; delete that object, and the take-over writes a new one", err)
 	}

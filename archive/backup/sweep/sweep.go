@@ -164,7 +164,7 @@ func (s *Sweeper) permit(ctx context.Context, generation uint32) (*metadata.Imag
 	if generation != 0 && metadata.StampOf(im).Generation != generation {
 		return nil, archive.Refusedf("the store was claimed anew during the sweep")
 	}
-	return im, points.CheckOwner(ctx, s.o.Store, im)
+	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }
 
 // renewInterim writes an interim point if one is due. A store that was never used gets none.

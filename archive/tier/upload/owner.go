@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -22,8 +23,6 @@ var (
 	errUnclaimed = errors.New("the cluster has not claimed the store yet")
 	errReleased  = errors.New("the cluster gave up its claim on the store when it was recovered: run kctl store claim")
 	errUnread    = errors.New("this broker has not yet read who owns the store")
-	errNoOwner   = errors.New("this broker finds no owner object in the store: " +
-		"all brokers need the same bucket and prefix, or a directory that they share")
 )
 
 // Owner compares the store's owner object with the cluster's claim. Unless they are known to agree,
@@ -97,7 +96,7 @@ func (o *Owner) check(ctx context.Context) error {
 		return err
 	}
 	v := &verdict{want: archive.OwnerOf(im), at: time.Now()}
-	if v.err = o.compare(ctx, v.want); v.err == nil {
+	if v.err = stored.CheckOwner(ctx, o.Store, im); v.err == nil {
 		v.err = o.checkKey(ctx, im)
 	}
 	if ctx.Err() != nil {
@@ -113,37 +112,14 @@ func (o *Owner) check(ctx context.Context) error {
 	return v.err
 }
 
-func (o *Owner) compare(ctx context.Context, want archive.Owner) error {
-	object, err := o.Store.Get(ctx, archive.OwnerKey)
-	if errors.Is(err, objects.ErrNotFound) {
-		return errNoOwner
-	}
-	var have archive.Owner
-	if err == nil {
-		have, err = archive.DecodeOwner(object)
-	}
-	switch {
-	case err != nil:
-		return fmt.Errorf("cannot read who owns the store: %w", err)
-	case have != want:
-		return fmt.Errorf("the store belongs to cluster %s in generation %d, and this is cluster %s in generation %d",
-			have.Cluster, have.Generation, want.Cluster, want.Generation)
-	}
-	return nil
-}
-
-// checkKey reads a byte of the newest catalog. A broker with a wrong key could otherwise begin
-// archives that nobody can read once its setting is corrected.
+// checkKey keeps a broker with a wrong key from beginning archives that nobody can read once its
+// setting is corrected.
 func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	if o.hasKey.Load() {
 		return nil
 	}
-	key := archive.NewestCatalog(im)
-	if key == "" {
-		return nil
-	}
-	err := o.Store.GetRange(ctx, key, 0, make([]byte, 1))
-	if o.hasKey.Store(err == nil); err == nil || lost(err) { // a loss concerns only its partition
+	exists, err := stored.ReadNewest(ctx, o.Store, im)
+	if o.hasKey.Store(exists && err == nil); err == nil || lost(err) { // a loss concerns only its partition
 		return nil
 	}
 	return fmt.Errorf("cannot read what the cluster has written last: %w", err)

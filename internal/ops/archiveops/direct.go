@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/open"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
@@ -37,7 +38,7 @@ func (d *Direct) List(ctx context.Context) ([]private.Point, error) {
 	if err != nil || len(list) > 0 {
 		return list, storeFault(err)
 	}
-	owner, err := points.ReadOwner(ctx, d.store)
+	owner, err := stored.ReadOwner(ctx, d.store)
 	if err == nil && owner == (archive.Owner{}) {
 		return nil, &fault.Error{Kind: fault.NotFound, Text: "no cluster has used this store", Advice: checkFrom}
 	}

@@ -1,0 +1,56 @@
+package stored
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// ReadOwner returns the zero Owner if the store has none.
+func ReadOwner(ctx context.Context, store Store) (archive.Owner, error) {
+	object, err := store.Get(ctx, archive.OwnerKey)
+	if errors.Is(err, objects.ErrNotFound) {
+		return archive.Owner{}, nil
+	} else if err != nil {
+		return archive.Owner{}, err
+	}
+	return archive.DecodeOwner(object)
+}
+
+// CheckOwner returns an *archive.RefusedError unless the cluster of an image holds the store.
+// Uploads, backups and the sweep all go by it.
+func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
+	switch have, err := ReadOwner(ctx, store); {
+	case err != nil:
+		return fmt.Errorf("cannot read who owns the store: %w", err)
+	case have == archive.Owner{}:
+		return archive.Refusedf("the store has no owner object: all brokers need the same bucket and prefix, " +
+			"or a directory that they share and have mounted")
+	case have.Cluster != im.ClusterID():
+		return Foreign(have)
+	case have != archive.OwnerOf(im) || metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld:
+		return archive.Refusedf("the cluster has no current claim on its store, which is in generation %d: "+
+			"unless another cluster has replaced this one, run kctl store claim", have.Generation)
+	}
+	return nil
+}
+
+// Foreign is the *archive.RefusedError for a store of another cluster.
+func Foreign(owner archive.Owner) error {
+	return archive.Refusedf("the store belongs to cluster %s in generation %d: give this cluster another prefix, "+
+		"or replace that one with kctl backup restore --take-over", owner.Cluster, owner.Generation)
+}
+
+// ReadNewest reads a byte of the catalog that the cluster has committed last, which shows whether
+// the reader has its key. It reports false if there is none.
+func ReadNewest(ctx context.Context, store Store, im *metadata.Image) (exists bool, err error) {
+	key := archive.NewestCatalog(im)
+	if key == "" {
+		return false, nil
+	}
+	return true, store.GetRange(ctx, key, 0, make([]byte, 1))
+}
