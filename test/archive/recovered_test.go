@@ -50,10 +50,8 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 		}
 		return nil
 	})
-	a, err := private.ClaimStore.Call(s.ctx(), s.client.SeedBrokers()[0], private.ClaimRequest{})
-	if s.must(err); a.Err() != nil {
-		t.Fatal(a.Err())
-	}
+	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
+	s.must(err)
 	s.fill("clicks", 0, 3, 4)
 	s.awaitTiered("clicks", 0, 4)
 	s.checkFilled("clicks", 0, 0, 4)
