@@ -89,6 +89,10 @@ func (w *teller) copy(ctx context.Context) {
 		panic(err)
 	}
 	defer closeWith(ctx, s.Close)()
+	// This ends the predecessor's transaction, whose offsets would keep the group waiting.
+	if _, _, err := s.Client().ProducerID(ctx); err != nil {
+		return
+	}
 	for {
 		records := s.PollFetches(ctx).Records()
 		if ctx.Err() != nil || s.Begin() != nil {

@@ -18,6 +18,8 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
@@ -266,6 +268,12 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, pieces[topic])
 		return plan.ID, func() { s.must(s.store.Put(s.ctx(), pieces[topic], objects.Bytes(whole))) }
 	}
+	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) { // so it fails as the store's owner
+		if strings.HasSuffix(r.Name, ".catalog") && !s.isTakenOver() {
+			f.Err = objectstest.ErrAway
+		}
+		return f
+	})
 	id, mend := fails("cold")
 	q := kmsg.NewPtrOffsetFetchRequest()
 	q.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}
@@ -287,6 +295,12 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	s.dropTopic("hot")
 	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true}).Notes, "hot was deleted")
 	s.checkFilled("cold", 0, 0, 1)
+}
+
+// isTakenOver reports whether the store has left its first generation.
+func (s *site) isTakenOver() bool {
+	owner, err := stored.ReadOwner(s.t.Context(), s.store)
+	return err == nil && owner.Generation > 1
 }
 
 // The old cluster lives on, and has deleted since what the older point has. Its points expire.
