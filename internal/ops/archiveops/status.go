@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
@@ -18,30 +19,39 @@ var ErrNoStore error = &fault.Error{
 	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
 }
 
-// Status asks all live brokers. It warns of those that do not answer: their figures are unknown.
+// electionTime is how long Status waits for a controller.
+const electionTime = 5 * time.Second
+
+// Status asks all live brokers, and again for a while if their answer may pass by itself. It warns
+// of those that do not answer: their figures are unknown.
 func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
 		return nil, err // one clear error for a missing right or an old release
 	}
-	ids, err := c.Brokers(ctx)
-	if err != nil {
-		return nil, err
+	for began := time.Now(); ; {
+		ids, err := c.Brokers(ctx)
+		if err != nil {
+			return nil, err
+		}
+		asked := time.Since(began)
+		reports, gaps := c.AskArchive(ctx, ids, private.ArchiveRequest{})
+		if asked < passesWithin(reports) && tick.Sleep(ctx.Done(), 2*tick.Base) {
+			continue
+		}
+		for _, g := range gaps {
+			c.Warn("no report about %s: %s", g.What, g.Why)
+		}
+		return reports, nil
 	}
-	reports, gaps := c.AskArchive(ctx, ids, private.ArchiveRequest{})
-	for _, g := range gaps {
-		c.Warn("no report about %s: %s", g.What, g.Why)
-	}
-	return reports, nil
 }
 
-// SettledStatus is Status, and asks again after a pause if a finding may pass by itself.
-func (c *Client) SettledStatus(ctx context.Context) (health.Archive, error) {
-	first, err := c.Status(ctx)
-	pause := (&health.Snapshot{Archive: first}).SecondLook(health.ArchiveChecks())
-	if err != nil || pause == 0 || !tick.Sleep(ctx.Done(), pause) {
-		return first, err
+// passesWithin is how long an election or a finding may last without being reported; 0: there is
+// none.
+func passesWithin(a health.Archive) time.Duration {
+	if a.Store() != "" && a.Backups() == nil {
+		return electionTime
 	}
-	return c.Status(ctx)
+	return (&health.Snapshot{Archive: a}).SecondLook(health.ArchiveChecks())
 }
 
 // statusOnly asks for a topic that cannot exist, which keeps the answer small.

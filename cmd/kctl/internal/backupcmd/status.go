@@ -100,7 +100,7 @@ func restoreText(r *private.Restore, now time.Time) string {
 }
 
 func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*health.Archive, error) {
-	status, err := cluster.SettledStatus(c.Context)
+	status, err := cluster.Status(c.Context)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +140,7 @@ func sayFindings(s *ui.Session, status health.Archive) (err error) {
 
 // statusOfStore fails for a cluster without a store.
 func statusOfStore(c *cli.Context, cluster *archiveops.Client) (health.Archive, error) {
-	status, err := cluster.SettledStatus(c.Context)
+	status, err := cluster.Status(c.Context)
 	if err == nil && status.Store() == "" {
 		err = archiveops.ErrNoStore
 	}
