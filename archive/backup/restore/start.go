@@ -205,6 +205,9 @@ func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a
 		}
 		return c, nil
 	})
+	if err == nil { // so that this broker's clients see the topics no more; a timeout undoes nothing
+		_ = s.o.Replicas.WaitApplied(ctx, s.o.Quorum.Image().Index())
+	}
 	return a, err
 }
 
