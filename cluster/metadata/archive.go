@@ -165,9 +165,12 @@ type CommitArchives struct {
 	Entries    []ArchiveCommit
 }
 
-// ArchiveCommit is the next pointer of one partition. The zero Pointer clears it. A new catalog,
-// and each new piece in it, must be named after an image that has the previous pointer. Committing
-// the same pointer again lets the sweep delete what failed uploads have left.
+// ArchiveCommit is the next pointer of one partition. A new catalog, and each new piece in it, must
+// be named after an image that has the previous pointer. Committing the same pointer again lets the
+// sweep delete what failed uploads have left.
+//
+// A Pointer that does not exist clears it. Its Catalog.Index may be that of the image on which this
+// was decided: then it is refused if tiering was turned on since.
 type ArchiveCommit struct {
 	PartitionID
 	LeaderEpoch LeaderEpoch // precondition

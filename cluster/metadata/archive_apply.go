@@ -85,6 +85,8 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 		reason = "the leader epoch has changed"
 	case old.Committed != e.Previous:
 		reason = "another pointer was committed meanwhile"
+	case !next.Exists() && tieredAfter(im, t, next.Catalog.Index):
+		reason = "the topic's settings have changed, and it is tiered"
 	case !next.Exists():
 	case next.Start < 0 || next.Start > next.End || next.End < old.End || next.LastEpoch > e.LeaderEpoch:
 		reason = "its offsets or its epoch do not continue the archive"
@@ -95,6 +97,13 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 		return refuse("the archive pointer of %s-%d is refused: %s", t.Name, e.Partition, reason)
 	}
 	return nil
+}
+
+// tieredAfter reports whether a topic is tiered by settings that are newer than an index other
+// than 0. Its replicas may then have deleted segments on the strength of its pointers.
+func tieredAfter(im *Image, t *Topic, index uint64) bool {
+	r := Resource{Type: ResourceTopic, Name: t.Name}
+	return index != 0 && im.ConfigVersion(r) > index && isTrue(im.Configs(r)[tieringSetting])
 }
 
 // namedSince holds for every object that the sweep keeps for an upload under way.

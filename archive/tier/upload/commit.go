@@ -92,17 +92,15 @@ func (c *committer) checkOwner(ctx context.Context, all []commit) []commit {
 func (c *committer) propose(ctx context.Context, all []commit) {
 	var err error
 	for again := true; again; again = undecided(err) && c.pause(ctx) {
-		im := c.o.Image()
-		cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(im).Claim().Generation}
+		cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(c.o.Image()).Claim().Generation}
 		for _, e := range all {
-			if !e.outdated(im) {
-				cmd.Entries = append(cmd.Entries, e.ArchiveCommit)
+			if !e.Pointer.Exists() {
+				e.Pointer.Catalog.Index = e.decidedOn.Index()
 			}
+			cmd.Entries = append(cmd.Entries, e.ArchiveCommit)
 		}
-		if err = nil; len(cmd.Entries) > 0 {
-			c.proposals.Inc()
-			err = c.o.Propose(ctx, cmd)
-		}
+		c.proposals.Inc()
+		err = c.o.Propose(ctx, cmd)
 	}
 	if c.o.Replicas.WaitApplied(ctx, c.o.Image().Index()) != nil {
 		return // the jobs have ended too
@@ -113,8 +111,8 @@ func (c *committer) propose(ctx context.Context, all []commit) {
 	}
 }
 
-// outdated holds for the clearing of a pointer once the topic's settings have changed: if it is
-// tiered now, its replicas delete segments on the strength of that pointer.
+// outdated holds for the clearing of a pointer once the topic's settings have changed. The metadata
+// log refuses that if the topic is tiered now.
 func (e *commit) outdated(im *metadata.Image) bool {
 	t, ok := im.TopicByID(e.Topic)
 	if !ok || e.Pointer.Exists() {

@@ -200,7 +200,7 @@ func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
 		p, release := r.part(0), make(chan struct{})
 		p.write(16)
 		pass(0)
-		r.intercept(func(func() error) error { <-release; return &quorum.BusyError{} })
+		r.intercept(func(propose func() error) error { <-release; return propose() })
 		r.alter("karst.backup=false")
 		pass(0)
 		r.alter(tiered, keepsNone)
