@@ -59,12 +59,19 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 		done(-1, err)
 		return
 	}
-	start, err := p.DeleteRecords(q.Offset)
-	if err != nil {
-		done(-1, err)
-		return
+	offset := q.Offset
+	trim := func() {
+		if start, err := p.DeleteRecords(offset); err != nil {
+			done(-1, err)
+		} else {
+			p.AwaitStarts(start, timeout, done)
+		}
 	}
-	p.AwaitStarts(start, timeout, done)
+	if h.afterCut == nil || offset < 0 { // later, the high watermark would cover newer records
+		trim()
+	} else {
+		h.afterCut(p, trim)
+	}
 }
 
 // checkTrimmable refuses topics whose oldest records may be the current value of a key.

@@ -53,6 +53,9 @@ type Options struct {
 	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
+	// AfterCut runs a deletion of records, once no backup under way needs them. It may be nil.
+	AfterCut func(*replica.Partition, func())
+
 	Telemetry *telemetry.Receiver // nil: one without subscriptions
 }
 
@@ -90,7 +93,7 @@ func New(o Options) *Broker {
 			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard,
 		},
 		fetches,
-		&offsetsAPI{set: o.Set, guard: o.Guard},
+		&offsetsAPI{set: o.Set, guard: o.Guard, afterCut: o.AfterCut},
 		newTxnAPI(o, verify),
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},

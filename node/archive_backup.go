@@ -6,6 +6,7 @@ import (
 	"github.com/karstlog/karst/archive/backup"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/node/peerapi"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
@@ -21,6 +22,13 @@ func newBackups(n *Node) *backup.Service {
 		Uploads: n.archive.uploader, Store: n.archive.store, Sealed: n.o.Config.Store.Key != "",
 		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 	})
+}
+
+// afterCut is broker.Options.AfterCut.
+func (a *archiveParts) afterCut(p *replica.Partition, deletion func()) {
+	if a.backups == nil || !a.backups.Postpone(p, deletion) {
+		deletion()
+	}
 }
 
 // txnQuorum is the metadata log for the transaction coordinator. With a store, cuts can hold it.

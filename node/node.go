@@ -265,7 +265,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
-		SessionBytes: n.budget.SessionBytes,
+		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterCut,
 	})
 	stored := buildArchive(n)
 	n.restores = newRestores(n)

@@ -137,6 +137,31 @@ func TestRecordsPurgedBeforeTheirUploadMakeThePointPartial(t *testing.T) {
 	}
 }
 
+func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
+	for upload, partial := range map[time.Duration]bool{0: false, deletionPatience + time.Second: true} {
+		inBubble(t, func(r *rig) {
+			r.write(data, false)
+			r.write(data, false)
+			b := r.brokers[3]
+			r.onStep(func(_ context.Context, to metadata.BrokerID, step int32) error {
+				if purge := func() { b.purgeTo.Store(1) }; to == 3 && step == stepUpload {
+					if !b.Postpone(r.partition(data), purge) {
+						purge()
+					}
+				}
+				return nil
+			})
+			b.uploadTime.Store(int64(upload))
+			if p, _ := r.backUp(); p.Partial != partial || b.purgeTo.Load() != 1 {
+				t.Errorf("with an upload of %v, the cuts are %+v, and the start is %d", upload, p.Cuts, b.purgeTo.Load())
+			}
+			if b.Postpone(r.partition(data), nil) {
+				t.Error("a deletion waits for a cut that is over")
+			}
+		}, "log.retention.ms", "-1")
+	}
+}
+
 func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write(data, false)

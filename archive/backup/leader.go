@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -66,12 +67,15 @@ type leaderCut struct {
 
 	mu    sync.Mutex
 	parts []cutPart
+
+	deletions deletions
 }
 
 type cutPart struct {
 	archive.Report
 	partition *replica.Partition
 	internal  bool
+	purgeable bool
 }
 
 // run uploads for one cut after the other.
@@ -106,6 +110,10 @@ func (l *leader) see(ctx context.Context, c *leaderCut) {
 			}
 			return
 		}
+	})
+	watching.Go(func() {
+		tick.Sleep(ctx.Done(), deletionPatience)
+		c.deletions.release()
 	})
 	select {
 	case <-c.upload:
@@ -187,6 +195,7 @@ func (l *leader) begin(ctx context.Context, id uint64) error {
 		return nil
 	case <-ctx.Done():
 		c.resume()
+		c.deletions.release()
 		close(c.done)
 		return ctx.Err()
 	}
@@ -202,7 +211,7 @@ func (l *leader) led() (parts []cutPart) {
 				continue
 			}
 			if p, err := l.o.Set.ByID(t.ID, int32(i)); err == nil && p.Settings().Topic.Archive.Backup {
-				part := cutPart{partition: p, internal: metadata.IsInternal(t.Name)}
+				part := cutPart{partition: p, internal: metadata.IsInternal(t.Name), purgeable: purgeable(p)}
 				part.Topic, part.Partition, part.Epoch = t.ID, int32(i), t.Partitions[i].LeaderEpoch
 				part.Failure = "its leader was not asked in time"
 				parts = append(parts, part)
@@ -261,9 +270,11 @@ func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport
 	c.mu.Unlock()
 	var targets []archive.Target
 	var of []*cutPart
-	for i := range parts {
-		if parts[i].Failure == "" {
-			targets, of = append(targets, parts[i].Target), append(of, &parts[i])
+	for _, first := range []bool{true, false} { // deletions do not wait for long
+		for i := range parts {
+			if parts[i].Failure == "" && parts[i].purgeable == first {
+				targets, of = append(targets, parts[i].Target), append(of, &parts[i])
+			}
 		}
 	}
 	limited, cancel := context.WithTimeout(ctx, uploadTime)
@@ -288,10 +299,7 @@ func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport
 	return reports
 }
 
-// purged reports whether DeleteRecords has taken records of the cut. Kafka Streams does that with
-// what it has consumed since, so a restored application would miss them. Where retention may have
-// taken them, they were due to go.
+// purged reports whether DeleteRecords has taken records of the cut.
 func (p *cutPart) purged() bool {
-	r := p.partition.Settings().Topic.Retention
-	return p.Start < p.End && p.Pointer.Start > p.Start && r.Age < 0 && r.Bytes < 0 && !r.Compact
+	return p.purgeable && p.Start < p.End && p.Pointer.Start > p.Start
 }

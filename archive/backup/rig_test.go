@@ -62,6 +62,8 @@ type broker struct {
 	pauses  atomic.Int32
 	backlog atomic.Int64
 	purgeTo atomic.Int64 // the start of the pointers that it commits
+
+	uploadTime atomic.Int64 // a time.Duration
 }
 
 func inBubble(t *testing.T, test func(*rig), static ...string) {
@@ -292,6 +294,7 @@ func (b *broker) Pause() func() {
 
 // UploadTo commits catalogs without pieces.
 func (b *broker) UploadTo(_ context.Context, targets []archive.Target) []error {
+	time.Sleep(time.Duration(b.uploadTime.Load()))
 	errs := make([]error, len(targets))
 	for i, t := range targets {
 		im := b.Image()
