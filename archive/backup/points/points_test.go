@@ -378,3 +378,19 @@ func TestVerifyNoticesThatAnOldKeyIsGone(t *testing.T) {
 		t.Errorf("verify gave %+v", a)
 	}
 }
+
+func TestPointThatIsSweptDuringItsCheckIsNotCalledDamaged(t *testing.T) {
+	r := newRig(t, 1, nil)
+	piece := r.upload(0)
+	point := archive.PointKey(r.backUp(false).Name)
+	r.store.SetFaults(func(q objectstest.Request) (none objectstest.Fault) {
+		if q.Name == piece {
+			r.store.SetRaw(point, nil)
+			r.store.SetRaw(piece, nil)
+		}
+		return none
+	})
+	if a, err := Verify(t.Context(), r.store, private.VerifyRequest{}); !errors.As(err, new(*archive.UnknownError)) {
+		t.Errorf("got %+v, %v", a, err)
+	}
+}

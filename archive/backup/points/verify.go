@@ -54,6 +54,11 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 			break
 		}
 	}
+	if len(v.answer.Problems) > 0 { // a sweep deletes a point before its objects
+		if _, err := ReadHead(ctx, store, point.Name); errors.Is(err, objects.ErrNotFound) {
+			return private.Verified{}, NoSuch(v.answer.Point.Name)
+		}
+	}
 	return v.answer, nil
 }
 

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -47,6 +49,12 @@ func Verify(ctx context.Context, from Points, q private.VerifyRequest, progress 
 		q.Point, q.Next = step.Point.Name, step.Next
 		progress(Progress{"verifying", sum.Point.Bytes, max(0, sum.Point.Bytes-sum.Bytes), time.Since(began)})
 	}
+}
+
+// Gone reports whether Verify has failed because the store does not have the point any more.
+func Gone(err error) bool {
+	f, ok := errors.AsType[*fault.Error](err)
+	return ok && f.Kind == fault.NotFound
 }
 
 // Create makes a backup, and returns once its point is in the store. The point may be partial.

@@ -36,6 +36,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "partial", Usage: "accept a partial point"},
 			&cli.BoolFlag{Name: "take-over", Usage: "become the store's owner in place of a lost cluster"},
 			&cli.StringFlag{Name: "from", Usage: "only read another store, at `URL`, with the brokers' credentials"},
+			&cli.BoolFlag{Name: "force", Usage: "although the records do not seem to fit on the disks"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl backup status shows the outcome"},
 			ui.YesFlag(), cmdline.DryRunFlag()),
 		Action: output.Report(s, restoreColumns(), restore, printRestored),
@@ -132,6 +133,11 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		return nil, err
 	}
 	sayPlan(s, plan)
+	if !plan.Resumed && !c.Bool("force") {
+		if err := cluster.CheckRoom(c.Context, plan.Topics); err != nil {
+			return nil, err
+		}
+	}
 	if c.Bool("dry-run") {
 		return &restored{plan, "planned"}, nil
 	}

@@ -61,6 +61,11 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 				tell(step)
 			})
 		}
+		if others := len(rows) + len(points) - i - 1; others > 0 && archiveops.Gone(err) {
+			s.Say("the point %s has expired or was deleted meanwhile", p.Name)
+			err = nil
+			continue
+		}
 		if sayNotes(s, r.Problems); err != nil {
 			return rows, err
 		}

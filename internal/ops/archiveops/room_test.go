@@ -1,0 +1,29 @@
+package archiveops
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
+	rooms := []room{{1, 500}, {2, 100}, {3, 500}}
+	for _, c := range []struct {
+		bytes    int64
+		replicas int
+		want     string
+	}{
+		{50, 3, "<nil>"},
+		{50, 4, "<nil>"}, // a broker is down
+		{51, 3, "needs 102 B on broker 2, and only 100 B"},
+		{275, 2, "<nil>"},
+		{276, 2, "on all brokers together"},
+	} {
+		topic := private.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes, Replicas: c.replicas}
+		if got := fmt.Sprint(fits([]private.RestoredTopic{topic, topic}, rooms)); !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
