@@ -34,7 +34,7 @@ func (s Source) points() []*archive.Point {
 // Topic is a topic of a source.
 type Topic struct {
 	*metadata.Topic
-	In *archive.Point // the first point that has it
+	In *archive.Point // the first point that has it, or the one with which its backup began
 }
 
 // Topic finds a topic by its name. One that was itself being restored does not count.
@@ -45,7 +45,9 @@ func (s Source) Topic(name string) (Topic, bool) {
 			continue
 		}
 		if later, ok := s.Last().Image.TopicByID(t.ID); ok { // it may have gained partitions
-			t = later
+			if t = later; !(Topic{t, p}).BackedUp() && (Topic{t, s.Last()}).BackedUp() {
+				p = s.Last()
+			}
 		}
 		return Topic{t, p}, true
 	}
@@ -114,7 +116,7 @@ type Part struct {
 func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	p := Part{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
 	p.Cut, p.Later = spanOf(s.Point, p.ID, math.MaxInt64), spanOf(s.Next, p.ID, s.UntilMillis)
-	if s.Point == nil {
+	if s.Point == nil || passesOver(s.Point, p.ID) {
 		p.Cut.Start, p.Cut.End = p.Later.Start, p.Later.Start
 	}
 	if p.Later.Pointer.Exists() { // it may still have what DeleteRecords has hidden since
@@ -125,6 +127,12 @@ func (s Source) Part(topic uuid.UUID, partition int32) Part {
 		p.Later.End = p.Cut.End
 	}
 	return p
+}
+
+// passesOver reports whether a point knows a topic, and has saved nothing of this partition of it.
+func passesOver(p *archive.Point, id metadata.PartitionID) bool {
+	t, ok := p.Image.TopicByID(id.Topic)
+	return ok && !(Topic{t, p}).BackedUp() && !p.Pointer(id).Exists()
 }
 
 func spanOf(p *archive.Point, id metadata.PartitionID, until int64) Span {
