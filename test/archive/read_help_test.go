@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/karstlog/karst/archive/objects/objectstest"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -23,11 +22,7 @@ type readSite struct {
 }
 
 func startReadSite(t *testing.T, n int, pairs ...string) readSite {
-	var opts []karsttest.Option
-	for name, value := range settings(pairs...) {
-		opts = append(opts, karsttest.Setting(name, value))
-	}
-	return readSite{site: startSite(t, n, opts...)}.sub(t)
+	return readSite{site: startSite(t, n, withSettings(pairs...)...)}.sub(t)
 }
 
 // sub returns the site for a subtest, with a connection of its own.

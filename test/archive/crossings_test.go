@@ -1,0 +1,239 @@
+package archive_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// operator is what kctl uses.
+func (s *site) operator() *archiveops.Client {
+	return &archiveops.Client{Client: ops.Client{
+		Kafka: s.client, Admin: s.admin, Timeout: patience, Now: time.Now, Warn: s.t.Logf,
+	}}
+}
+
+// startGuarded starts a broker that asks for logins. The site's client is the super user.
+func startGuarded(t *testing.T, where map[string]string, pairs ...string) *site {
+	s := startSiteOn(t, where, 1, restorable(withSettings(append(pairs,
+		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"karst.admin.user=root", "karst.admin.password=root-secret", "delegation.token.secret.key=key",
+		"karst.client.users=ann", "karst.client.passwords=ann-secret")...)...)...)
+	s.client = s.clientOf("root")
+	s.admin = kadm.NewClient(s.client)
+	return s
+}
+
+func (s *site) clientOf(user string) *kgo.Client {
+	return s.newClient(kgo.SASL(plain.Auth{User: user, Pass: user + "-secret"}.AsMechanism()))
+}
+
+func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
+	t.Parallel()
+	old := startGuarded(t, directory(t))
+	old.createTopic("t", 1)
+	old.completePoint() // the cluster has its level now
+	token, err := old.admin.CreateDelegationToken(old.ctx(), kadm.CreateDelegationToken{})
+	old.must(err)
+	point := old.completePoint()
+	old.lose()
+
+	audit := filepath.Join(t.TempDir(), "audit.log")
+	s := startGuarded(t, old.where, "karst.audit.log="+audit)
+	s.restore(private.RestoreRequest{TakeOver: true})
+	holder := scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
+	c := s.newClient(kgo.SASL(holder.AsSha256Mechanism()))
+	s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: "t"}).FirstErr())
+
+	// The audit log has the decision on the right, whether the request then succeeds or not.
+	for user, allowed := range map[string]bool{"root": true, "ann": false} {
+		b, ctx := s.clientOf(user).SeedBrokers()[0], s.ctx()
+		_, _ = private.CreateBackup.Call(ctx, b, private.CreateBackupRequest{Ticket: "ticket"})
+		_, _ = private.DeleteBackup.Call(ctx, b, private.DeleteBackupRequest{Point: point.Name})
+		_, _ = private.ClaimStore.Call(ctx, b, private.ClaimRequest{})
+		_, _ = private.StartRestore.Call(ctx, b, private.RestoreRequest{Topic: "no-such-topic"})
+		_, _ = private.CancelRestore.Call(ctx, b, private.CancelRestoreRequest{ID: "no-such-restore"})
+		for request, detail := range map[string]string{
+			"CreateBackup": "ticket", "DeleteBackup": point.Name, "ClaimStore": "",
+			"StartRestore": "no-such-topic", "CancelRestore": "no-such-restore",
+		} {
+			who := fmt.Sprintf(`"allowed":%v,"principal":"User:%s"`, allowed, user)
+			s.eventually(func() error {
+				text, err := os.ReadFile(audit)
+				for line := range strings.Lines(string(text)) {
+					if strings.Contains(line, who) && strings.Contains(line, request) && strings.Contains(line, detail) {
+						return nil
+					}
+				}
+				return fmt.Errorf("the audit log lacks %s of %s: %v\n%s", request, user, err, text)
+			})
+		}
+	}
+}
+
+func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
+	t.Parallel()
+	key := strings.Repeat("5e", 32)
+	s := startSite(t, 1, restorable(karsttest.Setting("karst.store.key", key))...)
+	s.where["karst.store.key"] = key
+	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
+	s.createTopic("t", 1, tiered)
+	s.produce("t", 0, "a")
+	s.eventually(func() error {
+		status := fmt.Sprint(s.describe("t"))
+		return unless(strings.Contains(status, objects.ErrDenied.Error()), "the status is %s", status)
+	})
+
+	c, bundle := s.operator(), &ops.Bundle{}
+	cluster, err := c.Survey(s.ctx())
+	s.must(err)
+	snapshot, err := c.Gather(s.ctx(), cluster, health.Checks())
+	s.must(err)
+	c.BundleCluster(s.ctx(), bundle, snapshot)
+	var packed bytes.Buffer
+	s.must(bundle.Write(&packed, time.Now()))
+	r, err := gzip.NewReader(&packed)
+	s.must(err)
+	text, err := io.ReadAll(r)
+	s.must(err)
+	for _, name := range []string{"karst.store.key", "karst.store.access.key", "karst.store.secret.key"} {
+		if !bytes.Contains(text, []byte(name)) || bytes.Contains(text, []byte(s.where[name])) {
+			t.Errorf("the bundle lacks the name %s, or has its value:\n%s", name, text)
+		}
+	}
+}
+
+func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
+	t.Parallel()
+	old := startSite(t, 1, restorable()...)
+	old.createTopic("t", 1)
+	old.fill("t", 0, 0, 30)
+	old.completePoint()
+	old.lose()
+	old.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put, objects.Delete)
+
+	from := old.where["karst.store"]
+	delete(old.where, "karst.store")
+	var opts []karsttest.Option
+	for name, value := range old.where {
+		opts = append(opts, karsttest.Setting(name, value))
+	}
+	s := startSiteOn(t, nil, 1, opts...)
+	s.restore(private.RestoreRequest{From: from})
+	s.checkFilled("t", 0, 0, 30)
+
+	plan, err := s.startRestore(private.RestoreRequest{From: from, Topic: "t", As: "u", DryRun: true})
+	s.must(errors.Join(err, s.operator().CheckRoom(s.ctx(), plan.Topics)))
+	s.alter("", "karst.disk.reserve=1024TiB")
+	s.eventually(func() error {
+		err := s.operator().CheckRoom(s.ctx(), plan.Topics)
+		return unless(strings.Contains(fmt.Sprint(err), "on broker 1, and only 0 B"), "without room: %v", err)
+	})
+}
+
+func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
+	t.Parallel()
+	s := startSiteOn(t, directory(t), 1, restorable()...)
+	s.createTopic("t", 1, "karst.backup=false")
+	s.createTopic("other", 1)
+	s.produce("t", 0, "deleted", "a")
+	s.dropBelow("t", 0, 1)
+	at := s.completePoint().TimeMs
+	s.alter("t", "karst.backup=true")
+	for i, value := range []string{"b", "c"} {
+		r := &kgo.Record{Topic: "t", Value: []byte(value), Timestamp: time.UnixMilli(at + int64(i))}
+		s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+	}
+	s.completePoint()
+	s.restore(private.RestoreRequest{Topic: "t", As: "u", AtMs: at, Exact: true})
+	s.wantValues("u", "a", "b")
+}
+
+// Each batch is larger than the pool for uploads.
+func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
+	t.Parallel()
+	const recordBytes = 5 << 19
+	s := startSiteOn(t, directory(t), 1, restorable(withSettings("karst.memory.limit=128MiB",
+		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",
+		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000")...)...)
+	s.createTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
+	c := s.newClient(kgo.ProducerBatchMaxBytes(4_000_000))
+	for i := range 3 {
+		r := &kgo.Record{Topic: "t", Value: bytes.Repeat([]byte{byte(i)}, recordBytes)}
+		if s.must(c.ProduceSync(s.ctx(), r).FirstErr()); i == 0 {
+			readSite{site: s}.keepFrom("t", 1)
+		}
+	}
+	s.verifyBackup(s.completePoint().Name)
+	s.eventually(func() error { // a second round has begun
+		return unless(s.metricOf(0, "karst_storage_scrubbed_bytes_total", "") > 2*recordBytes, "nothing is scrubbed")
+	})
+	logs, err := private.DescribeLogs.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
+	if s.must(err); len(logs.Logs) > 0 {
+		t.Errorf("the scrubber has found %+v", logs.Logs)
+	}
+	s.restore(private.RestoreRequest{Topic: "t", As: "u"})
+	for i, r := range s.records("u", 0, 3) {
+		if bytes.Count(r.Value, []byte{byte(i)}) != recordBytes {
+			t.Errorf("record %d differs", i)
+		}
+	}
+}
+
+// As a busy Kafka Streams application does, it goes on and purges whenever a piece is uploaded.
+func TestPurgesLeaveNoClusterWithoutCompleteBackups(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, restorable(karsttest.Setting("karst.store.upload.interval.ms", "3600000"))...)
+	s.createTopic("repartition", 1, "retention.ms=-1")
+	s.produce("repartition", 0, "first")
+	var purging sync.WaitGroup
+	ctx, app := s.ctx(), s.newClient() // the site's client waits for the backup
+	s.s3.SetFaults(func(q objectstest.Request) (none objectstest.Fault) {
+		if q.Op != objects.Put || !strings.HasSuffix(q.Name, ".piece") {
+			return none
+		}
+		purging.Go(func() {
+			r := &kgo.Record{Topic: "repartition"}
+			err := app.ProduceSync(ctx, r).FirstErr()
+			var below kadm.Offsets
+			below.AddOffset(r.Topic, 0, r.Offset, -1)
+			deleted, refused := kadm.NewClient(app).DeleteRecords(ctx, below)
+			if err := errors.Join(err, refused, deleted.Error()); err != nil {
+				t.Error(err)
+			}
+		})
+		return objectstest.Fault{Delay: 100 * time.Millisecond} // for the request to arrive
+	})
+	point := s.completePoint()
+	s.s3.SetFaults(nil)
+	purging.Wait()
+	if records, _ := s.openBackup(point.Name).committed("repartition", 0); len(records) == 0 {
+		t.Error("the backup has no record")
+	}
+	if s.offset("repartition", 0, logStart) == 0 {
+		t.Error("nothing was deleted")
+	}
+}

@@ -1,0 +1,146 @@
+package archive_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// withSettings makes options of "name=value".
+func withSettings(pairs ...string) (opts []karsttest.Option) {
+	for name, value := range settings(pairs...) {
+		opts = append(opts, karsttest.Setting(name, value))
+	}
+	return opts
+}
+
+// joinConsumers waits until a new member of a KIP-848 group has the partition of the topic t.
+func (s *site) joinConsumers(member string) {
+	s.t.Helper()
+	q, ctx := kmsg.NewPtrConsumerGroupHeartbeatRequest(), s.ctx()
+	q.Group, q.MemberID, q.RebalanceTimeoutMillis, q.SubscribedTopicNames = "consumers", member, 600_000, []string{"t"}
+	q.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	s.eventually(func() error {
+		a, err := q.RequestWith(ctx, s.client)
+		if err != nil {
+			return err
+		}
+		return unless(a.Assignment != nil && len(a.Assignment.Topics) > 0, "%s is told %+v", member, a)
+	})
+}
+
+// joinStreams is joinConsumers for a streams group.
+func (s *site) joinStreams(member string) {
+	s.t.Helper()
+	q, ctx := kmsg.NewPtrStreamsGroupHeartbeatRequest(), s.ctx()
+	q.Group, q.MemberID, q.ProcessID, q.RebalanceTimeoutMillis = "app", member, &member, 600_000
+	q.ActiveTasks, q.StandbyTasks, q.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
+	q.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
+		Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{
+			SubtopologyID: "0", SourceTopics: []string{"t"}, StateChangelogTopics: []kmsg.TopicInfo{{Topic: "app-log"}},
+		}},
+	}
+	s.eventually(func() error {
+		a, err := q.RequestWith(ctx, s.client.SeedBrokers()[0])
+		if err != nil {
+			return err
+		}
+		return unless(len(a.ActiveTasks) > 0, "%s is told %+v", member, a)
+	})
+}
+
+// The members in the point are gone with the old cluster, and have never left.
+func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
+	t.Parallel()
+	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
+	old := startSiteOn(t, directory(t), 1, restorable(withSettings(quick...)...)...)
+	old.createTopic("t", 1)
+	old.produce("t", 0, "a", "b")
+	old.commitOffset("consumers", "t", 1)
+	old.commitOffset("app", "t", 2)
+	old.joinConsumers("old")
+	old.joinStreams("old")
+	old.completePoint()
+	old.lose()
+
+	for _, kind := range []string{"group.consumer.", "group.streams."} {
+		quick = append(quick, kind+"min.heartbeat.interval.ms=50", kind+"heartbeat.interval.ms=50",
+			kind+"min.session.timeout.ms=300", kind+"session.timeout.ms=300")
+	}
+	s := old.successor(1, restorable(withSettings(quick...)...)...)
+	s.restore(private.RestoreRequest{TakeOver: true})
+	s.joinConsumers("new")
+	s.joinStreams("new")
+	s.wantOffset("consumers", "t", 1)
+	s.wantOffset("app", "t", 2)
+}
+
+// Nobody has restarted the producers, and the new cluster answers at the old one's address.
+func TestProducersThatOutliveTheirClusterLoseAndDoubleNothing(t *testing.T) {
+	t.Parallel()
+	s := startSiteOn(t, directory(t), 1, restorable()...)
+	var address atomic.Pointer[string]
+	address.Store(&s.addresses()[0])
+	follows := kgo.Dialer(func(ctx context.Context, network, _ string) (net.Conn, error) {
+		if to := address.Load(); to != nil {
+			return new(net.Dialer).DialContext(ctx, network, *to)
+		}
+		return nil, &net.OpError{Op: "dial", Err: errors.New("the cluster is lost")}
+	})
+	write := func(c *kgo.Client, value string) error {
+		return c.ProduceSync(s.ctx(), kgo.StringRecord(value)).FirstErr()
+	}
+	transact := func(c *kgo.Client, value string) {
+		s.must(errors.Join(c.BeginTransaction(), write(c, value), c.EndTransaction(s.ctx(), kgo.TryCommit)))
+	}
+	transactor := func(id string, versions *kversion.Versions) *kgo.Client {
+		return s.newClient(follows, kgo.DefaultProduceTopic(id), kgo.TransactionalID(id), kgo.MaxVersions(versions),
+			kgo.TransactionTimeout(10*time.Minute))
+	}
+	protocols := map[string]*kversion.Versions{"v1": kversion.V3_5_0(), "v2": kversion.Stable()}
+	survivors := map[string]*kgo.Client{}
+	for id, versions := range protocols {
+		s.createTopic(id, 1)
+		c := transactor(id, versions)
+		transact(c, "committed")
+		s.must(errors.Join(c.BeginTransaction(), write(c, "open")))
+		survivors[id] = c
+	}
+	s.createTopic("plain", 1)
+	level, ahead := s.newClient(follows, kgo.DefaultProduceTopic("plain")),
+		s.newClient(follows, kgo.DefaultProduceTopic("plain"))
+	s.must(errors.Join(write(level, "a"), write(ahead, "b")))
+	s.completePoint()
+	s.must(write(ahead, "after the point"))
+	address.Store(nil)
+	s.lose()
+
+	s = s.successor(1, restorable()...)
+	s.restore(private.RestoreRequest{TakeOver: true})
+	address.Store(&s.addresses()[0])
+	s.produce("plain", 0, "c") // the first producer id of this cluster
+	s.must(errors.Join(write(level, "d"), write(ahead, "e")))
+	s.wantValues("plain", "a", "b", "c", "d", "e")
+
+	for id, survivor := range survivors {
+		successor := transactor(id, protocols[id])
+		s.must(errors.Join(successor.BeginTransaction(), write(successor, "new")))
+		err := errors.Join(write(survivor, "second half"), survivor.EndTransaction(s.ctx(), kgo.TryCommit))
+		if !errors.As(err, new(*kerr.Error)) {
+			t.Errorf("%s: the transaction of the old cluster ends with %v", id, err)
+		}
+		s.must(successor.EndTransaction(s.ctx(), kgo.TryCommit))
+		s.wantValues(id, "committed", "new")
+	}
+}

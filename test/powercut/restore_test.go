@@ -1,0 +1,87 @@
+package powercut
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func (s *site) archives() *archiveops.Client { return &archiveops.Client{Client: s.mirrors().Client} }
+
+// blockLastPiece makes the reads of a topic's last piece fail in a way that may pass.
+func (s *site) blockLastPiece(store, topic string) (unblock func()) {
+	topics, err := s.admin().ListTopics(s.patience(), topic)
+	s.must(err)
+	pieces, err := filepath.Glob(filepath.Join(store, "topics", uuid.UUID(topics[topic].ID).String(), "0", "*.piece"))
+	s.must(err)
+	s.want(len(pieces) > 1, "true")
+	last, aside := pieces[len(pieces)-1], filepath.Join(s.TempDir(), "piece")
+	s.must(errors.Join(os.Rename(last, aside), os.Symlink(last, last)))
+	return func() { s.must(os.Rename(aside, last)) }
+}
+
+// The first cut takes records that were copied, and the restore copies them again. After it is
+// done it cannot: so it opens the topics only when records, markers and offsets are synced.
+func TestRestoreOutlastsPowerCuts(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	for _, n := range []int{1, 3} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			settings := append(withStore(t), "karst.backup=true", "karst.durability="+unsynced)
+			old := newSite(t, 1, settings...)
+			x := old.transactor("hot", true)
+			x.loseFromHere()
+			old.create("cold", unsynced, tiering...)
+			old.produce("cold", "a", "b")
+			old.create("early", unsynced)
+			old.produce("early", "a", "b")
+			old.produce("hot", "first")
+			old.awaitArchived("hot", 1, false)
+			x.write("open")
+			old.commit(x.name, "hot", 1, -1) // of the group that wantOffset asks for
+			testkit.Eventually(t, "a complete backup", func() bool {
+				a, err := old.archives().Create(old.patience(), false, func(archiveops.Progress) {})
+				return err == nil && !a.Point.Partial
+			})
+			url := strings.TrimPrefix(settings[0], "karst.store=")
+			unblock := old.blockLastPiece(strings.TrimPrefix(url, "file://"), "hot")
+			old.cut()
+
+			q := private.RestoreRequest{TakeOver: true}
+			if n == 1 { // without a store of its own, no upload syncs the logs
+				q, settings = private.RestoreRequest{From: url}, []string{"karst.durability=" + unsynced}
+			}
+			s := newSite(t, n, settings...)
+			var plan private.RestorePlan
+			testkit.Eventually(t, "the cluster has the level for a restore", func() bool {
+				var err error
+				plan, err = s.archives().StartRestore(s.patience(), q)
+				return err == nil
+			})
+			s.poll(s.client(kgo.ConsumeTopics("early")), "b")
+			s.cycle()
+			unblock()
+			_, err := s.archives().FollowRestore(s.patience(), plan.ID, func(archiveops.Progress) {})
+			s.must(err)
+			s.cycle()
+
+			s.want(s.read("hot"), "[first open]")
+			s.want(s.read("hot", kgo.FetchIsolationLevel(kgo.ReadCommitted())), "[first]")
+			s.want(s.read("cold"), "[a b]")
+			s.want(s.read("early"), "[a b]")
+			x.site = s
+			x.wantOffset("hot", 1)
+		})
+	}
+}
