@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/ops/health"
@@ -152,6 +154,37 @@ func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 		err := s.operator().CheckRoom(s.ctx(), plan.Topics)
 		return unless(strings.Contains(fmt.Sprint(err), "on broker 1, and only 0 B"), "without room: %v", err)
 	})
+}
+
+func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	old := startSiteOn(t, settings("karst.store=file://"+root), 1, restorable()...)
+	old.createTopic("t", 1)
+	old.fill("t", 0, 0, 30)
+	old.completePoint()
+	old.lose()
+	old.must(os.RemoveAll(filepath.Join(root, ".tmp")))
+	chmod := func(mode fs.FileMode) {
+		old.must(filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+			return errors.Join(err, os.Chmod(path, mode))
+		}))
+	}
+	chmod(0o500)
+	defer chmod(0o700)
+
+	store, err := config.StoreOf(old.where)
+	old.must(err)
+	direct, err := archiveops.OpenDirect(store)
+	old.must(err)
+	defer direct.Close()
+	v, err := archiveops.Verify(old.ctx(), direct, private.VerifyRequest{Deep: true}, func(archiveops.Progress) {})
+	if err != nil || v.Objects == 0 || len(v.Problems) > 0 {
+		t.Errorf("verified %+v, %v", v, err)
+	}
+	s := startSiteOn(t, nil, 1)
+	s.restore(private.RestoreRequest{From: store.URL})
+	s.checkFilled("t", 0, 0, 30)
 }
 
 func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
