@@ -1,0 +1,69 @@
+package archive_test
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+)
+
+// KAFKA-16780. The broker that writes the marker has never had the transaction's record: it began
+// at the archive's end.
+func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *testing.T) {
+	t.Parallel()
+	s := startReadSite(t, 3)
+	s.createTopic("t", 1, tiered, keepsNone)
+	s.moveTo("t", 2)
+	producer := s.newClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*patience))
+	s.must(producer.BeginTransaction())
+	s.must(producer.ProduceSync(s.ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
+	s.fill("t", 0, 1, 200)
+	s.awaitTiered("t", 0, 200)
+	s.moveTo("t", 1)
+	s.fill("t", 0, 200, 2500)
+	s.must(producer.EndTransaction(s.ctx(), kgo.TryAbort))
+	s.awaitTiered("t", 0, 2501)
+	if n := len(s.pieces()); n < 100 {
+		t.Fatalf("there are only %d pieces", n)
+	}
+
+	var requests atomic.Int32
+	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
+		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
+			requests.Add(1)
+		}
+		return objectstest.Fault{}
+	})
+	q := fetchOf(0, "t")
+	q.IsolationLevel, q.Topics[0].Partitions[0].PartitionMaxBytes = 1, 1
+	if p := s.fetch(q)[0]; len(p.AbortedTransactions) != 1 || p.AbortedTransactions[0].FirstOffset != 0 {
+		t.Errorf("error %d, aborted transactions %+v", p.ErrorCode, p.AbortedTransactions)
+	}
+	if n := requests.Load(); n == 0 || n > 10 {
+		t.Errorf("%d requests for pieces", n)
+	}
+	s.checkFilled("t", 0, 1, 2500)
+}
+
+// moveTo leaves a topic's first partition with one replica, and waits until all brokers know that.
+func (s readSite) moveTo(topic string, broker int32) {
+	s.t.Helper()
+	var q kadm.AlterPartitionAssignmentsReq
+	q.Assign(topic, 0, []int32{broker})
+	answers, err := s.admin.AlterPartitionAssignments(s.ctx(), q)
+	s.must(err)
+	s.must(answers.Error())
+	s.eventually(func() error {
+		topics, err := s.admin.ListTopics(s.ctx(), topic)
+		p := topics[topic].Partitions[0]
+		moved := p.Leader == broker && slices.Equal(p.Replicas, []int32{broker})
+		return unless(err == nil && moved, "the partition is %+v: %v", p, err)
+	})
+	s.awaitImage()
+}
