@@ -178,7 +178,7 @@ func (d *decoder) uvarint() uint32 {
 		return uint32(v)
 	}
 	v, n := binary.Uvarint(d.b)
-	if n <= 0 || v > 1<<32-1 {
+	if n <= 0 || n > binary.MaxVarintLen32 || v > 1<<32-1 {
 		d.fail()
 		return 0
 	}

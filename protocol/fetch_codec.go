@@ -100,6 +100,10 @@ func decodeFetchPartition(d *decoder, version int16) FetchPartition {
 				p.HighWatermark = f.int64()
 			case tag == syncedEndTag:
 				p.SyncedEnd = f.int64()
+			case tag == 0: // a tag of a later version is ignored, if it is well formed
+				f.uuid()
+			case tag == 1:
+				f.int64()
 			}
 			d.bad = d.bad || f.bad
 		})
@@ -133,8 +137,10 @@ func (r *FetchRequest) decodeTag(tag uint32, f decoder, version int16) bool {
 	case tag == 0:
 		id := f.string(true)
 		r.ClusterID, r.HasClusterID = string(id), id != nil
-	case tag == 1 && version >= 15:
-		r.ReplicaID, r.ReplicaEpoch = f.int32(), f.int64()
+	case tag == 1:
+		if id, epoch := f.int32(), f.int64(); version >= 15 {
+			r.ReplicaID, r.ReplicaEpoch = id, epoch
+		}
 		f.skipTags()
 	}
 	return !f.bad

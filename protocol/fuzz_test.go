@@ -49,6 +49,8 @@ func FuzzProduce(f *testing.F) {
 	for v := int16(0); v <= 13; v++ {
 		f.Add(v, produce(v, -1, "topic", realBatch).AppendTo(nil))
 	}
+	whole := produce(9, -1, "topic", realBatch).AppendTo(nil)
+	f.Add(int16(9), append(whole[:len(whole)-1], "\x80\x80\x80\x80\x80\x00"...)) // no tags, in six bytes
 	f.Fuzz(func(t *testing.T, version int16, body []byte) {
 		if version < 0 || version > 13 {
 			return
@@ -88,6 +90,14 @@ func FuzzFetch(f *testing.F) {
 		ft.Topic, ft.Partitions = "gone", []int32{1, 2}
 		r.Topics, r.ForgottenTopics = append(r.Topics, rt), append(r.ForgottenTopics, ft)
 		f.Add(v, r.AppendTo(nil))
+		partition := &r.Topics[0].Partitions[0].UnknownTags
+		for _, tags := range []*kmsg.Tags{&r.UnknownTags, partition} {
+			for tag := range uint32(2) { // known ones, too short, also in versions that lack them
+				tags.Set(tag, []byte{9})
+				f.Add(v, r.AppendTo(nil))
+				*tags = kmsg.Tags{}
+			}
+		}
 	}
 	f.Fuzz(func(t *testing.T, version int16, body []byte) {
 		if version < 0 || version > 18 {
