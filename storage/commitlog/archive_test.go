@@ -57,7 +57,7 @@ func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 		"the idle active segment": {func(a *Archive, _ *Config) { a.End, a.LastEpoch = 20, 4 }, 20},
 		"young records":           {func(a *Archive, _ *Config) { a.LocalAge = 24 * time.Hour }, 0},
 		"by size":                 {func(a *Archive, _ *Config) { a.LocalAge, a.LocalBytes = -1, 21_000 }, 6},
-		"during a restore":        {func(_ *Archive, c *Config) { c.Hold = true }, 12},
+		"during a restore":        {func(_ *Archive, c *Config) { c.Hold = true }, 0},
 		"no pointer":              {func(a *Archive, _ *Config) { a.Exists = false }, 0},
 		"another epoch there":     {func(a *Archive, _ *Config) { a.LastEpoch = 3 }, 0},
 		"a shorter log":           {func(a *Archive, _ *Config) { a.End, a.LastEpoch = 22, 4 }, 0},

@@ -34,7 +34,7 @@ type Config struct {
 	MaxProducers       int           // most producers remembered per log; beyond it the longest idle are forgotten
 
 	// These two come from the partition's copy state, not from the topic.
-	Hold               bool  // neither retention nor compaction removes a record; see Archive.Tiered
+	Hold               bool  // neither retention nor compaction removes anything
 	KeepProducersBelow int64 // producers with a lower id do not expire
 
 	Archive Archive

@@ -250,10 +250,12 @@ type limits struct {
 
 func (r *retention) limits() limits {
 	switch c := r.config.Load(); {
-	case c.Archive.Tiered: // no record is lost, so Hold does not matter
+	case c.Hold:
+		return limits{local: c.Archive.Tiered}
+	case c.Archive.Tiered:
 		a := &c.Archive
 		return limits{bytes: a.LocalBytes, age: a.LocalAge, below: r.archivedEnd(a), local: true}
-	case c.Hold || !c.Delete:
+	case !c.Delete:
 		return limits{}
 	case r.start.Load() < r.localStart():
 		// The settings may be those of an old image. Only AdvanceStart and Dropped give up

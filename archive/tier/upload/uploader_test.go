@@ -459,7 +459,7 @@ func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
 			Copy: metadata.Copy{Phase: metadata.CopyRunning, Owner: "a restore", Hold: true},
 		}}})
 		pass(time.Minute)
-		if p.checkArchived(); p.log().Start() != 0 || p.log().LocalStart() != 5 {
+		if p.checkArchived(); p.log().Start() != 0 || p.log().LocalStart() != 0 {
 			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
 		r.change(metadata.AlterCopies{Changes: []metadata.CopyChange{{
