@@ -1,0 +1,112 @@
+package schema
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// The headers that name a record's schema. Of several with one name, the last counts.
+const (
+	KeyHeader   = "__key_schema_id"
+	ValueHeader = "__value_schema_id"
+)
+
+const (
+	magicID   = 0 // a 4-byte id follows
+	magicGUID = 1 // a 16-byte GUID follows
+)
+
+// ErrNoFrame says that a key or value names no schema.
+var ErrNoFrame = errors.New("it does not begin with a schema id (the byte 0 and four more), and no header has one")
+
+// Payload is a key or a value without its frame.
+type Payload struct {
+	// Message is the path of a Protobuf message: its index in the file, then in each parent.
+	// It is nil for the other formats.
+	Message []int
+	Bytes   []byte
+}
+
+// Frame is the schema that a key or a value names. It is a view of the record's bytes.
+type Frame struct {
+	ID     int32
+	GUID   [16]byte
+	ByGUID bool // GUID is set, and ID is not
+
+	after    []byte // what follows the id: Protobuf's path, and without a header the payload
+	data     []byte // the payload, if a header has the id
+	inHeader bool
+}
+
+// Split reads the frame of a key or value. header is the value of KeyHeader or ValueHeader, or
+// nil; it wins over a prefix. Split does not allocate unless it fails.
+func Split(header, data []byte) (Frame, error) {
+	f, id := Frame{data: data, inHeader: len(header) > 0}, data
+	if f.inHeader {
+		id = header
+	}
+	switch {
+	case len(id) >= 5 && id[0] == magicID:
+		f.ID, f.after = int32(binary.BigEndian.Uint32(id[1:])), id[5:]
+	case len(id) >= 17 && id[0] == magicGUID && f.inHeader:
+		f.GUID, f.ByGUID, f.after = [16]byte(id[1:17]), true, id[17:]
+	case f.inHeader:
+		return Frame{}, errors.New("its schema header holds neither an id nor a GUID")
+	default:
+		return Frame{}, ErrNoFrame
+	}
+	return f, nil
+}
+
+// Payload returns what the frame surrounds, once the type of its schema is known.
+func (f Frame) Payload(t Type) (Payload, error) {
+	p := Payload{Bytes: f.after}
+	if t == Protobuf {
+		var err error
+		if p, err = readPath(f.after); err != nil {
+			return Payload{}, err
+		}
+	}
+	if f.inHeader {
+		p.Bytes = f.data
+	}
+	return p, nil
+}
+
+// readPath reads a count and that many indexes, all zigzag varints. A count of 0 is the path [0].
+func readPath(b []byte) (Payload, error) {
+	count, n := binary.Varint(b)
+	if n <= 0 || count < 0 || count > MaxDepth {
+		return Payload{}, errors.New("no Protobuf message path follows the schema id")
+	}
+	p := Payload{Message: make([]int, max(count, 1)), Bytes: b[n:]}
+	for i := range count {
+		index, n := binary.Varint(p.Bytes)
+		if n <= 0 || index < 0 || index > MaxBytes {
+			return Payload{}, fmt.Errorf("index %d of the Protobuf message path is malformed", i)
+		}
+		p.Message[i], p.Bytes = int(index), p.Bytes[n:]
+	}
+	return p, nil
+}
+
+// Join returns the key or value that holds p behind the prefix for id.
+func Join(id int32, p Payload) []byte {
+	b := make([]byte, 0, 6+len(p.Message)+len(p.Bytes))
+	b = binary.BigEndian.AppendUint32(append(b, magicID), uint32(id))
+	if len(p.Message) == 1 && p.Message[0] == 0 {
+		b = append(b, 0)
+	} else if len(p.Message) > 0 {
+		b = binary.AppendVarint(b, int64(len(p.Message)))
+		for _, index := range p.Message {
+			b = binary.AppendVarint(b, int64(index))
+		}
+	}
+	return append(b, p.Bytes...)
+}
+
+// FormatGUID prints a GUID as the API does.
+func FormatGUID(g [16]byte) string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:])
+}

@@ -1,0 +1,35 @@
+package schema
+
+import (
+	"errors"
+	"fmt"
+)
+
+// The limits. They stand above what people write, and bound the work that one request can cause.
+const (
+	MaxBytes        = 1 << 20   // of one schema's text
+	MaxDepth        = 100       // of brackets in a schema's text, checked before parsing
+	MaxReferences   = 1000      // in a closure
+	MaxClosureBytes = 8 << 20   // of all texts in a closure
+	MaxSteps        = 1_000_000 // of one comparison
+	MaxRefusals     = 20        // that one comparison returns
+	MaxCacheBytes   = 32 << 20  // of the parsed schemas that one process keeps
+)
+
+var (
+	// ErrTooLarge is wrapped by the error for a text of more than MaxBytes. The API answers 42209
+	// for it, and 42201 for every other error of a parser.
+	ErrTooLarge = errors.New("the schema is too large")
+	// ErrTooDeep refuses a text that is nested deeper than MaxDepth.
+	ErrTooDeep = fmt.Errorf("the schema is nested deeper than %d levels", MaxDepth)
+	// ErrTooComplex ends a comparison after MaxSteps.
+	ErrTooComplex = fmt.Errorf("the schemas are too complex to compare in %d steps", MaxSteps)
+)
+
+// CheckSize refuses a text of more than MaxBytes.
+func CheckSize(text string) error {
+	if len(text) > MaxBytes {
+		return fmt.Errorf("%w: it has %d bytes, and the limit is %d", ErrTooLarge, len(text), MaxBytes)
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+// Package schema says what the registry needs from a schema format, and how a record names its
+// schema. The formats are in schema/avro, schema/proto and schema/json; schema/formats chooses one.
+package schema
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Type names a format as Confluent's API does.
+type Type string
+
+// The formats.
+const (
+	Avro     Type = "AVRO"
+	Protobuf Type = "PROTOBUF"
+	JSON     Type = "JSON"
+)
+
+// ParseType reads the name of a format in any case. No name means Avro.
+func ParseType(name string) (Type, error) {
+	switch t := Type(strings.ToUpper(name)); t {
+	case "":
+		return Avro, nil
+	case Avro, Protobuf, JSON:
+		return t, nil
+	}
+	return "", fmt.Errorf("unknown schema type %q: it must be AVRO, PROTOBUF or JSON", name)
+}
+
+// Source is all that a parser may see. No parser reads a file or the network.
+type Source struct {
+	Type Type
+	Text string
+	// Imports is the closure of the references, as Resolve returns it.
+	Imports []Import
+	// New is set for a schema that is about to be registered. It refuses what stored schemas may
+	// have, such as an Avro default of the wrong type.
+	New bool
+}
+
+// Schema is a parsed schema. It never changes, and it is safe for concurrent use.
+type Schema interface {
+	Type() Type
+	// Text returns the schema in a form. A form that the format does not have gives Stored.
+	Text(Form) string
+	// Key is equal for two texts that are the same schema; references, metadata and rules are the
+	// caller's to compare. With normalize, it is the key of the Normalized text.
+	Key(normalize bool) string
+	// Reads returns why this schema cannot read data written with old: nothing if it can, and at
+	// most MaxRefusals. old has the same Type; formats.Reads takes any pair. The error is
+	// ErrTooComplex, or says why the two cannot be compared.
+	Reads(old Schema, p Policy) ([]Refusal, error)
+	// RecordName is the name that the record name strategies use: Avro's full name, the full name
+	// of the Protobuf message at the path, or JSON Schema's title. It is "" if there is none.
+	RecordName(message []int) string
+	// Encode turns one JSON value into a payload. message names a Protobuf message, with or
+	// without its package; "" is the first. The error names the field at fault.
+	Encode(json []byte, message string) (Payload, error)
+	// Decode turns a payload into compact JSON that Encode reads back. Bytes left over are an error.
+	Decode(Payload) ([]byte, error)
+	// Validate returns an error unless the payload decodes completely and matches the schema.
+	Validate(Payload) error
+}
+
+// Form is a way to print a schema. The values of Resolved and Serialized are those of the API's
+// parameter "format".
+type Form string
+
+// The forms.
+const (
+	// Stored is what the registry keeps, outside IMPORT mode.
+	Stored Form = ""
+	// Normalized is what the registry keeps under normalize=true.
+	Normalized Form = "normalized"
+	// Resolved is Avro with its references written out.
+	Resolved Form = "resolved"
+	// Serialized is Protobuf as a FileDescriptorProto in base64.
+	Serialized Form = "serialized"
+)
+
+// Policy is the setting compatibilityPolicy. Only JSON Schema looks at it; "" is Strict.
+type Policy string
+
+// The policies.
+const (
+	Strict Policy = "STRICT"
+	// Lenient allows adding optional properties, removing any, and closing an object.
+	Lenient Policy = "LENIENT"
+)
+
+// Refusal is one reason why a schema cannot read the data of another. The caller adds the version
+// and the direction, so Message speaks of "the reader" and "the writer", never of new and old.
+type Refusal struct {
+	Rule    string `json:"rule"`    // such as READER_FIELD_MISSING_DEFAULT_VALUE
+	Path    string `json:"path"`    // such as /fields/1 or #/properties/id
+	Message string `json:"message"` // names the field, and says what would be right
+}
+
+func (r Refusal) String() string { return r.Rule + " at " + r.Path + ": " + r.Message }
