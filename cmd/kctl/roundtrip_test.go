@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -53,7 +54,7 @@ func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	want := map[int32][]*kgo.Record{}
 	for range 10_000 {
-		r := testkit.RandomRecord(rng)
+		r := recordtest.RandomRecord(rng)
 		r.Topic = from
 		want[r.Partition] = append(want[r.Partition], r)
 		cl.Produce(t.Context(), r, func(_ *kgo.Record, err error) {
@@ -78,7 +79,7 @@ func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 				t.Fatalf("%s-%d has %d records, want %d", topic, p, len(got[p]), len(records))
 			}
 			for i, r := range records {
-				if d := testkit.SameRecord(r, got[p][i]); d != "" || got[p][i].Offset != first+int64(i) {
+				if d := recordtest.SameRecord(r, got[p][i]); d != "" || got[p][i].Offset != first+int64(i) {
 					t.Fatalf("%s-%d@%d: %s", topic, p, got[p][i].Offset, d)
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -263,11 +264,11 @@ func (d *dumper) showRecords(b batch.Batch) error {
 			rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 		}
 		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatMillis(r.Timestamp),
-			recordio.AppendBytes(nil, r.Key), recordio.AppendHeaders(nil, rec.Headers), recordio.AppendBytes(nil, r.Value))
+			recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		if d.jsonl {
-			line = recordio.AppendString([]byte(`{"file":`), []byte(d.file))
+			line = recordops.AppendString([]byte(`{"file":`), []byte(d.file))
 			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatMillis(r.Timestamp),
-				recordio.AppendBytes(nil, r.Key), recordio.AppendHeaders(nil, rec.Headers), recordio.AppendBytes(nil, r.Value))
+				recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		}
 		if _, err := d.s.Out.Write(line); err != nil {
 			return err

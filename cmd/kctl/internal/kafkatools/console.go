@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/groupstart"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
@@ -491,7 +492,7 @@ func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, time
 		if a.ctx.Err() != nil && fetches.Empty() { // polled records are committed, so they must be printed
 			return n, a.ctx.Err()
 		}
-		recordio.RestoreTimestamps(fetches)
+		recordops.RestoreTimestamps(fetches)
 		timedOut := fetches.Empty() && ctx.Err() != nil
 		if err := recordio.PollError(a.s, fetches); err != nil {
 			return n, err

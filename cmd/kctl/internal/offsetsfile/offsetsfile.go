@@ -13,7 +13,6 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/textfile"
 )
@@ -158,11 +157,11 @@ func offsetOfRow(columns []string, row textfile.Row) (groupops.SavedOffset, erro
 		case "topic":
 			o.Topic = strings.TrimSpace(cell)
 		case "partition":
-			o.Partition, err = units.WholeNumber[int32](cell)
+			o.Partition, err = textfile.WholeNumber[int32](cell)
 		case "offset":
-			o.Offset, err = units.WholeNumber[int64](cell)
+			o.Offset, err = textfile.WholeNumber[int64](cell)
 		case "leader_epoch":
-			o.LeaderEpoch, err = units.WholeNumber[int32](cmp.Or(cell, "-1"))
+			o.LeaderEpoch, err = textfile.WholeNumber[int32](cmp.Or(cell, "-1"))
 		case "metadata":
 			o.Metadata = cell
 		}

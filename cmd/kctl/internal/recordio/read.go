@@ -13,7 +13,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
 )
+
+// MaxRecordsBytes bounds what the records of one batch may become when they are unpacked.
+const MaxRecordsBytes = 1 << 30
 
 const NoEnd = math.MaxInt64
 
@@ -107,7 +111,7 @@ func (r *reader) run(ctx context.Context) error {
 }
 
 func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
-	RestoreTimestamps(fetches)
+	recordops.RestoreTimestamps(fetches)
 	if err := PollError(r.l.Session, fetches); err != nil {
 		return false, err
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/recordops"
 )
 
 // recordWriter appends one record in the form that the user wants.
@@ -34,11 +34,11 @@ func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error)
 		}, nil
 	case "jsonl":
 		return func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
-			return append(recordio.AppendRecordJSON(b, r, metaOnly), '\n')
+			return append(recordops.AppendJSON(b, r, metaOnly), '\n')
 		}, nil
 	case "json":
 		return func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
-			return appendIndented(b, recordio.AppendRecordJSON(nil, r, metaOnly))
+			return appendIndented(b, recordops.AppendJSON(nil, r, metaOnly))
 		}, nil
 	case "hex":
 		return func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte { return appendHexDump(b, r, metaOnly) }, nil
@@ -149,7 +149,7 @@ func cutSpecial(format string) (plain string, special recordWriter, after string
 		rest := format[i+1:]
 		if field := jsonField(verb); field != nil && strings.HasPrefix(rest, "{json}") {
 			return b.String(), func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
-				return recordio.AppendBytes(b, field(r))
+				return recordops.AppendBytes(b, field(r))
 			}, rest[len("{json}"):]
 		}
 		b.WriteByte('%')

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/groupstart"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/transient"
 )
 
@@ -203,7 +204,7 @@ func (r *groupReading) run(ctx context.Context) error {
 
 // deliver writes records. At the record limit it rewinds the client to just after the last one written.
 func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
-	recordio.RestoreTimestamps(fetches)
+	recordops.RestoreTimestamps(fetches)
 	err = recordio.PollError(r.s, fetches)
 	more = true
 	back := map[string]map[int32]kgo.EpochOffset{}

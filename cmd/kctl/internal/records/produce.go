@@ -28,6 +28,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -258,7 +259,7 @@ func recordFiller(c *cli.Context, now time.Time, warn textfile.Warn) (func(*kgo.
 		if at, err = units.ParseTime(t, now); err != nil {
 			return nil, err
 		}
-		if err := recordio.CheckTimestamp(t, at); err != nil {
+		if err := recordops.CheckTimestamp(t, at); err != nil {
 			return nil, exit.Usagef("--timestamp %s", err)
 		}
 		checkTimestamp(&kgo.Record{Timestamp: at}, warn)
@@ -471,10 +472,10 @@ func (w *writing) settle(l *admin.Client, q production, n int64, r *kgo.Record, 
 	w.mu.records++
 	w.mu.bytes += int64(len(r.Key) + len(r.Value))
 	if q.print {
-		b := recordio.AppendString([]byte(`{"topic":`), []byte(r.Topic))
+		b := recordops.AppendString([]byte(`{"topic":`), []byte(r.Topic))
 		b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
 		b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
-		b = append(recordio.AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp), '}', '\n')
+		b = append(recordops.AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp), '}', '\n')
 		l.Session.Out.Write(b)
 	}
 }

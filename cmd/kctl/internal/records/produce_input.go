@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
@@ -160,7 +161,7 @@ func jsonSource(r io.Reader, warn textfile.Warn) source {
 		if err != nil {
 			return nil, endOrUsage(err)
 		}
-		r, err := recordio.ParseRecordJSON(text)
+		r, err := recordops.ParseJSON(text)
 		if err != nil {
 			return nil, exit.Usagef("line %d of the input: %s", objects.Line(), err)
 		}

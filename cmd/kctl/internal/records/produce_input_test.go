@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
 )
 
 func readSource(src source) (out []*kgo.Record, err error) {
@@ -103,7 +103,7 @@ func TestTablesHaveNamedColumns(t *testing.T) {
 		Key: []byte("k"), Value: []byte("v\n2"), Timestamp: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 		Headers: []kgo.RecordHeader{{Key: "a", Value: []byte("x")}, {Key: "b"}},
 	}
-	if d := testkit.SameRecord(want, got[0]); d != "" || got[0].Partition != 3 {
+	if d := recordtest.SameRecord(want, got[0]); d != "" || got[0].Partition != 3 {
 		t.Error(d, got[0].Partition)
 	}
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
@@ -94,11 +93,11 @@ func setField(r *kgo.Record, column, cell string) (err error) {
 		r.Value = []byte(cell)
 	case cell == "":
 	case column == "partition":
-		r.Partition, err = units.WholeNumber[int32](cell)
+		r.Partition, err = textfile.WholeNumber[int32](cell)
 	case column == "timestamp":
-		r.Timestamp, err = recordio.RecordTime(strings.TrimSpace(cell))
+		r.Timestamp, err = recordops.RecordTime(strings.TrimSpace(cell))
 	case column == "headers":
-		err = recordio.AddHeaders(r, []byte(cell))
+		err = recordops.AddHeaders(r, []byte(cell))
 	case strings.HasPrefix(column, headerColumn):
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: column[len(headerColumn):], Value: []byte(cell)})
 	}

@@ -2,8 +2,6 @@
 package units
 
 import (
-	"errors"
-	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -113,18 +111,6 @@ func ShortDuration(d time.Duration) string { return humanize.Duration(d) }
 
 // FormatMillis is a timestamp of a record or file in json: RFC 3339 in UTC with milliseconds.
 func FormatMillis(ms int64) string { return humanize.Timestamp(ms) }
-
-// WholeNumber refuses separators and exponents: 1.200 is ambiguous, and 1.2E+11 has lost digits.
-func WholeNumber[T int32 | int64](cell string) (T, error) {
-	n, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(cell), ".0"), 10, 64)
-	if errors.Is(err, strconv.ErrRange) || int64(T(n)) != n {
-		return 0, fmt.Errorf("%.40s is too large", cell)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("want a whole number in digits only, found %.40q", cell)
-	}
-	return T(n), nil
-}
 
 // Count writes a number with its noun: "1 topic", "1,200 topics".
 func Count[N int | int64](n N, noun string) string {

@@ -1,4 +1,6 @@
-package recordio
+// Package recordops holds what kctl, the console and the HTTP API share about records: their JSON
+// form, encoding and decoding by schemas, filters, and where a key is.
+package recordops
 
 import (
 	"bytes"
@@ -13,25 +15,23 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// MaxRecordsBytes bounds what the records of one batch may become when they are unpacked.
-const MaxRecordsBytes = 1 << 30
-
-// Records as lines of json, written by `consume -o jsonl` and read by `produce --input jsonl`, keep every byte:
+// Records as lines of json, written by `consume -o jsonl` and read by `produce --input jsonl`,
+// keep every byte:
 //
-//	{"topic":"t","partition":0,"offset":7,"timestamp":"2026-11-29T14:10:55.121Z","epoch":0,"key":"k","headers":[["a","1"]],"value":{"n":1}}
+//	{"topic":"t","partition":0,"offset":7,"timestamp":"2026-11-29T14:10:55.121Z","epoch":0,
+//	 "key":"k","headers":[["a","1"]],"value":{"n":1}}
 //
-// Keys, values and headers' values are null, a string, {"b64":"..."} for what is not UTF-8, or, when the bytes are
-// themselves an object or array of json on one line, those very bytes. Headers keep order and duplicates. A timestamp
-// that RFC 3339 cannot write is a number of milliseconds.
+// Keys, values and headers' values are null, a string, {"b64":"..."} for what is not UTF-8, or,
+// when the bytes are themselves an object or array of json on one line, those very bytes. Headers
+// keep order and duplicates. A timestamp that RFC 3339 cannot write is a number of milliseconds.
 
-// AppendRecordJSON appends one record without a line end. metaOnly leaves key, value and headers
+// AppendJSON appends one record without a line end. metaOnly leaves key, value and headers
 // out and tells their sizes instead.
-func AppendRecordJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
+func AppendJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	b = append(b, `{"topic":`...)
 	b = AppendString(b, []byte(r.Topic))
 	b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
@@ -95,7 +95,8 @@ func appendText(b, v []byte) []byte {
 	return append(b, `"}`...)
 }
 
-// embeddable reports whether v round-trips as raw JSON: a one-line object or array that does not look like {"b64":...}.
+// embeddable reports whether v round-trips as raw JSON: a one-line object or array that does not
+// look like {"b64":...}.
 func embeddable(v []byte) bool {
 	if len(v) < 2 || v[0] != '{' && v[0] != '[' || bytes.ContainsAny(v, "\n\r") || !utf8.Valid(v) || !json.Valid(v) {
 		return false
@@ -148,16 +149,16 @@ func AppendString(b, v []byte) []byte {
 	return append(b, '"')
 }
 
-// ParseRecordJSON reads a line. Partition is -1 when the line names none; Timestamp is zero
+// ParseJSON reads a line. Partition is -1 when the line names none; Timestamp is zero
 // likewise.
-func ParseRecordJSON(line []byte) (*kgo.Record, error) {
+func ParseJSON(line []byte) (*kgo.Record, error) {
 	r := &kgo.Record{Partition: -1}
 	err := textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
 		switch name {
 		case "topic", "offset", "epoch": // consume writes them
 		case "partition":
 			if string(raw) != "null" {
-				r.Partition, err = units.WholeNumber[int32](strings.Trim(string(raw), `"`))
+				r.Partition, err = textfile.WholeNumber[int32](strings.Trim(string(raw), `"`))
 			}
 		case "timestamp":
 			r.Timestamp, err = timestampFromJSON(raw)
@@ -168,10 +169,10 @@ func ParseRecordJSON(line []byte) (*kgo.Record, error) {
 		case "headers":
 			err = AddHeaders(r, raw)
 		default:
-			return fmt.Errorf("no such field %q; there are key, value, headers, partition and timestamp; use --input lines to send each "+
-				"line as the value", name)
+			return fmt.Errorf("no such field %q; there are key, value, headers, partition and timestamp; "+
+				"use --input lines to send each line as the value", name)
 		}
-		return exit.About(name, err)
+		return fault.About(name, err)
 	})
 	return r, err
 }
@@ -233,7 +234,7 @@ func bytesFromJSON(raw json.RawMessage) ([]byte, error) {
 func fromBase64(raw []byte) (string, bool) {
 	var o map[string]json.RawMessage
 	var text string
-	if raw[0] != '{' || json.Unmarshal(raw, &o) != nil || len(o) != 1 || o["b64"] == nil || json.Unmarshal(o["b64"], &text) != nil {
+	if raw[0] != '{' || json.Unmarshal(raw, &o) != nil || len(o) != 1 || json.Unmarshal(o["b64"], &text) != nil {
 		return "", false
 	}
 	return text, true

@@ -1,4 +1,5 @@
-package testkit
+// Package recordtest has records for tests, and compares them.
+package recordtest
 
 import (
 	"bytes"
@@ -18,7 +19,8 @@ func SameRecord(want, got *kgo.Record) string {
 	headers := slices.EqualFunc(want.Headers, got.Headers, func(a, b kgo.RecordHeader) bool {
 		return a.Key == b.Key && same(a.Value, b.Value)
 	})
-	if same(want.Key, got.Key) && same(want.Value, got.Value) && headers && want.Timestamp.UnixMilli() == got.Timestamp.UnixMilli() {
+	if same(want.Key, got.Key) && same(want.Value, got.Value) && headers &&
+		want.Timestamp.UnixMilli() == got.Timestamp.UnixMilli() {
 		return ""
 	}
 	type plain struct {
@@ -38,9 +40,12 @@ var Samples = [][]byte{
 	{0},
 	{0xff},
 	[]byte("\xc3"), []byte("\xed\xa0\x80"),
-	[]byte("line\nline\r\n"), []byte("tab\t\"quote\" \\ / <b> & \u2028 \x7f \x01"), []byte("日本語 😀"), []byte("\ufffd"),
-	[]byte(`{}`), []byte(`[]`), []byte(` {}`), []byte(`{} `), []byte(`{"a": 1.0,  "b":[1,2] }`), []byte(`{"a":1,"a":2}`), []byte("{\n}"), []byte(`{"a":"\ud800"}`), []byte(`{"a":`),
-	[]byte(`{"b64":"aGk="}`), []byte(`{"b64":"!"}`), []byte(`{"b64":1}`), []byte(`{"b64":"aGk=","c":1}`), []byte(`{"b64":null}`), []byte(`{ "b64" : "aGk=" }`), []byte(`{"b64":"","b64":""}`),
+	[]byte("line\nline\r\n"), []byte("tab\t\"quote\" \\ / <b> & \u2028 \x7f \x01"),
+	[]byte("日本語 😀"), []byte("\ufffd"),
+	[]byte(`{}`), []byte(`[]`), []byte(` {}`), []byte(`{} `), []byte(`{"a": 1.0,  "b":[1,2] }`),
+	[]byte(`{"a":1,"a":2}`), []byte("{\n}"), []byte(`{"a":"\ud800"}`), []byte(`{"a":`),
+	[]byte(`{"b64":"aGk="}`), []byte(`{"b64":"!"}`), []byte(`{"b64":1}`), []byte(`{"b64":"aGk=","c":1}`),
+	[]byte(`{"b64":null}`), []byte(`{ "b64" : "aGk=" }`), []byte(`{"b64":"","b64":""}`),
 	[]byte(`[1e999]`), []byte(`{"b64":"aGk="}` + "\n"),
 }
 
@@ -74,7 +79,9 @@ func randomBytes(rng *rand.Rand) []byte {
 		}
 		return b
 	case 2:
-		b, _ := json.Marshal(map[string]any{"n": rng.Int64(), "s": strings.Repeat("ü", rng.IntN(5)), "list": []int{1, rng.IntN(9)}})
+		b, _ := json.Marshal(map[string]any{
+			"n": rng.Int64(), "s": strings.Repeat("ü", rng.IntN(5)), "list": []int{1, rng.IntN(9)},
+		})
 		return b
 	}
 	return []byte(strings.Repeat("text ", rng.IntN(6)))
