@@ -294,7 +294,7 @@ func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult)
 		return
 	}
 	out.HighWatermark, out.StableOffset, out.LogStart = r.HighWatermark, r.StableOffset, r.LogStart
-	out.RemovedBelow, out.RemovalVersion = r.RemovedBelow, r.RemovalVersion
+	out.RemovedBelow, out.RemovalVersion, out.SyncNow = r.RemovedBelow, r.RemovalVersion, r.SyncNow
 	if d := r.Diverging; d != nil {
 		out.Diverging = &protocol.EpochEnd{Epoch: d.Epoch, End: d.End}
 	}

@@ -104,6 +104,8 @@ type FetchPartitionResult struct {
 	// RemovedBelow and RemovalVersion tell a follower what compaction has removed. They are sent
 	// unless the version is 0.
 	RemovedBelow, RemovalVersion int64
+	// SyncNow asks a follower to sync its log and to report that at once.
+	SyncNow bool
 }
 
 // AbortedTransaction is an aborted transaction in the returned range. A read_committed consumer drops its records from First

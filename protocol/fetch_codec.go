@@ -260,8 +260,11 @@ func encodeRecords(r *FetchPartitionResult, p *Parts, flexible bool) {
 	p.Bytes(r.Bytes)
 }
 
-// removalsTag is Karst's own tagged field in the answer to a follower: RemovedBelow and RemovalVersion.
-const removalsTag = 10002
+// Karst's own tagged fields in the answer to a follower.
+const (
+	removalsTag = 10002 // RemovedBelow and RemovalVersion
+	syncNowTag  = 10003 // has no content
+)
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	n := byte(0)
@@ -272,6 +275,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 		n++
 	}
 	if r.RemovalVersion != 0 {
+		n++
+	}
+	if r.SyncNow {
 		n++
 	}
 	dst = append(dst, n)
@@ -287,6 +293,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	if r.RemovalVersion != 0 {
 		dst = append(appendUvarint(dst, removalsTag), 8+8)
 		dst = appendInt64(appendInt64(dst, r.RemovedBelow), r.RemovalVersion)
+	}
+	if r.SyncNow {
+		dst = append(appendUvarint(dst, syncNowTag), 0)
 	}
 	return dst
 }

@@ -101,6 +101,7 @@ type FollowedPartition struct {
 	Records      []byte // lies in what was decoded
 
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
+	SyncNow                      bool
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.
@@ -139,6 +140,8 @@ func decodeFollowed(d *decoder) FollowedPartition {
 			p.HasDiverging, p.Diverging = true, EpochEnd{Epoch: f.int32(), End: f.int64()}
 		case removalsTag:
 			p.RemovedBelow, p.RemovalVersion = f.int64(), f.int64()
+		case syncNowTag:
+			p.SyncNow = true
 		}
 		d.bad = d.bad || f.bad
 	})

@@ -17,3 +17,15 @@ func (l *Leader) SyncedEnd(own int64) int64 {
 	}
 	return end
 }
+
+// FollowersSynced reports whether the followers in the ISR have synced the log up to end. Those of
+// an older release, which do not report their syncs, are not waited for.
+func (l *Leader) FollowersSynced(end int64) bool {
+	for i := range l.followers {
+		f := &l.followers[i]
+		if (f.committed || f.proposed) && (f.end < end || f.synced >= 0 && f.synced < end) {
+			return false
+		}
+	}
+	return true
+}

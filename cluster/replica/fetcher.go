@@ -91,6 +91,8 @@ type followed struct {
 	// restarting is set while a worker has the log; see restartAtArchive. After that, restarted is
 	// set whatever the outcome: a log that is still empty, or empty again, is filled by the leader.
 	restarting, restarted atomic.Bool
+	// awaited is where the log ended when the leader last asked for a sync.
+	awaited atomic.Int64
 
 	// Guarded by f.mu.
 	listed      bool                   // in dirty
@@ -155,12 +157,13 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 }
 
 // synced reports the log's synced end to the leader with the next request. With karst.durability=fsync
-// producers wait for it, and outside the ISR the follower's admission does. That request then does not
-// wait for the response to the last one.
+// producers wait for it, outside the ISR the follower's admission does, and the leader may have
+// asked for it. That request then does not wait for the response to the last one.
 func (a *fetchers) synced(p *Partition) {
 	a.report(p, func(d *followed) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced
-		return fresh, fresh && (syncsAtOnce(p) || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
+		awaited := syncsAtOnce(p) || d.synced < d.awaited.Load()
+		return fresh, fresh && (awaited || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
 	})
 }
 

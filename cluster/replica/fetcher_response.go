@@ -69,6 +69,11 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		return
 	}
 	d.refused.Store(false)
+	if res.SyncNow {
+		d.awaited.Store(d.p.log.End())
+		d.p.env.requestSync(d.p.log)
+		f.all.synced(d.p) // an earlier sync may not be reported yet
+	}
 	if len(res.Records) > 0 && d.p.isThrottled() {
 		if pause := throttlePause(&d.p.env.following, len(res.Records), d.p.env.mono()); pause > 0 {
 			f.pause(d, pause)

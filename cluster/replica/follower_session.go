@@ -59,6 +59,7 @@ type cursor struct {
 	answer      partition.FetchResponse // result of Leader.Serve
 	err         error                   // sent instead of records
 	paused      bool                    // throttled: it gets no records for a while
+	syncNow     bool                    // the next response asks for a sync; see WaitDurable
 
 	// Guarded by session.mu.
 	listed, urgent bool
@@ -253,7 +254,7 @@ func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
 	start := c.p.log.Start()
 	switch {
 	case c.awaitsFetch || c.paused:
-	case c.answer.Diverging != nil || c.answer.Failure != partition.None || c.from != end || c.from < start:
+	case c.answer.Diverging != nil || c.answer.Failure != partition.None || c.from != end || c.from < start || c.syncNow:
 		if c.session.enqueue(c, true, w == nil) {
 			w.add(c.session)
 		}

@@ -7,27 +7,58 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// durablePoll is how often WaitDurable looks whether the disk has answered.
-const durablePoll = 2 * time.Millisecond
+const (
+	// durablePoll is how often a wait looks whether the disks have answered.
+	durablePoll = 2 * time.Millisecond
+	// askEvery is after how many looks the followers are asked again, since a session may have ended.
+	askEvery = 50
+)
 
-// WaitDurable is WaitCommitted, and also waits until this broker has synced the log up to end. Use it
-// before you record elsewhere that the records exist: that other log may be synced first. One synced
-// copy is enough, because the longest log leads after all replicas have lost power.
+// WaitDurable is WaitCommitted, and also waits until all in-sync replicas have synced the log up to
+// end. Use it before you record elsewhere that the records exist: that other log may be synced
+// first. The leader's copy is not enough, because it may leave the ISR before the others lose power.
 func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
-	if p.log.SyncedEnd() >= end {
-		return WaitCommitted(ctx, p, epoch, end)
+	if err := WaitOnDisk(ctx, p, epoch, end); err != nil || end <= 0 {
+		return err
 	}
-	p.env.requestSync(p.log)
-	poll := time.NewTicker(durablePoll)
-	defer poll.Stop()
+	looks := 0
+	return pollCommitted(ctx, p, epoch, end, func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.mu.lead == nil {
+			return false
+		}
+		synced := p.mu.lead.FollowersSynced(end)
+		if !synced && looks%askEvery == 0 {
+			for _, c := range p.mu.cursors {
+				c.syncNow = true
+				c.offerLocked(p.log.End(), p.log.HighWatermark(), nil)
+			}
+		}
+		looks++
+		return synced
+	})
+}
+
+// WaitOnDisk is WaitCommitted, and also waits until this broker has synced the log up to end.
+func WaitOnDisk(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
+	synced := func() bool { return p.log.SyncedEnd() >= end }
+	if !synced() {
+		p.env.requestSync(p.log)
+	}
+	return pollCommitted(ctx, p, epoch, end, synced)
+}
+
+// pollCommitted waits until end is committed in the epoch and synced is true.
+func pollCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64, synced func() bool) error {
 	for {
 		// The epoch is checked afterwards: in a later one, other records may have these offsets.
-		synced := p.log.SyncedEnd() >= end
-		if err := WaitCommitted(ctx, p, epoch, end); err != nil || synced {
+		done := synced()
+		if err := WaitCommitted(ctx, p, epoch, end); err != nil || done {
 			return err
 		}
 		select {
-		case <-poll.C:
+		case <-time.After(durablePoll):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -236,6 +236,7 @@ type FollowerRead struct {
 	Err       error // sent instead of records
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
+	SyncNow                      bool
 }
 
 // readForFollower reads at a cursor. After records or an error, the follower must fetch the partition again before it gets more.
@@ -279,6 +280,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
+	res.SyncNow, c.syncNow = c.syncNow, false
 	c.awaitsFetch = res.Err != nil || res.Diverging != nil || from < end
 	maxBytes = min(maxBytes, int(c.maxBytes))
 	p.mu.Unlock()

@@ -48,6 +48,7 @@ type machine struct {
 	// Other brokers connect to outer, which leads to the cluster port at inner. Empty for a single broker.
 	outer, inner string
 	unplug       func()
+	dark         atomic.Bool // its cable carries nothing
 	disk         *vfs.Mem
 	power        *vfs.Faulty // the running broker's way to the disk
 	stop         context.CancelCauseFunc
@@ -150,7 +151,8 @@ func (s *site) boot(machines ...*machine) {
 		})
 		s.must(err)
 		if m.outer != "" {
-			m.unplug = s.plug(m.outer, m.inner)
+			m.dark.Store(false)
+			m.unplug = s.plug(m.outer, m.inner, &m.dark)
 		}
 		m.power = vfs.NewFaulty(m.disk)
 		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
@@ -181,9 +183,11 @@ func (s *site) boot(machines ...*machine) {
 func (s *site) cut() { cut(s.machines) }
 
 // cut stalls the disks first, or a broker could sync its logs between its stop and the crash.
+// All cables go dark before one is unplugged, or the others could still fence that broker.
 func cut(machines []*machine) {
 	crashed := make(chan struct{})
 	for _, m := range machines {
+		m.dark.Store(true)
 		if m.power != nil {
 			m.power.SetHook(func(vfs.Op) *vfs.Fault { <-crashed; return &vfs.Fault{Err: vfs.ErrCrashed} })
 		}

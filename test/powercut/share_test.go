@@ -1,6 +1,7 @@
 package powercut
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -39,22 +40,47 @@ func (s *site) shareStart(group string) (start int64) {
 	return start
 }
 
+// reject has a share group give up the record "bad", whose letter goes to an unsynced topic.
+func (s *site) reject() {
+	s.Helper()
+	s.configureGroup("workers", "share.auto.offset.reset", "earliest",
+		"errors.deadletterqueue.topic.name", "dlq.jobs", "errors.deadletterqueue.copy.record.enable", "true")
+	s.create("dlq.jobs", unsynced, "errors.deadletterqueue.group.enable", "true")
+	s.create("jobs", synced)
+	s.produce("jobs", "bad")
+	worker := s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+	s.poll(worker, "bad")[0].Ack(kgo.AckReject)
+	s.must(worker.FlushAcks(s.patience()))
+	testkit.Eventually(s, "the record is done", func() bool { return s.shareStart("workers") == 1 })
+	worker.Close()
+}
+
 // The share state, which says that the record is done, is synced. Its letter must be as well.
 func TestDeadLetterOutlivesItsRecord(t *testing.T) {
 	onEachSize(t, func(s *site) {
-		s.configureGroup("workers", "share.auto.offset.reset", "earliest",
-			"errors.deadletterqueue.topic.name", "dlq.jobs", "errors.deadletterqueue.copy.record.enable", "true")
-		s.create("dlq.jobs", unsynced, "errors.deadletterqueue.group.enable", "true")
-		s.create("jobs", synced)
-		s.produce("jobs", "bad")
-		worker := s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
-		s.poll(worker, "bad")[0].Ack(kgo.AckReject)
-		s.must(worker.FlushAcks(s.patience()))
-		testkit.Eventually(s, "the record is done", func() bool { return s.shareStart("workers") == 1 })
-		worker.Close()
+		s.reject()
 		s.cycle()
 		s.want(s.read("dlq.jobs"), "[bad]")
 	})
+}
+
+// The letter's leader loses its power first and leaves the ISR, so its disk does not count.
+func TestDeadLetterOutlivesItsLeader(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3)
+	s.reject()
+	admin := s.admin()
+	topics, err := admin.ListTopics(s.patience(), "dlq.jobs")
+	s.must(err)
+	leader := topics["dlq.jobs"].Partitions[0].Leader
+	cut(s.machines[leader-1 : leader])
+	testkit.Eventually(s, "the leader has left the ISR", func() bool {
+		topics, err := admin.ListTopics(s.patience(), "dlq.jobs")
+		isr := topics["dlq.jobs"].Partitions[0].ISR
+		return err == nil && len(isr) == 2 && !slices.Contains(isr, leader)
+	})
+	s.cycle()
+	s.want(s.read("dlq.jobs"), "[bad]")
 }
 
 // The group, which says that its state exists, is synced. So is the record that follows the

@@ -123,7 +123,7 @@ func (j *job) decide(ctx context.Context) error {
 	j.view, j.plan = v, archive.Plan{}
 	if j.cut != noCut {
 		v.End = max(j.cut, v.Start)
-		if err = replica.WaitDurable(ctx, v.part, j.epoch, v.End); err == nil {
+		if err = replica.WaitOnDisk(ctx, v.part, j.epoch, v.End); err == nil {
 			err = j.u.measure(v)
 		}
 		if err == nil {
@@ -138,7 +138,7 @@ func (j *job) decide(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	if replica.WaitDurable(limited, v.part, j.epoch, v.End) != nil {
+	if replica.WaitOnDisk(limited, v.part, j.epoch, v.End) != nil {
 		v.End = min(v.End, v.log.SyncedEnd())
 	}
 	if err = j.u.measure(v); err == nil {
