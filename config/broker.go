@@ -21,6 +21,13 @@ type Broker struct {
 	ConsoleRecords bool     // karst.console.records
 	ConsoleWrite   bool     // karst.console.write
 	HTTPHosts      []string // karst.http.hosts
+	HTTPOrigins    []string // karst.http.origins, as browsers write them
+	// HTTPPlain says that HTTPAddr has no TLS although another HTTP port has; see HTTPS.
+	HTTPPlain bool
+
+	RESTPort      HTTPPort // karst.rest.addr
+	RegistryPort  HTTPPort // karst.registry.addr
+	RegistryTopic string   // karst.registry.topic
 
 	SingleSignOn *SingleSignOn // nil: off
 

@@ -28,6 +28,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		ConsoleRecords: p.bool("karst.console.records"),
 		ConsoleWrite:   p.bool("karst.console.write"),
 		HTTPHosts:      p.list("karst.http.hosts"),
+		RegistryTopic:  p.string("karst.registry.topic"),
 
 		Data:         p.string("karst.data"),
 		Import:       p.bool("karst.import"),

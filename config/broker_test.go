@@ -18,7 +18,8 @@ func TestParseBrokerDefaults(t *testing.T) {
 	want := &Broker{
 		NodeID: -1, ClusterName: "karst",
 		Listeners: []Listener{local}, Advertised: []Listener{local},
-		HTTPAddr: "127.0.0.1:9644", Console: true, Metrics: Metrics{HistoryBytes: 64 << 20, TelemetryMaxBytes: 1 << 20},
+		HTTPAddr:      "127.0.0.1:9644",
+		RegistryTopic: "_schemas", Console: true, Metrics: Metrics{HistoryBytes: 64 << 20, TelemetryMaxBytes: 1 << 20},
 		Data: "./karst-data", LogDirs: []string{"./karst-data/log"},
 		Network: Network{
 			MaxRequestBytes: 100 << 20, QueuedMaxRequestBytes: -1, MaxConnections: 1<<31 - 1,

@@ -36,6 +36,10 @@ func parseValid(t Type, valid string) (checker, error) {
 		return checkAddress, nil
 	case "[https://]HOST:PORT":
 		return checkHTTPAddress, nil
+	case "origins":
+		return checkOrigins, nil
+	case strategyNames:
+		return checkStrategy, nil
 	case storeURL:
 		return checkLocation, nil
 	case endpointURL:

@@ -131,8 +131,8 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 			Reason: "Broker-level min.insync.replicas cannot be altered; set it for all brokers or for a topic",
 		}
 	}
-	if strings.HasPrefix(name, backupOption) && !wholeCluster {
-		// Leaders and the controller change, and must agree on what is backed up.
+	if (strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance")) && !wholeCluster {
+		// Leaders and the controller change, and must agree on what is backed up and what is moved.
 		return &ConflictError{Names: []string{name}, Reason: name + " cannot be set for one broker; set it for all"}
 	}
 	if name == "max.connections.per.ip.overrides" {

@@ -42,6 +42,10 @@ var others = map[string]string{
 	"message.timestamp.before.max.ms": "1000", "log.message.timestamp.before.max.ms": "1000", "log.flush.interval.ms": "7",
 	"log.flush.scheduler.interval.ms": "7", "flush.ms": "7",
 
+	"karst.rest.addr": "127.0.0.1:1", "karst.registry.addr": "127.0.0.1:1", "karst.http.origins": "http://a",
+	"confluent.key.subject.name.strategy": "RecordNameStrategy", "karst.schema.validation": "payload",
+	"confluent.value.subject.name.strategy": "RecordNameStrategy",
+
 	"karst.store": "s3://acme", "karst.store.endpoint": "http://127.0.0.1:1", "karst.store.credentials": "role",
 	"karst.store.sse": "AES256", "local.retention.bytes": "5", "log.local.retention.bytes": "5",
 	"local.retention.ms": "5", "log.local.retention.ms": "5", "remote.copy.lag.bytes": "5",
@@ -188,6 +192,9 @@ var readElsewhere = map[string]string{
 	"producer.id.expiration.ms":               "cluster/replica, from the layers",
 	"remote.log.delete.on.disable":            "CheckTieringOff",
 	"remote.log.storage.system.enable":        "node/settings",
+
+	"karst.balance": "cluster/balance", "karst.balance.dead.ms": "cluster/balance",
+	"karst.balance.interval.ms": "cluster/balance", "karst.balance.throttle.bytes": "cluster/balance",
 }
 
 // shownElsewhere are honoured settings whose effect is shown by a test that does not name them: it uses the typed setting, or

@@ -9,6 +9,12 @@ import (
 // Client listeners have names in upper case, so it is none of them.
 const HTTPListener = "http"
 
+// HTTPPort is a further HTTP port. It has the certificates and the logins of HTTPListener.
+type HTTPPort struct {
+	Addr string // host:port; empty: not opened
+	TLS  bool
+}
+
 // SingleSignOn is the karst.console.oidc.* settings. The issuer is that of OAUTHBEARER.
 type SingleSignOn struct {
 	ClientID, ClientSecret string
@@ -33,16 +39,39 @@ func checkHTTPAddress(value string) string {
 	return checkAddress(addr)
 }
 
-// HTTPS reports whether the HTTP port uses TLS.
-func (b *Broker) HTTPS() bool { return b.Logins[HTTPListener].TLS != nil }
+// origin returns SCHEME://HOST[:PORT] as a browser sends it, or "" if written is no origin.
+func origin(written string) string {
+	scheme, host, _ := strings.Cut(strings.ToLower(strings.TrimSuffix(written, "/")), "://")
+	usual, known := map[string]string{"http": ":80", "https": ":443"}[scheme]
+	if !known || strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789.-_:[]") != "" || host == "" {
+		return ""
+	}
+	return scheme + "://" + strings.TrimSuffix(host, usual)
+}
 
-// http reads the address and the security of the HTTP port. The listeners have been read.
+func checkOrigins(value string) string {
+	if slices.ContainsFunc(SplitList(value), func(o string) bool { return origin(o) == "" }) {
+		return "Expected origins such as https://app.example or http://localhost:3000, without path or *"
+	}
+	return ""
+}
+
+// HTTPS reports whether the HTTP port uses TLS.
+func (b *Broker) HTTPS() bool { return b.Logins[HTTPListener].TLS != nil && !b.HTTPPlain }
+
+// http reads the addresses and the security of the HTTP ports. The listeners have been read.
 func (p *brokerParser) http(b *Broker) {
 	s := prefixed{p, []string{ListenerPrefix(HTTPListener)}}
 	var login Login
 	var secure bool
-	if b.HTTPAddr, secure = CutHTTPScheme(p.string("karst.http.addr")); secure {
-		login.TLS = httpTLS(s, b)
+	b.HTTPAddr, secure = CutHTTPScheme(p.string("karst.http.addr"))
+	b.RESTPort.Addr, b.RESTPort.TLS = CutHTTPScheme(p.string("karst.rest.addr"))
+	b.RegistryPort.Addr, b.RegistryPort.TLS = CutHTTPScheme(p.string("karst.registry.addr"))
+	if secure || b.RESTPort.TLS || b.RegistryPort.TLS {
+		login.TLS, b.HTTPPlain = httpTLS(s, b), !secure
+	}
+	for _, written := range p.list("karst.http.origins") {
+		b.HTTPOrigins = append(b.HTTPOrigins, origin(written))
 	}
 	b.SingleSignOn = p.singleSignOn(b)
 	if s.mechanism(oauthBearer).overrides("sasl.oauthbearer.jwks.endpoint.url") && !b.hasListener(HTTPListener) ||

@@ -15,6 +15,7 @@ type TopicConfig struct {
 	Compaction  Compaction
 	Replication Replication
 	Archive     TopicArchive
+	Schemas     TopicSchemas
 	DeadLetters bool // errors.deadletterqueue.group.enable: share groups may write their dead letters here
 }
 
@@ -84,6 +85,7 @@ func ParseTopic(l Layers) (TopicConfig, error) {
 		Records:     p.records(),
 		Compaction:  p.compaction(),
 		Replication: p.replication(),
+		Schemas:     p.topicSchemas(),
 		DeadLetters: p.bool("errors.deadletterqueue.group.enable"),
 	}
 	c.Archive = p.topicArchive(&c.Retention)

@@ -58,6 +58,13 @@ var features = []feature{
 	recorded(CopyLevel, "a copied topic", Copies),
 	// Level 2 cannot decode the commands, and would not find records that are only in the store.
 	archiveFeature(),
+	// Level 2 ignores these, and refuses every change of a topic that has one.
+	topicSetting(SchemaLevel, "karst.registry.owner"),
+	topicSetting(SchemaLevel, "karst.schema.validation"),
+	topicSetting(SchemaLevel, "confluent.key.schema.validation"),
+	topicSetting(SchemaLevel, "confluent.value.schema.validation"),
+	topicSetting(SchemaLevel, "confluent.key.subject.name.strategy"),
+	topicSetting(SchemaLevel, "confluent.value.subject.name.strategy"),
 }
 
 // recorded is a feature that stays in use after its first use.
@@ -85,6 +92,34 @@ func clusterDefault(level Level, option string) feature {
 		usedIn: func(im *Image) bool {
 			_, ok := im.Configs(allBrokers)[option]
 			return ok
+		},
+	}
+}
+
+// SchemaLevel is the level of brokers that have the schema registry.
+const SchemaLevel Level = 3
+
+// topicSetting is the feature of giving a topic an option.
+func topicSetting(level Level, option string) feature {
+	has := func(set map[string]string) bool {
+		_, ok := set[option]
+		return ok
+	}
+	return feature{
+		level: level,
+		name:  "the topic setting " + option,
+		usedBy: func(c Command) bool {
+			create, _ := c.(CreateTopic)
+			set, _ := c.(SetConfigs)
+			return has(create.Configs) || set.Resource.Type == ResourceTopic && has(set.Set)
+		},
+		usedIn: func(im *Image) bool {
+			for r := range im.ConfigResources() {
+				if r.Type == ResourceTopic && has(im.Configs(r)) {
+					return true
+				}
+			}
+			return false
 		},
 	}
 }

@@ -93,7 +93,7 @@ func (p *placement) readJoin() {
 
 func (p *placement) bindAll(clustered bool) {
 	b, c := p.b, &p.b.Cluster
-	all := []string{b.HTTPAddr}
+	all := []string{b.HTTPAddr, b.RESTPort.Addr, b.RegistryPort.Addr}
 	if clustered {
 		all = append(all, c.ClusterAddr, c.GossipAddr)
 	}
@@ -103,9 +103,14 @@ func (p *placement) bindAll(clustered bool) {
 	for i, l := range b.Listeners {
 		b.Listeners[i].Host = hostOf(p.bind(l.Addr(), "listeners", all))
 	}
-	if addr := p.bind(b.HTTPAddr, "karst.http.addr", all); addr != b.HTTPAddr {
-		b.HTTPHosts, b.HTTPAddr = append(b.HTTPHosts, hostOf(b.HTTPAddr)), addr
+	bindHTTP := func(given *string, option string) {
+		if addr := p.bind(*given, option, all); addr != *given {
+			b.HTTPHosts, *given = append(b.HTTPHosts, hostOf(*given)), addr
+		}
 	}
+	bindHTTP(&b.HTTPAddr, "karst.http.addr")
+	bindHTTP(&b.RESTPort.Addr, "karst.rest.addr")
+	bindHTTP(&b.RegistryPort.Addr, "karst.registry.addr")
 	if clustered {
 		addr := p.bind(c.ClusterAddr, "karst.cluster.addr", all)
 		p.widened, c.ClusterAddr = addr != c.ClusterAddr && hostOf(addr) == "", addr

@@ -22,6 +22,8 @@ var serveOptions = []struct{ flag, option, usage string }{
 		"http-addr", "karst.http.addr",
 		"console, health checks, /metrics; https:// for TLS; empty: none (default 127.0.0.1:9644)",
 	},
+	{"registry-addr", "karst.registry.addr", "a port of its own for the schema registry, such as 127.0.0.1:8081"},
+	{"rest-addr", "karst.rest.addr", "a port for records over HTTP, also as the REST Proxy, such as 127.0.0.1:8082"},
 	{"rack", "broker.rack", "rack or zone of this broker"},
 	{"store", "karst.store", "object store for tiering and backups: s3://BUCKET/PREFIX or file:///DIRECTORY"},
 	{"cluster-name", "karst.cluster.name", "name of the cluster, so that two on one network do not mix (default karst)"},

@@ -1,0 +1,63 @@
+package config
+
+import (
+	"slices"
+	"strings"
+)
+
+// RegistryOwner is the topic option that marks the topic of the built-in schema registry.
+const RegistryOwner = "karst.registry.owner"
+
+// TopicSchemas says what a topic has to do with schemas. The zero value is the default.
+type TopicSchemas struct {
+	Owner      bool // karst.registry.owner
+	Key, Value SchemaRule
+	Payload    bool // karst.schema.validation=payload
+}
+
+// SchemaRule is the validation of keys or of values.
+type SchemaRule struct {
+	Validate bool            // confluent.{key,value}.schema.validation
+	Strategy SubjectStrategy // confluent.{key,value}.subject.name.strategy
+}
+
+// SubjectStrategy says how a subject is named.
+type SubjectStrategy int8
+
+// The strategies, in the order of strategyNames.
+const (
+	TopicNameStrategy       SubjectStrategy = iota // TOPIC-key, TOPIC-value
+	RecordNameStrategy                             // the record's full name
+	TopicRecordNameStrategy                        // TOPIC-NAME
+)
+
+const strategyNames = "TopicNameStrategy, RecordNameStrategy, TopicRecordNameStrategy"
+
+// strategyOf returns -1 for an unknown name.
+func strategyOf(value string) SubjectStrategy {
+	name := strings.TrimPrefix(value, "io.confluent.kafka.serializers.subject.")
+	return SubjectStrategy(slices.Index(strings.Split(strategyNames, ", "), name))
+}
+
+func checkStrategy(value string) string {
+	if strategyOf(value) < 0 {
+		return "String must be one of: " + strategyNames
+	}
+	return ""
+}
+
+func (p *parser) topicSchemas() TopicSchemas {
+	rule := func(validation, strategy string) SchemaRule {
+		r := SchemaRule{Validate: p.bool(validation)}
+		if p.isSet(strategy) {
+			r.Strategy = strategyOf(p.string(strategy))
+		}
+		return r
+	}
+	return TopicSchemas{
+		Owner:   p.bool(RegistryOwner),
+		Key:     rule("confluent.key.schema.validation", "confluent.key.subject.name.strategy"),
+		Value:   rule("confluent.value.schema.validation", "confluent.value.subject.name.strategy"),
+		Payload: p.string("karst.schema.validation") == "payload",
+	}
+}
