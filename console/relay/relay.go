@@ -113,27 +113,44 @@ func (s stream) Write(p []byte) (int, error) {
 
 // Client returns a client that acts as a principal. The caller closes it.
 func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
-	listener := r.widestListener()
-	text, err := json.Marshal(header{principal, host, listener})
-	if err != nil || len(text) > math.MaxUint16 || !utf8.ValidString(principal) { // JSON would turn it into another name
-		return nil, errors.New("the user's name is too long or not UTF-8")
+	h := header{principal, host, r.widestListener()}
+	text, err := h.encode()
+	if err != nil {
+		return nil, err
 	}
-	text = append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...)
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
-		c, err := r.dial(ctx, listener, addr)
-		if err != nil {
-			return nil, err
+		if addr == seed {
+			return r.open(ctx, r.o.ID, text)
 		}
-		if _, err := c.Write(text); err != nil {
-			return nil, errors.Join(err, c.Close())
+		b := r.byAddr(h.Listener)[addr]
+		if b == nil {
+			return nil, fmt.Errorf("no broker advertises %s", addr)
 		}
-		return c, nil
+		return r.open(ctx, b.ID, text)
 	}
-	opts := append([]kgo.Opt{kgo.SeedBrokers(seed)}, more...) // more may name an advertised address instead
+	// more may name an advertised address as the seed, and another client id.
+	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID("karst-console")}, more...)
 	return kgo.NewClient(append(opts,
-		kgo.Dialer(dial), kgo.ClientID("karst-console"), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
+		kgo.Dialer(dial), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "console"), kgo.MaxVersions(nil), // for the private requests
 	)...)
+}
+
+// Dial opens one connection that speaks Kafka's protocol to a broker, as a principal.
+func (r *Relay) Dial(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error) {
+	text, err := header{principal, host, r.widestListener()}.encode()
+	if err != nil {
+		return nil, err
+	}
+	return r.open(ctx, to, text)
+}
+
+func (h header) encode() ([]byte, error) {
+	text, err := json.Marshal(h)
+	if err != nil || len(text) > math.MaxUint16 || !utf8.ValidString(h.Principal) { // JSON would change the name
+		return nil, errors.New("the user's name is too long or not UTF-8")
+	}
+	return append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...), nil
 }
 
 // widestListener returns the local listener whose advertised addresses tell the most brokers apart.
@@ -161,9 +178,20 @@ func (r *Relay) byAddr(listener string) map[string]*metadata.Broker {
 	return all
 }
 
-func (r *Relay) dial(ctx context.Context, listener, addr string) (net.Conn, error) {
-	switch b := r.byAddr(listener)[addr]; {
-	case addr == seed || b != nil && b.ID == r.o.ID:
+func (r *Relay) open(ctx context.Context, to metadata.BrokerID, header []byte) (net.Conn, error) {
+	c, err := r.dial(ctx, to)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Write(header); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
+	switch b, known := r.o.Image().Broker(to); {
+	case to == r.o.ID:
 		near, far := net.Pipe()
 		select {
 		case r.streams <- far:
@@ -171,8 +199,8 @@ func (r *Relay) dial(ctx context.Context, listener, addr string) (net.Conn, erro
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-	case b == nil || r.o.Link == nil:
-		return nil, fmt.Errorf("no broker advertises %s", addr)
+	case !known || r.o.Link == nil:
+		return nil, fmt.Errorf("there is no broker %d", to)
 	case r.o.Support()[b.ID] == metadata.FirstLevel:
 		// Reported as a failed dial, so that the client tries another broker where any will do.
 		return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without the console: upgrade it", b.ID)}

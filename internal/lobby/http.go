@@ -81,6 +81,19 @@ func Admit(ctx context.Context) {
 	})
 }
 
+// Exempt is Admit for a request that the caller counts against a limit of its own, such as a
+// stream. Unless its header is large, it then takes no room from other requests.
+func Exempt(ctx context.Context) {
+	s := From(ctx)
+	s.update(func() {
+		if s.bytes <= smallSeat {
+			s.leaveLocked()
+			s.exempt = true
+		}
+	})
+	Admit(ctx)
+}
+
 // Charge counts what answering the HTTP request of ctx takes, unless it has logged in. It may wait.
 func Charge(ctx context.Context, bytes int) error { return From(ctx).Receive(bytes / costHTTP.PerByte) }
 
@@ -90,6 +103,10 @@ func (s *Seat) endRequest(stays bool) {
 	m.Lock()
 	defer m.Unlock()
 	switch {
+	case s.exempt:
+		if s.exempt = false; stays {
+			s.sitLocked()
+		}
 	case s.admitted:
 		s.admitted, m.admitted.seats, m.admitted.bytes = false, m.admitted.seats-1, m.admitted.bytes-s.bytes
 		if stays {

@@ -42,6 +42,7 @@ type Seat struct {
 	index    int // in the lobby's seats
 	share    *share
 	admitted bool
+	exempt   bool
 	bytes    int // charged
 	received int
 	answers  int

@@ -6,8 +6,9 @@
 // Requests, then Validation or Reading, then Responses, for which nobody waits. A claim is thus
 // never held while waiting for the same or an earlier stage, and every line moves.
 //
-// The pools add up to at most three quarters of the limit, or five sixths with an object store. The
-// rest is for connections, partitions and the garbage collector.
+// The pools add up to at most three quarters of the limit, or five sixths with an object store.
+// The HTTP API adds a sixteenth, up to 64 MiB. The rest is for connections, partitions and the
+// garbage collector.
 package memory
 
 import (
@@ -45,6 +46,7 @@ type Budget struct {
 	Reading *Pool
 	// Console is for the records that pages of the console read.
 	Console *Pool
+	HTTP    HTTP
 	// Mirror is for the records that mirrors have fetched and not yet written.
 	Mirror *Pool
 	// StoreCache is for what is read from the object store, and StoreUpload for what is written to
@@ -55,6 +57,16 @@ type Budget struct {
 	ParkedBytes, SessionBytes int64
 	// RecordBytes bounds one decompressed record, where it is needed in one piece.
 	RecordBytes int
+}
+
+// HTTP is the pools of the HTTP API.
+type HTTP struct {
+	// Bodies is for requests, and the batches that they become. It comes before all other stages.
+	Bodies *Pool
+	// Reading is for a fetch response while it is turned into JSON.
+	Reading *Pool
+	// Pages is charged with that JSON until the client has read it.
+	Pages *Pool
 }
 
 // Connections is the pools of one server.
@@ -98,6 +110,8 @@ func New(o Options) *Budget {
 	b.SmallValidation = newWork("small_validation", limit/64, cores)
 	b.Reading = newWork("reading", limit/16, cores)
 	b.Mirror = NewPool("mirror", limit/64)
+	http := min(limit/16, 64<<20)
+	b.HTTP = HTTP{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)}
 	if o.Cache > 0 {
 		b.StoreCache, b.StoreUpload = NewPool("store_cache", o.Cache), NewPool("store_upload", limit/64)
 		if o.Limit > 0 {
@@ -147,6 +161,7 @@ type Usage struct {
 // Usage describes the pools.
 func (b *Budget) Usage() []Usage {
 	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console, b.Mirror}
+	pools = append(pools, b.HTTP.Bodies, b.HTTP.Reading, b.HTTP.Pages)
 	if b.StoreCache != nil {
 		pools = append(pools, b.StoreCache, b.StoreUpload)
 	}

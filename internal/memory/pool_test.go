@@ -107,8 +107,9 @@ func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
 		for _, u := range b.Usage() {
 			sum += u.Size
 		}
-		if sum > limit/4*3 {
-			t.Errorf("the pools of %d MiB add up to %d MiB", limit>>20, sum>>20)
+		http := b.HTTP.Bodies.Size() + b.HTTP.Reading.Size() + b.HTTP.Pages.Size()
+		if sum-http > limit/4*3 || http > min(limit/16, 64<<20) {
+			t.Errorf("the pools of %d MiB add up to %d MiB, %d of them for HTTP", limit>>20, sum>>20, http>>20)
 		}
 	}
 }
