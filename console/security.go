@@ -26,9 +26,20 @@ const scramIterations = 4096
 
 func securityTab(tab string, show func(*visit) error) func(*visit) error {
 	return func(v *visit) error {
+		if !v.site.secured() {
+			return explainSecurity(v)
+		}
 		v.Tab, v.Tabs = tab, []page.Link{link("Users", "/users"), link("ACLs", "/acls"), link("Quotas", "/quotas"), link("Tokens", "/tokens")}
 		return show(v)
 	}
+}
+
+// explainSecurity keeps the status that these pages have always had without security.
+func explainSecurity(v *visit) error {
+	v.Status = http.StatusNotFound
+	v.Lead(page.Info, "Security is off, so there are no users, ACLs, quotas or tokens to manage here.",
+		"Whoever reaches a broker may read, write and delete everything.")
+	return nil
 }
 
 func usersPage(v *visit) error {

@@ -36,6 +36,7 @@ const (
 // Backend is what the pages need of a running broker.
 type Backend struct {
 	ID     int32
+	Name   string // of the cluster
 	Model  *readmodel.Model
 	Relay  *relay.Relay
 	Image  func() *metadata.Image
@@ -72,9 +73,10 @@ type route struct {
 	show          func(*visit) error
 }
 
-// routes lists the pages. The first one of each section is in the menu. Names are parameters, because a group may be called "..".
+// routes lists the pages. The first one of each section is in the menu. Names are parameters,
+// because a group may be called "..".
 func routes() []route {
-	return []route{
+	return append([]route{
 		{"/", "Overview", true, overviewPage},
 		{"/brokers", "Brokers", true, brokersPage},
 		{"/broker", "Brokers", true, brokerPage},
@@ -102,7 +104,8 @@ func routes() []route {
 		{"/acls", "Security", true, securityTab("ACLs", aclsPage)},
 		{"/quotas", "Security", true, securityTab("Quotas", quotasPage)},
 		{"/tokens", "Security", true, securityTab("Tokens", tokensPage)},
-	}
+		{"/jump", "Jump to", false, jumpPage},
+	}, schemaRoutes()...)
 }
 
 // Pages serves the web console and leaves all other paths to next.
@@ -122,9 +125,7 @@ func (s *site) endpoints() endpoints {
 		if rt.path == "/" {
 			rt.path = "/{$}"
 		}
-		if s.serves(rt) {
-			all["GET "+rt.path], all["POST "+rt.path] = s.handler(rt), s.handler(rt)
-		}
+		all["GET "+rt.path], all["POST "+rt.path] = s.handler(rt), s.handler(rt)
 	}
 	for _, rt := range signOnRoutes() {
 		if s.SignOn {
@@ -135,8 +136,6 @@ func (s *site) endpoints() endpoints {
 }
 
 func (s *site) secured() bool { return s.Logins != nil }
-
-func (s *site) serves(rt route) bool { return rt.section != "Security" || s.secured() }
 
 func (s *site) handler(rt route) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -173,6 +172,7 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			if !errors.Is(err, errLogin) {
 				v.fail(err)
 			}
+			v.Live = v.Live && v.Status == http.StatusOK
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout))
 			v.Write(w)
 		}
@@ -183,13 +183,8 @@ func (s *site) handler(rt route) http.HandlerFunc {
 func (v *visit) operator() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
 
 func show(v *visit, rt route) (err error) {
-	operator, last := v.operator(), ""
-	for _, entry := range routes() {
-		if entry.section != last && v.site.serves(entry) && (operator || !entry.cluster) {
-			v.Menu, last = append(v.Menu, link(entry.section, entry.path)), entry.section
-		}
-	}
-	if rt.cluster && !operator {
+	v.Menu, v.Cluster = menu(v), v.Name
+	if rt.cluster && !v.operator() {
 		if v.URL.Path == "/" {
 			v.redirect = "/topics"
 			return nil
@@ -202,16 +197,14 @@ func show(v *visit, rt route) (err error) {
 	if v.view, err = v.Model.View(v.ctx); err != nil {
 		return err
 	}
-	v.Footer = fmt.Sprintf("Measured at %s by broker %d. Times are UTC.", v.view.At.UTC().Format(time.TimeOnly), v.ID)
+	v.Measured, v.MeasuredBy, v.Version, v.Live = v.view.At, v.ID, ownVersion(v), !v.posted() && refreshes(v.URL.Path)
 	if old := time.Since(v.view.At); old > staleView {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
 	if len(v.view.Silent) > 0 {
 		v.Incomplete(fmt.Sprintf("No report from brokers %v. Their sizes, rates, groups and clients are missing.", v.view.Silent))
 	}
-	if v.param("done") != "" {
-		v.Note(page.Good, "Done.")
-	}
+	noteDone(v)
 	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
 		return err
 	}

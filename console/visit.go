@@ -1,14 +1,12 @@
 package console
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -42,6 +40,7 @@ type visit struct {
 	client            *kgo.Client     // acts as the principal
 	admin             *kadm.Client
 	redirect          string
+	said              string // what an action has changed
 }
 
 type refusal struct {
@@ -129,43 +128,6 @@ func (v *visit) record(op acl.Operation, t acl.ResourceType, name string, allowe
 // open reports whether something that a setting guards is available. A request through a proxy does not count as local.
 func (v *visit) open(setting bool) bool {
 	return setting || v.site.secured() || v.site.Loopback && !proxied(v.r)
-}
-
-// action offers a form, and runs do if this request submits it. After a failure the form keeps its contents.
-func (v *visit) action(f page.Form, do func() error) {
-	if !v.open(v.site.Write) {
-		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
-			v.Notes = append(v.Notes, note)
-		}
-		return
-	}
-	if v.input("do") == f.Title {
-		err := do()
-		if err == nil {
-			v.redirect = cmp.Or(v.redirect, v.With("done", "1"))
-			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
-			return
-		}
-		v.fail(err)
-		v.redirect, f.Open, f.Fields = "", true, slices.Clone(f.Fields)
-		for i, field := range f.Fields {
-			if field.Type != "password" && field.Type != "hidden" {
-				f.Fields[i].Value = v.input(field.Name)
-			}
-		}
-	}
-	v.Forms = append(v.Forms, f)
-}
-
-// destructive is an action that the user confirms by typing a word.
-func (v *visit) destructive(f page.Form, word string, do func() error) {
-	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
-	v.action(f, func() error {
-		if v.input("confirm") != word {
-			return invalid("Nothing was changed. Type %s to confirm.", word)
-		}
-		return do()
-	})
 }
 
 // query adds the form that chooses what the page shows.
@@ -287,8 +249,10 @@ func brokerLink(id int32) any {
 	if id < 0 {
 		return nil
 	}
-	return link(page.ID(id), fmt.Sprint("/broker?id=", id))
+	return link(page.ID(id), brokerAddress(id))
 }
+
+func brokerAddress(id int32) string { return fmt.Sprint("/broker?id=", id) }
 
 // optional shows a negative offset as absent instead of unknown.
 func optional(offset int64) any {

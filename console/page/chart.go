@@ -7,40 +7,103 @@ import (
 	"time"
 )
 
-// Chart is a series that the server draws as SVG.
+// Chart is a series that the server draws as SVG. The browser adds the value under the pointer.
 type Chart struct {
-	Title, Line, Area, From string
-	Now, Peak               any
+	Title, Line, Area string
+	Now, Peak         any
+	Scale             []any  // the labels of the vertical axis, from the top
+	Times             []tick // those of the horizontal one
+	Values            string // the text of each point, with | between them
+	Marks             []placedMark
 }
+
+type tick struct{ At, Text string }
+
+// Mark is an event that charts show at its time.
+type Mark struct {
+	At   time.Time
+	Tone Tone
+	Text string
+}
+
+type placedMark struct {
+	Mark
+	X int
+}
+
+const (
+	chartWidth = 600
+	maxPoints  = 300
+	maxMarks   = 30
+)
 
 // AddChart adds a series of one point per minute that ends with the present value.
 func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, now U) {
+	end := time.Now()
 	points = append(slices.Clone(points), int64(now))
 	for len(points) > 1 && points[0] < 0 { // a young series gets the whole width
 		points, start = points[1:], start.Add(time.Minute)
 	}
 	if len(points) == 1 {
-		points, start = append(points, points[0]), time.Now()
+		points, start = append(points, points[0]), end.Add(-time.Minute)
 	}
-	c := Chart{Title: title, Now: now, Peak: U(slices.Max(points)), From: start.UTC().Format("Jan 2 15:04")}
-	c.Line, c.Area = paths(points)
+	points = thinned(points)
+	peak := slices.Max(points)
+	_, binary := any(now).(Rate)
+	top := roundUp(peak, binary)
+	c := Chart{Title: title, Now: now, Peak: U(peak), Scale: []any{U(top), U(top / 2), U(0)}}
+	c.Line, c.Area = paths(points, top)
+	values := make([]string, len(points))
+	for i, point := range points {
+		values[i] = cellOf(U(point)).Text
+	}
+	c.Values = strings.Join(values, "|")
+	span := max(end.Sub(start), time.Second)
+	for _, at := range []time.Time{start, start.Add(span / 2), end} {
+		c.Times = append(c.Times, tick{instant(at), at.UTC().Format("15:04")})
+	}
+	for _, m := range p.Marks {
+		if m.At.After(start) && len(c.Marks) < maxMarks {
+			c.Marks = append(c.Marks, placedMark{m, min(chartWidth, int(chartWidth*m.At.Sub(start)/span))})
+		}
+	}
 	p.Charts = append(p.Charts, c)
 }
 
-// paths draws points into a box of 600 by 100. Unknown points leave gaps; long series keep their peaks.
-func paths(all []int64) (line, area string) {
-	var points []int64
-	peak := int64(1)
-	for chunk := range slices.Chunk(all, 1+len(all)/300) {
-		points = append(points, slices.Max(chunk))
-		peak = max(peak, slices.Max(chunk))
+// roundUp returns the top of an axis: a round, even number of units that is at least n.
+func roundUp(n int64, binary bool) int64 {
+	if n > 1<<60 {
+		return n
 	}
-	x := func(i int) int { return 600 * i / max(1, len(points)-1) }
+	unit := int64(1)
+	for binary && n > 1000*unit {
+		unit *= 1024
+	}
+	for ; ; unit *= 10 {
+		for _, step := range []int64{2, 4, 6, 10} {
+			if n <= step*unit {
+				return step * unit
+			}
+		}
+	}
+}
+
+// thinned shortens a long series, and keeps its peaks.
+func thinned(all []int64) (points []int64) {
+	for chunk := range slices.Chunk(all, 1+len(all)/maxPoints) {
+		points = append(points, slices.Max(chunk))
+	}
+	return points
+}
+
+// paths draws points into a box of 600 by 100. Unknown points leave gaps.
+func paths(points []int64, top int64) (line, area string) {
+	x := func(i int) int { return chartWidth * i / max(1, len(points)-1) }
 	for i := 0; i < len(points); i++ {
 		var run []string
 		first := i
 		for ; i < len(points) && points[i] >= 0; i++ {
-			run = append(run, fmt.Sprintf("%d %.0f", x(i), 100-100*float64(points[i])/float64(peak)))
+			run = append(run, fmt.Sprintf("%d %.0f", x(i), 100-100*float64(points[i])/float64(top)))
 		}
 		if len(run) > 0 {
 			path := "M" + strings.Join(run, "L")

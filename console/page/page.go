@@ -1,53 +1,61 @@
-// Package page renders the console's pages as HTML, JSON and CSV. Callers supply values, never markup, so html/template
-// escapes all text.
+// Package page renders the console's pages as HTML, JSON and CSV. Callers supply values and
+// templates, never markup, so html/template escapes all text.
 package page
 
 import (
 	"bytes"
-	"embed"
 	"encoding/json"
-	"html/template"
 	"maps"
 	"net/http"
 	"net/url"
-	"sync"
+	"time"
 )
-
-//go:embed assets
-var assets embed.FS
-
-//go:embed page.html
-var source string
-
-var templates = sync.OnceValue(func() *template.Template {
-	return template.Must(template.New("page").Funcs(template.FuncMap{"cell": cellOf, "visible": visible}).Parse(source))
-})
-
-// Assets serves the files below /assets/.
-func Assets() http.Handler { return http.FileServerFS(assets) }
 
 // Page is the content of one response, in the order in which it is shown.
 type Page struct {
-	URL                 *url.URL
-	Status              int
-	User, Token, Footer string
-	NoLogOut            bool   // the browser would log in again by itself
+	URL    *url.URL
+	Status int
+	Frame
 	SignOn              string // the address that starts single sign-on
 	Section, Title, Tab string
-	Menu, Tabs          []Link
+	Forms               []Form // the actions: one main button, and a menu for the others
+	Tabs                []Link
 	Notes               []Note
+	Leading             *Lead
 	Tiles               []Tile
 	Span                string
 	Spans               []Link // the time spans that the charts can show
+	Marks               []Mark // for the charts that are added afterwards
 	Charts              []Chart
 	Query               *Form  // changes what the page shows
 	Tail                string // the address of a stream of new rows for the first table
 	Tables              []*Table
 	More                string // the address that continues the page
 	Command             string // does the same in a shell
-	Forms               []Form
+	// Live makes the browser fetch the page every few seconds, and put in what has changed.
+	Live bool
+	// Uses names pairs of further assets: NAME.css and NAME.js.
+	Uses []string
 
+	blocks     []block
+	rowForms   int
 	incomplete bool
+}
+
+// Frame is what surrounds every page.
+type Frame struct {
+	Cluster, Version string
+	Menu             []MenuGroup
+	User, Token      string
+	NoLogOut         bool // the browser would log in again by itself
+	Measured         time.Time
+	MeasuredBy       int32
+}
+
+// MenuGroup is a heading in the sidebar, and the sections below it.
+type MenuGroup struct {
+	Title    string
+	Sections []Link
 }
 
 // Tone is the colour of a note or badge.
@@ -73,18 +81,16 @@ type Tile struct {
 	Value any
 }
 
-// Form asks for input. Its title is also the text of its button.
-type Form struct {
-	Title, Help  string
-	Fields       []Field
-	Open, Danger bool
+// Lead is the sentence that a page begins with, and the lines below it.
+type Lead struct {
+	Tone    Tone
+	Text    string
+	Details []string
 }
 
-// Field is an input. Type is an HTML input type or "textarea"; with Options it is a menu.
-type Field struct {
-	Name, Label, Value, Type, Hint string
-	Options                        []string
-}
+// Lead sets the page's first sentence. Exports have it among the notes. The browser shows a time
+// that is written as "15:04 UTC" in its own zone.
+func (p *Page) Lead(tone Tone, text string, details ...string) { p.Leading = &Lead{tone, text, details} }
 
 // Note adds a banner.
 func (p *Page) Note(tone Tone, text string) { p.Notes = append(p.Notes, Note{tone, text}) }
@@ -112,7 +118,7 @@ func (p *Page) With(pairs ...string) string {
 // Without returns the page's other parameters.
 func (p *Page) Without(names ...string) url.Values {
 	q := p.URL.Query()
-	for _, name := range append(names, "done") {
+	for _, name := range append(names, "done", "said", "seal") {
 		q.Del(name)
 	}
 	return q
@@ -163,6 +169,14 @@ func (p *Page) document() map[string]any {
 	}
 	for _, n := range p.Notes {
 		notes = append(notes, n.Text)
+	}
+	if p.Leading != nil {
+		notes = append(append(notes, p.Leading.Text), p.Leading.Details...)
+	}
+	for _, b := range p.blocks {
+		if b.Code != nil && b.Code.Key != "" {
+			doc[b.Code.Key] = b.Code.Text
+		}
 	}
 	maps.Copy(doc, map[string]any{"summary": summary, "notes": notes})
 	if p.incomplete {

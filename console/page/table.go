@@ -19,10 +19,21 @@ type Table struct {
 	Heads                             []Head
 	Rows                              [][]any
 	First, Last, Total                int
+
+	Empty  string // what stands in place of rows if there are none
+	All    string // the address of the whole list, if the table is an excerpt
+	Top    bool   // above the charts
+	Half   bool   // beside its neighbour, if there is room
+	Unseen bool   // in exports only
+
+	export bool
 }
 
 // Head is the heading of a column.
-type Head struct{ Title, Href, Order, Kind string }
+type Head struct {
+	Title, Href, Order, Kind string
+	Hidden                   bool
+}
 
 var keyReplacer = strings.NewReplacer(" ", "_", "-", "_")
 
@@ -32,11 +43,11 @@ func keyOf(title string) string { return keyReplacer.Replace(strings.ToLower(tit
 // constants, and renaming one changes the JSON.
 func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	q := p.URL.Query()
-	t := &Table{ID: keyOf(title), Title: title}
+	t := &Table{ID: keyOf(title), Title: title, export: p.Format() != ""}
 	if only := q.Get("table"); only != "" && only != t.ID {
 		return t
 	}
-	p.Tables = append(p.Tables, t)
+	p.Tables, p.blocks = append(p.Tables, t), append(p.blocks, block{Table: t})
 	if t.Search = q.Get(t.ID + ".q"); t.Search != "" {
 		wanted := strings.ToLower(strings.TrimSpace(t.Search))
 		rows = slices.DeleteFunc(rows, func(row []any) bool {
@@ -53,9 +64,7 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 			h.Order = "descending"
 			sortRows(rows, i, -1)
 		}
-		if len(rows) > 0 {
-			h.Kind = cellOf(rows[0][i]).Kind
-		}
+		h.Kind = kindOf(rows, i)
 		if h.Kind == "num" && h.Order == "" {
 			next = "-" + next
 		}
@@ -79,6 +88,37 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	}
 	return t
 }
+
+// kindOf says how a column is aligned: like its first value.
+func kindOf(rows [][]any, column int) string {
+	for _, row := range rows[:min(len(rows), Size)] {
+		if row[column] != nil && row[column] != "" {
+			return cellOf(row[column]).Kind
+		}
+	}
+	return "text"
+}
+
+// Hide leaves columns to the exports.
+func (t *Table) Hide(titles ...string) {
+	for i, h := range t.Heads {
+		t.Heads[i].Hidden = h.Hidden || slices.Contains(titles, h.Title)
+	}
+}
+
+// Add appends a column that exports lack. It asks value only for the rows that are shown.
+func (t *Table) Add(title string, value func(row []any) any) {
+	if t.export {
+		return
+	}
+	for i, row := range t.Rows {
+		t.Rows[i] = append(slices.Clip(row), value(row))
+	}
+	t.Heads = append(t.Heads, Head{Title: title, Kind: kindOf(t.Rows, len(t.Heads))})
+}
+
+// Text returns a value as exports have it.
+func Text(value any) string { return textOf(plain(value)) }
 
 func textOf(v any) string {
 	if s, ok := v.(string); ok || v == nil {

@@ -1,9 +1,11 @@
 package page
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -41,6 +43,31 @@ type Code struct {
 	Export any
 }
 
+// Toned is a value that is coloured. In a tile it colours the tile. An empty tone does nothing.
+type Toned struct {
+	Tone  Tone
+	Value any
+}
+
+// Hinted is a value with a remark in small type, which exports lack.
+type Hinted struct {
+	Value any
+	Hint  string
+}
+
+// Bar is a whole number, or a link to one, with a bar that is full when it reaches Of.
+type Bar struct {
+	Value any
+	Of    int64
+	Tone  Tone
+}
+
+// Shown is a value that people see in another form than exports, searches and sorting do.
+type Shown struct{ As, Export any }
+
+// List is several values in one cell.
+type List []any
+
 // Trend is a series that is drawn as a sparkline.
 type Trend []int64
 
@@ -50,11 +77,15 @@ const maxText = 400
 // noTimestamp is how Kafka writes a missing time.
 const noTimestamp = -1
 
+// cell is a value as the templates need it.
 type cell struct {
-	Kind, Text, Href string
-	Tone             Tone
-	Percent          Percent
-	Progress         Progress
+	Kind, Text, Href, Hint string
+	At                     string // a time, for the browser to write in its zone
+	Bar                    string // the length of a bar, in percent
+	Tone, BarTone          Tone
+	Unknown                bool
+	Parts                  []cell
+	Form                   *RowForm
 }
 
 // plain returns a value for sorting and export: nil, int64, float64, bool or string.
@@ -62,8 +93,22 @@ func plain(value any) any {
 	switch v := value.(type) {
 	case nil, string, bool, float64:
 		return v
-	case Trend:
+	case Trend, *RowForm:
 		return nil
+	case Toned:
+		return plain(v.Value)
+	case Hinted:
+		return plain(v.Value)
+	case Bar:
+		return plain(v.Value)
+	case Shown:
+		return plain(v.Export)
+	case List:
+		parts := make([]string, len(v))
+		for i, part := range v {
+			parts[i] = Text(part)
+		}
+		return strings.Join(parts, ", ")
 	case Link:
 		return plain(v.Value)
 	case Badge:
@@ -74,7 +119,7 @@ func plain(value any) any {
 		if v.UnixMilli() == noTimestamp {
 			return nil
 		}
-		return v.UTC().Format("2006-01-02T15:04:05.000Z")
+		return instant(v)
 	case fmt.Stringer:
 		return v.String()
 	}
@@ -93,39 +138,84 @@ func plain(value any) any {
 	return fmt.Sprint(value)
 }
 
-func cellOf(value any) cell {
+func instant(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+func cellOf(value any) (c cell) {
 	switch v := value.(type) {
 	case nil:
-		return cell{Kind: "num", Text: "–"}
+		return cell{Kind: "num", Text: "–", Unknown: true}
 	case Link:
-		c := cellOf(v.Value)
+		c = cellOf(v.Value)
 		if c.Href = v.Href; strings.TrimSpace(c.Text) == "" {
 			c.Text = strconv.Quote(c.Text)
 		}
-		return c
-	case Badge:
-		return cell{Kind: "badge", Text: v.Text, Tone: v.Tone}
-	case Code:
-		return cell{Kind: "code", Text: visible(v.Text)}
-	case Trend:
-		line, _ := paths(v)
-		return cell{Kind: "trend", Text: line}
-	case time.Time:
-		if v.UnixMilli() != noTimestamp {
-			return cell{Kind: "time", Text: v.UTC().Format(time.DateTime)}
+	case Toned:
+		c = cellOf(v.Value)
+		c.Tone = cmp.Or(v.Tone, c.Tone)
+	case Hinted:
+		c = cellOf(v.Value)
+		c.Hint = Visible(Clip(v.Hint, maxText))
+	case Bar:
+		c = cellOf(v.Value)
+		if n, ok := plain(v.Value).(int64); ok {
+			c.Bar, c.BarTone = barLength(n, v.Of), v.Tone
 		}
+	case Shown:
+		return cellOf(v.As)
+	case List:
+		c.Kind = "list"
+		for _, part := range v {
+			c.Parts = append(c.Parts, cellOf(part))
+		}
+	case *RowForm:
+		return cell{Kind: "act", Form: v}
+	case Badge:
+		return cell{Kind: "badge", Text: Visible(v.Text), Tone: v.Tone}
+	case Code:
+		return cell{Kind: "code", Text: Visible(v.Text)}
+	case Trend:
+		points := thinned(v)
+		line, _ := paths(points, slices.Max(append(points, 1)))
+		return cell{Kind: "trend", Text: line}
+	default:
+		return simpleCell(value)
+	}
+	return c
+}
+
+// barLength gives whatever is not 0 a bar that can be seen.
+func barLength(n, of int64) string {
+	if n == 0 {
+		return "0"
+	}
+	return fmt.Sprintf("%.0f", min(100, max(3, 100*float64(n)/float64(max(1, of)))))
+}
+
+// nearlyFull is the percentage from which a disk's bar is a warning.
+const nearlyFull = 85
+
+func simpleCell(value any) cell {
+	if t, ok := value.(time.Time); ok && t.UnixMilli() != noTimestamp {
+		return cell{Kind: "time", Text: t.UTC().Format(time.DateTime), At: instant(t)}
 	}
 	switch v := plain(value).(type) {
 	case nil:
-		return cell{Kind: "num", Text: "unknown"}
+		return cell{Kind: "num", Text: "unknown", Unknown: true}
 	case int64:
-		percent, _ := value.(Percent)
-		progress, _ := value.(Progress)
-		return cell{Kind: "num", Text: withUnit(value, v), Percent: percent, Progress: progress}
+		c := cell{Kind: "num", Text: withUnit(value, v)}
+		switch value.(type) {
+		case Percent:
+			if c.Bar = barLength(v, 100); v >= nearlyFull {
+				c.BarTone = Bad
+			}
+		case Progress:
+			c.Bar = barLength(v, 100)
+		}
+		return c
 	case float64:
 		return cell{Kind: "num", Text: strconv.FormatFloat(math.Round(v*1e4)/1e4, 'f', -1, 64)}
 	default:
-		text := visible(Clip(fmt.Sprint(v), maxText))
+		text := Visible(Clip(fmt.Sprint(v), maxText))
 		if len(text) > 36 {
 			return cell{Kind: "long", Text: text}
 		}
@@ -171,8 +261,8 @@ func Clip(text string, n int) string {
 	return strings.ToValidUTF8(text[:n], "") + "…"
 }
 
-// visible spells out the characters that would hide or reorder text.
-func visible(text string) string {
+// Visible spells out the characters that would hide or reorder text.
+func Visible(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r) {

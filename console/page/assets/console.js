@@ -1,50 +1,65 @@
-// Live tail, copying and keyboard shortcuts. Everything else works without this file.
-const $ = (selector) => document.querySelector(selector);
-const maxRows = 200;
+// What the pages gain from JavaScript. Each of them can be read and used without it.
+import "./charts.js";
+import "./jump.js";
+import "./live.js";
+import "./tail.js";
+import { $, on, remember } from "./dom.js";
+import "./times.js";
 
-const tail = $("#tail");
-if (tail) {
-  const rows = $("#messages tbody");
-  const status = $("#tail-status");
-  let source;
-  const stop = (reason) => {
-    source.close();
-    source = null;
-    tail.setAttribute("aria-pressed", "false");
-    status.textContent = reason;
+// copy puts text on the clipboard, and says so on the button. navigator.clipboard needs HTTPS.
+export function copy(text, button) {
+  const put = (event) => {
+    event.clipboardData.setData("text/plain", text);
+    event.preventDefault();
   };
-  tail.hidden = false;
-  tail.onclick = () => {
-    if (source) return stop("Paused");
-    tail.setAttribute("aria-pressed", "true");
-    source = new EventSource(tail.dataset.url);
-    source.onerror = () => stop("The connection ended");
-    source.onopen = () => {
-      rows.replaceChildren();
-      document.querySelectorAll("#more, .empty, .note.info").forEach((e) => e.remove());
-    };
-    source.onmessage = (event) => {
-      const update = JSON.parse(event.data);
-      if (status.textContent !== update.status) status.textContent = update.status;
-      rows.insertAdjacentHTML("afterbegin", update.rows); // escaped by the template that renders the page
-      while (rows.children.length > maxRows) rows.lastChild.remove();
-    };
-  };
+  document.addEventListener("copy", put, { once: true });
+  if (!document.execCommand("copy") || !button || "keep" in button.dataset) return;
+  const label = [...button.childNodes];
+  button.dataset.keep = "";
+  button.textContent = "Copied";
+  setTimeout(() => {
+    button.replaceChildren(...label);
+    delete button.dataset.keep;
+  }, 1500);
 }
+on("click", "[data-copy]", (button) => {
+  copy(button.dataset.copy || $("code", button.closest(".card")).textContent, button);
+});
 
-const copy = $("#copy");
-if (copy) {
-  copy.hidden = false;
-  copy.onclick = () => {
-    getSelection().selectAllChildren($("#command"));
-    if (document.execCommand("copy")) copy.textContent = "Copied"; // navigator.clipboard needs HTTPS
-  };
+// A dialog is a popover, which needs no script. Here it becomes modal, so that it holds the focus.
+on("click", "[popovertarget]", (button, event) => {
+  const dialog = button.popoverTargetElement;
+  if (dialog.localName !== "dialog") return;
+  event.preventDefault();
+  if (dialog.open) return dialog.close();
+  closeMenu();
+  dialog.showModal();
+  firstField(dialog)?.focus();
+});
+on("mousedown", "dialog", (dialog, event) => event.target === dialog && dialog.close());
+on("click", ".inline summary", (summary) => setTimeout(() => firstField(summary.parentNode)?.focus()));
+const firstField = (within) => $("input:not([type=hidden]), select, textarea", within);
+
+function closeMenu() {
+  const menu = $(".menu[open]");
+  if (menu?.contains(document.activeElement)) $("summary", menu).focus();
+  menu?.removeAttribute("open");
 }
+addEventListener("click", (event) => event.target.closest?.(".menu") || closeMenu());
+
+const themes = ["Auto", "Light", "Dark"];
+const root = document.documentElement.dataset;
+if ($("#theme")) $("#theme span").textContent = root.theme ?? themes[0];
+on("click", "#theme", (button) => {
+  root.theme = themes[(themes.indexOf(button.textContent) + 1) % themes.length];
+  $("span", button).textContent = remember("theme", root.theme);
+});
 
 const places = { o: "/", b: "/brokers", t: "/topics", g: "/groups", c: "/clients" };
 let previous;
 addEventListener("keydown", (event) => {
-  if (event.target.closest("input, select, textarea") || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key === "Escape") closeMenu();
+  if (event.target.closest("input, select, textarea, dialog") || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key === "/" && $("[type=search]")) {
     event.preventDefault();
     $("[type=search]").focus();

@@ -1,0 +1,88 @@
+package console
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/console/page"
+)
+
+// action offers a form, and runs do if this request submits it. After a failure the form keeps its
+// contents.
+func (v *visit) action(f page.Form, do func() error) {
+	if !v.open(v.site.Write) {
+		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
+			v.Notes = append(v.Notes, note)
+		}
+		return
+	}
+	if v.input("do") == f.Title {
+		err := do()
+		if err == nil {
+			v.redirect = withAnswer(v, cmp.Or(v.redirect, v.With()))
+			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
+			return
+		}
+		v.fail(err)
+		v.redirect, f.Open, f.Fields = "", true, slices.Clone(f.Fields)
+		for i, field := range f.Fields {
+			if field.Type != "password" && field.Type != "hidden" {
+				f.Fields[i].Value = v.input(field.Name)
+			}
+		}
+	}
+	v.Forms = append(v.Forms, f)
+}
+
+// destructive is an action that the user confirms by typing a word.
+func (v *visit) destructive(f page.Form, word string, do func() error) {
+	v.action(confirmed(f, word), func() error {
+		if v.input("confirm") != word {
+			return invalid("Nothing was changed. Type %s to confirm.", word)
+		}
+		return do()
+	})
+}
+
+func confirmed(f page.Form, word string) page.Form {
+	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
+	return f
+}
+
+// inRow is a cell that opens a form in place. The action of the same title receives it.
+func (v *visit) inRow(label string, f page.Form) any {
+	if !v.open(v.site.Write) {
+		return ""
+	}
+	return v.InRow(label, f)
+}
+
+// done sets what the page after an action says, if the action succeeds.
+func (v *visit) done(format string, args ...any) { v.said = page.Clip(fmt.Sprintf(format, args...), 1000) }
+
+// withAnswer adds the answer of an action to an address. It is sealed, so that no link can put
+// words into the console's mouth.
+func withAnswer(v *visit, address string) string {
+	path, query, _ := strings.Cut(address, "?")
+	q, _ := url.ParseQuery(query) // the console wrote it
+	if q.Set("done", "1"); v.said != "" {
+		q.Set("said", v.said)
+		q.Set("seal", seal(v, v.said))
+	}
+	return path + "?" + q.Encode()
+}
+
+func seal(v *visit, text string) string { return v.site.sessions.sign("said", v.cookie, text)[:24] }
+
+func noteDone(v *visit) {
+	switch said := v.param("said"); {
+	case said != "" && hmac.Equal([]byte(v.param("seal")), []byte(seal(v, said))):
+		v.Note(page.Good, said)
+	case v.param("done") != "":
+		v.Note(page.Good, "Done.")
+	}
+}

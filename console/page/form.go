@@ -1,0 +1,81 @@
+package page
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// Form asks for input. Its title tells it from the page's other forms when it is sent.
+type Form struct {
+	Title, Help string
+	Button      string // the title, if empty
+	Fields      []Field
+	// Main makes it the page's main button. Without one, that is the first form that is no Danger.
+	Main bool
+	// Open puts it on the page instead of behind a button.
+	Open   bool
+	Danger bool
+}
+
+// Field is an input. Type is an HTML input type or "textarea"; with Options it is a menu.
+type Field struct {
+	Name, Label, Value, Type string
+	Hint                     string // inside the field while it is empty
+	Help                     string // below it
+	Options                  []string
+	Suggestions              []string // offered while one types
+}
+
+// RowForm is a cell that opens into a form.
+type RowForm struct {
+	Label string
+	Form  sendable
+}
+
+// InRow returns a cell with a button that opens f in place. f is sent like the page's other forms.
+func (p *Page) InRow(label string, f Form) *RowForm {
+	p.rowForms++
+	return &RowForm{label, p.sendable(f, fmt.Sprint("row-", p.rowForms))}
+}
+
+// sendable is a form with what the browser needs to send it.
+type sendable struct {
+	Form
+	ID, Action, Token string
+}
+
+func (p *Page) sendable(f Form, id string) sendable {
+	f.Button = cmp.Or(f.Button, f.Title)
+	return sendable{f, id, p.With(), p.Token}
+}
+
+// actions is the place of each form.
+type actions struct {
+	Main       *sendable
+	Menu, Open []sendable
+}
+
+func actionsOf(p *Page) (a actions) {
+	main := slices.IndexFunc(p.Forms, func(f Form) bool { return f.Main })
+	if main < 0 {
+		main = slices.IndexFunc(p.Forms, func(f Form) bool { return !f.Danger })
+	}
+	var dangers []sendable
+	for i, f := range p.Forms {
+		switch s := p.sendable(f, "do-"+keyOf(f.Title)); {
+		case f.Open:
+			a.Open = append(a.Open, s)
+		case i == main:
+			a.Main = &s
+		case f.Danger:
+			dangers = append(dangers, s)
+		default:
+			a.Menu = append(a.Menu, s)
+		}
+	}
+	a.Menu = append(a.Menu, dangers...)
+	return a
+}
+
+func queryOf(p *Page) sendable { return p.sendable(*p.Query, "query") }

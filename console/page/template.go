@@ -1,0 +1,42 @@
+package page
+
+import (
+	"embed"
+	"fmt"
+	"hash/crc32"
+	"html/template"
+	"net/http"
+	"strings"
+	"sync"
+)
+
+//go:embed assets
+var assets embed.FS
+
+var (
+	//go:embed page.html
+	pageSource string
+	//go:embed pieces.html
+	piecesSource string
+)
+
+var templates = sync.OnceValue(func() *template.Template {
+	t := template.New("page").Funcs(template.FuncMap{
+		"cell": cellOf, "visible": Visible, "icon": icon, "actions": actionsOf, "query": queryOf, "blocks": blocksOf,
+		"address": (*Page).With, "without": (*Page).Without, "measured": func(p *Page) bool { return !p.Measured.IsZero() },
+	})
+	return template.Must(t.Parse(pageSource + piecesSource))
+})
+
+// Assets serves the files below /assets/. A browser asks for each again, and gets it only if it
+// has changed.
+func Assets() http.Handler {
+	files := http.FileServerFS(assets)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if data, err := assets.ReadFile(strings.TrimPrefix(r.URL.Path, "/")); err == nil {
+			w.Header().Set("ETag", fmt.Sprintf(`"%x"`, crc32.ChecksumIEEE(data)))
+			w.Header().Set("Cache-Control", "no-cache")
+		}
+		files.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,4 @@
+package console
+
+// schemaRoutes lists the pages of the section Schemas.
+func schemaRoutes() []route { return nil }
