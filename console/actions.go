@@ -62,7 +62,9 @@ func (v *visit) inRow(label string, f page.Form) any {
 }
 
 // done sets what the page after an action says, if the action succeeds.
-func (v *visit) done(format string, args ...any) { v.said = page.Clip(fmt.Sprintf(format, args...), 1000) }
+func (v *visit) done(format string, args ...any) {
+	v.said = page.Clip(fmt.Sprintf(format, args...), 1000)
+}
 
 // withAnswer adds the answer of an action to an address. It is sealed, so that no link can put
 // words into the console's mouth.

@@ -90,7 +90,9 @@ type Lead struct {
 
 // Lead sets the page's first sentence. Exports have it among the notes. The browser shows a time
 // that is written as "15:04 UTC" in its own zone.
-func (p *Page) Lead(tone Tone, text string, details ...string) { p.Leading = &Lead{tone, text, details} }
+func (p *Page) Lead(tone Tone, text string, details ...string) {
+	p.Leading = &Lead{tone, text, details}
+}
 
 // Note adds a banner.
 func (p *Page) Note(tone Tone, text string) { p.Notes = append(p.Notes, Note{tone, text}) }
