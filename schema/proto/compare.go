@@ -1,0 +1,219 @@
+package proto
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/karstlog/karst/schema"
+)
+
+// comparison finds what a reader cannot read. Messages match by name and fields by number. The
+// rules have the names that Confluent's registry gives them.
+type comparison struct {
+	reader, writer map[string]message
+	queue          [][2]message // the reader's and the writer's
+	queued         map[[2]*messageProto]bool
+	refusals       []schema.Refusal
+}
+
+// field is a field's descriptor with its message.
+type field struct {
+	*fieldProto
+	in message
+}
+
+func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, error) {
+	writer, ok := old.(*parsed)
+	if !ok {
+		return nil, fmt.Errorf("a Protobuf schema cannot be compared with one of type %s", old.Type())
+	}
+	c := &comparison{reader: s.messages(), writer: writer.messages(), queued: map[[2]*messageProto]bool{}}
+	if r, w := s.root.GetPackage(), writer.root.GetPackage(); r != w {
+		c.refuse("PACKAGE_CHANGED", "package", "the reader's package is %q and the writer's is %q; keep the package", r, w)
+	}
+	c.match(message{&messageProto{NestedType: s.root.MessageType}, s.root.GetPackage(), s.root},
+		message{&messageProto{NestedType: writer.root.MessageType}, writer.root.GetPackage(), writer.root})
+	for steps := 0; len(c.queue) > 0 && len(c.refusals) < schema.MaxRefusals; c.queue = c.queue[1:] {
+		r, w := c.queue[0][0], c.queue[0][1]
+		if steps += 1 + len(r.Field) + len(w.Field) + len(r.NestedType) + len(w.NestedType); steps > schema.MaxSteps {
+			return nil, schema.ErrTooComplex
+		}
+		c.nested(r, w)
+		c.fields(r, w)
+	}
+	return c.refusals, nil
+}
+
+// match has two messages compared, once.
+func (c *comparison) match(r, w message) {
+	if pair := [2]*messageProto{r.messageProto, w.messageProto}; !c.queued[pair] {
+		c.queued[pair], c.queue = true, append(c.queue, [2]message{r, w})
+	}
+}
+
+func (c *comparison) refuse(rule, path, format string, args ...any) {
+	if len(c.refusals) < schema.MaxRefusals {
+		c.refusals = append(c.refusals, schema.Refusal{Rule: rule, Path: path, Message: fmt.Sprintf(format, args...)})
+	}
+}
+
+func (c *comparison) nested(r, w message) {
+	for _, m := range w.NestedType {
+		if isEntry(m) {
+			continue // it is compared with its field
+		}
+		name := join(w.name, m.GetName())
+		if found, ok := c.reader[join(r.name, m.GetName())]; ok {
+			c.match(found, c.writer[name])
+		} else {
+			c.refuse("MESSAGE_REMOVED", name, "the reader lacks the writer's message %s; both must have it", m.GetName())
+		}
+	}
+}
+
+func (c *comparison) fields(r, w message) {
+	readers, writers := byNumber(r), byNumber(w)
+	oneofs := map[string]bool{}
+	for _, f := range r.Field {
+		rf := field{f, r}
+		oneofs[rf.oneof()] = true
+		if wf, ok := writers[f.GetNumber()]; ok {
+			c.field(rf, wf)
+		} else if rf.label() == "required" {
+			c.refuse("REQUIRED_FIELD_ADDED", rf.path(), "the reader requires %s, which the writer lacks; make it optional", rf)
+		}
+	}
+	for _, f := range w.Field {
+		wf := field{f, w}
+		rf, ok := readers[f.GetNumber()]
+		if !ok && wf.label() == "required" {
+			c.refuse("REQUIRED_FIELD_REMOVED", wf.path(), "the reader lacks the required %s; both must have it", wf)
+		}
+		if name := wf.oneof(); name != "" && oneofs[name] && (!ok || rf.oneof() != name) {
+			c.refuse("ONEOF_FIELD_REMOVED", wf.path(),
+				"the writer has %s in oneof %s, and the reader does not; both must have it there", wf, name)
+		}
+	}
+	c.movedIntoOneofs(r, writers)
+}
+
+// movedIntoOneofs refuses a oneof with two fields that the writer can set together: the reader
+// would keep only the last.
+func (c *comparison) movedIntoOneofs(r message, writers map[int32]field) {
+	first := map[string]field{} // for each of the reader's oneofs, as the writer has it
+	for _, f := range r.Field {
+		rf := field{f, r}
+		wf, ok := writers[f.GetNumber()]
+		if !ok || !inOneof(f) {
+			continue
+		}
+		other, ok := first[rf.oneof()]
+		if !ok {
+			first[rf.oneof()] = wf
+		} else if wf.oneof() == "" || other.oneof() == "" {
+			rule := "FIELD_MOVED_TO_EXISTING_ONEOF"
+			if wf.oneof() == other.oneof() {
+				rule = "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
+			}
+			c.refuse(rule, join(r.name, rf.oneof()), "the writer can set both %s and %s, "+
+				"and the reader has them in one oneof; give the oneof new numbers", other, wf)
+		}
+	}
+}
+
+func (c *comparison) field(r, w field) {
+	rt, wt := r.typeIn(c.reader), w.typeIn(c.writer)
+	if rt.class != wt.class {
+		rule := "FIELD_KIND_CHANGED"
+		if rt.kind == wt.kind && rt.kind == "scalar" {
+			rule = "FIELD_SCALAR_KIND_CHANGED"
+		} else if rt.kind == wt.kind {
+			rule = "FIELD_NAMED_TYPE_CHANGED"
+		}
+		c.refuse(rule, r.path(), "%s is %s for the reader and %s for the writer; give another type a new number",
+			r, rt.name, wt.name)
+		return
+	}
+	if rt.message.messageProto != nil {
+		c.match(rt.message, wt.message)
+	}
+	if rl, wl := r.label(), w.label(); rt.kind == "scalar" && rt.class != "bytes" && rl != "" && wl != "" && rl != wl {
+		c.refuse("FIELD_NUMERIC_LABEL_CHANGED", r.path(),
+			"%s is %s for the reader and %s for the writer; give another label a new number", r, rl, wl)
+	}
+}
+
+// fieldType is what a comparison needs to know about a type.
+type fieldType struct {
+	name    string  // for people
+	kind    string  // scalar, message, group or map
+	class   string  // types of one class read each other
+	message message // of a message, a group or a map's value
+}
+
+func (f field) typeIn(all map[string]message) fieldType {
+	entry := all[strings.TrimPrefix(f.GetTypeName(), ".")]
+	if !isEntry(entry.messageProto) || len(entry.Field) != 2 {
+		return f.elementType(all)
+	}
+	key, value := field{entry.Field[0], entry}.elementType(all), field{entry.Field[1], entry}.elementType(all)
+	return fieldType{"map<" + key.name + ", " + value.name + ">", "map", key.class + "," + value.class, value.message}
+}
+
+func (f field) elementType(all map[string]message) fieldType {
+	name := cmp.Or(strings.TrimPrefix(f.GetTypeName(), "."), scalarName(f.fieldProto))
+	switch scalar := scalarName(f.fieldProto); scalar {
+	case "message", "group":
+		if f.delimited() {
+			scalar, name = "group", "group "+name
+		}
+		m := all[strings.TrimPrefix(f.GetTypeName(), ".")]
+		return fieldType{name, scalar, scalar + " " + strings.TrimPrefix(m.name, m.file.GetPackage()+"."), m}
+	case "int32", "int64", "uint32", "uint64", "bool", "enum":
+		return fieldType{name: name, kind: "scalar", class: "varint"}
+	case "sint32", "sint64":
+		return fieldType{name: name, kind: "scalar", class: "zigzag"}
+	case "sfixed32", "sfixed64":
+		return fieldType{name: name, kind: "scalar", class: scalar[1:]}
+	case "string":
+		return fieldType{name: name, kind: "scalar", class: "bytes"}
+	}
+	return fieldType{name: name, kind: "scalar", class: name}
+}
+
+// delimited reports whether a message is encoded as a group. Editions say so with a feature.
+func (f field) delimited() bool {
+	encoding := cmp.Or(f.GetOptions().GetFeatures().GetMessageEncoding(),
+		f.in.file.GetOptions().GetFeatures().GetMessageEncoding())
+	return f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_GROUP ||
+		encoding == descriptorpb.FeatureSet_DELIMITED && !isEntry(f.in.messageProto)
+}
+
+func (f field) label() string {
+	if f.GetOptions().GetFeatures().GetFieldPresence() == descriptorpb.FeatureSet_LEGACY_REQUIRED {
+		return "required"
+	}
+	return label(f.in.file, f.fieldProto)
+}
+
+func (f field) oneof() string {
+	if !inOneof(f.fieldProto) {
+		return ""
+	}
+	return f.in.OneofDecl[f.GetOneofIndex()].GetName()
+}
+
+func (f field) path() string { return f.in.name + "." + f.GetName() }
+
+func (f field) String() string { return fmt.Sprintf("field %s = %d", f.GetName(), f.GetNumber()) }
+
+func byNumber(m message) map[int32]field {
+	fields := make(map[int32]field, len(m.Field))
+	for _, f := range m.Field {
+		fields[f.GetNumber()] = field{f, m}
+	}
+	return fields
+}

@@ -1,0 +1,176 @@
+package proto
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/karstlog/karst/schema"
+)
+
+const (
+	anyName = "google.protobuf.Any"
+	// unknownKey lists in the JSON what the record has and the schema lacks. Encode refuses the
+	// key, so nobody loses those parts by editing the JSON and sending it again.
+	unknownKey = "@unknown"
+	maxNotes   = 20
+	// maxGrowth bounds the memory that showing a record takes beyond its own bytes. Two bytes can
+	// be an empty message, which takes messageBytes to hold and is shown with all its fields.
+	maxGrowth    = 64 << 20
+	messageBytes = 256
+)
+
+// Decode writes Protobuf's own JSON mapping, with the field names of the schema. It also shows
+// fields that have their zero value, so that a search finds them.
+func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
+	defer contain(&err)
+	descriptor, types, err := s.messageAt(p.Message)
+	if err != nil {
+		return nil, err
+	}
+	w := &walker{types: types, view: &view{}}
+	m, err := w.decode(descriptor, p.Bytes, 0)
+	if err != nil {
+		return nil, err
+	}
+	spaced, err := protojson.MarshalOptions{
+		Resolver: anyOrEmpty{types}, UseProtoNames: true, EmitDefaultValues: true, AllowPartial: true,
+	}.Marshal(m)
+	if err != nil {
+		return nil, plain(err)
+	}
+	var out bytes.Buffer
+	if err := json.Compact(&out, spaced); err != nil {
+		return nil, err
+	}
+	return w.view.annotate(out.Bytes())
+}
+
+func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, depth int) (*dynamicpb.Message, error) {
+	if err := w.message(descriptor, b, depth); err != nil {
+		return nil, err
+	}
+	m := dynamicpb.NewMessage(descriptor)
+	if err := (proto.UnmarshalOptions{Resolver: w.types, AllowPartial: true}).Unmarshal(b, m); err != nil {
+		return nil, plain(err)
+	}
+	if !w.view.hasAny {
+		return m, nil
+	}
+	return m, w.anys(m, depth)
+}
+
+// anys checks the content of each Any in m, which protojson would unpack without any limit.
+func (w *walker) anys(m protoreflect.Message, depth int) error {
+	if fields := m.Descriptor().Fields(); m.Descriptor().FullName() == anyName {
+		url, content := m.Get(fields.ByNumber(1)).String(), m.Get(fields.ByNumber(2)).Bytes()
+		t, err := w.types.FindMessageByURL(url)
+		if err != nil {
+			if len(content) > 0 {
+				w.view.note("%s", url)
+			}
+			return nil
+		}
+		if err := w.view.grow(len(content)); err != nil { // each level copies it
+			return err
+		}
+		_, err = w.decode(t.Descriptor(), content, depth+1)
+		return err
+	}
+	for f, v := range m.Range {
+		for _, child := range children(f, v) {
+			if err := w.anys(child, depth+1); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// children returns the messages that a field holds.
+func children(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []protoreflect.Message) {
+	switch {
+	case f.Message() == nil || f.IsMap() && f.MapValue().Message() == nil:
+	case f.IsMap():
+		for _, value := range v.Map().Range {
+			list = append(list, value.Message())
+		}
+	case f.IsList():
+		for i := range v.List().Len() {
+			list = append(list, v.List().Get(i).Message())
+		}
+	default:
+		list = append(list, v.Message())
+	}
+	return list
+}
+
+// anyOrEmpty shows an Any of a type that the schema does not import by its type alone.
+type anyOrEmpty struct{ *dynamicpb.Types }
+
+func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+	if t, err := r.Types.FindMessageByURL(url); err == nil {
+		return t, nil
+	}
+	return (*emptypb.Empty)(nil).ProtoReflect().Type(), nil
+}
+
+// view is what Decode learns about a record before it builds the messages. It may be nil.
+type view struct {
+	growth  int
+	hasAny  bool
+	unknown []string
+}
+
+func (v *view) enter(m protoreflect.MessageDescriptor) error {
+	if v == nil {
+		return nil
+	}
+	v.hasAny = v.hasAny || m.FullName() == anyName
+	size, fields := messageBytes, m.Fields()
+	for i := range fields.Len() {
+		size += len(fields.Get(i).Name()) + len(`"":"",`)
+	}
+	return v.grow(size)
+}
+
+func (v *view) grow(size int) error {
+	if v == nil {
+		return nil
+	}
+	if v.growth += size; v.growth > maxGrowth {
+		return fmt.Errorf("showing the record as JSON takes more than %d MiB", maxGrowth>>20)
+	}
+	return nil
+}
+
+func (v *view) note(format string, args ...any) {
+	if len(v.unknown) < maxNotes {
+		if note := fmt.Sprintf(format, args...); !slices.Contains(v.unknown, note) {
+			v.unknown = append(v.unknown, note)
+		}
+	}
+}
+
+// annotate adds unknownKey to a record's JSON if that leaves something out.
+func (v *view) annotate(object []byte) ([]byte, error) {
+	if len(v.unknown) == 0 {
+		return object, nil
+	}
+	slices.Sort(v.unknown)
+	if object[0] != '{' { // a well-known type, such as a Timestamp
+		return nil, fmt.Errorf("the schema lacks %s", v.unknown[0])
+	}
+	notes, err := json.Marshal(v.unknown)
+	if object = object[:len(object)-1]; len(object) > 1 {
+		object = append(object, ',')
+	}
+	return fmt.Appendf(object, "%q:%s}", unknownKey, notes), err
+}

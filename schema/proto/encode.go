@@ -1,0 +1,105 @@
+package proto
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/karstlog/karst/schema"
+)
+
+// Encode reads Protobuf's own JSON mapping. A field has its name in the schema or its JSON name.
+func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) {
+	defer contain(&err)
+	path, err := s.pathOf(name)
+	if err != nil {
+		return schema.Payload{}, err
+	}
+	descriptor, types, err := s.messageAt(path)
+	if err != nil {
+		return schema.Payload{}, err
+	}
+	m := dynamicpb.NewMessage(descriptor)
+	reader := protojson.UnmarshalOptions{Resolver: types, AllowPartial: true, RecursionLimit: schema.MaxDepth}
+	if err := reader.Unmarshal(text, m); err != nil {
+		return schema.Payload{}, locate(text, plain(err))
+	}
+	// An empty message has no bytes, but it is not a null.
+	b, err := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend([]byte{}, m)
+	if err != nil {
+		return schema.Payload{}, plain(err)
+	}
+	if err := (&walker{types: types}).message(descriptor, b, 0); err != nil {
+		return schema.Payload{}, err
+	}
+	return schema.Payload{Message: path, Bytes: b}, nil
+}
+
+// locate replaces the position in an error of protojson by the path of the field there.
+func locate(text []byte, err error) error {
+	before, rest, _ := strings.Cut(err.Error(), "(line ")
+	position, cause, _ := strings.Cut(rest, "): ")
+	var line, column, offset int
+	if n, _ := fmt.Sscanf(position, "%d:%d", &line, &column); n != 2 {
+		return err
+	}
+	for ; line > 1; line-- {
+		offset += bytes.IndexByte(text[offset:], '\n') + 1
+	}
+	for ; column > 1; column-- {
+		_, n := utf8.DecodeRune(text[offset:])
+		offset += n
+	}
+	if before != "" {
+		cause = strings.TrimSpace(before) + ": " + cause
+	}
+	if path := pathAt(text, offset); path != "" {
+		return fmt.Errorf("field %s: %s", path, cause)
+	}
+	return errors.New(cause)
+}
+
+// pathAt returns the path, such as lines[2].price, of the key or value that begins at offset.
+func pathAt(text []byte, offset int) string {
+	type level struct {
+		object bool
+		tokens int // the keys and values that have begun
+		key    string
+	}
+	var levels []level
+	for d := json.NewDecoder(bytes.NewReader(text)); ; {
+		d.UseNumber()
+		token, err := d.Token()
+		if token == json.Delim('}') || token == json.Delim(']') {
+			levels = levels[:len(levels)-1]
+		} else if len(levels) > 0 && err == nil {
+			top := &levels[len(levels)-1]
+			if top.tokens++; top.object && top.tokens%2 == 1 {
+				top.key, _ = token.(string)
+			}
+		}
+		if err != nil || d.InputOffset() > int64(offset) {
+			break
+		}
+		if token == json.Delim('{') || token == json.Delim('[') {
+			levels = append(levels, level{object: token == json.Delim('{')})
+		}
+	}
+	var path string
+	for _, l := range levels {
+		if l.tokens > 0 && l.object {
+			path = join(path, l.key)
+		} else if l.tokens > 0 {
+			path += "[" + strconv.Itoa(l.tokens-1) + "]"
+		}
+	}
+	return path
+}

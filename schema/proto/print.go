@@ -1,0 +1,299 @@
+package proto
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// style says how a file is printed.
+type style struct {
+	sorted bool // imports by name, fields by number
+	key    bool // unresolved options without the punctuation that is optional in them
+}
+
+// printer writes a descriptor as text. A record names its message by position, so messages keep
+// their order, and the entry of a map is written as a message, as Java does.
+type printer struct {
+	style
+	file  *fileProto
+	out   strings.Builder
+	depth int
+}
+
+// checkPrintable refuses a client's descriptor if printing it would lose a part.
+func checkPrintable(file *fileProto) (err error) {
+	if proto.Size(file) == len(file.ProtoReflect().GetUnknown()) {
+		return errors.New("the schema is base64, but not a FileDescriptorProto")
+	}
+	if len(file.OptionDependency) > 0 {
+		return errors.New(`"import option" is not supported; use a plain import`)
+	}
+	if len(file.GetPackage()) > maxFullName {
+		return fmt.Errorf("the name of the package is longer than %d bytes", maxFullName)
+	}
+	var check func(scope int, list []*messageProto)
+	check = func(scope int, list []*messageProto) {
+		for _, m := range list {
+			if scope+len(m.GetName()) > maxFullName {
+				err = fmt.Errorf("the full name of message %.40s is longer than %d bytes", m.GetName(), maxFullName)
+			}
+			for _, f := range m.Field {
+				if f.GetOneofIndex() < 0 || f.OneofIndex != nil && int(*f.OneofIndex) >= len(m.OneofDecl) {
+					err = fmt.Errorf("field %s is in a oneof that message %s lacks", f.GetName(), m.GetName())
+				}
+			}
+			check(scope+len(m.GetName())+1, m.NestedType)
+		}
+	}
+	check(len(file.GetPackage()), file.MessageType)
+	return err
+}
+
+func printFile(file *fileProto, s style) string {
+	p := &printer{style: s, file: file}
+	if file.GetSyntax() == "editions" {
+		p.line("edition = %s;", quote(strings.TrimPrefix(file.GetEdition().String(), "EDITION_")))
+	} else {
+		p.line("syntax = %s;", quote(cmp.Or(file.GetSyntax(), "proto2")))
+	}
+	if file.GetPackage() != "" {
+		p.line("package %s;", file.GetPackage())
+	}
+	p.paragraph(p.imports()...)
+	p.paragraph(p.optionLines(file.Options)...)
+	p.members(file.GetPackage(), &messageProto{NestedType: file.MessageType, Extension: file.Extension})
+	for _, e := range file.EnumType {
+		p.enum(e)
+	}
+	for _, s := range file.Service {
+		p.service(s)
+	}
+	return p.out.String()
+}
+
+func (p *printer) imports() (lines []string) {
+	kinds := map[int32]string{}
+	for _, i := range p.file.WeakDependency {
+		kinds[i] = "weak "
+	}
+	for _, i := range p.file.PublicDependency {
+		kinds[i] = "public "
+	}
+	for i, name := range p.file.Dependency {
+		lines = append(lines, "import "+kinds[int32(i)]+quote(name)+";")
+	}
+	if p.sorted {
+		slices.Sort(lines)
+	}
+	return lines
+}
+
+// message prints a message, or a group, under the given head.
+func (p *printer) message(head, scope string, m *messageProto) {
+	p.block(head, m.Options, func() {
+		for _, r := range m.ReservedRange {
+			p.line("reserved %s;", span(r.GetStart(), r.GetEnd()-1, int32(protowire.MaxValidNumber)))
+		}
+		p.reservedNames(m.ReservedName)
+		for _, r := range m.ExtensionRange {
+			numbers := span(r.GetStart(), r.GetEnd()-1, int32(protowire.MaxValidNumber))
+			p.line("extensions %s%s;", numbers, bracket(p.options(r.Options)))
+		}
+		p.members(join(scope, m.GetName()), m)
+		for _, e := range m.EnumType {
+			p.enum(e)
+		}
+	})
+}
+
+// statement is a field, a oneof or an extension.
+type statement struct {
+	fields []*fieldProto
+	group  int // the index of the first nested message that it declares as a group, or -1
+}
+
+// members prints the fields, extensions and nested messages of m. A group declares a field and a
+// message at once, so the three lists are merged in such a way that each keeps its order.
+func (p *printer) members(name string, m *messageProto) {
+	groups := p.groups(name, m)
+	fields := m.Field
+	if p.sorted && len(groups) == 0 {
+		fields = slices.SortedStableFunc(slices.Values(fields), func(a, b *fieldProto) int {
+			return cmp.Compare(a.GetNumber(), b.GetNumber())
+		})
+	}
+	lists := [][]statement{statements(fields, groups), statements(m.Extension, groups)}
+	printUpTo := func(nested int) {
+		for i := range lists {
+			for ; len(lists[i]) > 0 && lists[i][0].group <= nested; lists[i] = lists[i][1:] {
+				p.statement(name, m, lists[i][0].fields, groups)
+			}
+		}
+	}
+	isGroup := map[int]bool{}
+	for _, i := range groups {
+		isGroup[i] = true
+	}
+	for i, nested := range m.NestedType {
+		if printUpTo(i); !isGroup[i] {
+			p.message("message "+nested.GetName(), name, nested)
+		}
+	}
+	printUpTo(len(m.NestedType))
+}
+
+// groups returns the index of the nested message of each field and extension that is a group.
+func (p *printer) groups(name string, m *messageProto) map[*fieldProto]int {
+	byType, groups := map[string]*fieldProto{}, map[*fieldProto]int{}
+	for _, f := range slices.Concat(m.Field, m.Extension) {
+		if f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_GROUP {
+			byType[strings.TrimPrefix(strings.TrimPrefix(f.GetTypeName(), "."), name+".")] = f
+		}
+	}
+	for i, nested := range m.NestedType {
+		if f := byType[nested.GetName()]; f != nil {
+			groups[f] = i
+		}
+	}
+	return groups
+}
+
+// statements puts the members of each oneof together, at the place of the first.
+func statements(fields []*fieldProto, groups map[*fieldProto]int) (list []statement) {
+	oneofs := map[int32]int{}
+	for _, f := range fields {
+		at, ok := oneofs[f.GetOneofIndex()]
+		if !ok || !inOneof(f) {
+			at, list = len(list), append(list, statement{group: -1})
+		}
+		if inOneof(f) {
+			oneofs[f.GetOneofIndex()] = at
+		}
+		list[at].fields = append(list[at].fields, f)
+		if i, ok := groups[f]; ok && list[at].group < 0 {
+			list[at].group = i
+		}
+	}
+	return list
+}
+
+func (p *printer) statement(name string, m *messageProto, fields []*fieldProto, groups map[*fieldProto]int) {
+	body := func() {
+		for _, f := range fields {
+			head := strings.TrimPrefix(label(p.file, f)+" ", " ")
+			tail := fmt.Sprintf(" = %d%s", f.GetNumber(), bracket(p.fieldOptions(f)))
+			if i, ok := groups[f]; ok {
+				p.message(head+"group "+m.NestedType[i].GetName()+tail, name, m.NestedType[i])
+			} else {
+				p.line("%s%s %s%s;", head, cmp.Or(f.GetTypeName(), scalarName(f)), f.GetName(), tail)
+			}
+		}
+	}
+	switch first := fields[0]; {
+	case first.Extendee != nil:
+		p.block("extend "+first.GetExtendee(), nil, body)
+	case inOneof(first):
+		oneof := m.OneofDecl[first.GetOneofIndex()]
+		p.block("oneof "+oneof.GetName(), oneof.Options, body)
+	default:
+		body()
+	}
+}
+
+// label returns the label that is written before a field, or "".
+func label(file *fileProto, f *fieldProto) string {
+	switch {
+	case f.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED:
+		return "repeated"
+	case f.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REQUIRED:
+		return "required"
+	case f.GetProto3Optional() || isProto2(file) && !inOneof(f):
+		return "optional"
+	}
+	return ""
+}
+
+func scalarName(f *fieldProto) string {
+	return strings.ToLower(strings.TrimPrefix(f.GetType().String(), "TYPE_"))
+}
+
+func (p *printer) enum(e *enumProto) {
+	p.block("enum "+e.GetName(), e.Options, func() {
+		for _, r := range e.ReservedRange {
+			p.line("reserved %s;", span(r.GetStart(), r.GetEnd(), math.MaxInt32))
+		}
+		p.reservedNames(e.ReservedName)
+		for _, v := range e.Value {
+			p.line("%s = %d%s;", v.GetName(), v.GetNumber(), bracket(p.options(v.Options)))
+		}
+	})
+}
+
+func (p *printer) service(s *descriptorpb.ServiceDescriptorProto) {
+	stream := map[bool]string{true: "stream "}
+	p.block("service "+s.GetName(), s.Options, func() {
+		for _, m := range s.Method {
+			head := fmt.Sprintf("rpc %s(%s%s) returns (%s%s)", m.GetName(),
+				stream[m.GetClientStreaming()], m.GetInputType(), stream[m.GetServerStreaming()], m.GetOutputType())
+			if len(p.options(m.Options)) == 0 {
+				p.line("%s;", head)
+			} else {
+				p.block(head, m.Options, func() {})
+			}
+		}
+	})
+}
+
+func (p *printer) reservedNames(names []string) {
+	for _, name := range names {
+		if p.file.GetSyntax() != "editions" {
+			name = quote(name)
+		}
+		p.line("reserved %s;", name)
+	}
+}
+
+func span(first, last, highest int32) string {
+	switch last {
+	case first:
+		return strconv.Itoa(int(first))
+	case highest:
+		return fmt.Sprintf("%d to max", first)
+	}
+	return fmt.Sprintf("%d to %d", first, last)
+}
+
+func (p *printer) block(head string, options proto.Message, body func()) {
+	if p.depth == 0 {
+		p.out.WriteByte('\n')
+	}
+	p.line("%s {", head)
+	p.depth++
+	for _, option := range p.optionLines(options) {
+		p.line("%s", option)
+	}
+	body()
+	p.depth--
+	p.line("}")
+}
+
+func (p *printer) paragraph(lines ...string) {
+	if len(lines) > 0 {
+		p.line("\n%s", strings.Join(lines, "\n"))
+	}
+}
+
+func (p *printer) line(format string, args ...any) {
+	p.out.WriteString(strings.Repeat("  ", p.depth))
+	p.out.WriteString(fmt.Sprintf(format, args...))
+	p.out.WriteByte('\n')
+}

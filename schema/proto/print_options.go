@@ -1,0 +1,220 @@
+package proto
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// uninterpretedOption is the field in which every kind of options keeps those that are unresolved.
+const uninterpretedOption = 999
+
+func unresolved(options protoreflect.Message) []*descriptorpb.UninterpretedOption {
+	return options.Interface().(interface {
+		GetUninterpretedOption() []*descriptorpb.UninterpretedOption
+	}).GetUninterpretedOption()
+}
+
+func (p *printer) optionLines(options proto.Message) []string {
+	lines := p.options(options)
+	for i, option := range lines {
+		lines[i] = "option " + option + ";"
+	}
+	return lines
+}
+
+func bracket(options []string) string {
+	if len(options) == 0 {
+		return ""
+	}
+	return " [" + strings.Join(options, ", ") + "]"
+}
+
+// fieldOptions adds the two that are written as options but are parts of the field.
+func (p *printer) fieldOptions(f *fieldProto) (list []string) {
+	if f.DefaultValue != nil {
+		value := f.GetDefaultValue()
+		if f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_STRING {
+			value = quote(value)
+		} else if f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_BYTES {
+			value = `"` + value + `"` // a descriptor holds it escaped
+		}
+		list = append(list, "default = "+value)
+	}
+	if f.JsonName != nil && f.GetJsonName() != jsonName(f.GetName()) && f.Extendee == nil {
+		list = append(list, "json_name = "+quote(f.GetJsonName()))
+	}
+	return append(list, p.options(f.Options)...)
+}
+
+// jsonName is the JSON name of a field without the option json_name.
+func jsonName(name string) string {
+	parts := strings.Split(name, "_")
+	for i, part := range parts {
+		if i > 0 && part != "" {
+			parts[i] = strings.ToUpper(part[:1]) + part[1:]
+		}
+	}
+	return strings.Join(parts, "")
+}
+
+// options returns each option as "name = value": by number, then the unresolved ones as written.
+func (p *printer) options(options proto.Message) (list []string) {
+	if options == nil || !options.ProtoReflect().IsValid() {
+		return nil
+	}
+	list = p.assignments("", options.ProtoReflect())
+	for _, u := range unresolved(options.ProtoReflect()) {
+		list = append(list, p.unresolvedOption(u))
+	}
+	return list
+}
+
+func (p *printer) assignments(prefix string, m protoreflect.Message) (list []string) {
+	for _, f := range populated(m) {
+		name := prefix + p.optionName(f)
+		switch v := m.Get(f); {
+		case name == "uninterpreted_option":
+		case name == "features" || prefix != "" && f.Message() != nil && !f.IsList() && !f.IsMap():
+			list = append(list, p.assignments(name+".", v.Message())...)
+		case f.IsList() || f.IsMap():
+			for _, element := range elements(f, v) {
+				list = append(list, name+" = "+element)
+			}
+		default:
+			list = append(list, name+" = "+literal(f, v))
+		}
+	}
+	return list
+}
+
+// optionName has a leading dot only where the package hides the name, because clients look for
+// options such as confluent.field_meta by their spelling.
+func (p *printer) optionName(f protoreflect.FieldDescriptor) string {
+	name := string(f.FullName())
+	first, _, _ := strings.Cut(name, ".")
+	switch {
+	case !f.IsExtension():
+		return string(f.Name())
+	case strings.Contains(p.file.GetPackage()+".", "."+first+"."):
+		return "(." + name + ")"
+	}
+	return "(" + name + ")"
+}
+
+func populated(m protoreflect.Message) (fields []protoreflect.FieldDescriptor) {
+	for f := range m.Range {
+		fields = append(fields, f)
+	}
+	slices.SortFunc(fields, func(a, b protoreflect.FieldDescriptor) int { return cmp.Compare(a.Number(), b.Number()) })
+	return fields
+}
+
+// elements returns the literals of a list, or those of a map's entries in a fixed order.
+func elements(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []string) {
+	if f.IsList() {
+		for i := range v.List().Len() {
+			list = append(list, literal(f, v.List().Get(i)))
+		}
+		return list
+	}
+	for key, value := range v.Map().Range {
+		list = append(list, "{key: "+literal(f.MapKey(), key.Value())+", value: "+literal(f.MapValue(), value)+"}")
+	}
+	slices.Sort(list)
+	return list
+}
+
+// literal prints one value of a field. The output of prototext varies on purpose, so it cannot.
+func literal(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
+	switch f.Kind() {
+	case protoreflect.StringKind:
+		return quote(v.String())
+	case protoreflect.BytesKind:
+		return quote(string(v.Bytes()))
+	case protoreflect.FloatKind:
+		return float(v.Float(), 32)
+	case protoreflect.DoubleKind:
+		return float(v.Float(), 64)
+	case protoreflect.EnumKind:
+		if value := f.Enum().Values().ByNumber(v.Enum()); value != nil {
+			return string(value.Name())
+		}
+	case protoreflect.MessageKind, protoreflect.GroupKind:
+		var parts []string
+		for _, field := range populated(v.Message()) {
+			if value := v.Message().Get(field); field.IsList() || field.IsMap() {
+				parts = append(parts, field.TextName()+": ["+strings.Join(elements(field, value), ", ")+"]")
+			} else {
+				parts = append(parts, field.TextName()+": "+literal(field, value))
+			}
+		}
+		return "{" + strings.Join(parts, ", ") + "}"
+	}
+	return v.String()
+}
+
+func (p *printer) unresolvedOption(u *descriptorpb.UninterpretedOption) string {
+	var names []string
+	for _, part := range u.Name {
+		if part.GetIsExtension() {
+			names = append(names, "("+part.GetNamePart()+")")
+		} else {
+			names = append(names, part.GetNamePart())
+		}
+	}
+	value := u.GetIdentifierValue()
+	switch {
+	case u.PositiveIntValue != nil:
+		value = strconv.FormatUint(u.GetPositiveIntValue(), 10)
+	case u.NegativeIntValue != nil:
+		value = strconv.FormatInt(u.GetNegativeIntValue(), 10)
+	case u.DoubleValue != nil:
+		value = float(u.GetDoubleValue(), 64)
+	case u.AggregateValue != nil && p.key:
+		value = "{" + strings.Join(slices.DeleteFunc(slices.Collect(tokens(u.GetAggregateValue())), func(t string) bool {
+			return strings.Contains(" ,;:", t)
+		}), " ") + "}"
+	case u.AggregateValue != nil:
+		value = "{ " + u.GetAggregateValue() + " }"
+	case u.IdentifierValue == nil:
+		value = quote(string(u.StringValue))
+	}
+	return strings.Join(names, ".") + " = " + value
+}
+
+func float(f float64, bits int) string {
+	if math.IsInf(f, 1) {
+		return "inf"
+	}
+	return strings.ToLower(strconv.FormatFloat(f, 'g', -1, bits))
+}
+
+// quote writes a string literal with only the escapes that all parsers know.
+func quote(s string) string {
+	out := []byte{'"'}
+	for s != "" {
+		r, n := utf8.DecodeRuneInString(s)
+		switch {
+		case r == '"' || r == '\\':
+			out = append(out, '\\', s[0])
+		case r == '\n':
+			out = append(out, `\n`...)
+		case r == utf8.RuneError || unicode.IsControl(r):
+			n, out = 1, fmt.Appendf(out, `\%03o`, s[0])
+		default:
+			out = append(out, s[:n]...)
+		}
+		s = s[n:]
+	}
+	return string(out) + `"`
+}

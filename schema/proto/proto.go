@@ -1,0 +1,208 @@
+// Package proto is the Protobuf format of the schema registry. It parses a schema's text or its
+// descriptor, prints it, compares two schemas, and turns records into JSON and back.
+//
+// A descriptor is printed first and then parsed like any text. So both ways to send a schema pass
+// the same checks and have the same key.
+package proto
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/karstlog/karst/schema"
+)
+
+type (
+	fileProto    = descriptorpb.FileDescriptorProto
+	messageProto = descriptorpb.DescriptorProto
+	fieldProto   = descriptorpb.FieldDescriptorProto
+	enumProto    = descriptorpb.EnumDescriptorProto
+)
+
+// parsed is a linked schema. Nothing changes its descriptors.
+type parsed struct {
+	text  string
+	file  *fileProto
+	files []*fileProto // the closure, each file after its imports
+	// root has the messages that records name. It is file, unless that only passes on one public
+	// import; serializers then count the imported messages.
+	root     *fileProto
+	messages func() map[string]message // of the closure, by full name
+	types    func() (*dynamicpb.Types, error)
+}
+
+// message is a message's descriptor with its place.
+type message struct {
+	*messageProto
+	name string // the full name, without a leading dot
+	file *fileProto
+}
+
+// Parse reads the text of a .proto file, or a FileDescriptorProto in base64. An import is one of
+// the source's Imports or a built-in file, and never anything else.
+func Parse(source schema.Source) (_ schema.Schema, err error) {
+	defer contain(&err)
+	if strings.TrimSpace(source.Text) == "" {
+		return nil, errors.New("the schema is empty")
+	}
+	l := newLoader(source.Imports)
+	file, text, err := l.load(ownName, source.Text)
+	if err != nil {
+		return nil, err
+	}
+	s := &parsed{text: text, file: file, files: l.files, root: file}
+	for len(s.root.MessageType) == 0 && len(s.root.PublicDependency) == 1 {
+		name := s.root.Dependency[s.root.PublicDependency[0]]
+		s.root = s.files[slices.IndexFunc(s.files, func(f *fileProto) bool { return f.GetName() == name })]
+	}
+	s.messages, s.types = sync.OnceValue(s.index), sync.OnceValues(s.buildTypes)
+	return s, nil
+}
+
+// contain turns a panic into an error. The libraries assume that protoc has checked a schema: a
+// message that is called google.protobuf.Timestamp but has other fields makes them panic.
+func contain(err *error) {
+	if r := recover(); r != nil {
+		*err = fmt.Errorf("the Protobuf library cannot handle this schema: %v", r)
+	}
+}
+
+func (s *parsed) Type() schema.Type { return schema.Protobuf }
+
+func (s *parsed) Text(form schema.Form) string {
+	switch form {
+	case schema.Normalized:
+		return printFile(s.file, style{sorted: true})
+	case schema.Serialized:
+		// Runtimes in C++ refuse a descriptor with an option that they cannot resolve.
+		file := proto.CloneOf(s.file)
+		eachOptions(file.ProtoReflect(), func(options protoreflect.Message) {
+			options.Clear(options.Descriptor().Fields().ByNumber(uninterpretedOption))
+		})
+		b, _ := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal(file) // it was linked
+		return base64.StdEncoding.EncodeToString(b)
+	}
+	return s.text
+}
+
+// Key is a hash of the printed descriptor, which has no comments, file name or default JSON names.
+func (s *parsed) Key(normalize bool) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(printFile(s.file, style{sorted: normalize, key: true}))))
+}
+
+func (s *parsed) RecordName(path []int) string {
+	if name := s.nameAt(path, true); name != "" {
+		return name
+	}
+	// Java does not count the entry that a field of type map<K, V> implies. No record is an entry,
+	// so a path that ends at one was counted that way.
+	return s.nameAt(path, false)
+}
+
+func (s *parsed) nameAt(path []int, countEntries bool) string {
+	if len(path) == 0 {
+		path = []int{0}
+	}
+	name, list := s.root.GetPackage(), s.root.MessageType
+	for _, i := range path {
+		if !countEntries {
+			list = slices.DeleteFunc(slices.Clone(list), isEntry)
+		}
+		if i < 0 || i >= len(list) || isEntry(list[i]) {
+			return ""
+		}
+		name, list = join(name, list[i].GetName()), list[i].NestedType
+	}
+	return name
+}
+
+// pathOf finds a message by its name, with or without the package. "" is the first message.
+func (s *parsed) pathOf(name string) ([]int, error) {
+	if len(s.root.MessageType) == 0 {
+		return nil, errors.New("the schema has no message")
+	}
+	name = strings.TrimPrefix(cmp.Or(name, s.root.MessageType[0].GetName()), ".")
+	for _, candidate := range []string{strings.TrimPrefix(name, s.root.GetPackage()+"."), name} {
+		if path := findPath(s.root.MessageType, candidate); path != nil {
+			return path, nil
+		}
+	}
+	var names []string
+	eachMessage(s.root, func(m message) {
+		if !isEntry(m.messageProto) && len(names) < 20 {
+			names = append(names, m.name)
+		}
+	})
+	return nil, fmt.Errorf("the schema has no message %q; it has %s", name, strings.Join(names, ", "))
+}
+
+func findPath(list []*messageProto, name string) (path []int) {
+	for part := range strings.SplitSeq(name, ".") {
+		i := slices.IndexFunc(list, func(m *messageProto) bool { return m.GetName() == part && !isEntry(m) })
+		if i < 0 {
+			return nil
+		}
+		path, list = append(path, i), list[i].NestedType
+	}
+	return path
+}
+
+func (s *parsed) index() map[string]message {
+	all := map[string]message{}
+	for _, file := range s.files {
+		eachMessage(file, func(m message) { all[m.name] = m })
+	}
+	return all
+}
+
+// eachMessage visits the messages of a file, each before those that it contains.
+func eachMessage(file *fileProto, visit func(message)) {
+	var walk func(scope string, list []*messageProto)
+	walk = func(scope string, list []*messageProto) {
+		for _, m := range list {
+			name := join(scope, m.GetName())
+			visit(message{m, name, file})
+			walk(name, m.NestedType)
+		}
+	}
+	walk(file.GetPackage(), file.MessageType)
+}
+
+// eachOptions visits the options of a descriptor and of all its parts.
+func eachOptions(descriptor protoreflect.Message, visit func(protoreflect.Message)) {
+	descriptor.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		if f.Name() == "options" {
+			visit(v.Message())
+		} else if f.IsList() && f.Message() != nil {
+			for i := range v.List().Len() {
+				eachOptions(v.List().Get(i).Message(), visit)
+			}
+		}
+		return true
+	})
+}
+
+func isEntry(m *messageProto) bool { return m.GetOptions().GetMapEntry() }
+
+// inOneof reports whether a field is in a oneof that was written, and not implied by "optional".
+func inOneof(f *fieldProto) bool { return f.OneofIndex != nil && !f.GetProto3Optional() }
+
+func isProto2(file *fileProto) bool { return cmp.Or(file.GetSyntax(), "proto2") == "proto2" }
+
+func join(scope, name string) string {
+	if scope == "" {
+		return name
+	}
+	return scope + "." + name
+}
