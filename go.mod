@@ -37,6 +37,7 @@ require (
 )
 
 require (
+	github.com/DataDog/datadog-agent/pkg/template v0.86.3 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/boltdb/bolt v1.3.1 // indirect

@@ -114,35 +114,15 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
 		return exit.Usagef("write %s first, then its options", name)
 	}
-	app := &cli.App{
-		Name:                      "kctl",
-		Commands:                  prepared(tree, asUsage),
-		HideHelp:                  true,
-		HideVersion:               true,
-		DisableSliceFlagSeparator: true, // cleanup.policy=compact,delete is one value
-		Reader:                    s.In,
-		Writer:                    s.Out,
-		ErrWriter:                 s.Stderr,
-		ExitErrHandler:            func(*cli.Context, error) {},
+	c, err := inv.Context(ctx)
+	if err != nil && inv.Path[0].Name == "check" {
+		return checkcmd.AsUnknown(err)
 	}
-	if err := app.RunContext(ctx, inv.Argv()); err != nil {
+	if err == nil {
+		err = cmdline.Run(c)
+	}
+	if err != nil {
 		return err
 	}
 	return s.Flush()
 }
-
-// prepared disables cli's own help and usage errors, which kctl handles centrally.
-func prepared(tree []*cli.Command, wrong func(error) error) []*cli.Command {
-	for _, c := range tree {
-		wrong := wrong
-		if c.Name == "check" {
-			wrong = checkcmd.AsUnknown
-		}
-		c.HideHelp, c.HideHelpCommand = true, true
-		c.OnUsageError = func(_ *cli.Context, err error, _ bool) error { return wrong(err) }
-		prepared(c.Subcommands, wrong)
-	}
-	return tree
-}
-
-func asUsage(err error) error { return exit.Usagef("%s", err) }

@@ -250,15 +250,15 @@ const (
 
 // topicCandidates lists the topics of the cluster named on the command line, using a short-lived cache.
 func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
-	argv := []string{"kctl"}
 	own := admin.Flags()
+	connection := cmdline.Invocation{Path: []*cli.Command{{Flags: own}}}
 	for _, f := range inv.Flags {
 		if cmdline.FindFlag(own, f.Name) != nil && f.Name != "timeout" {
-			argv = append(argv, "--"+f.Name+"="+f.Value)
+			connection.Flags = append(connection.Flags, f)
 		}
 	}
 	var names []string
-	cache := completionCache(s, argv)
+	cache := completionCache(s, connection.Argv())
 	if info, err := os.Stat(cache); err == nil && s.Now().Sub(info.ModTime()) < completionAge {
 		if b, err := os.ReadFile(cache); err == nil && json.Unmarshal(b, &names) == nil {
 			return topicWords(names)
@@ -266,23 +266,21 @@ func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation)
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionLimit)
 	defer cancel()
-	app := &cli.App{
-		Name: "kctl", HideHelp: true, DisableSliceFlagSeparator: true, Writer: s.Stderr, Flags: own, ExitErrHandler: func(*cli.Context, error) {},
-		Action: func(c *cli.Context) error {
-			l, err := admin.Connect(s, c)
-			if err != nil {
-				return err
-			}
-			defer l.Close()
-			topics, err := l.Topics(c.Context, nil, false)
-			for _, t := range topics {
-				names = append(names, *t.Topic)
-			}
-			return err
-		},
-	}
-	if app.RunContext(ctx, argv) != nil {
+	c, err := connection.Context(ctx)
+	if err != nil {
 		return nil
+	}
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return nil
+	}
+	defer l.Close()
+	topics, err := l.Topics(ctx, nil, false)
+	if err != nil {
+		return nil
+	}
+	for _, t := range topics {
+		names = append(names, *t.Topic)
 	}
 	if b, err := json.Marshal(names); err == nil && cache != "" && os.MkdirAll(filepath.Dir(cache), 0o700) == nil {
 		_ = os.WriteFile(cache, b, 0o600) // the cache is optional

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -338,30 +337,21 @@ func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
 	if server == "" {
 		return nil, exit.Usagef("--bootstrap-server must be specified")
 	}
-	set := flag.NewFlagSet(a.tool.name, flag.ContinueOnError)
-	for _, f := range admin.Flags() {
-		if err := f.Apply(set); err != nil {
-			return nil, err
-		}
-	}
-	words := []string{"--bootstrap-server", server}
+	inv := cmdline.Invocation{Path: []*cli.Command{{Name: a.tool.name, Flags: admin.Flags()}}}
+	give := func(name, value string) { inv.Flags = append(inv.Flags, cmdline.FlagValue{Name: name, Value: value}) }
+	give("bootstrap-server", server)
 	if file := a.first("command-config", "admin.config", "producer.config", "consumer.config"); file != "" {
-		words = append(words, "--command-config", file)
+		give("command-config", file)
 	}
 	if ms := a.value("timeout"); ms != "" && a.tool.name == "kafka-consumer-groups" {
-		words = append(words, "--timeout", ms+"ms")
+		give("timeout", ms+"ms")
 	}
 	for _, p := range properties {
 		if name, _, _ := strings.Cut(p, "="); slices.Contains(admin.PropertyNames(), admin.PropertyName(name)) {
-			words = append(words, "--property", p)
+			give("property", p)
 		}
 	}
-	if err := set.Parse(words); err != nil {
-		return nil, exit.Usagef("%s", err)
-	}
-	c := cli.NewContext(cli.NewApp(), set, nil)
-	c.Context = a.ctx
-	return c, nil
+	return inv.Context(a.ctx)
 }
 
 func (a *aliasCall) print(format string, args ...any) { fmt.Fprintf(a.s.Out, format+"\n", args...) }

@@ -9,9 +9,9 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"text/template"
 	"unicode/utf8"
 
+	template "github.com/DataDog/datadog-agent/pkg/template/text"
 	"github.com/urfave/cli/v2"
 	"gopkg.in/yaml.v3"
 
@@ -68,7 +68,7 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		if !strings.HasSuffix(text, "\n") {
 			text += "\n"
 		}
-		tmpl, err := template.New("-o").Option("missingkey=error").Parse(strings.ReplaceAll(text, `\t`, "\t"))
+		tmpl, err := parseTemplate(strings.ReplaceAll(text, `\t`, "\t"))
 		if err != nil {
 			return nil, exit.Usagef("bad template: %s", err)
 		}

@@ -18,13 +18,13 @@ type Tree func(*ui.Session) *cli.Command
 // Run executes a command line, without "kctl", and returns both streams and the exit status.
 func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, stderr string, status int) {
 	s, out, errOut := Session("", env)
-	app := &cli.App{
-		Commands: []*cli.Command{tree(s)}, HideHelp: true, DisableSliceFlagSeparator: true,
-		Writer: s.Out, ErrWriter: s.Stderr, ExitErrHandler: func(*cli.Context, error) {},
-	}
-	inv, err := cmdline.Normalise(app.Commands, strings.Fields(line))
+	inv, err := cmdline.Normalise([]*cli.Command{tree(s)}, strings.Fields(line))
+	var c *cli.Context
 	if err == nil {
-		err = app.RunContext(t.Context(), inv.Argv())
+		c, err = inv.Context(t.Context())
+	}
+	if err == nil {
+		err = cmdline.Run(c)
 	}
 	status = s.Exit(err)
 	return out.String(), errOut.String(), status

@@ -1,0 +1,79 @@
+package cmdline
+
+import (
+	"context"
+	"flag"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// Context gives the flags their values, and returns what the command's action gets.
+//
+// kctl does not use cli.App, whose help pages need text/template. That package calls methods by
+// name, so the linker would keep every method of the program: a seventh of its size.
+func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
+	leaf := inv.Leaf()
+	set := flag.NewFlagSet(leaf.Name, flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	for _, f := range leaf.Flags {
+		if err := f.Apply(set); err != nil {
+			return nil, err
+		}
+	}
+	if err := set.Parse(inv.Argv()[1+len(inv.Path):]); err != nil {
+		return nil, exit.Usagef("%s", err)
+	}
+	for _, f := range leaf.Flags {
+		if err := inv.complete(set, f.Names()); err != nil {
+			return nil, err
+		}
+	}
+	c := &cli.Context{Context: ctx}
+	for _, command := range inv.Path {
+		c = cli.NewContext(nil, set, c)
+		c.Command = command
+	}
+	return c, nil
+}
+
+// complete gives a flag's value to its other names, and undoes cli's splitting of lists at commas:
+// cleanup.policy=compact,delete is one value.
+func (inv Invocation) complete(set *flag.FlagSet, names []string) error {
+	var given string
+	var values []string
+	for _, f := range inv.Flags {
+		if slices.Contains(names, f.Name) {
+			given, values = f.Name, append(values, strings.TrimSpace(f.Value))
+		}
+	}
+	if len(values) == 0 {
+		return nil
+	}
+	switch value := set.Lookup(given).Value.(type) {
+	case *cli.StringSlice:
+		*value = *cli.NewStringSlice(values...)
+	case *cli.IntSlice: // as with all lists, its names share the value
+	default:
+		for _, name := range names {
+			if err := set.Set(name, value.String()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Run runs the command of a context.
+func Run(c *cli.Context) error {
+	if before := c.Command.Before; before != nil {
+		if err := before(c); err != nil {
+			return err
+		}
+	}
+	return c.Command.Action(c)
+}
