@@ -1,0 +1,182 @@
+package routes
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// request is a call on its way through a route. Its readers of parameters keep the first error,
+// which read and write then return.
+type request struct {
+	ctx       context.Context
+	backend   Backend
+	context   string            // from the prefix /contexts/NAME, or "."
+	variables map[string]string // of the path, by their names in braces
+	query     url.Values
+	body      []byte
+	err       error
+}
+
+// match reports whether the segments have a route's path.
+func match(path string, segments []string) bool {
+	for _, segment := range segments {
+		var want string
+		if want, path, _ = strings.Cut(path, "/"); want != segment && !strings.HasPrefix(want, "{") {
+			return false
+		}
+	}
+	return path == ""
+}
+
+func (r *request) bind(path string, segments []string) {
+	r.variables = map[string]string{}
+	for i, name := range strings.Split(path, "/") {
+		if strings.HasPrefix(name, "{") {
+			r.variables[name] = segments[i]
+		}
+	}
+}
+
+func (r *request) fail(code int, format string, args ...any) {
+	if r.err == nil {
+		r.err = state.Errorf(code, format, args...)
+	}
+}
+
+// subject returns the subject of the path, or the context if there is none.
+func (r *request) subject() string { return r.qualify(r.variables["{subject}"]) }
+
+func (r *request) qualify(subject string) string {
+	if r.context == "." {
+		return subject
+	}
+	return state.Qualify(r.context, subject)
+}
+
+// version returns the version of the path, or 0 if there is none.
+func (r *request) version() int32 {
+	text, ok := r.variables["{version}"]
+	if !ok {
+		return 0
+	}
+	if strings.EqualFold(text, "latest") {
+		return state.Latest
+	}
+	n, err := strconv.ParseInt(text, 10, 32)
+	if err != nil || n < 1 && n != state.Latest {
+		r.fail(state.CodeInvalidVersion, `Invalid version %.100q: it must be from 1 to 2147483647, or "latest"`, text)
+	}
+	return int32(n)
+}
+
+func (r *request) id() int32 {
+	n, err := strconv.ParseInt(r.variables["{id}"], 10, 32)
+	if err != nil {
+		r.fail(state.CodeNoSchema, "Schema %.100q not found: an id is a number", r.variables["{id}"])
+	}
+	return int32(n)
+}
+
+func (r *request) guid() [16]byte {
+	b, err := hex.DecodeString(strings.ReplaceAll(r.variables["{guid}"], "-", ""))
+	if err != nil || len(b) != 16 {
+		r.fail(state.CodeNoSchema, "Schema %.100q not found: a GUID has 32 hex digits", r.variables["{guid}"])
+		return [16]byte{}
+	}
+	return [16]byte(b)
+}
+
+// flag reads a parameter as Java does: "true" in any case is true, and all else is false.
+func (r *request) flag(name string) bool { return strings.EqualFold(r.query.Get(name), "true") }
+
+// filter reads the parameters of a list. prefix is the default for subjectPrefix.
+func (r *request) filter(prefix string) state.Filter {
+	if r.query.Has("subjectPrefix") {
+		prefix = r.query.Get("subjectPrefix")
+	}
+	if r.context != "." {
+		prefix = r.qualify(strings.TrimPrefix(prefix, state.AllContexts))
+	}
+	return state.Filter{
+		Prefix: prefix, Deleted: r.flag("deleted"), DeletedOnly: r.flag("deletedOnly"), LatestOnly: r.flag("latestOnly"),
+	}
+}
+
+// decode reads the body into a struct.
+func decode[T any](r *request) T {
+	var v T
+	body := bytes.TrimPrefix(r.body, []byte("\ufeff"))
+	if !utf8.Valid(body) {
+		r.fail(state.CodeBadRequest, "The body is not UTF-8")
+	}
+	err := json.Unmarshal(body, &v)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		field := strings.TrimPrefix(strings.TrimPrefix(wrong.Field, "Schema."), "Config.")
+		switch field {
+		case "":
+			r.fail(state.CodeBadRequest, "The body must be a JSON object")
+		case "schema":
+			r.fail(state.CodeBadRequest, `The field "schema" must be a string that holds the schema's text`)
+		default:
+			r.fail(state.CodeBadRequest, "The field %q cannot take a JSON %.100s", field, wrong.Value)
+		}
+	} else if err != nil {
+		r.fail(state.CodeBadRequest, "The body is not JSON: %v", err)
+	}
+	return v
+}
+
+// read runs a query, unless a parameter was bad.
+func read[T any](r *request, immutable bool, query func(state.View) (T, error)) (result T, err error) {
+	if r.err != nil {
+		return result, r.err
+	}
+	err = r.backend.Read(r.ctx, immutable, func(v state.View) (err error) {
+		result, err = query(v)
+		return err
+	})
+	return result, err
+}
+
+// write makes a change, unless a parameter was bad.
+func (r *request) write(c state.Change) (state.Result, error) {
+	if r.err != nil {
+		return state.Result{}, r.err
+	}
+	c.Subject = r.subject()
+	return r.backend.Write(r.ctx, c)
+}
+
+func answer[T any](v T, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
+	return state.JSON(v), nil
+}
+
+// list answers the part of a query's result that the parameters offset and limit select.
+func list[T any](r *request, query func(state.View) ([]T, error)) ([]byte, error) {
+	number := func(name string) int {
+		n, err := strconv.Atoi(r.query.Get(name))
+		if err != nil && r.query.Get(name) != "" {
+			r.fail(state.CodeBadRequest, "The parameter %s must be a number", name)
+		}
+		return n
+	}
+	offset, limit := number("offset"), number("limit")
+	all, err := read(r, false, query)
+	all = all[min(max(offset, 0), len(all)):]
+	if limit > 0 {
+		all = all[:min(limit, len(all))]
+	}
+	return answer(append([]T{}, all...), err)
+}

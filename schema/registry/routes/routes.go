@@ -1,0 +1,160 @@
+// Package routes is the REST API of Confluent's Schema Registry over a Backend. It turns calls into
+// queries and changes, and their results into JSON. The rules, those of rights too, are in state.
+package routes
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// MaxBodyBytes limits a call's body. The largest schema fits with its escapes.
+const MaxBodyBytes = 4 << 20
+
+// Backend is the registry as one user reaches it.
+type Backend interface {
+	// Read calls query on a state that has every write acknowledged so far, and returns its error.
+	// An immutable query asks for an id or a GUID. Without a leader it may get an older state, and
+	// then a status of 404 must become CodeNoLeader.
+	Read(ctx context.Context, immutable bool, query func(state.View) error) error
+	// Write authorizes a change, and returns once it is committed.
+	Write(ctx context.Context, c state.Change) (state.Result, error)
+	// ClusterID is the id of the Kafka cluster.
+	ClusterID() string
+}
+
+// Call is a request of the API. It arrives over HTTP, or from kctl inside a Kafka request.
+type Call struct {
+	Method string
+	URI    string // the escaped path from the API's root, and the query
+	Body   []byte
+}
+
+// Answer is the response to a Call.
+type Answer struct {
+	Status int
+	Body   []byte
+}
+
+// route is one method and path. A segment in braces matches any.
+type route struct {
+	method, path string
+	serve        func(*request) ([]byte, error)
+}
+
+func table() []route {
+	const get, post, put, del = http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete
+	return []route{
+		{get, "", constant("{}")},
+		{post, "", constant("{}")},
+		{get, "schemas/ids/{id}", byID},
+		{get, "schemas/ids/{id}/schema", textByID},
+		{get, "schemas/ids/{id}/subjects", subjectsOfID},
+		{get, "schemas/ids/{id}/versions", versionsOfID},
+		{get, "schemas/guids/{guid}", byGUID},
+		{get, "schemas/guids/{guid}/ids", idsOfGUID},
+		{get, "schemas/types", constant(`["JSON","PROTOBUF","AVRO"]`)},
+		{get, "schemas", listSchemas},
+		{get, "subjects", listSubjects},
+		{post, "subjects/{subject}", lookup},
+		{del, "subjects/{subject}", deleteSubject},
+		{get, "subjects/{subject}/metadata", byMetadata},
+		{get, "subjects/{subject}/versions", listVersions},
+		{post, "subjects/{subject}/versions", register},
+		{get, "subjects/{subject}/versions/{version}", byVersion},
+		{del, "subjects/{subject}/versions/{version}", deleteVersion},
+		{get, "subjects/{subject}/versions/{version}/schema", textByVersion},
+		{get, "subjects/{subject}/versions/{version}/referencedby", referencedBy},
+		{post, "compatibility/subjects/{subject}/versions", check},
+		{post, "compatibility/subjects/{subject}/versions/{version}", check},
+		{get, "config", getConfig},
+		{put, "config", setConfig},
+		{del, "config", deleteConfig},
+		{get, "config/{subject}", getConfig},
+		{put, "config/{subject}", setConfig},
+		{del, "config/{subject}", deleteConfig},
+		{get, "mode", getMode},
+		{put, "mode", setMode},
+		{del, "mode", deleteMode},
+		{get, "mode/{subject}", getMode},
+		{put, "mode/{subject}", setMode},
+		{del, "mode/{subject}", deleteMode},
+		{get, "contexts", listContexts},
+		{get, "v1/metadata/id", clusterID},
+		// Serializers ask for associations before their first record. There are none.
+		{get, "associations/resources/{resource}", constant("[]")},
+		{get, "associations/resources/{namespace}/{resource}", constant("[]")},
+	}
+}
+
+// Serve answers a call.
+func Serve(ctx context.Context, b Backend, c Call) Answer {
+	body, err := serve(ctx, b, c)
+	if err != nil {
+		return Refusal(err)
+	}
+	return Answer{http.StatusOK, body}
+}
+
+// Refusal returns the answer for an error. One that is no *state.Error is an internal error.
+func Refusal(err error) Answer {
+	e := state.AsError(err)
+	return Answer{e.Status(), state.JSON(e)}
+}
+
+// serve splits the path before it unescapes it, because subjects have slashes and dots.
+func serve(ctx context.Context, b Backend, c Call) ([]byte, error) {
+	if len(c.Body) > MaxBodyBytes {
+		return nil, tooLarge()
+	}
+	path, query, _ := strings.Cut(c.URI, "?")
+	r := &request{ctx: ctx, backend: b, body: c.Body, context: "."}
+	segments := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
+	var err error
+	for i := range segments {
+		if segments[i], err = url.PathUnescape(segments[i]); err != nil {
+			return nil, state.Errorf(state.CodeBadRequest, "The path is malformed: %v", err)
+		}
+	}
+	// An empty segment may be a variable that a script did not set. Dropping it would turn the
+	// deletion of one thing into that of another.
+	if strings.Contains(strings.TrimLeft(path, "/"), "//") {
+		return nil, state.Errorf(state.CodeNoRoute, "The path has an empty segment")
+	}
+	if r.query, err = url.ParseQuery(strings.ReplaceAll(query, ";", "%3B")); err != nil {
+		return nil, state.Errorf(state.CodeBadRequest, "The query is malformed: %v", err)
+	}
+	if len(segments) > 1 && segments[0] == "contexts" {
+		r.context = "." + strings.TrimPrefix(strings.Trim(segments[1], ":"), ".")
+		segments = segments[2:]
+	}
+	var other error
+	for _, route := range table() {
+		if !match(route.path, segments) {
+			continue
+		}
+		if route.method == c.Method {
+			r.bind(route.path, segments)
+			return route.serve(r)
+		}
+		other = state.Errorf(state.CodeNoMethod, "This path does not take the method %.20s", c.Method)
+	}
+	return nil, cmp.Or(other, state.Errorf(state.CodeNoRoute, "The schema registry has no such path"))
+}
+
+func tooLarge() error {
+	return state.Errorf(state.CodeTooLarge, "The request has more than %d bytes", MaxBodyBytes)
+}
+
+func constant(body string) func(*request) ([]byte, error) {
+	return func(*request) ([]byte, error) { return []byte(body), nil }
+}
+
+func clusterID(r *request) ([]byte, error) {
+	return []byte(`{"scope":{"path":[],"clusters":{"kafka-cluster":` + string(state.JSON(r.backend.ClusterID())) +
+		`,"schema-registry-cluster":"schema-registry"}},"id":""}`), nil
+}

@@ -1,0 +1,186 @@
+package routes
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Compatibility is the answer of a check.
+type Compatibility struct {
+	IsCompatible bool     `json:"is_compatible"`
+	Messages     []string `json:"messages,omitzero"` // with verbose=true
+}
+
+// SubjectVersion names a version that has an id.
+type SubjectVersion struct {
+	Subject string `json:"subject"`
+	Version int32  `json:"version"`
+}
+
+// form returns the form that the parameter "format" asks for, if the type has it.
+func (r *request) form(t schema.Type) schema.Form {
+	f := schema.Form(r.query.Get("format"))
+	if f == schema.Resolved && t == schema.Avro || f == schema.Serialized && t == schema.Protobuf {
+		return f
+	}
+	return schema.Stored
+}
+
+// one runs a query for a version, and prints its schema in the form that was asked for.
+func (r *request) one(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
+	return read(r, immutable, func(view state.View) (state.Version, error) {
+		v, err := query(view)
+		if err != nil || r.form(v.Type) == schema.Stored {
+			return v, err
+		}
+		parsed, err := view.State.Parse(v.Subject, v.Version)
+		if err == nil {
+			v.Text = parsed.Text(r.form(v.Type))
+		}
+		return v, err
+	})
+}
+
+func (r *request) hint() string { return r.qualify(r.query.Get("subject")) }
+
+func (r *request) byID() (state.Version, error) {
+	id := r.id()
+	return r.one(true, func(v state.View) (state.Version, error) { return v.ByID(id, r.hint()) })
+}
+
+func (r *request) byVersion() (state.Version, error) {
+	version := r.version()
+	return r.one(false, func(v state.View) (state.Version, error) {
+		return v.Version(r.subject(), version, r.flag("deleted"))
+	})
+}
+
+func text(v state.Version, err error) ([]byte, error) { return []byte(v.Text), err }
+
+func byID(r *request) ([]byte, error)          { return answer(r.byID()) }
+func textByID(r *request) ([]byte, error)      { return text(r.byID()) }
+func byVersion(r *request) ([]byte, error)     { return answer(r.byVersion()) }
+func textByVersion(r *request) ([]byte, error) { return text(r.byVersion()) }
+
+func byGUID(r *request) ([]byte, error) {
+	guid := r.guid()
+	return answer(r.one(true, func(v state.View) (state.Version, error) { return v.ByGUID(guid) }))
+}
+
+func byMetadata(r *request) ([]byte, error) {
+	keys, values, properties := r.query["key"], r.query["value"], map[string]string{}
+	if len(keys) != len(values) {
+		r.fail(state.CodeBadRequest, "Each parameter key needs a parameter value")
+	}
+	for i := range min(len(keys), len(values)) {
+		properties[keys[i]] = values[i]
+	}
+	return answer(r.one(false, func(v state.View) (state.Version, error) {
+		return v.WithProperties(r.subject(), properties, r.flag("deleted"))
+	}))
+}
+
+func idsOfGUID(r *request) ([]byte, error) {
+	guid := r.guid()
+	return list(r, func(v state.View) ([]state.ContextID, error) { return v.IDs(guid) })
+}
+
+func subjectsOfID(r *request) ([]byte, error) {
+	id := r.id()
+	return list(r, func(v state.View) (subjects []string, err error) {
+		uses, err := v.Uses(id, r.hint(), r.flag("deleted"))
+		for _, use := range uses {
+			subjects = append(subjects, use.Subject)
+		}
+		return slices.Compact(subjects), err
+	})
+}
+
+func versionsOfID(r *request) ([]byte, error) {
+	id := r.id()
+	return list(r, func(v state.View) (versions []SubjectVersion, err error) {
+		uses, err := v.Uses(id, r.hint(), r.flag("deleted"))
+		for _, use := range uses {
+			versions = append(versions, SubjectVersion{use.Subject, use.Version})
+		}
+		return versions, err
+	})
+}
+
+func referencedBy(r *request) ([]byte, error) {
+	version := r.version()
+	return list(r, func(v state.View) ([]int32, error) { return v.ReferencedBy(r.subject(), version, r.flag("deleted")) })
+}
+
+func listSchemas(r *request) ([]byte, error) {
+	return list(r, func(v state.View) ([]state.Version, error) { return v.Schemas(r.filter("")), nil })
+}
+
+func listSubjects(r *request) ([]byte, error) {
+	return list(r, func(v state.View) ([]string, error) { return v.Subjects(r.filter(state.AllContexts)), nil })
+}
+
+func listVersions(r *request) ([]byte, error) {
+	return list(r, func(v state.View) ([]int32, error) { return v.Versions(r.subject(), r.filter("")) })
+}
+
+func listContexts(r *request) ([]byte, error) {
+	return list(r, func(v state.View) ([]string, error) { return v.Contexts(), nil })
+}
+
+func lookup(r *request) ([]byte, error) {
+	body := decode[state.Version](r)
+	return answer(r.one(false, func(v state.View) (state.Version, error) {
+		return v.Lookup(r.subject(), body.Schema, r.flag("normalize"), r.flag("deleted"))
+	}))
+}
+
+func check(r *request) ([]byte, error) {
+	version, body := r.version(), decode[state.Version](r)
+	reasons, err := read(r, false, func(v state.View) ([]string, error) {
+		return v.Check(r.subject(), version, body.Schema, r.flag("normalize"))
+	})
+	c := Compatibility{IsCompatible: len(reasons) == 0}
+	if r.flag("verbose") {
+		c.Messages = append([]string{}, reasons...)
+	}
+	return answer(c, err)
+}
+
+// register answers a schema that the subject has from this broker's copy, and writes any other.
+func register(r *request) ([]byte, error) {
+	body := decode[state.Version](r)
+	c := state.Change{
+		Kind: state.Register, Subject: r.subject(), Schema: body.Schema, ID: body.ID, Version: body.Version,
+		Normalize: r.flag("normalize"),
+	}
+	var known bool
+	found, err := read(r, false, func(v state.View) (found state.Version, _ error) {
+		found, known = v.Known(c)
+		return found, nil
+	})
+	if err == nil && !known {
+		var result state.Result
+		result, err = r.write(c)
+		found = result.Version
+	}
+	if err != nil || r.form(found.Type) == schema.Stored {
+		return answer(found, err)
+	}
+	return answer(r.one(false, func(state.View) (state.Version, error) { return found, nil }))
+}
+
+func deleteSubject(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.DeleteSubject, Permanent: r.flag("permanent")})
+	return answer(result.Versions, err)
+}
+
+func deleteVersion(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.DeleteVersion, Version: r.version(), Permanent: r.flag("permanent")})
+	if err != nil {
+		return nil, err
+	}
+	return answer(result.Versions[0], nil)
+}

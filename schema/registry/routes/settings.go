@@ -1,0 +1,58 @@
+package routes
+
+import (
+	"cmp"
+
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// ConfigUpdate is the body of PUT /config and its answer. It calls the level by another name than
+// GET does. The other name is taken too, so that what GET returns can be sent back.
+type ConfigUpdate struct {
+	Compatibility state.Level `json:"compatibility,omitempty"`
+	state.Config
+}
+
+// ModeBody is the body of PUT /mode, and the answer of all three methods.
+type ModeBody struct {
+	Mode state.Mode `json:"mode"`
+}
+
+func getConfig(r *request) ([]byte, error) {
+	return answer(read(r, false, func(v state.View) (state.Config, error) {
+		return v.Config(r.subject(), r.inherited())
+	}))
+}
+
+// inherited reports whether the settings in force are asked for. A client whose URL names a context
+// takes that context for the whole registry, which always has settings.
+func (r *request) inherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
+
+func setConfig(r *request) ([]byte, error) {
+	body := decode[ConfigUpdate](r)
+	body.Level = cmp.Or(body.Compatibility, body.Level)
+	result, err := r.write(state.Change{Kind: state.SetConfig, Config: body.Config})
+	set := ConfigUpdate{result.Config.Level, result.Config}
+	set.Level = ""
+	return answer(set, err)
+}
+
+func deleteConfig(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.DeleteConfig})
+	return answer(result.Config, err)
+}
+
+func getMode(r *request) ([]byte, error) {
+	mode, err := read(r, false, func(v state.View) (state.Mode, error) { return v.Mode(r.subject(), r.inherited()) })
+	return answer(ModeBody{mode}, err)
+}
+
+func setMode(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.SetMode, Mode: decode[ModeBody](r).Mode, Force: r.flag("force")})
+	return answer(ModeBody{result.Mode}, err)
+}
+
+func deleteMode(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.DeleteMode})
+	return answer(ModeBody{result.Mode}, err)
+}

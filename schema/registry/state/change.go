@@ -1,0 +1,136 @@
+package state
+
+import (
+	"strings"
+	"unicode/utf8"
+)
+
+// Kind is the kind of a Change.
+type Kind string
+
+// The kinds. Their texts travel between brokers and stand in the audit log.
+const (
+	Register      Kind = "register"
+	DeleteVersion Kind = "delete-version"
+	DeleteSubject Kind = "delete-subject"
+	SetConfig     Kind = "set-config"
+	DeleteConfig  Kind = "delete-config"
+	SetMode       Kind = "set-mode"
+	DeleteMode    Kind = "delete-mode"
+)
+
+// Change asks for a change of the registry. It travels to the topic's leader as JSON.
+type Change struct {
+	Kind Kind `json:"kind"`
+	// Subject may also be a context for settings, and then "" is the default context.
+	Subject   string `json:"subject"`
+	Version   int32  `json:"version,omitempty"`   // to delete, or to register as
+	ID        int32  `json:"id,omitempty"`        // to register with, in IMPORT mode
+	Schema    Schema `json:"schema,omitzero"`     // to register
+	Normalize bool   `json:"normalize,omitempty"` // of Register
+	Permanent bool   `json:"permanent,omitempty"` // of DeleteVersion and DeleteSubject
+	Config    Config `json:"config,omitzero"`     // the fields to set
+	Mode      Mode   `json:"mode,omitempty"`
+	Force     bool   `json:"force,omitempty"` // IMPORT mode despite live versions
+
+	// Repeat says that an earlier attempt may have been written. A deletion that finds nothing to
+	// delete then answers with Expected, which Authorize has set.
+	Repeat   bool   `json:"repeat,omitempty"`
+	Expected Result `json:"expected,omitzero"`
+}
+
+// Result is the answer to a Change.
+type Result struct {
+	Version  Version `json:"version,omitzero"`   // that was registered or found
+	Versions []int32 `json:"versions,omitempty"` // that were deleted
+	Config   Config  `json:"config,omitzero"`    // that was set or deleted
+	Mode     Mode    `json:"mode,omitempty"`     // likewise
+}
+
+// Decision is what a Change comes to.
+type Decision struct {
+	// Records must be appended as one batch. There are none if nothing changes.
+	Records []Record
+	// Result may be answered once the records are committed.
+	Result Result
+}
+
+func (k Kind) deletes() bool { return strings.HasPrefix(string(k), "delete-") }
+
+// Authorize checks the user's rights on the broker that received a change, and returns the right
+// that allows it. It replaces aliases and "latest" by what they stand for now, so that the leader
+// and each retry act on what was checked.
+func (v View) Authorize(c Change) (Change, Need, error) {
+	c.Subject, c.Mode = canonical(c.Subject), Mode(strings.ToUpper(string(c.Mode)))
+	if c.Kind == Register || c.Kind == DeleteVersion || c.Kind == DeleteSubject {
+		c.Subject = v.State.resolve(c.Subject)
+	}
+	need := c.need()
+	err := v.require(need)
+	switch alias := c.Config.Alias; {
+	case err != nil:
+	case !utf8.ValidString(c.Subject): // JSON would carry another name to the leader
+		err = checkName(c.Subject)
+	case c.Kind == Register:
+		c.Schema, err = v.admit(c.Subject, c.Schema)
+	case c.Kind == SetConfig && alias != nil && *alias != "":
+		err = v.require(needOf(Describe, Qualify(contextOf(c.Subject), *alias)))
+	case c.Kind.deletes():
+		var d Decision
+		d, err = v.State.decide(c)
+		if c.Expected = d.Result; err == nil && c.Kind == DeleteVersion {
+			c.Version = d.Result.Versions[0]
+		}
+	}
+	return c, need, err
+}
+
+func (c Change) need() Need {
+	switch {
+	case isContext(c.Subject), c.Kind == Register && c.ID > 0, c.Kind == SetMode && c.Mode == Import:
+		return Need{Operation: Alter}
+	case c.Kind == Register:
+		return needOf(Write, c.Subject)
+	case c.Kind == DeleteVersion || c.Kind == DeleteSubject:
+		return needOf(Delete, c.Subject)
+	}
+	return needOf(AlterConfigs, c.Subject)
+}
+
+// Decide returns the records for a change that Authorize returned, and changes nothing. No record
+// may be written between the last that the state has applied and these.
+func (s *State) Decide(c Change) (Decision, error) {
+	d, err := s.decide(c)
+	if err == nil {
+		return d, nil
+	}
+	if code := AsError(err).Code; c.Repeat && c.Kind.deletes() && done(code) {
+		return Decision{Result: c.Expected}, nil
+	}
+	return Decision{}, err
+}
+
+// done reports whether a deletion fails with this code after it has succeeded.
+func done(code int) bool {
+	return code == CodeNoSubject || code == CodeNoVersion || code == CodeSubjectDeleted || code == CodeVersionDeleted
+}
+
+func (s *State) decide(c Change) (Decision, error) {
+	switch c.Kind {
+	case Register:
+		return s.register(c)
+	case DeleteVersion:
+		return s.deleteVersion(c.Subject, c.Version, c.Permanent)
+	case DeleteSubject:
+		return s.deleteSubject(c.Subject, c.Permanent)
+	case SetConfig:
+		return s.setConfig(c.Subject, c.Config)
+	case DeleteConfig:
+		return s.deleteSetting(keyConfig, c.Subject)
+	case SetMode:
+		return s.setMode(c.Subject, c.Mode, c.Force)
+	case DeleteMode:
+		return s.deleteSetting(keyMode, c.Subject)
+	}
+	return Decision{}, Errorf(CodeInternal, "Unknown kind of change %q", c.Kind)
+}

@@ -1,0 +1,131 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+)
+
+func (s *State) deleteVersion(subject string, version int32, permanent bool) (Decision, error) {
+	versions := s.versions(subject, permanent || version != Latest)
+	e := find(versions, version)
+	switch {
+	case len(versions) == 0:
+		return Decision{}, noSubject(subject)
+	case e == nil:
+		return Decision{}, noVersion(subject, version)
+	case permanent && !e.deleted.Load():
+		return Decision{}, Errorf(CodeVersionNotDeleted,
+			"Version %d of subject '%s' must be deleted softly before it is deleted permanently", e.version, subject)
+	case !permanent && e.deleted.Load():
+		return Decision{}, Errorf(CodeVersionDeleted,
+			"Version %d of subject '%s' was soft deleted; permanent=true removes it", e.version, subject)
+	}
+	gone := []*entry{e}
+	d := Decision{Result: Result{Versions: numbers(gone)}}
+	if permanent {
+		d.Records = s.purge(gone, len(versions) == 1)
+	} else {
+		v := e.answer()
+		v.Deleted = true
+		d.Records = s.rewrite(v)
+	}
+	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(gone, permanent))
+}
+
+func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) {
+	all := s.versions(subject, true)
+	live := visible(all, false)
+	switch {
+	case len(all) == 0:
+		return Decision{}, noSubject(subject)
+	case permanent && len(live) > 0:
+		return Decision{}, Errorf(CodeSubjectNotDeleted,
+			"Subject '%s' must be deleted softly before it is deleted permanently", subject)
+	case permanent:
+		d := Decision{s.purge(all, true), Result{Versions: numbers(all)}}
+		return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(all, true))
+	case len(live) == 0:
+		return Decision{}, Errorf(CodeSubjectDeleted, "Subject '%s' was soft deleted; permanent=true removes it", subject)
+	}
+	// Compaction will drop the subject's earlier DELETE_SUBJECT, so this one must do its work too:
+	// it covers the deleted versions, and those that CLEAR_SUBJECT hides get their tombstones.
+	d := Decision{Result: Result{Versions: numbers(live)}}
+	if len(get(s, s.mu.cleared, subject)) > 0 {
+		d.Records = append([]Record{s.highestIDs()}, s.clearedTombstones(subject)...)
+	}
+	mark := subjectValue{Subject: subject, Version: find(all, Latest).version}
+	d.Records = append(d.Records, subjectRecord(keyDeleteSubject, mark))
+	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(live, false))
+}
+
+// checkUnreferenced refuses to delete versions of one subject that others still need. A
+// soft-deleted schema is still served, so it holds its references against a permanent deletion.
+func (s *State) checkUnreferenced(gone []*entry, permanent bool) error {
+	for _, e := range gone {
+		referrers := filter(visible(get(s, s.mu.referrers, e.key()), permanent), func(r *entry) bool {
+			return find(gone, r.version) != r
+		})
+		if len(referrers) > 0 {
+			return Errorf(CodeReferenced, "Version %d of subject '%s' is referenced by schema %d; delete that first",
+				e.version, e.subject, slices.MinFunc(referrers, byName).id)
+		}
+	}
+	return nil
+}
+
+// purge returns the records that remove versions of one subject for good. With last, the subject's
+// settings go too.
+func (s *State) purge(gone []*entry, last bool) []Record {
+	records := []Record{s.highestIDs()}
+	for _, e := range gone {
+		records = append(records, s.tombstones(e.key())...)
+	}
+	for _, keyType := range []string{keyConfig, keyMode} {
+		if _, ok := s.setting(keyType, gone[0].subject); ok && last {
+			records = append(records, s.tombstones(key{Type: keyType, Subject: gone[0].subject})...)
+		}
+	}
+	return records
+}
+
+// highestIDs is the record that keeps ids from being given out again after compaction.
+func (s *State) highestIDs() Record {
+	return Record{key{Type: keyNoop}.bytes(), JSON(noopValue{copyOf(s, s.mu.highest)})}
+}
+
+func (s *State) clearedTombstones(subject string) []Record {
+	var records []Record
+	for _, version := range slices.Sorted(slices.Values(get(s, s.mu.cleared, subject))) {
+		records = append(records, s.tombstones(key{Type: keySchema, Subject: subject, Version: version})...)
+	}
+	return records
+}
+
+// tombstones deletes a key in all its spellings. Compaction would keep one that is left out, and
+// its value would return at the next start.
+func (s *State) tombstones(k key) []Record {
+	records := []Record{{Key: k.bytes()}}
+	for _, spelling := range get(s, s.mu.spellings, k) {
+		records = append(records, Record{Key: []byte(spelling)})
+	}
+	return records
+}
+
+// rewrite returns the records that change a stored version's mark of deletion. That moves it to the
+// end of a compacted log. So if its id has two schemas, all versions with the id move in their
+// order, and the first stays the first.
+func (s *State) rewrite(v Version) []Record {
+	id := schemaID{contextOf(v.Subject), v.ID}
+	all := get(s, s.mu.ids, id)
+	if len(all) == len(s.holders(id)) {
+		return []Record{schemaRecord(v)}
+	}
+	var records []Record
+	for _, other := range answers(all) {
+		if other.Subject == v.Subject && other.Version == v.Version {
+			other = v
+		}
+		records = append(records, schemaRecord(other))
+	}
+	return records
+}

@@ -1,0 +1,178 @@
+package state
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/formats"
+)
+
+// admit checks a schema that a user sent for a subject, as far as that needs no parser. It returns
+// the schema with its type, and with numbers in place of references to the latest version.
+func (v View) admit(subject string, s Schema) (Schema, error) {
+	var err error
+	if s.Type, err = schema.ParseType(string(s.Type)); err != nil {
+		return s, invalid(err)
+	}
+	if strings.TrimSpace(s.Text) == "" {
+		return s, invalid(errors.New(`the field "schema" is empty or missing`))
+	}
+	if err := schema.CheckSize(s.Text); err != nil {
+		return s, invalid(err)
+	}
+	if len(s.References) > schema.MaxReferences {
+		return s, Errorf(CodeInvalidSchema, "Invalid schema: it has more than %d references", schema.MaxReferences)
+	}
+	if len(JSON(Schema{References: s.References, Metadata: s.Metadata, RuleSet: s.RuleSet})) > schema.MaxBytes {
+		return s, Errorf(CodeTooLarge, "Invalid schema: its references, metadata and rules have more than %d bytes",
+			schema.MaxBytes)
+	}
+	s.References = slices.Clone(s.References)
+	for i, r := range s.References {
+		e, err := v.version(target(subject, r).Subject, r.Version, true)
+		if err != nil && AsError(err).Code == CodeDenied {
+			return s, err
+		} else if err != nil {
+			return s, Errorf(CodeInvalidSchema, "Invalid schema: reference %.200q: %v", r.Name, err)
+		}
+		s.References[i].Version = e.version
+	}
+	return s, nil
+}
+
+// candidate is an admitted schema that is compared with stored ones. It is parsed when needed.
+type candidate struct {
+	Schema
+	state     *State
+	subject   string
+	normalize bool
+	parsed    schema.Schema
+}
+
+func (s *State) candidate(subject string, sch Schema, normalize bool) *candidate {
+	if configured := s.config(subject).Normalize; configured != nil && *configured {
+		normalize = true
+	}
+	return &candidate{Schema: sch, state: s, subject: subject, normalize: normalize}
+}
+
+// parse parses the schema and gives it the text to store. isNew also refuses what only stored
+// schemas may have.
+func (c *candidate) parse(isNew bool) error {
+	if c.parsed != nil {
+		return nil
+	}
+	source, err := c.state.source(c.subject, c.Schema)
+	if err != nil {
+		return invalid(err)
+	}
+	source.New = isNew
+	parsed, err := formats.Parse(source)
+	if err != nil {
+		return invalid(err)
+	}
+	form := schema.Stored
+	if c.normalize {
+		form = schema.Normalized
+	}
+	c.parsed, c.Text = parsed, parsed.Text(form)
+	return nil
+}
+
+// among returns the version that is the same schema, or nil. It prefers the same text, then the
+// newest. A serializer knows no metadata and no rules, so absent ones match any, if none is equal.
+func (c *candidate) among(versions []*entry) (*entry, error) {
+	versions = filter(versions, func(e *entry) bool {
+		return e.Type == c.Type && (c.Metadata == nil || c.Metadata.canonical() == e.Metadata.canonical()) &&
+			(c.RuleSet == nil || c.RuleSet.canonical() == e.RuleSet.canonical())
+	})
+	slices.Reverse(versions)
+	sameText := func() *entry {
+		same := filter(versions, func(e *entry) bool { return e.Text == c.Text && c.sameReferences(e) })
+		if i := slices.IndexFunc(same, func(e *entry) bool { return e.equal(c.Schema) }); i >= 0 {
+			return same[i]
+		}
+		return first(same)
+	}
+	if e := sameText(); e != nil && !c.normalize {
+		return e, nil
+	}
+	if err := c.parse(false); err != nil {
+		return nil, err
+	}
+	if e := sameText(); e != nil {
+		return e, nil
+	}
+	form, expanded, want := plainKey, expandedKey, digest(c.parsed, c.normalize)
+	if c.normalize {
+		form, expanded = normalizedKey, expandedNormalizedKey
+	}
+	for _, e := range versions {
+		if c.sameReferences(e) && c.state.hasKey(e, form, want) {
+			return e, nil
+		}
+		// Java's serializer sends the schema of a generated class with its references written out.
+		if c.Type == schema.Avro && len(c.References) == 0 && len(e.References) > 0 && c.state.hasKey(e, expanded, want) {
+			return e, nil
+		}
+	}
+	return nil, nil
+}
+
+func first(entries []*entry) *entry {
+	if len(entries) == 0 {
+		return nil
+	}
+	return entries[0]
+}
+
+// sameReferences ignores their order.
+func (c *candidate) sameReferences(e *entry) bool {
+	sorted := func(subject string, references []schema.Reference) []schema.Reference {
+		list := qualified(subject, references)
+		slices.SortFunc(list, func(a, b schema.Reference) int { return cmp.Compare(a.Name, b.Name) })
+		return list
+	}
+	return len(c.References) == len(e.References) &&
+		slices.Equal(sorted(c.subject, c.References), sorted(e.subject, e.References))
+}
+
+// Lookup returns the version of a subject that is the same schema as s.
+func (v View) Lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
+	return v.lookup(v.State.resolve(subject), s, normalize, deleted)
+}
+
+func (v View) lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
+	versions := v.State.versions(subject, deleted)
+	none, missing := noSubject(subject), Errorf(CodeNoSchema, "Schema not found in subject '%s'", subject)
+	if err := v.require(needOf(Describe, subject)); err != nil {
+		versions, none, missing = filter(versions, v.mayRead), err, err
+	}
+	if len(versions) == 0 {
+		return Version{}, none
+	}
+	s, err := v.admit(subject, s)
+	if err != nil {
+		return Version{}, err
+	}
+	e, err := v.State.candidate(subject, s, normalize).among(versions)
+	if e == nil {
+		return Version{}, cmp.Or(err, missing)
+	}
+	return e.answer(), nil
+}
+
+// Known returns the live version that answers a registration without any change. That needs only
+// the right to read it, so producers that register at their start work on a read-only registry.
+func (v View) Known(c Change) (Version, bool) {
+	found, err := v.Lookup(c.Subject, c.Schema, c.Normalize, false)
+	return found, err == nil && c.accepts(found)
+}
+
+// accepts reports whether a version has the id and the number that a registration asks for.
+func (c Change) accepts(v Version) bool {
+	return (c.ID <= 0 || c.ID == v.ID) && (c.Version <= 0 || c.Version == v.Version)
+}

@@ -1,0 +1,78 @@
+package state
+
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// A subject outside the default context is called ":.context:name", and ":.context:" names the
+// context itself. In the default context the prefix is left out, so "" names that context.
+const (
+	defaultContext = "."
+	globalContext  = ".__GLOBAL" // has only settings, which all contexts inherit
+	// AllContexts begins a prefix that matches in every context.
+	AllContexts = ":*:"
+
+	maxSubjectBytes = 4096
+)
+
+// split returns the context of a subject and its name there.
+func split(subject string) (context, name string) {
+	if !strings.HasPrefix(subject, ":.") {
+		return defaultContext, subject
+	}
+	context, name, _ = strings.Cut(subject[1:], ":")
+	return context, name
+}
+
+func contextOf(subject string) string {
+	context, _ := split(subject)
+	return context
+}
+
+// Qualify returns the one spelling of a subject as seen from a context, such as ".staging". A
+// subject that names a context of its own keeps it.
+func Qualify(context, subject string) string {
+	for context == defaultContext || strings.HasPrefix(subject, ":.") {
+		if !strings.HasPrefix(subject, ":.") {
+			return subject
+		}
+		if context, subject = split(subject); context != defaultContext {
+			break
+		}
+	}
+	return ":" + context + ":" + subject
+}
+
+func canonical(subject string) string { return Qualify(defaultContext, subject) }
+
+// isContext reports whether a canonical name stands for a context and not for a subject.
+func isContext(subject string) bool {
+	_, name := split(subject)
+	return name == ""
+}
+
+// checkName refuses a name that cannot be written. It takes the name of a context too.
+func checkName(subject string) error {
+	context, name := split(subject)
+	odd := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-", r)
+	}
+	var why string
+	switch {
+	case len(subject) > maxSubjectBytes:
+		return Errorf(CodeInvalidSubject, "Invalid subject: it has %d bytes, and the limit is %d",
+			len(subject), maxSubjectBytes)
+	case !utf8.ValidString(subject) || strings.ContainsFunc(subject, unicode.IsControl):
+		why = "it must be UTF-8 without control characters"
+	case strings.ContainsFunc(context, odd):
+		why = "the name of a context may have letters, digits, '.', '_' and '-'"
+	case name == "__GLOBAL" || name == "__EMPTY" || strings.HasPrefix(name, AllContexts),
+		context == globalContext && name != "":
+		why = "the name is reserved"
+	default:
+		return nil
+	}
+	return Errorf(CodeInvalidSubject, "Invalid subject %q: %s", subject, why)
+}

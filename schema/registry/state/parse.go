@@ -1,0 +1,132 @@
+package state
+
+import (
+	"crypto/sha256"
+	"errors"
+	"sync"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/formats"
+)
+
+// parsed is the outcome of parsing a stored version.
+type parsed struct {
+	schema schema.Schema
+	err    error
+	bytes  int
+}
+
+// cache limits the memory of parsed schemas, which stand in their entries. The oldest go first.
+type cache struct {
+	maxBytes int
+	mu       struct {
+		sync.Mutex
+		entries []*entry
+		bytes   int
+	}
+}
+
+// A parsed schema takes about this much memory, and this much more for each byte of its source.
+const parsedBytes, parsedBytesPerByte = 2048, 16
+
+func (c *cache) keep(e *entry, p *parsed) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !e.parsed.CompareAndSwap(nil, p) {
+		return
+	}
+	c.mu.entries = append(c.mu.entries, e)
+	c.mu.bytes += p.bytes
+	for c.mu.bytes > c.maxBytes && len(c.mu.entries) > 1 {
+		c.mu.bytes -= c.mu.entries[0].parsed.Swap(nil).bytes
+		c.mu.entries[0], c.mu.entries = nil, c.mu.entries[1:]
+	}
+}
+
+// Parse returns the schema of a stored version with its references, from the cache if it can. The
+// subject is that of a Version, or one that Find returned.
+func (s *State) Parse(subject string, version int32) (schema.Schema, error) {
+	e := find(s.versions(subject, true), version)
+	if e == nil {
+		return nil, noVersion(subject, version)
+	}
+	return s.parse(e)
+}
+
+func (s *State) parse(e *entry) (schema.Schema, error) {
+	if p := e.parsed.Load(); p != nil {
+		return p.schema, p.err
+	}
+	unusable := func(err error) error {
+		return Errorf(CodeInvalidSchema, "Version %d of subject '%s' cannot be parsed: %v", e.version, e.subject, err)
+	}
+	source, err := s.source(e.subject, e.Schema)
+	if err != nil {
+		return nil, unusable(err) // not cached: the reference may yet arrive
+	}
+	p := &parsed{bytes: parsedBytes + parsedBytesPerByte*len(source.Text)}
+	for _, i := range source.Imports {
+		p.bytes += parsedBytesPerByte * len(i.Text)
+	}
+	if p.schema, err = formats.Parse(source); err != nil {
+		p.err = unusable(err)
+	}
+	s.cache.keep(e, p)
+	return p.schema, p.err
+}
+
+// source collects what the parser needs for a schema of a subject.
+func (s *State) source(subject string, sch Schema) (schema.Source, error) {
+	imports, err := schema.Resolve(qualified(subject, sch.References),
+		func(r schema.Reference) (string, []schema.Reference, error) {
+			e := find(s.versions(r.Subject, true), r.Version)
+			if e == nil {
+				return "", nil, errors.New("there is no such version")
+			}
+			return e.Text, qualified(e.subject, e.References), nil
+		})
+	return schema.Source{Type: sch.Type, Text: sch.Text, Imports: imports}, err
+}
+
+// qualified returns the references of a subject's schema with their contexts.
+func qualified(subject string, references []schema.Reference) []schema.Reference {
+	list := make([]schema.Reference, len(references))
+	for i, r := range references {
+		r.Subject = target(subject, r).Subject
+		list[i] = r
+	}
+	return list
+}
+
+// keyForm says which text of a schema a key belongs to.
+type keyForm int
+
+const (
+	plainKey keyForm = iota
+	normalizedKey
+	expandedKey           // of Avro with its references written out
+	expandedNormalizedKey // and normalized
+	keyForms
+)
+
+func digest(p schema.Schema, normalize bool) [sha256.Size]byte {
+	return sha256.Sum256([]byte(p.Key(normalize)))
+}
+
+// hasKey reports whether a stored version has a key. The version keeps its digest, so a search
+// among many versions parses each only once. One that cannot be parsed has no key.
+func (s *State) hasKey(e *entry, form keyForm, want [sha256.Size]byte) bool {
+	if d := e.keys[form].Load(); d != nil {
+		return *d == want
+	}
+	p, err := s.parse(e)
+	if err == nil && form >= expandedKey {
+		p, err = formats.Parse(schema.Source{Type: e.Type, Text: p.Text(schema.Resolved)})
+	}
+	if err != nil {
+		return false
+	}
+	d := digest(p, form == normalizedKey || form == expandedNormalizedKey)
+	e.keys[form].Store(&d)
+	return d == want
+}

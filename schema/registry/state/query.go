@@ -1,0 +1,278 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/schema"
+)
+
+// Filter selects versions for a list.
+type Filter struct {
+	// Prefix begins the subjects. It matches in the default context, unless it names another one
+	// or begins with AllContexts.
+	Prefix      string
+	Deleted     bool // also soft-deleted versions
+	DeletedOnly bool
+	LatestOnly  bool
+}
+
+func (f Filter) apply(versions []*entry) []*entry {
+	versions = visible(versions, f.Deleted || f.DeletedOnly)
+	if f.DeletedOnly {
+		versions = filter(versions, func(e *entry) bool { return e.deleted.Load() })
+	}
+	if f.LatestOnly && len(versions) > 0 {
+		return versions[len(versions)-1:]
+	}
+	return versions
+}
+
+func byName(a, b *entry) int {
+	return cmp.Or(cmp.Compare(a.subject, b.subject), cmp.Compare(a.version, b.version))
+}
+
+func answers(entries []*entry) []Version {
+	list := make([]Version, len(entries))
+	for i, e := range entries {
+		list[i] = e.answer()
+	}
+	return list
+}
+
+func numbers(entries []*entry) []int32 {
+	list := make([]int32, len(entries))
+	for i, e := range entries {
+		list[i] = e.version
+	}
+	return list
+}
+
+// Subjects returns the sorted subjects that the user may describe. With DeletedOnly, they are those
+// without a live version.
+func (v View) Subjects(f Filter) []string {
+	prefix, anywhere := strings.CutPrefix(f.Prefix, AllContexts)
+	context, prefix := split(prefix)
+	list := []string{}
+	for subject, versions := range copyOf(v.State, v.State.mu.subjects) {
+		c, name := split(subject)
+		if !strings.HasPrefix(name, prefix) || !anywhere && c != context {
+			continue
+		}
+		live := slices.ContainsFunc(versions, func(e *entry) bool { return !e.deleted.Load() })
+		if (f.DeletedOnly && !live || !f.DeletedOnly && (live || f.Deleted)) && v.mayDescribe(subject) {
+			list = append(list, subject)
+		}
+	}
+	slices.Sort(list)
+	return list
+}
+
+// Schemas returns the versions of the subjects that the user may describe, sorted.
+func (v View) Schemas(f Filter) []Version {
+	var entries []*entry
+	for _, subject := range v.Subjects(Filter{Prefix: f.Prefix, Deleted: true}) {
+		entries = append(entries, f.apply(v.State.versions(subject, true))...)
+	}
+	return answers(entries)
+}
+
+// Contexts returns the default context and the others, sorted. It leaves out one with subjects of
+// which the user may describe none.
+func (v View) Contexts() []string {
+	shown := copyOf(v.State, v.State.mu.contexts)
+	subjects := copyOf(v.State, v.State.mu.subjects)
+	for subject := range subjects {
+		shown[contextOf(subject)] = false
+	}
+	shown[defaultContext] = true
+	for subject := range subjects {
+		shown[contextOf(subject)] = shown[contextOf(subject)] || v.mayDescribe(subject)
+	}
+	maps.DeleteFunc(shown, func(_ string, show bool) bool { return !show })
+	return slices.Sorted(maps.Keys(shown))
+}
+
+// subject returns the versions of a subject or its alias, if the user may describe it.
+func (v View) subject(subject string, deleted bool) ([]*entry, error) {
+	subject = v.State.resolve(subject)
+	if err := v.require(needOf(Describe, subject)); err != nil {
+		return nil, err
+	}
+	if versions := v.State.versions(subject, deleted); len(versions) > 0 {
+		return versions, nil
+	}
+	return nil, noSubject(subject)
+}
+
+// Versions returns the numbers of a subject's versions.
+func (v View) Versions(subject string, f Filter) ([]int32, error) {
+	versions, err := v.subject(subject, f.Deleted || f.DeletedOnly)
+	return numbers(f.apply(versions)), err
+}
+
+// Version returns one version of a subject; with deleted, also a soft-deleted one.
+func (v View) Version(subject string, version int32, deleted bool) (Version, error) {
+	e, err := v.version(v.State.resolve(subject), version, deleted)
+	if err != nil {
+		return Version{}, err
+	}
+	return e.answer(), nil
+}
+
+func (v View) version(subject string, version int32, deleted bool) (*entry, error) {
+	versions := v.State.versions(subject, deleted)
+	// A soft-deleted version is the latest only if there is no live one.
+	if live := visible(versions, !deleted); version == Latest && len(live) > 0 {
+		versions = live
+	}
+	switch e := find(versions, version); {
+	case e != nil && v.mayRead(e):
+		return e, nil
+	case e != nil || !v.mayDescribe(subject):
+		return nil, denied(needOf(Describe, subject))
+	case len(versions) == 0:
+		return nil, noSubject(subject)
+	}
+	return nil, noVersion(subject, version)
+}
+
+// WithProperties returns the latest version whose metadata has all the properties.
+func (v View) WithProperties(subject string, properties map[string]string, deleted bool) (Version, error) {
+	versions, err := v.subject(subject, deleted)
+	if err != nil {
+		return Version{}, err
+	}
+	for name, value := range properties {
+		versions = filter(versions, func(e *entry) bool { return e.Metadata != nil && e.property(name) == value })
+	}
+	if len(versions) == 0 {
+		return Version{}, Errorf(CodeNoSchema, "Schema not found: no version of '%s' has these properties", subject)
+	}
+	return find(versions, Latest).answer(), nil
+}
+
+func (s Schema) property(name string) string {
+	if s.Metadata == nil {
+		return ""
+	}
+	return s.Metadata.Properties[name]
+}
+
+// ReferencedBy returns the sorted ids of the readable schemas that reference a version.
+func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32, error) {
+	e, err := v.version(v.State.resolve(subject), version, true)
+	if err != nil {
+		return nil, err
+	}
+	ids := []int32{}
+	for _, r := range filter(visible(get(v.State, v.State.mu.referrers, e.key()), deleted), v.mayRead) {
+		ids = append(ids, r.id)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
+// ByID returns a version, live or soft-deleted, that has an id. hint is a subject or a context, or
+// "". It chooses the context, and the subject among those that have the id.
+func (v View) ByID(id int32, hint string) (Version, error) {
+	holders, hinted := v.State.locate(id, hint)
+	if len(holders) == 0 {
+		return Version{}, Errorf(CodeNoSchema, "Schema %d not found", id)
+	}
+	if hinted != nil && v.mayRead(hinted) {
+		return hinted.answer(), nil
+	}
+	e, err := v.firstReadable(holders)
+	if err != nil {
+		return Version{}, err
+	}
+	return e.answer(), nil
+}
+
+// locate returns the versions that have an id, and the hint's version among them. Deserializers
+// know no context, so a plain subject is also looked for in the other contexts.
+func (s *State) locate(id int32, hint string) (holders []*entry, hinted *entry) {
+	under := func(subject string) ([]*entry, *entry) {
+		holders := s.holders(schemaID{contextOf(subject), id})
+		var newest *entry
+		for _, e := range holders {
+			if e.subject == subject && (newest == nil || e.version > newest.version) {
+				newest = e
+			}
+		}
+		return holders, newest
+	}
+	subject := s.resolve(hint)
+	holders, hinted = under(subject)
+	if hinted != nil || subject == "" || strings.HasPrefix(hint, ":.") || contextOf(subject) != defaultContext {
+		return holders, hinted
+	}
+	for _, context := range slices.Sorted(maps.Keys(copyOf(s, s.mu.highest))) {
+		if others, e := under(Qualify(context, subject)); e != nil {
+			return others, e
+		}
+	}
+	return holders, nil
+}
+
+// Uses returns the readable versions that have an id, sorted. hint is as for ByID.
+func (v View) Uses(id int32, hint string, deleted bool) ([]Version, error) {
+	if _, err := v.ByID(id, hint); err != nil {
+		return nil, err
+	}
+	holders, _ := v.State.locate(id, hint)
+	holders = filter(visible(holders, deleted), v.mayRead)
+	slices.SortFunc(holders, byName)
+	return answers(holders), nil
+}
+
+// ByGUID returns a version, live or soft-deleted, that has a GUID.
+func (v View) ByGUID(guid [16]byte) (Version, error) {
+	holders := get(v.State, v.State.mu.guids, guid)
+	if len(holders) == 0 {
+		return Version{}, Errorf(CodeNoSchema, "Schema %s not found", schema.FormatGUID(guid))
+	}
+	e, err := v.firstReadable(holders)
+	if err != nil {
+		return Version{}, err
+	}
+	return e.answer(), nil
+}
+
+// ContextID is an id with the context in which it counts.
+type ContextID struct {
+	Context string `json:"context"`
+	ID      int32  `json:"id"`
+}
+
+// IDs returns the sorted ids of the readable versions that have a GUID.
+func (v View) IDs(guid [16]byte) ([]ContextID, error) {
+	if _, err := v.ByGUID(guid); err != nil {
+		return nil, err
+	}
+	var ids []ContextID
+	for _, e := range filter(get(v.State, v.State.mu.guids, guid), v.mayRead) {
+		ids = append(ids, ContextID{contextOf(e.subject), e.id})
+	}
+	slices.SortFunc(ids, func(a, b ContextID) int {
+		return cmp.Or(cmp.Compare(a.Context, b.Context), cmp.Compare(a.ID, b.ID))
+	})
+	return slices.Compact(ids), nil
+}
+
+// Find returns the number of the version of a subject, or of its alias, that a frame names, and
+// the subject that has it. It prefers a live version, and does not allocate. 0 means none.
+func (s *State) Find(subject string, f schema.Frame) (resolved string, version int32, deleted bool) {
+	resolved = s.resolve(subject)
+	for _, e := range slices.Backward(s.versions(resolved, true)) {
+		if f.ByGUID && e.guid == f.GUID || !f.ByGUID && e.id == f.ID {
+			if version, deleted = e.version, e.deleted.Load(); !deleted {
+				break
+			}
+		}
+	}
+	return resolved, version, deleted
+}

@@ -1,0 +1,113 @@
+package state
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"unicode/utf16"
+)
+
+// Record is a record of the registry's topic. A nil Value is a tombstone.
+type Record struct{ Key, Value []byte }
+
+// The types of keys. docs/format.md has their values.
+const (
+	keySchema        = "SCHEMA"
+	keyConfig        = "CONFIG"
+	keyMode          = "MODE"
+	keyDeleteSubject = "DELETE_SUBJECT"
+	keyClearSubject  = "CLEAR_SUBJECT"
+	keyContext       = "CONTEXT"
+	keyNoop          = "NOOP"
+)
+
+// key is what a record's key means. Other registries spell the same key with other bytes.
+type key struct {
+	Type    string `json:"keytype"`
+	Subject string `json:"subject"`
+	Version int32  `json:"version"`
+	Context string `json:"context"`
+}
+
+// bytes spells a key as Confluent's registry does. Compaction compares these bytes.
+func (k key) bytes() []byte {
+	b := append([]byte(`{"keytype":"`), k.Type...)
+	b = append(b, '"')
+	if k.Subject != "" {
+		b = appendQuoted(append(b, `,"subject":`...), k.Subject)
+	}
+	switch k.Type {
+	case keySchema:
+		return fmt.Appendf(b, `,"version":%d,"magic":1}`, k.Version)
+	case keyContext:
+		b = appendQuoted(append(b, `,"tenant":"default","context":`...), k.Context)
+	}
+	return append(b, `,"magic":0}`...)
+}
+
+// appendQuoted escapes as Jackson does, which differs from encoding/json.
+func appendQuoted(b []byte, text string) []byte {
+	b = append(b, '"')
+	for _, r := range text {
+		switch short := strings.IndexRune("\"\\\b\t\n\f\r", r); {
+		case short >= 0:
+			b = append(b, '\\', `"\btnfr`[short])
+		case r < ' ':
+			b = fmt.Appendf(b, `\u%04X`, r)
+		case r > 0xffff:
+			high, low := utf16.EncodeRune(r)
+			b = fmt.Appendf(b, `\u%04X\u%04X`, high, low)
+		default:
+			b = append(b, string(r)...)
+		}
+	}
+	return append(b, '"')
+}
+
+type schemaValue struct {
+	Subject string `json:"subject"`
+	Version int32  `json:"version"`
+	ID      int32  `json:"id"`
+	Schema
+	Deleted bool `json:"deleted"`
+}
+
+// subjectValue is the value of CONFIG, MODE and DELETE_SUBJECT. Each has its own fields.
+type subjectValue struct {
+	Subject string `json:"subject,omitempty"`
+	Config
+	Mode    Mode  `json:"mode,omitempty"`
+	Version int32 `json:"version,omitempty"`
+}
+
+type contextValue struct {
+	Tenant  string `json:"tenant"`
+	Context string `json:"context"`
+}
+
+// noopValue keeps the highest ids when compaction removes the versions that had them.
+type noopValue struct {
+	HighestIDs map[string]int32 `json:"highestIds"`
+}
+
+func schemaRecord(v Version) Record {
+	k := key{Type: keySchema, Subject: v.Subject, Version: v.Version}
+	return Record{k.bytes(), JSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted})}
+}
+
+func subjectRecord(keyType string, v subjectValue) Record {
+	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), JSON(v)}
+}
+
+// JSON encodes a record's value or an answer of the API. Unlike json.Marshal, it leaves <, > and &
+// as they are.
+func JSON[T any](v T) []byte {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		panic(fmt.Sprintf("encode %T: %v", v, err)) // only plain data comes here
+	}
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+}

@@ -1,0 +1,221 @@
+package state
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/schema"
+)
+
+func (s *State) register(c Change) (Decision, error) {
+	if isContext(c.Subject) {
+		return Decision{}, Errorf(CodeInvalidSubject, "Invalid subject %q: it has no name", c.Subject)
+	}
+	if err := checkName(c.Subject); err != nil {
+		return Decision{}, err
+	}
+	var err error
+	if c.Schema, err = (View{State: s}).admit(c.Subject, c.Schema); err != nil {
+		return Decision{}, err
+	}
+	mode := s.mode(c.Subject)
+	if mode == Import && c.ID > 0 {
+		return s.importVersion(c)
+	}
+	if known, err := (View{State: s}).lookup(c.Subject, c.Schema, c.Normalize, false); err == nil && c.accepts(known) {
+		return Decision{Result: Result{Version: known}}, nil
+	}
+	switch {
+	case mode == Import:
+		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' is in IMPORT mode, so a schema needs an id", c.Subject)
+	case mode != ReadWrite:
+		return Decision{}, s.checkWritable(c.Subject)
+	case c.ID > 0:
+		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' takes an id only in IMPORT mode", c.Subject)
+	}
+	return s.addVersion(c)
+}
+
+func (s *State) addVersion(c Change) (Decision, error) {
+	all := s.versions(c.Subject, true)
+	live := visible(all, false)
+	cand := s.candidate(c.Subject, c.Schema.inherit(find(live, Latest)), c.Normalize)
+	if err := cmp.Or(s.checkNoDefaults(c.Subject), cand.checkNew()); err != nil {
+		return Decision{}, err
+	}
+	refusals, err := cand.refusals(live)
+	if err != nil {
+		return Decision{}, err
+	}
+	if len(refusals) > 0 {
+		return Decision{}, Errorf(CodeIncompatible, "The schema is incompatible with an earlier one of subject '%s': %s",
+			c.Subject, strings.Join(refusals, "; "))
+	}
+	v := Version{Subject: c.Subject, Schema: cand.Schema}
+	if v.Version, err = nextVersion(all); err != nil {
+		return Decision{}, err
+	}
+	if c.Version > 0 && c.Version != v.Version {
+		return Decision{}, Errorf(CodeInvalidSchema, "The next version of subject '%s' is %d, not %d",
+			c.Subject, v.Version, c.Version)
+	}
+	if e := cand.stored(all); e != nil {
+		v.ID, v.Schema = e.id, e.Schema
+	} else if v.ID = get(s, s.mu.highest, contextOf(c.Subject)) + 1; v.ID < 0 {
+		return Decision{}, Errorf(CodeNotPermitted, "Context '%s' has no id left: %d is taken",
+			contextOf(c.Subject), math.MaxInt32)
+	}
+	d := s.write(v)
+	for _, e := range all {
+		if e.id == v.ID && e.deleted.Load() && len(get(s, s.mu.referrers, e.key())) == 0 &&
+			!slices.ContainsFunc(v.References, func(r schema.Reference) bool { return target(v.Subject, r) == e.key() }) {
+			d.Records = append(d.Records, s.tombstones(e.key())...)
+		}
+	}
+	return d, nil
+}
+
+// inherit returns s with the metadata and the rules of the latest version, where it has none. Empty
+// ones end the inheritance.
+func (s Schema) inherit(latest *entry) Schema {
+	if latest != nil {
+		s.Metadata, s.RuleSet = cmp.Or(s.Metadata, latest.Metadata), cmp.Or(s.RuleSet, latest.RuleSet)
+	}
+	if s.Metadata.canonical() == "{}" {
+		s.Metadata = nil
+	}
+	if s.RuleSet.canonical() == "{}" {
+		s.RuleSet = nil
+	}
+	return s
+}
+
+// checkNoDefaults refuses a new version where Confluent's registry would add metadata or rules to
+// it. Without them, clients might stop encrypting a field.
+func (s *State) checkNoDefaults(subject string) error {
+	if c := s.config(subject); cmp.Or(c.DefaultMetadata, c.OverrideMetadata, c.DefaultRuleSet, c.OverrideRuleSet) != nil {
+		return Errorf(CodeNotPermitted, "The settings of subject '%s' or its context have default or override "+
+			"metadata or rules, which Karst does not apply: put them into the schema, and delete those settings", subject)
+	}
+	return nil
+}
+
+// checkNew parses a schema that is to become a new version.
+func (c *candidate) checkNew() error {
+	for _, r := range qualified(c.subject, c.References) {
+		if find(c.state.versions(r.Subject, false), r.Version) == nil {
+			return Errorf(CodeInvalidSchema, "Invalid schema: reference %.200q: version %d of subject '%s' is deleted",
+				r.Name, r.Version, r.Subject)
+		}
+	}
+	if err := c.parse(true); err != nil {
+		return err
+	}
+	if err := schema.CheckSize(c.Text); err != nil {
+		return invalid(err)
+	}
+	return nil
+}
+
+func nextVersion(all []*entry) (int32, error) {
+	latest := find(all, Latest)
+	switch {
+	case latest == nil:
+		return 1, nil
+	case latest.version == math.MaxInt32:
+		return 0, Errorf(CodeNotPermitted, "Subject '%s' has no version left: %d is taken", latest.subject, latest.version)
+	}
+	return latest.version + 1, nil
+}
+
+// maxLookalikes bounds the schemas of other subjects that one registration parses.
+const maxLookalikes = 100
+
+// stored returns a version in the context whose id the candidate can share, or nil. own are the
+// versions of its subject. Avro and JSON Schema are stored in one form, so the GUID finds them in
+// other subjects. Protobuf is stored as given, so it is also sought by the name of its message.
+func (c *candidate) stored(own []*entry) *entry {
+	s, context := c.state, contextOf(c.subject)
+	usable := func(e *entry) bool {
+		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) &&
+			c.Metadata.canonical() == e.Metadata.canonical() && c.RuleSet.canonical() == e.RuleSet.canonical() &&
+			get(s, s.mu.ids, e.schemaID())[0].guid == e.guid
+	}
+	newestFirst := func(entries []*entry, keep func(*entry) bool) []*entry {
+		entries = filter(entries, func(e *entry) bool { return keep(e) && usable(e) })
+		slices.SortFunc(entries, func(a, b *entry) int { return cmp.Or(cmp.Compare(b.id, a.id), byName(a, b)) })
+		return slices.CompactFunc(entries, func(a, b *entry) bool { return a.id == b.id })
+	}
+	sameText := func(e *entry) bool { return e.Text == c.Text }
+	if same := append(newestFirst(own, sameText), newestFirst(get(s, s.mu.guids, c.guid()), sameText)...); len(same) > 0 {
+		return same[0]
+	}
+	alike := newestFirst(own, func(e *entry) bool { return e.deleted.Load() })
+	if c.Type == schema.Protobuf {
+		parts := strings.Split(c.parsed.RecordName([]int{0}), ".")
+		slices.Reverse(parts) // the message's own name tells most
+		others := newestFirst(s.within(Qualify(context, "")), func(e *entry) bool {
+			return e.Type == c.Type && !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(e.Text, p) })
+		})
+		alike = append(alike, others[:min(len(others), maxLookalikes)]...)
+	}
+	want := digest(c.parsed, c.normalize)
+	if i := slices.IndexFunc(alike, func(e *entry) bool { return s.hasKey(e, plainKey, want) }); i >= 0 {
+		return alike[i]
+	}
+	return nil
+}
+
+// importVersion stores a schema under a given id. The text stays as it is, so that the GUID does.
+// It need not parse: other registries have taken schemas that Karst cannot read.
+func (s *State) importVersion(c Change) (Decision, error) {
+	if c.Schema.Type != schema.Protobuf && !json.Valid([]byte(c.Schema.Text)) {
+		return Decision{}, invalid(errors.New("it is not JSON"))
+	}
+	if e := first(s.holders(schemaID{contextOf(c.Subject), c.ID})); e != nil && !e.equal(c.Schema) {
+		return Decision{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)
+	}
+	all := s.versions(c.Subject, true)
+	v := Version{Subject: c.Subject, Version: c.Version, ID: c.ID, Schema: c.Schema}
+	if v.Version <= 0 {
+		var err error
+		if e := find(filter(visible(all, false), func(e *entry) bool { return e.id == c.ID }), Latest); e != nil {
+			v.Version = e.version
+		} else if v.Version, err = nextVersion(all); err != nil {
+			return Decision{}, err
+		}
+	}
+	e := find(all, v.Version)
+	switch {
+	case e == nil:
+		return s.write(v), nil
+	case e.id != c.ID || !e.equal(c.Schema):
+		return Decision{}, Errorf(CodeNotPermitted, "Version %d of subject '%s' already has the schema with id %d",
+			e.version, c.Subject, e.id)
+	}
+	d := Decision{Result: Result{Version: e.answer()}}
+	if d.Result.Version.Deleted {
+		d.Result.Version.Deleted = false
+		d.Records = s.rewrite(d.Result.Version)
+	}
+	return d, nil
+}
+
+// write decides to store a new version.
+func (s *State) write(v Version) Decision {
+	var d Decision
+	if context := contextOf(v.Subject); context != defaultContext && !get(s, s.mu.contexts, context) {
+		d.Records = []Record{{key{Type: keyContext, Context: context}.bytes(), JSON(contextValue{"default", context})}}
+	}
+	if slices.Contains(get(s, s.mu.cleared, v.Subject), v.Version) {
+		d.Records = append(d.Records, s.highestIDs()) // the new record replaces one with another id
+	}
+	d.Records = append(d.Records, schemaRecord(v))
+	v.GUID = schema.FormatGUID(v.guid())
+	d.Result.Version = v
+	return d
+}

@@ -1,0 +1,108 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// View is a State as one user sees it.
+type View struct {
+	State *State
+	// May reports whether the user has a right, and nil allows all. Lists call it for each subject
+	// that they filter, so it must not write to the audit log; Error.Denied is for that.
+	May func(Need) bool
+}
+
+// Need is a right of Kafka's ACLs.
+type Need struct {
+	Operation Operation
+	Topic     string // "" is the cluster
+}
+
+// Operation is an operation of Kafka's ACLs.
+type Operation string
+
+// The operations that the registry asks for.
+const (
+	Describe     Operation = "Describe"
+	Write        Operation = "Write"
+	Delete       Operation = "Delete"
+	AlterConfigs Operation = "AlterConfigs"
+	Alter        Operation = "Alter" // only on the cluster
+)
+
+// needOf returns the right for an operation on a subject. T-key and T-value are the topic T in
+// every context, and any other subject is a topic of its own name.
+func needOf(op Operation, subject string) Need {
+	_, name := split(subject)
+	for _, suffix := range []string{"-key", "-value"} {
+		if topic, ok := strings.CutSuffix(name, suffix); ok && topic != "" {
+			return Need{op, topic}
+		}
+	}
+	return Need{op, name}
+}
+
+func (v View) may(n Need) bool { return v.May == nil || v.May(n) }
+
+func (v View) mayDescribe(subject string) bool { return v.may(needOf(Describe, subject)) }
+
+func (v View) require(n Need) error {
+	if v.may(n) {
+		return nil
+	}
+	return denied(n)
+}
+
+func denied(n Need) error {
+	resource := "the cluster"
+	if n.Topic != "" {
+		resource = fmt.Sprintf("the topic %q", n.Topic)
+	}
+	return &Error{CodeDenied, fmt.Sprintf("Access denied: this needs %s on %s", n.Operation, resource), &n}
+}
+
+// mayRead reports whether the user may describe the subject of a version, or may read a version
+// that references it. A consumer cannot decode a record without the references of its schema.
+func (v View) mayRead(e *entry) bool {
+	if v.mayDescribe(e.subject) {
+		return true
+	}
+	seen := map[*entry]bool{e: true}
+	for queue := []*entry{e}; len(queue) > 0; queue = queue[1:] {
+		for _, r := range get(v.State, v.State.mu.referrers, queue[0].key()) {
+			if seen[r] {
+				continue
+			}
+			if v.mayDescribe(r.subject) {
+				return true
+			}
+			seen[r], queue = true, append(queue, r)
+		}
+	}
+	return false
+}
+
+// firstReadable returns the first of the versions that the user may read. It prefers live ones,
+// and does not depend on their order, which compaction changes. The refusal names no subject.
+func (v View) firstReadable(entries []*entry) (*entry, error) {
+	var best *entry
+	for _, e := range entries {
+		if (best == nil || before(e, best)) && v.mayRead(e) {
+			best = e
+		}
+	}
+	if best == nil {
+		n := needOf(Describe, slices.MinFunc(entries, byName).subject)
+		return nil, &Error{CodeDenied, "Access denied: this needs Describe on a topic whose subject has the schema", &n}
+	}
+	return best, nil
+}
+
+func before(a, b *entry) bool {
+	if deleted := b.deleted.Load(); deleted != a.deleted.Load() {
+		return deleted
+	}
+	return byName(a, b) < 0
+}
