@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"math"
 	"slices"
 )
 
@@ -90,7 +91,16 @@ func (s *State) purge(gone []*entry, last bool) []Record {
 
 // highestIDs is the record that keeps ids from being given out again after compaction.
 func (s *State) highestIDs() Record {
-	return Record{key{Type: keyNoop}.bytes(), JSON(noopValue{copyOf(s, s.mu.highest)})}
+	return s.SkipIDs(0)[0]
+}
+
+// SkipIDs returns the record that makes each known context leave out its next n ids.
+func (s *State) SkipIDs(n int32) []Record {
+	highest := copyOf(s, s.mu.highest)
+	for context, id := range highest {
+		highest[context] = id + min(n, math.MaxInt32-id)
+	}
+	return []Record{{key{Type: keyNoop}.bytes(), JSON(noopValue{highest})}}
 }
 
 func (s *State) clearedTombstones(subject string) []Record {

@@ -81,7 +81,7 @@ func New(cacheBytes int) *State {
 	s.mu.tables = tables{
 		subjects: map[string][]*entry{}, ids: map[schemaID][]*entry{}, guids: map[[16]byte][]*entry{},
 		referrers: map[key][]*entry{}, settings: map[key]subjectValue{}, contexts: map[string]bool{},
-		highest: map[string]int32{}, spellings: map[key][]string{}, cleared: map[string][]int32{},
+		highest: map[string]int32{defaultContext: 0}, spellings: map[key][]string{}, cleared: map[string][]int32{},
 	}
 	return s
 }
