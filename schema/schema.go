@@ -93,7 +93,7 @@ const (
 // and the direction, so Message speaks of "the reader" and "the writer", never of new and old.
 type Refusal struct {
 	Rule    string `json:"rule"`    // such as READER_FIELD_MISSING_DEFAULT_VALUE
-	Path    string `json:"path"`    // such as /fields/1 or #/properties/id
+	Path    string `json:"path"`    // such as Order.lines[].amount or #/properties/id
 	Message string `json:"message"` // names the field, and says what would be right
 }
 

@@ -1,0 +1,147 @@
+package avro
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/compare"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// Reads applies the specification's rules of schema resolution. The rules have the names that
+// Java's SchemaCompatibility gives them; a path reads like Order.lines[].amount.
+func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, error) {
+	writer, ok := old.(*parsed)
+	if !ok {
+		return nil, fmt.Errorf("an Avro schema cannot be compared with one of type %s", old.Type())
+	}
+	var c comparison
+	return c.Result(cmp.Or(s.root.name.short, string(s.root.kind)), c.reads(s.root, writer.root))
+}
+
+type comparison struct{ compare.Run[*node] }
+
+func (c *comparison) reads(r, w *node) (found compare.Refusals) {
+	switch {
+	case !c.Spend(1):
+		return nil
+	case w.kind == kindUnion:
+		for _, branch := range w.branches {
+			found = c.Add(found, "", c.reads(r, branch))
+		}
+		return found
+	case r.kind == kindUnion:
+		return c.anyBranch(r, w)
+	case !promotes(w.kind, r.kind):
+		return c.Refuse("TYPE_MISMATCH", "the reader's %s cannot read the writer's %s", r, w)
+	case r.kind == kindArray:
+		return c.Add(nil, "[]", c.reads(r.item, w.item))
+	case r.kind == kindMap:
+		return c.Add(nil, "{}", c.reads(r.item, w.item))
+	case r.isNamed():
+		return c.Pair(r, w, func() compare.Refusals { return c.named(r, w) })
+	}
+	return nil
+}
+
+// promotes reports whether a value that was written as one kind can be read as another.
+func promotes(from, to kind) bool {
+	switch from {
+	case kindInt:
+		return to == kindInt || promotes(kindLong, to)
+	case kindLong:
+		return to == kindLong || promotes(kindFloat, to)
+	case kindFloat:
+		return to == kindFloat || to == kindDouble
+	case kindString, kindBytes:
+		return to == kindString || to == kindBytes
+	}
+	return from == to
+}
+
+func (c *comparison) sameName(r, w *node) bool {
+	c.Spend(len(r.aliases) / 16)
+	return r.name.short == w.name.short || slices.Contains(r.aliases, w.name)
+}
+
+func (c *comparison) anyBranch(r, w *node) compare.Refusals {
+	// Most often the branch has kept its name, and a union of thousands need not be searched.
+	if i, ok := r.index[w.label()]; ok && len(c.reads(r.branches[i], w)) == 0 {
+		return nil
+	}
+	var nearest compare.Refusals
+	c.Spend(len(r.branches) / 16)
+	for _, branch := range r.branches {
+		if promotes(w.kind, branch.kind) && c.sameName(branch, w) {
+			if nearest = c.reads(branch, w); len(nearest) == 0 {
+				return nil
+			}
+		}
+	}
+	found := c.Refuse("MISSING_UNION_BRANCH", "no branch of the reader's %s can read the writer's %s", r, w)
+	// In a chain of optional records, the innermost cause must not be crowded out.
+	if len(nearest) > 0 && nearest[0].Rule == found[0].Rule {
+		return nearest
+	}
+	return c.Add(found, "", nearest)
+}
+
+func (c *comparison) named(r, w *node) (found compare.Refusals) {
+	if !c.sameName(r, w) {
+		found = c.Refuse("NAME_MISMATCH", "the reader's %s is called %s by the writer; keep the name, or add it "+
+			"to the reader's aliases", r, jsontree.Quote(w.label()))
+	}
+	switch {
+	case r.kind == kindRecord:
+		for i := range r.fields {
+			found = c.Add(found, "."+jsontree.Clip(r.fields[i].name), c.field(&r.fields[i], w))
+		}
+	case r.kind == kindEnum:
+		found = c.Add(found, "", c.enum(r, w))
+	case r.size != w.size:
+		found = c.Add(found, "", c.Refuse("FIXED_SIZE_MISMATCH", "the reader's %s has %d bytes and the writer's has %d",
+			r, r.size, w.size))
+	}
+	return found
+}
+
+func (c *comparison) field(f *field, w *node) compare.Refusals {
+	if !c.Spend(1 + len(f.aliases)) {
+		return nil
+	}
+	i, ok := w.index[f.name]
+	for j := 0; !ok && j < len(f.aliases); j++ {
+		i, ok = w.index[f.aliases[j]]
+	}
+	switch {
+	case ok:
+		return c.reads(f.typ, w.fields[i].typ)
+	case f.fallback != nil:
+		return nil
+	}
+	return c.Refuse("READER_FIELD_MISSING_DEFAULT_VALUE",
+		"the writer has no field %s, so the reader needs a default for it", jsontree.Quote(f.name))
+}
+
+func (c *comparison) enum(r, w *node) compare.Refusals {
+	if r.fallback != nil {
+		if _, ok := r.index[r.fallback.Text]; ok {
+			return nil
+		}
+	}
+	c.Spend(len(w.symbols) / 4)
+	var missing []string
+	for _, symbol := range w.symbols {
+		if _, ok := r.index[symbol]; !ok {
+			missing = append(missing, symbol)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return c.Refuse("MISSING_ENUM_SYMBOLS", "the reader's %s has no default and lacks the writer's %s",
+		r, jsontree.Clip(strings.Join(missing, ", ")))
+}

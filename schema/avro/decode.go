@@ -1,0 +1,345 @@
+package avro
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"math/big"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// Nulls and records take no bytes, so ten bytes can claim an array of 2^60 values, and field names
+// can make the JSON far larger than the record. These bounds tie the work to the record's size.
+const (
+	freeValues    = 4096
+	valuesPerByte = 32
+	freeJSONBytes = 64 << 20
+	jsonPerByte   = 8
+)
+
+type fault = *jsontree.Fault
+
+// Decode prints Avro's JSON encoding, with two changes that Encode reads back: a decimal is a
+// string such as "1.50", and a union's value stands without its branch unless that is ambiguous.
+func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
+	d := decoder{print: true, out: make([]byte, 0, 64+2*len(p.Bytes))}
+	if err := d.run(s.root, p.Bytes); err != nil {
+		return nil, err
+	}
+	return d.out, nil
+}
+
+// Validate does not allocate unless it fails.
+func (s *parsed) Validate(p schema.Payload) error {
+	var d decoder
+	return d.run(s.root, p.Bytes)
+}
+
+type decoder struct {
+	in     []byte // what is left
+	print  bool   // without it, out stays empty
+	out    []byte
+	maxOut int
+	values int // how many more are allowed
+	depth  int
+}
+
+func (d *decoder) run(root *node, in []byte) error {
+	d.in, d.values, d.maxOut = in, freeValues+valuesPerByte*len(in), freeJSONBytes+jsonPerByte*len(in)
+	if f := d.value(root); f != nil {
+		return f.Err()
+	}
+	if len(d.in) > 0 {
+		return fmt.Errorf("the value ends after %d of the %d bytes", len(in)-len(d.in), len(in))
+	}
+	return nil
+}
+
+func (d *decoder) emit(s string) {
+	if d.print {
+		d.out = append(d.out, s...)
+	}
+}
+
+func (d *decoder) value(n *node) (f fault) {
+	if d.values--; d.values < 0 || len(d.out) > d.maxOut {
+		return jsontree.Faultf("the record holds too many values for its size")
+	}
+	if d.depth++; d.depth > jsontree.MaxRecordDepth {
+		return jsontree.Faultf("the record is nested deeper than %d levels", jsontree.MaxRecordDepth)
+	}
+	switch n.kind {
+	case kindNull:
+		d.emit("null")
+	case kindBoolean:
+		f = d.boolean()
+	case kindInt, kindLong:
+		f = d.integer(n)
+	case kindFloat:
+		f = d.float(32)
+	case kindDouble:
+		f = d.float(64)
+	case kindString, kindBytes, kindFixed:
+		f = d.text(n)
+	case kindEnum:
+		var i int
+		if i, f = d.choice(n, len(n.symbols)); f == nil && d.print {
+			d.out = jsontree.AppendString(d.out, n.symbols[i])
+		}
+	case kindRecord:
+		f = d.record(n)
+	case kindArray:
+		d.emit("[")
+		f = d.blocks(n)
+		d.emit("]")
+	case kindMap:
+		d.emit("{")
+		f = d.blocks(n)
+		d.emit("}")
+	default:
+		f = d.union(n)
+	}
+	d.depth--
+	return f
+}
+
+func (d *decoder) long() (int64, fault) {
+	v, n := binary.Varint(d.in)
+	if n == 0 {
+		return 0, jsontree.Faultf("the record ends too early")
+	} else if n < 0 {
+		return 0, jsontree.Faultf("a number has more than 64 bits")
+	}
+	d.in = d.in[n:]
+	return v, nil
+}
+
+func (d *decoder) take(n int64) ([]byte, fault) {
+	if n < 0 || n > int64(len(d.in)) {
+		return nil, jsontree.Faultf("it claims %d bytes, and %d are left", n, len(d.in))
+	}
+	b := d.in[:n]
+	d.in = d.in[n:]
+	return b, nil
+}
+
+// sized reads a length and that many bytes.
+func (d *decoder) sized(isText bool) ([]byte, fault) {
+	n, f := d.long()
+	if f != nil {
+		return nil, f
+	}
+	b, f := d.take(n)
+	if isText && !utf8.Valid(b) {
+		return nil, jsontree.Faultf("the string is not UTF-8")
+	}
+	return b, f
+}
+
+// choice reads the index of a symbol or a branch.
+func (d *decoder) choice(n *node, count int) (int, fault) {
+	i, f := d.long()
+	if f == nil && (i < 0 || i >= int64(count)) {
+		f = jsontree.Faultf("the %s has no entry with the index %d", n, i)
+	}
+	return int(i), f
+}
+
+func (d *decoder) boolean() fault {
+	b, f := d.take(1)
+	if f != nil {
+		return f
+	}
+	if b[0] > 1 {
+		return jsontree.Faultf("a boolean must be 0 or 1, not %d", b[0])
+	}
+	d.emit(strconv.FormatBool(b[0] == 1))
+	return nil
+}
+
+func (d *decoder) integer(n *node) fault {
+	v, f := d.long()
+	if n.kind == kindInt && int64(int32(v)) != v {
+		return jsontree.Faultf("%d does not fit an int", v)
+	}
+	if d.print {
+		d.out = strconv.AppendInt(d.out, v, 10)
+	}
+	return f
+}
+
+func (d *decoder) float(bits int) fault {
+	b, f := d.take(int64(bits / 8))
+	if f != nil || !d.print {
+		return f
+	}
+	v := float64(math.Float32frombits(binary.LittleEndian.Uint32(b)))
+	if bits == 64 {
+		v = math.Float64frombits(binary.LittleEndian.Uint64(b))
+	}
+	switch size := math.Abs(v); {
+	case math.IsNaN(v):
+		d.emit(`"NaN"`)
+	case math.IsInf(v, 1):
+		d.emit(`"Infinity"`)
+	case math.IsInf(v, -1):
+		d.emit(`"-Infinity"`)
+	case size != 0 && (size < 1e-6 || size >= 1e21):
+		d.out = strconv.AppendFloat(d.out, v, 'e', -1, bits)
+	default:
+		d.out = strconv.AppendFloat(d.out, v, 'f', -1, bits)
+	}
+	return nil
+}
+
+func (d *decoder) text(n *node) (f fault) {
+	var b []byte
+	if n.kind == kindFixed {
+		b, f = d.take(int64(n.size))
+	} else {
+		b, f = d.sized(n.kind == kindString)
+	}
+	switch {
+	case n.precision > 0 && len(b) > maxPrecision:
+		return jsontree.Faultf("a decimal of %d digits cannot have %d bytes", n.precision, len(b))
+	case f != nil || !d.print:
+	case n.kind == kindString:
+		d.out = jsontree.AppendString(d.out, string(b))
+	case n.precision > 0:
+		d.out = jsontree.AppendString(d.out, formatDecimal(b, n.scale))
+	default:
+		d.out = appendLatin1(d.out, b)
+	}
+	return f
+}
+
+// appendLatin1 writes each byte as the character of that number, as Avro's JSON encoding does.
+func appendLatin1(out, b []byte) []byte {
+	const hex = "0123456789abcdef"
+	out = append(out, '"')
+	for _, c := range b {
+		if c < ' ' || c > '~' || c == '"' || c == '\\' {
+			out = append(out, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
+		} else {
+			out = append(out, c)
+		}
+	}
+	return append(out, '"')
+}
+
+// formatDecimal prints a big-endian two's complement number with scale digits after the point.
+func formatDecimal(b []byte, scale int) string {
+	n, sign := new(big.Int).SetBytes(b), ""
+	if len(b) > 0 && b[0] >= 0x80 {
+		n, sign = n.Sub(new(big.Int).Lsh(big.NewInt(1), uint(8*len(b))), n), "-"
+	}
+	digits := n.String()
+	if scale == 0 {
+		return sign + digits
+	}
+	digits = strings.Repeat("0", max(0, scale+1-len(digits))) + digits
+	return sign + digits[:len(digits)-scale] + "." + digits[len(digits)-scale:]
+}
+
+func (d *decoder) record(n *node) fault {
+	d.emit("{")
+	for i := range n.fields {
+		field := &n.fields[i]
+		if d.print {
+			d.out = jsontree.AppendName(d.out, field.name)
+		}
+		if f := d.value(field.typ); f != nil {
+			return f.In(field.name)
+		}
+	}
+	d.emit("}")
+	return nil
+}
+
+// blocks reads an array or a map. A negative count is followed by the size of its block.
+func (d *decoder) blocks(n *node) fault {
+	for index := 0; ; {
+		count, f := d.long()
+		if f != nil || count == 0 {
+			return f
+		}
+		size := int64(-1)
+		if count < 0 {
+			if size, f = d.long(); f != nil {
+				return f
+			}
+			if count = -count; count < 0 || size < 0 {
+				return jsontree.Faultf("a block of the %s has an invalid count or size", n)
+			}
+		}
+		before := len(d.in)
+		for ; count > 0; count, index = count-1, index+1 {
+			if f := d.item(n, index); f != nil {
+				return f
+			}
+		}
+		if read := int64(before - len(d.in)); size >= 0 && size != read {
+			return jsontree.Faultf("a block of the %s claims %d bytes and has %d", n, size, read)
+		}
+	}
+}
+
+func (d *decoder) item(n *node, index int) fault {
+	if n.kind == kindArray {
+		if index > 0 {
+			d.emit(",")
+		}
+		if f := d.value(n.item); f != nil {
+			return f.At(index)
+		}
+		return nil
+	}
+	key, f := d.sized(true)
+	if f != nil {
+		return f
+	}
+	if d.print {
+		d.out = jsontree.AppendName(d.out, string(key))
+	}
+	if f := d.value(n.item); f != nil {
+		return f.In(string(key))
+	}
+	return nil
+}
+
+func (d *decoder) union(n *node) fault {
+	i, f := d.choice(n, len(n.branches))
+	if f != nil {
+		return f
+	}
+	branch, start := n.branches[i], len(d.out)
+	if f := d.value(branch); f != nil {
+		return f
+	}
+	if d.print && n.isAmbiguous(branch, d.out[start:]) {
+		d.out = append(slices.Insert(d.out, start, jsontree.AppendName([]byte{'{'}, branch.label())...), '}')
+	}
+	return nil
+}
+
+// isAmbiguous reports whether Encode could take the JSON of a branch for another value of union n.
+func (n *node) isAmbiguous(branch *node, json []byte) bool {
+	switch shape := branch.shape(); {
+	case n.shapes[shape] > 1:
+		return true
+	case shape == jsontree.Number:
+		return json[0] == '"' && n.shapes[jsontree.String] > 0 // "NaN"
+	case branch.kind == kindMap || len(branch.fields) == 1:
+		first, _, _ := bytes.Cut(json[2:], []byte(`"`))
+		_, namesBranch := n.index[string(first)]
+		return namesBranch
+	}
+	return false
+}

@@ -1,0 +1,318 @@
+package avro
+
+import (
+	"encoding/binary"
+	"math"
+	"math/big"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// Encode reads what Decode prints. It also takes a union's value as {"branch": value}, a decimal as
+// a number, and a date or a timestamp as RFC 3339 text. A field that is left out gets its default.
+func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
+	v, err := jsontree.Parse(json, jsontree.MaxRecordDepth)
+	if err != nil {
+		return schema.Payload{}, err
+	}
+	e := encoder{out: []byte{}, steps: schema.MaxSteps + valuesPerByte*len(json)}
+	if f := e.value(s.root, v); f != nil {
+		return schema.Payload{}, f.Err()
+	}
+	return schema.Payload{Bytes: e.out}, nil
+}
+
+// mode says what the JSON is.
+type mode uint8
+
+const (
+	userValue mode = iota
+	// useDefault is a default from the schema: unions are bare, and logical types do not count.
+	useDefault
+	// checkDefault only checks a default, and no more closely than Java, whose schemas must pass.
+	checkDefault
+)
+
+type encoder struct {
+	out   []byte
+	mode  mode
+	steps int // how many more are allowed: trying the branches of nested unions multiplies them
+	depth int
+}
+
+func (e *encoder) long(v int64) { e.out = binary.AppendVarint(e.out, v) }
+
+func (e *encoder) sized(b []byte) {
+	e.long(int64(len(b)))
+	e.out = append(e.out, b...)
+}
+
+func (e *encoder) value(n *node, v *jsontree.Value) fault {
+	e.steps -= 1 + len(v.Text)/16 + len(n.fields)/16
+	if e.steps < 0 || e.depth >= 2*jsontree.MaxRecordDepth {
+		e.steps = -1
+		return jsontree.Faultf("the value is too complex to encode")
+	}
+	if !e.fits(n, v) {
+		return jsontree.Faultf("%s does not fit the type %s", v.Brief(), n)
+	}
+	e.depth++
+	defer func() { e.depth-- }()
+	switch n.kind {
+	case kindBoolean:
+		e.out = append(e.out, 0)
+		if v.Text == "true" {
+			e.out[len(e.out)-1] = 1
+		}
+	case kindInt, kindLong:
+		return e.integer(n, v)
+	case kindFloat, kindDouble:
+		return e.float(n, v)
+	case kindString:
+		e.sized([]byte(v.Text))
+	case kindBytes, kindFixed:
+		return e.bytes(n, v)
+	case kindEnum:
+		i, ok := n.index[v.Text]
+		if !ok && e.mode != checkDefault {
+			return jsontree.Faultf("%s is no symbol of the %s (%s)", v.Brief(), n,
+				jsontree.Clip(strings.Join(n.symbols[:min(len(n.symbols), 60)], ", ")))
+		}
+		e.long(int64(i))
+	case kindRecord:
+		return e.record(n, v)
+	case kindArray, kindMap:
+		return e.block(n, v)
+	case kindUnion:
+		return e.union(n, v)
+	}
+	return nil
+}
+
+// fits reports whether the kind of v can stand for a value of n.
+func (e *encoder) fits(n *node, v *jsontree.Value) bool {
+	switch {
+	case n.kind == kindUnion || v.Kind == n.shape():
+		return true
+	case v.Kind == jsontree.String && (n.kind == kindFloat || n.kind == kindDouble):
+		return e.mode != userValue || v.Text == "NaN" || v.Text == "Infinity" || v.Text == "-Infinity"
+	case v.Kind == jsontree.String:
+		return e.mode == userValue && n.timeUnit() > 0
+	}
+	return e.mode == userValue && v.Kind == jsontree.Number && n.precision > 0
+}
+
+const day = 24 * time.Hour
+
+// timeUnit returns the unit of a date or a timestamp, and 0 for other types.
+func (n *node) timeUnit() time.Duration {
+	switch string(n.kind) + " " + n.logical {
+	case "int date":
+		return day
+	case "long timestamp-millis":
+		return time.Millisecond
+	case "long timestamp-micros":
+		return time.Microsecond
+	case "long timestamp-nanos":
+		return time.Nanosecond
+	}
+	return 0
+}
+
+func (e *encoder) integer(n *node, v *jsontree.Value) fault {
+	if v.Kind == jsontree.String {
+		return e.time(n, v)
+	}
+	i, ok := v.Decimal().Scaled(0, 19)
+	if !ok || !i.IsInt64() || n.kind == kindInt && int64(int32(i.Int64())) != i.Int64() {
+		return jsontree.Faultf("%s does not fit the type %s", v.Brief(), n)
+	}
+	e.long(i.Int64())
+	return nil
+}
+
+func (e *encoder) time(n *node, v *jsontree.Value) fault {
+	unit, layout, example := n.timeUnit(), time.RFC3339, "2006-01-02T15:04:05Z"
+	if unit == day {
+		layout, example = time.DateOnly, time.DateOnly
+	}
+	t, err := time.Parse(layout, v.Text)
+	if err != nil {
+		return jsontree.Faultf("a %s must be a number, or text like %q, not %s", n.logical, example, v.Brief())
+	}
+	count := big.NewInt(t.Unix())
+	count.Mul(count, big.NewInt(int64(time.Second))).Add(count, big.NewInt(int64(t.Nanosecond())))
+	if _, rest := count.QuoRem(count, big.NewInt(int64(unit)), new(big.Int)); rest.Sign() != 0 || !count.IsInt64() {
+		return jsontree.Faultf("a %s cannot hold %s exactly", n.logical, v.Brief())
+	}
+	e.long(count.Int64())
+	return nil
+}
+
+func (e *encoder) float(n *node, v *jsontree.Value) fault {
+	bits := 64
+	if n.kind == kindFloat {
+		bits = 32
+	}
+	f, err := strconv.ParseFloat(v.Text, bits)
+	if err != nil && (e.mode == userValue || !math.IsInf(f, 0)) {
+		return jsontree.Faultf("%s does not fit the type %s", v.Brief(), n)
+	}
+	if bits == 32 {
+		e.out = binary.LittleEndian.AppendUint32(e.out, math.Float32bits(float32(f)))
+	} else {
+		e.out = binary.LittleEndian.AppendUint64(e.out, math.Float64bits(f))
+	}
+	return nil
+}
+
+func (e *encoder) bytes(n *node, v *jsontree.Value) (f fault) {
+	var b []byte
+	switch {
+	case e.mode == checkDefault:
+		return nil
+	case e.mode == userValue && n.precision > 0:
+		b, f = decimalBytes(n, v)
+	default:
+		b, f = latin1(v.Text)
+	}
+	switch {
+	case f != nil:
+		return f
+	case n.kind == kindBytes:
+		e.sized(b)
+	case len(b) != n.size:
+		return jsontree.Faultf("the %s has %d bytes, and %s needs %d", n, n.size, v.Brief(), len(b))
+	default:
+		e.out = append(e.out, b...)
+	}
+	return nil
+}
+
+func latin1(s string) ([]byte, fault) {
+	b := make([]byte, 0, len(s))
+	for _, r := range s {
+		if r > 0xff {
+			return nil, jsontree.Faultf(`bytes are written as characters from \u0000 to \u00ff, and %q is none`, r)
+		}
+		b = append(b, byte(r))
+	}
+	return b, nil
+}
+
+// decimalBytes returns the unscaled number in two's complement. It never rounds.
+func decimalBytes(n *node, v *jsontree.Value) ([]byte, fault) {
+	number, err := jsontree.Parse([]byte(v.Text), 0)
+	if err != nil || number.Kind != jsontree.Number {
+		return nil, jsontree.Faultf(`a decimal must be a number such as "1.50", not %s`, v.Brief())
+	}
+	i, ok := number.Decimal().Scaled(n.scale, n.precision)
+	if !ok {
+		return nil, jsontree.Faultf("%s does not fit a decimal of %d digits, %d of them after the point",
+			v.Brief(), n.precision, n.scale)
+	}
+	negative := i.Sign() < 0
+	if negative {
+		i.Not(i)
+	}
+	b := i.FillBytes(make([]byte, max(n.size, i.BitLen()/8+1)))
+	for j := 0; negative && j < len(b); j++ {
+		b[j] = ^b[j]
+	}
+	return b, nil
+}
+
+func (e *encoder) record(n *node, v *jsontree.Value) fault {
+	given := make([]*jsontree.Value, len(n.fields))
+	e.steps -= len(v.Items) / 4
+	for i := range v.Items {
+		if at, ok := n.index[v.Items[i].Name]; ok {
+			given[at] = &v.Items[i]
+		} else if e.mode == userValue {
+			return jsontree.Faultf("the %s has no such field", n).In(v.Items[i].Name)
+		}
+	}
+	for i := range n.fields {
+		if f := e.field(&n.fields[i], given[i]); f != nil {
+			return f.In(n.fields[i].name)
+		}
+	}
+	return nil
+}
+
+func (e *encoder) field(f *field, v *jsontree.Value) fault {
+	switch {
+	case v != nil:
+		return e.value(f.typ, v)
+	case f.fallback == nil:
+		return jsontree.Faultf("it is missing, and has no default")
+	case e.mode == checkDefault:
+		return nil
+	}
+	outer := e.mode
+	e.mode = useDefault
+	bad := e.value(f.typ, f.fallback)
+	if e.mode = outer; bad != nil && outer == userValue {
+		return jsontree.Faultf("it is missing, and its default cannot be used: %v", bad.Err())
+	}
+	return bad
+}
+
+func (e *encoder) block(n *node, v *jsontree.Value) fault {
+	if len(v.Items) > 0 {
+		e.long(int64(len(v.Items)))
+	}
+	for i := range v.Items {
+		item := &v.Items[i]
+		if n.kind == kindMap {
+			e.sized([]byte(item.Name))
+		}
+		if f := e.value(n.item, item); f != nil && n.kind == kindMap {
+			return f.In(item.Name)
+		} else if f != nil {
+			return f.At(i)
+		}
+	}
+	e.long(0)
+	return nil
+}
+
+// union takes the branch that v names. Otherwise it takes the first branch that can hold v, and
+// prefers those that Decode shows as that kind of JSON.
+func (e *encoder) union(n *node, v *jsontree.Value) fault {
+	var faults []fault
+	try := func(i int, v *jsontree.Value) bool {
+		start := len(e.out)
+		e.long(int64(i))
+		f := e.value(n.branches[i], v)
+		if f != nil {
+			e.out, faults = e.out[:start], append(faults, f)
+		}
+		return f == nil
+	}
+	if e.mode == userValue && v.Kind == jsontree.Object && len(v.Items) == 1 {
+		if i, ok := n.index[v.Items[0].Name]; ok && try(i, &v.Items[0]) {
+			return nil
+		}
+	}
+	e.steps -= len(n.branches) / 16
+	for _, usual := range []bool{true, false} {
+		for i, branch := range n.branches {
+			if e.steps >= 0 && e.fits(branch, v) && (branch.shape() == v.Kind) == usual && try(i, v) {
+				return nil
+			}
+		}
+	}
+	switch {
+	case e.steps < 0:
+		return jsontree.Faultf("the value is too complex to encode")
+	case len(faults) == 0:
+		return jsontree.Faultf("%s does not fit the type %s", v.Brief(), n)
+	}
+	return slices.MaxFunc(faults, func(a, b fault) int { return a.Depth() - b.Depth() })
+}

@@ -1,0 +1,413 @@
+package avro
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+const (
+	// maxNameBytes bounds a name and a namespace, which every type within it repeats.
+	maxNameBytes = 1024
+	// maxPrecision is the most digits of a decimal, as in PostgreSQL. Wider ones count as bytes.
+	maxPrecision = 1000
+)
+
+type parser struct {
+	names    map[name]*node
+	imported bool // the text at hand is a reference
+	strict   bool // check names and defaults
+
+	// What can be checked only when all names are defined:
+	early   []*node // named types that were used before their definition
+	unions  []*node
+	records []*node // whose defaults are to be checked
+}
+
+func (p *parser) document(text string) (*node, error) {
+	v, err := jsontree.Parse(blankComments([]byte(text)), schema.MaxDepth)
+	if err != nil {
+		return nil, err
+	}
+	return p.parse(v, "")
+}
+
+// blankComments overwrites // and /* */ comments, which Java allows in a schema, with spaces.
+func blankComments(b []byte) []byte {
+	quoted := false
+	for i := 0; i < len(b); i++ {
+		length := 0
+		switch {
+		case b[i] == '"':
+			quoted = !quoted
+		case quoted && b[i] == '\\':
+			i++
+		case !quoted && bytes.HasPrefix(b[i:], []byte("//")):
+			line, _, _ := bytes.Cut(b[i:], []byte("\n"))
+			length = len(line)
+		case !quoted && bytes.HasPrefix(b[i:], []byte("/*")):
+			body, _, closed := bytes.Cut(b[i+2:], []byte("*/"))
+			if !closed {
+				return b
+			}
+			length = len(body) + 4
+		}
+		for j := i; j < i+length; j++ {
+			if b[j] != '\n' {
+				b[j] = ' '
+			}
+		}
+	}
+	return b
+}
+
+// parse reads a type. space is the namespace of the enclosing named type.
+func (p *parser) parse(v *jsontree.Value, space string) (*node, error) {
+	switch v.Kind {
+	case jsontree.String:
+		return p.use(v.Text, space)
+	case jsontree.Array:
+		return p.union(v, space)
+	case jsontree.Object:
+		return p.object(v, space)
+	}
+	return nil, fmt.Errorf("a type must be a name, an object or an array, not %s", v.Brief())
+}
+
+// use returns the type of a name. A name without a dot is sought in space, then outside any.
+func (p *parser) use(text, space string) (*node, error) {
+	if kind(text).isPrimitive() {
+		return &node{kind: kind(text)}, nil
+	}
+	full, err := qualify(text, space)
+	if err != nil {
+		return nil, err
+	}
+	if n := p.names[full]; n != nil {
+		return n, nil
+	}
+	if n := p.names[name{short: text}]; n != nil {
+		return n, nil
+	}
+	n := &node{name: full}
+	p.names[full], p.early = n, append(p.early, n)
+	return n, nil
+}
+
+func qualify(text, space string) (name, error) {
+	n := name{space, text}
+	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
+		n = name{text[:dot], text[dot+1:]}
+	}
+	if n.short == "" || len(n.space)+len(n.short) > maxNameBytes {
+		return n, fmt.Errorf("the name %s must have 1 to %d bytes", jsontree.Quote(n.String()), maxNameBytes)
+	}
+	return n, nil
+}
+
+func (p *parser) checkName(what, text string) error {
+	valid := text != "" && len(text) <= maxNameBytes
+	for i, r := range text {
+		valid = valid && (r == '_' || unicode.IsLetter(r) || i > 0 && unicode.IsDigit(r))
+	}
+	if p.strict && !valid {
+		return fmt.Errorf("the %s %s must begin with a letter or _, and go on with letters, digits or _",
+			what, jsontree.Quote(text))
+	}
+	return nil
+}
+
+func (p *parser) union(v *jsontree.Value, space string) (*node, error) {
+	n := &node{kind: kindUnion, index: map[string]int{}}
+	for i := range v.Items {
+		branch, err := p.parse(&v.Items[i], space)
+		if err != nil {
+			return nil, err
+		}
+		if branch.kind == kindUnion {
+			return nil, errors.New("a union must not be a branch of a union")
+		}
+		if _, twice := n.index[branch.label()]; twice {
+			return nil, fmt.Errorf("a union has %s twice", jsontree.Quote(branch.label()))
+		}
+		n.index[branch.label()], n.branches = i, append(n.branches, branch)
+	}
+	p.unions = append(p.unions, n)
+	return n, nil
+}
+
+func (p *parser) object(v *jsontree.Value, space string) (*node, error) {
+	typ, ok := v.Str("type")
+	if !ok {
+		return nil, errors.New(`a type that is an object needs "type", and it must be a string`)
+	}
+	n := &node{kind: kind(typ)}
+	n.props = without(v.Items, "type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size",
+		"items", "values")
+	var err error
+	switch n.kind {
+	case "error":
+		n.kind, n.isError = kindRecord, true
+		return p.named(n, v, space)
+	case kindRecord, kindEnum, kindFixed:
+		return p.named(n, v, space)
+	case kindArray, kindMap:
+		item := v.Get(n.itemKey())
+		if item == nil {
+			return nil, fmt.Errorf("the type %s needs %q", typ, n.itemKey())
+		}
+		n.item, err = p.parse(item, space)
+	default:
+		if !n.kind.isPrimitive() {
+			return p.use(typ, space)
+		}
+		n.readLogicalType(v)
+	}
+	return n, err
+}
+
+func (n *node) itemKey() string {
+	if n.kind == kindMap {
+		return "values"
+	}
+	return "items"
+}
+
+func without(members []jsontree.Value, reserved ...string) (rest []jsontree.Value) {
+	for _, m := range members {
+		if !slices.Contains(reserved, m.Name) {
+			rest = append(rest, m)
+		}
+	}
+	return rest
+}
+
+// readLogicalType ignores an invalid logical type, as the specification demands.
+func (n *node) readLogicalType(v *jsontree.Value) {
+	n.logical, _ = v.Str("logicalType")
+	if n.logical != "decimal" || n.kind != kindBytes && n.kind != kindFixed {
+		return
+	}
+	precision, _ := count(v.Get("precision"))
+	scale, ok := count(v.Get("scale"))
+	if (ok || v.Get("scale") == nil) && scale <= precision && precision <= maxPrecision &&
+		(n.kind == kindBytes || n.size > 0 && n.size <= maxPrecision) {
+		n.precision, n.scale = precision, scale
+	}
+}
+
+// count reads an integer that is not negative.
+func count(v *jsontree.Value) (int, bool) {
+	if v == nil || v.Kind != jsontree.Number {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(v.Text, 10, 31)
+	return int(n), err == nil
+}
+
+// named defines a record, an enum or a fixed.
+func (p *parser) named(n *node, v *jsontree.Value, space string) (*node, error) {
+	if err := p.heading(n, v, space); err != nil {
+		return nil, err
+	}
+	earlier := p.names[n.name]
+	switch {
+	case earlier == nil:
+		p.names[n.name] = n
+	case earlier.kind == "":
+		*earlier = *n
+		n, earlier = earlier, nil
+	case !earlier.imported:
+		return nil, fmt.Errorf("%s is defined twice; give only its name the second time", n)
+	}
+	var err error
+	switch n.kind {
+	case kindRecord:
+		err = p.record(n, v)
+	case kindEnum:
+		err = p.enum(n, v)
+	default:
+		var ok bool
+		if n.size, ok = count(v.Get("size")); !ok {
+			err = errors.New(`"size" must be a number of bytes`)
+		}
+		n.readLogicalType(v)
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", n, err)
+	case earlier == nil:
+		return n, nil
+	case !sameDefinition(earlier, n): // two references may each spell out a type that they share
+		return nil, fmt.Errorf("%s is defined twice, and differs from the definition in a reference", n)
+	}
+	return earlier, nil
+}
+
+func (p *parser) heading(n *node, v *jsontree.Value, space string) error {
+	text, ok := v.Str("name")
+	if !ok {
+		return fmt.Errorf(`the type %s needs a "name"`, n.kind)
+	}
+	if own, ok := v.Str("namespace"); ok {
+		space = own
+	}
+	var err error
+	if n.name, err = qualify(text, space); err != nil {
+		return err
+	}
+	if n.name.space == "" && kind(n.name.short).isPrimitive() {
+		return fmt.Errorf("a named type must not be called %q", n.name.short)
+	}
+	aliases, err := aliasesOf(v)
+	if err != nil {
+		return fmt.Errorf("%s: %w", n, err)
+	}
+	for _, text := range aliases {
+		alias, err := qualify(text, n.name.space)
+		if err != nil {
+			return fmt.Errorf("%s: %w", n, err)
+		}
+		n.aliases = append(n.aliases, alias)
+	}
+	n.doc, n.imported = docOf(v), p.imported
+	return p.checkName("name", n.name.short)
+}
+
+func docOf(v *jsontree.Value) *jsontree.Value {
+	if doc := v.Get("doc"); doc != nil && doc.Kind == jsontree.String {
+		return doc
+	}
+	return nil
+}
+
+func aliasesOf(v *jsontree.Value) ([]string, error) {
+	member := v.Get("aliases")
+	if member == nil {
+		return nil, nil
+	}
+	aliases, ok := member.Strings()
+	if !ok {
+		return nil, errors.New(`"aliases" must be an array of strings`)
+	}
+	return aliases, nil
+}
+
+func (p *parser) record(n *node, v *jsontree.Value) error {
+	fields := v.Get("fields")
+	if fields == nil || fields.Kind != jsontree.Array {
+		return errors.New(`"fields" must be an array`)
+	}
+	n.fields, n.index = make([]field, len(fields.Items)), make(map[string]int, len(fields.Items))
+	for i := range fields.Items {
+		f, ok := &n.fields[i], false
+		if f.name, ok = fields.Items[i].Str("name"); !ok {
+			return fmt.Errorf(`field %d needs a "name"`, i+1)
+		}
+		if _, twice := n.index[f.name]; twice {
+			return fmt.Errorf("two fields are called %s", jsontree.Quote(f.name))
+		}
+		n.index[f.name] = i
+		if err := p.checkName("field name", f.name); err != nil {
+			return err
+		}
+		if err := p.field(f, &fields.Items[i], n.name.space); err != nil {
+			return fmt.Errorf("field %s: %w", jsontree.Quote(f.name), err)
+		}
+	}
+	if p.strict {
+		p.records = append(p.records, n)
+	}
+	return nil
+}
+
+func (p *parser) field(f *field, v *jsontree.Value, space string) (err error) {
+	f.doc, f.fallback = docOf(v), v.Get("default")
+	f.props = without(v.Items, "name", "type", "doc", "default", "order", "aliases")
+	if order := v.Get("order"); order != nil && !strings.EqualFold(order.Text, "ascending") {
+		if f.order = strings.ToLower(order.Text); f.order != "descending" && f.order != "ignore" {
+			return errors.New(`"order" must be ascending, descending or ignore`)
+		}
+	}
+	if f.aliases, err = aliasesOf(v); err != nil {
+		return err
+	}
+	typ := v.Get("type")
+	if typ == nil {
+		return errors.New(`it needs a "type"`)
+	}
+	f.typ, err = p.parse(typ, space)
+	return err
+}
+
+func (p *parser) enum(n *node, v *jsontree.Value) error {
+	ok := false
+	if symbols := v.Get("symbols"); symbols != nil {
+		n.symbols, ok = symbols.Strings()
+	}
+	if !ok {
+		return errors.New(`"symbols" must be an array of strings`)
+	}
+	n.index, n.props = make(map[string]int, len(n.symbols)), without(n.props, "default")
+	for i, symbol := range n.symbols {
+		if _, twice := n.index[symbol]; twice {
+			return fmt.Errorf("it has the symbol %s twice", jsontree.Quote(symbol))
+		}
+		n.index[symbol] = i
+		if err := p.checkName("symbol", symbol); err != nil {
+			return err
+		}
+	}
+	if symbol, ok := v.Str("default"); ok {
+		n.fallback = v.Get("default")
+		if _, known := n.index[symbol]; !known && p.strict {
+			return fmt.Errorf("the default %s is none of its symbols", jsontree.Quote(symbol))
+		}
+	}
+	return nil
+}
+
+// sameDefinition reports whether two definitions of one name describe the same bytes.
+func sameDefinition(a, b *node) bool {
+	return a.kind == b.kind && a.size == b.size && slices.Equal(a.symbols, b.symbols) &&
+		slices.EqualFunc(a.fields, b.fields, func(x, y field) bool { return x.name == y.name && sameUse(x.typ, y.typ) })
+}
+
+func sameUse(a, b *node) bool {
+	if a == b || a == nil || b == nil || a.isNamed() || b.isNamed() {
+		return a == b
+	}
+	return a.kind == b.kind && sameUse(a.item, b.item) && slices.EqualFunc(a.branches, b.branches, sameUse)
+}
+
+func (p *parser) finish() error {
+	for _, n := range p.early {
+		if n.kind == "" {
+			return fmt.Errorf("the type %s is not defined, here or in a reference", jsontree.Quote(n.label()))
+		}
+	}
+	for _, u := range p.unions {
+		for _, branch := range u.branches {
+			u.shapes[branch.shape()]++
+		}
+	}
+	e := encoder{mode: checkDefault, steps: schema.MaxSteps}
+	for _, n := range p.records {
+		for _, f := range n.fields {
+			if f.fallback == nil {
+				continue
+			}
+			if fault := e.value(f.typ, f.fallback); fault != nil {
+				return fmt.Errorf("%s: the default of field %q is invalid: %w", n, f.name, fault.Err())
+			}
+		}
+	}
+	return nil
+}

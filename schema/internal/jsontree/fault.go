@@ -1,0 +1,45 @@
+package jsontree
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Fault says which part of a record is wrong. It never changes; the path grows as it is returned.
+type Fault struct {
+	text  string // the message, or with inner one step of the path
+	inner *Fault
+}
+
+// Faultf returns a fault of the value at hand.
+func Faultf(format string, args ...any) *Fault { return &Fault{text: fmt.Sprintf(format, args...)} }
+
+// In returns f as a fault of the object that has the value under a name.
+func (f *Fault) In(name string) *Fault { return &Fault{text: "." + Clip(name), inner: f} }
+
+// At returns f as a fault of the array that has the value at an index.
+func (f *Fault) At(index int) *Fault { return &Fault{text: "[" + strconv.Itoa(index) + "]", inner: f} }
+
+// Depth is the length of the path.
+func (f *Fault) Depth() (n int) {
+	for ; f.inner != nil; f = f.inner {
+		n++
+	}
+	return n
+}
+
+// Err returns f as an error, and nil for no fault.
+func (f *Fault) Err() error {
+	if f == nil {
+		return nil
+	}
+	var path strings.Builder
+	for ; f.inner != nil; f = f.inner {
+		path.WriteString(f.text)
+	}
+	if path.Len() == 0 {
+		return fmt.Errorf("%s", f.text)
+	}
+	return fmt.Errorf("field %s: %s", Quote(strings.TrimPrefix(path.String(), ".")), f.text)
+}

@@ -1,0 +1,101 @@
+package jsontree
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Style is a way to print a value. All are compact.
+type Style uint8
+
+// The styles.
+const (
+	AsGiven   Style = iota
+	Sorted          // members by name
+	Canonical       // members by name, and one spelling for equal numbers: equal values print alike
+)
+
+// Append prints v.
+func (v *Value) Append(b []byte, style Style) []byte {
+	switch {
+	case v.Kind == String:
+		return AppendString(b, v.Text)
+	case v.Kind == Number && style == Canonical:
+		return v.Decimal().append(b)
+	case v.Kind == Array:
+		b = append(b, '[')
+		for i := range v.Items {
+			b = v.Items[i].Append(Comma(b), style)
+		}
+		return append(b, ']')
+	case v.Kind == Object:
+		return append(AppendMembers(append(b, '{'), v.Items, style), '}')
+	}
+	return append(b, v.Text...)
+}
+
+// AppendMembers adds members to an open object.
+func AppendMembers(b []byte, members []Value, style Style) []byte {
+	if style != AsGiven {
+		members = slices.Clone(members)
+		slices.SortFunc(members, func(x, y Value) int { return strings.Compare(x.Name, y.Name) })
+	}
+	for i := range members {
+		b = members[i].Append(AppendName(b, members[i].Name), style)
+	}
+	return b
+}
+
+// AppendName begins a member of an open object.
+func AppendName(b []byte, name string) []byte {
+	return append(AppendString(Comma(b), name), ':')
+}
+
+// Comma adds a comma unless the open array or object is still empty.
+func Comma(b []byte) []byte {
+	if last := b[len(b)-1]; last == '[' || last == '{' {
+		return b
+	}
+	return append(b, ',')
+}
+
+// AppendString quotes s as Java's Jackson does. A schema's GUID depends on these bytes.
+func AppendString(b []byte, s string) []byte {
+	const hex = "0123456789ABCDEF"
+	b = append(b, '"')
+	for i := range len(s) {
+		c := s[i]
+		if c >= ' ' && c != '"' && c != '\\' {
+			b = append(b, c)
+		} else if short := strings.IndexByte("\"\\\b\t\n\f\r", c); short >= 0 {
+			b = append(b, '\\', `"\btnfr`[short])
+		} else {
+			b = append(b, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
+		}
+	}
+	return append(b, '"')
+}
+
+// Brief shows a value in a message.
+func (v *Value) Brief() string {
+	switch v.Kind {
+	case Array, Object:
+		return "an " + v.Kind.String()
+	case String:
+		return Quote(v.Text)
+	}
+	return Clip(v.Text)
+}
+
+// Quote shows a user's text in a message.
+func Quote(s string) string { return strconv.Quote(Clip(s)) }
+
+// Clip shortens a user's text for a message.
+func Clip(s string) string {
+	const limit = 120
+	if len(s) <= limit {
+		return s
+	}
+	return strings.ToValidUTF8(s[:limit], "") + "..."
+}

@@ -1,0 +1,221 @@
+package json
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/compare"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// Reads compares structure, with the verdicts of Confluent's registry. It does not decide whether
+// one schema accepts all values of another: it refuses some harmless changes, such as const to
+// enum, and ignores format, if, contains, propertyNames and unevaluated*.
+func (s *parsed) Reads(old schema.Schema, p schema.Policy) ([]schema.Refusal, error) {
+	writer, ok := old.(*parsed)
+	if !ok {
+		return nil, fmt.Errorf("a JSON schema cannot be compared with one of type %s", old.Type())
+	}
+	c := comparison{shapes: shapes{}, lenient: p == schema.Lenient}
+	return c.Result("#", c.nodes(s.root, writer.root))
+}
+
+type refusals = compare.Refusals
+
+// comparison asks whether a reader r accepts what a writer w may write.
+type comparison struct {
+	compare.Run[*shape]
+	shapes  shapes
+	lenient bool
+}
+
+func (c *comparison) nodes(r, w *node) refusals { return c.reads(c.shapes.of(r), c.shapes.of(w)) }
+
+func (c *comparison) reads(r, w *shape) refusals {
+	if !c.Spend(1) || w.kind == kindNever || r.kind == kindAny {
+		return nil
+	}
+	if !r.isCombined() && !w.isCombined() && r.family() != w.family() {
+		return c.otherType(r, w)
+	}
+	return c.Pair(r, w, func() refusals {
+		switch {
+		case len(r.branches) == 1:
+			return c.reads(r.branches[0], w)
+		case len(w.branches) == 1:
+			return c.reads(r, w.branches[0])
+		case r.isCombined() && w.isCombined():
+			return c.combined(r, w)
+		case r.kind == kindAnyOf || r.kind == kindOneOf:
+			return c.anyPair(r.branches, []*shape{w}, func() refusals { return c.otherType(r, w) })
+		case w.kind == kindAllOf:
+			return c.anyPair([]*shape{r}, w.branches, func() refusals { return c.otherType(r, w) })
+		case r.family() != w.family():
+			return c.otherType(r, w)
+		}
+		return c.keywords(r, w)
+	})
+}
+
+func (c *comparison) otherType(r, w *shape) refusals {
+	return c.Refuse("TYPE_CHANGED", "the reader has %s where the writer has %s", r, w)
+}
+
+// anyPair passes if one of the readers reads one of the writers. If not, it prefers the refusals
+// of two shapes of one family, which say more than those of unlike.
+func (c *comparison) anyPair(readers, writers []*shape, unlike func() refusals) refusals {
+	var nearest refusals
+	for _, r := range readers {
+		for _, w := range writers {
+			found := c.reads(r, w)
+			if len(found) == 0 {
+				return nil
+			}
+			if r.family() == w.family() && (nearest == nil || len(found) < len(nearest)) {
+				nearest = found
+			}
+		}
+	}
+	if nearest == nil {
+		return unlike()
+	}
+	return nearest
+}
+
+func (c *comparison) combined(r, w *shape) refusals {
+	switch {
+	case r.kind != w.kind && r.kind != kindAnyOf:
+		return c.Refuse("COMBINED_TYPE_CHANGED", "the reader has %s where the writer has %s", r, w)
+	case r.kind == kindAllOf && len(r.branches) > len(w.branches):
+		return c.Refuse("PRODUCT_TYPE_EXTENDED", "the reader's %s demands more than the writer's %s", r, w)
+	case w.kind != kindAllOf && len(r.branches) < len(w.branches):
+		return c.Refuse("SUM_TYPE_NARROWED", "the reader's %s has fewer branches than the writer's %s", r, w)
+	}
+	short, long, reads := w.branches, r.branches, func(a, b *shape) refusals { return c.reads(b, a) }
+	if len(long) < len(short) {
+		short, long, reads = long, short, c.reads
+	}
+	m := matching{partner: make([]int, len(long)), fits: func(i, j int) bool {
+		return len(reads(short[i], long[j])) == 0
+	}}
+	for i, branch := range short {
+		if !c.Spend(len(long)/64) || m.place(i, make([]bool, len(long))) {
+			continue
+		}
+		found := c.Refuse("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
+			"the branches of the reader's %s do not each read one of the writer's %s", r, w)
+		for j, other := range long {
+			if m.partner[j] == 0 && other.family() == branch.family() {
+				return reads(branch, other) // what changed within a branch says more
+			}
+		}
+		return found
+	}
+	return nil
+}
+
+// matching gives each branch of one list its own partner in another, by augmenting paths.
+type matching struct {
+	fits    func(i, j int) bool
+	partner []int // for each j, 1 + its i; 0 while it is free
+}
+
+// place finds a partner for i. It begins at i's own position, where an unchanged branch is.
+func (m *matching) place(i int, tried []bool) bool {
+	for k := range m.partner {
+		j := (i + k) % len(m.partner)
+		if tried[j] || !m.fits(i, j) {
+			continue
+		}
+		if tried[j] = true; m.partner[j] == 0 || m.place(m.partner[j]-1, tried) {
+			m.partner[j] = i + 1
+			return true
+		}
+	}
+	return false
+}
+
+// keywords compares two shapes of one family.
+func (c *comparison) keywords(r, w *shape) refusals {
+	rn, wn := r.node, w.node
+	switch r.family() {
+	case kindEnum:
+		return c.values("ENUM_ARRAY_NARROWED", rn.enum, wn.enum)
+	case kindConst:
+		return c.values("ENUM_ARRAY_CHANGED", rn.constant, wn.constant)
+	case kindNot:
+		if len(c.nodes(wn.not, rn.not)) > 0 {
+			return c.Refuse("NOT_TYPE_EXTENDED", `the reader's "not" excludes more than the writer's`)
+		}
+	case "string":
+		return c.Add(c.bounds(rn, wn, jsontree.String), "", c.pattern(rn.pattern, wn.pattern))
+	case "number":
+		found := c.Add(c.bounds(rn, wn, jsontree.Number), "", c.multiple(rn.multipleOf, wn.multipleOf))
+		if r.kind == "integer" && w.kind == "number" {
+			found = c.Add(found, "", c.Refuse("TYPE_NARROWED", "the reader has integer where the writer has number"))
+		}
+		return found
+	case "array":
+		none := &arrayRules{}
+		return c.Add(c.bounds(rn, wn, jsontree.Array), "", c.array(cmp.Or(rn.array, none), cmp.Or(wn.array, none)))
+	case "object":
+		none := &objectRules{}
+		return c.Add(c.bounds(rn, wn, jsontree.Object), "", c.object(cmp.Or(rn.object, none), cmp.Or(wn.object, none)))
+	}
+	return nil
+}
+
+func (c *comparison) values(rule string, r, w *values) refusals {
+	c.Spend(len(w.keys) / 4)
+	for i, key := range w.keys {
+		if !r.has[key] {
+			return c.Refuse(rule, "the writer allows %s, and the reader does not", w.list[i].Brief())
+		}
+	}
+	return nil
+}
+
+func (c *comparison) bounds(r, w *node, of jsontree.Kind) (found refusals) {
+	for _, b := range r.bounds {
+		if b.of != of {
+			continue
+		}
+		i := slices.IndexFunc(w.bounds, func(old bound) bool { return old.keyword == b.keyword })
+		if i < 0 {
+			found = append(found, c.Refuse(b.rule+"_ADDED", "the reader has a %s of %s, and the writer has none",
+				b.keyword, b.text)...)
+		} else if old := w.bounds[i]; old.limit.Compare(b.limit) == b.sign {
+			rule := b.rule + "_INCREASED"
+			if b.sign > 0 {
+				rule = b.rule + "_DECREASED"
+			}
+			found = append(found, c.Refuse(rule, "the reader's %s is %s, and the writer's is %s",
+				b.keyword, b.text, old.text)...)
+		}
+	}
+	return found
+}
+
+func (c *comparison) pattern(r, w *pattern) refusals {
+	switch {
+	case r == nil || w != nil && r.text == w.text:
+		return nil
+	case w == nil:
+		return c.Refuse("PATTERN_ADDED", "the reader has the pattern %s, and the writer has none", jsontree.Quote(r.text))
+	}
+	return c.Refuse("PATTERN_CHANGED", "the reader's pattern is %s, and the writer's is %s",
+		jsontree.Quote(r.text), jsontree.Quote(w.text))
+}
+
+func (c *comparison) multiple(r, w *jsontree.Value) refusals {
+	switch {
+	case r == nil || w != nil && c.Spend(len(r.Text)) && w.Decimal().IsMultipleOf(r.Decimal()):
+		return nil
+	case w == nil:
+		return c.Refuse("MULTIPLE_OF_ADDED", "the reader has a multipleOf of %s, and the writer has none", r.Brief())
+	}
+	return c.Refuse("MULTIPLE_OF_CHANGED", "the reader's multipleOf %s does not divide the writer's %s",
+		r.Brief(), w.Brief())
+}

@@ -1,0 +1,171 @@
+package json
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+func (c *comparison) array(r, w *arrayRules) (found refusals) {
+	if r.unique && !w.unique {
+		found = c.Refuse("UNIQUE_ITEMS_ADDED", "the reader demands unique items, and the writer does not")
+	}
+	found = c.Add(found, "/items", c.nodes(r.items, w.items))
+	for i := 0; i < max(len(r.tuple), len(w.tuple)) && c.Spend(1); i++ {
+		changes := c.nodes(r.at(i), w.at(i))
+		switch {
+		case len(changes) == 0:
+		case i >= len(w.tuple) && c.shapes.of(w.additional).kind == kindAny:
+			changes = c.Refuse("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", "the writer allows any value at this position")
+		case i >= len(r.tuple) && c.shapes.of(r.additional).kind == kindNever:
+			changes = c.Refuse("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the reader allows no item at this position")
+		}
+		found = c.Add(found, "/items/"+strconv.Itoa(i), changes)
+	}
+	return c.Add(found, "/additionalItems", c.rest("ADDITIONAL_ITEMS_REMOVED", r.additional, w.additional))
+}
+
+// rest compares the schemas for the items or properties that are not listed.
+func (c *comparison) rest(rule string, r, w *node) refusals {
+	found := c.nodes(r, w)
+	if len(found) > 0 && c.shapes.of(r).kind == kindNever {
+		return c.Refuse(rule, "the writer allows more than those that it lists, and the reader does not")
+	}
+	return found
+}
+
+func (c *comparison) object(r, w *objectRules) (found refusals) {
+	if !c.Spend((len(r.properties) + len(w.properties) + len(r.required) + len(w.required)) / 4) {
+		return nil
+	}
+	required, wasRequired := setOf(r.required), setOf(w.required)
+	add := func(name string, changes refusals) {
+		if len(changes) > 0 {
+			found = c.Add(found, "/properties/"+jsontree.Clip(name), changes)
+		}
+	}
+	for _, p := range r.properties {
+		if old := w.byName[p.name]; old != nil {
+			add(p.name, c.nodes(p.schema, old))
+		} else if !c.lenient || required[p.name] && !hasDefault(p.schema) {
+			add(p.name, c.added(p, w))
+		}
+	}
+	for _, p := range w.properties {
+		if r.byName[p.name] == nil && !c.lenient {
+			add(p.name, c.removed(p, r))
+		}
+	}
+	for _, name := range r.required {
+		if !wasRequired[name] && !hasDefault(r.byName[name]) {
+			add(name, c.Refuse("REQUIRED_ATTRIBUTE_ADDED",
+				"the reader requires %s and has no default for it, but the writer may leave it out", jsontree.Quote(name)))
+		}
+	}
+	found = c.Add(found, "", c.unlisted(r, w))
+	return c.Add(found, "", c.dependents(r, w))
+}
+
+func setOf(names []string) map[string]bool {
+	set := make(map[string]bool, len(names))
+	for _, name := range names {
+		set[name] = true
+	}
+	return set
+}
+
+func hasDefault(n *node) bool { return n != nil && (n.hasDefault || n.target().hasDefault) }
+
+// covering returns the schema for a property that o does not list.
+func (c *comparison) covering(o *objectRules, name string) *node {
+	for _, p := range o.patterns {
+		if !c.Spend(p.pattern.steps(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
+			return p.schema
+		}
+	}
+	return o.additional
+}
+
+func (c *comparison) added(p property, w *objectRules) refusals {
+	old := c.covering(w, p.name)
+	switch {
+	case len(c.nodes(p.schema, old)) == 0:
+		return nil
+	case c.shapes.of(old).kind == kindAny:
+		return c.Refuse("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "only the reader lists %s, and the writer's object "+
+			`is open, so it may hold any value there; close objects with "additionalProperties": false from their `+
+			"first version on, or set the compatibility policy LENIENT", jsontree.Quote(p.name))
+	}
+	return c.Refuse("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+		"only the reader lists %s, and it refuses values that the writer allows there", jsontree.Quote(p.name))
+}
+
+func (c *comparison) removed(p property, r *objectRules) refusals {
+	now := c.covering(r, p.name)
+	switch {
+	case len(c.nodes(now, p.schema)) == 0:
+		return nil
+	case c.shapes.of(now).kind == kindNever:
+		return c.Refuse("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+			"only the writer lists %s, and the reader's object is closed", jsontree.Quote(p.name))
+	}
+	return c.Refuse("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+		"only the writer lists %s, and the reader refuses some of its values", jsontree.Quote(p.name))
+}
+
+// unlisted compares patternProperties and additionalProperties.
+func (c *comparison) unlisted(r, w *objectRules) (found refusals) {
+	if !c.Spend(len(r.patterns) * len(w.patterns) / 16) {
+		return nil
+	}
+	under := func(o *objectRules, p *pattern) (*node, bool) {
+		if i := slices.IndexFunc(o.patterns, func(q patternProperty) bool { return q.pattern.text == p.text }); i >= 0 {
+			return o.patterns[i].schema, true
+		}
+		return o.additional, false
+	}
+	for _, p := range r.patterns {
+		if old, both := under(w, p.pattern); both || !c.lenient {
+			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.nodes(p.schema, old))
+		}
+	}
+	for _, p := range w.patterns {
+		if now, both := under(r, p.pattern); !both && !c.lenient {
+			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.nodes(now, p.schema))
+		}
+	}
+	if c.lenient && c.shapes.of(r.additional).kind == kindNever {
+		return found
+	}
+	return c.Add(found, "/additionalProperties", c.rest("ADDITIONAL_PROPERTIES_REMOVED", r.additional, w.additional))
+}
+
+func (c *comparison) dependents(r, w *objectRules) (found refusals) {
+	if len(r.dependents) == 0 {
+		return nil
+	}
+	schemas, requires := map[string]*node{}, map[[2]string]bool{}
+	for _, d := range w.dependents {
+		if c.Spend(1 + len(d.required)); d.schema != nil {
+			schemas[d.name] = d.schema
+		}
+		for _, name := range d.required {
+			requires[[2]string{d.name, name}] = true
+		}
+	}
+	for _, d := range r.dependents {
+		changes := c.nodes(d.schema, schemas[d.name])
+		if len(changes) > 0 && schemas[d.name] == nil {
+			changes = c.Refuse("DEPENDENCY_SCHEMA_ADDED", "only the reader has a schema that depends on %s",
+				jsontree.Quote(d.name))
+		}
+		c.Spend(len(d.required))
+		if i := slices.IndexFunc(d.required, func(name string) bool { return !requires[[2]string{d.name, name}] }); i >= 0 {
+			changes = c.Refuse("DEPENDENCY_ARRAY_EXTENDED", "only the reader requires %s beside %s",
+				jsontree.Quote(d.required[i]), jsontree.Quote(d.name))
+		}
+		found = c.Add(found, "/dependencies/"+jsontree.Clip(d.name), changes)
+	}
+	return found
+}

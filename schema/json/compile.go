@@ -1,0 +1,369 @@
+package json
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// compiler turns text into nodes. It takes only what the root reaches, as Confluent does: an unused
+// definition may be broken.
+type compiler struct {
+	catalog
+	nodes       map[*jsontree.Value]*node
+	queue       []task // every node, in the order in which they are filled
+	patterns    map[string]*pattern
+	patternSize int
+	at          int   // the task at hand
+	err         error // the first
+}
+
+type task struct {
+	node   *node
+	text   *jsontree.Value
+	parent int    // the task that has it as a subschema; -1 for the root and behind a $ref
+	step   string // the path from there
+}
+
+func newCompiler() *compiler {
+	return &compiler{
+		catalog: catalog{
+			byURI: map[string]*resource{}, byName: map[string]*resource{}, byRoot: map[*jsontree.Value]*resource{},
+			members: map[*jsontree.Value]map[string]*jsontree.Value{},
+		},
+		nodes: map[*jsontree.Value]*node{}, patterns: map[string]*pattern{},
+	}
+}
+
+func (c *compiler) compile(text *jsontree.Value, imports []schema.Import) (*node, error) {
+	main, err := c.addTexts(text, imports)
+	if err != nil {
+		return nil, err
+	}
+	root := c.enqueue(task{text: text, parent: -1, step: "#"}, main)
+	for c.at = 0; c.at < len(c.queue) && c.err == nil; c.at++ {
+		c.fill(c.queue[c.at].node, c.queue[c.at].text)
+	}
+	for c.at = 0; c.at < len(c.queue) && c.err == nil; c.at++ {
+		n := c.queue[c.at].node
+		for hops := 0; n.isAlias() && hops < schema.MaxDepth; hops++ {
+			n = n.ref
+		}
+		if n.isAlias() {
+			c.fail("$ref leads in a circle, or through more than %d others", schema.MaxDepth)
+		}
+	}
+	return root, c.err
+}
+
+func (c *compiler) fail(format string, args ...any) {
+	if c.err != nil {
+		return
+	}
+	path := ""
+	for i := c.at; i >= 0; i = c.queue[i].parent {
+		path = jsontree.Clip(c.queue[i].step) + path
+	}
+	c.err = fmt.Errorf("at %s: %s", path, fmt.Sprintf(format, args...))
+}
+
+func (c *compiler) enqueue(t task, r *resource) *node {
+	if n := c.nodes[t.text]; n != nil {
+		return n
+	}
+	r = cmp.Or(c.byRoot[t.text], r)
+	t.node = &node{resource: r}
+	c.nodes[t.text], c.queue = t.node, append(c.queue, t)
+	if !r.used {
+		r.used = true
+		for _, name := range slices.Sorted(maps.Keys(r.dynamic)) {
+			r.dynamic[name] = c.enqueue(task{text: r.anchors[name], parent: -1, step: "#" + name}, r)
+		}
+	}
+	return t.node
+}
+
+// sub returns the node of a subschema of the task at hand.
+func (c *compiler) sub(v *jsontree.Value, step string) *node {
+	return c.enqueue(task{text: v, parent: c.at, step: "/" + step}, c.queue[c.at].node.resource)
+}
+
+func (c *compiler) subs(v *jsontree.Value) []*node {
+	list := []*node{}
+	for i := range c.items(v, jsontree.Array) {
+		list = append(list, c.sub(&v.Items[i], fmt.Sprintf("%s/%d", v.Name, i)))
+	}
+	return list
+}
+
+// is reports whether the keyword v has a kind, and fails if not.
+func (c *compiler) is(v *jsontree.Value, kind jsontree.Kind) bool {
+	if v.Kind != kind {
+		c.fail("%s must be of type %s, not %s", jsontree.Quote(v.Name), kind, v.Brief())
+	}
+	return v.Kind == kind
+}
+
+func (c *compiler) items(v *jsontree.Value, kind jsontree.Kind) []jsontree.Value {
+	if !c.is(v, kind) {
+		return nil
+	}
+	return v.Items
+}
+
+func (c *compiler) strings(v *jsontree.Value) []string {
+	list, ok := v.Strings()
+	if !ok {
+		c.fail("%s must be an array of strings", jsontree.Quote(v.Name))
+	}
+	return list
+}
+
+func (c *compiler) fill(n *node, v *jsontree.Value) {
+	if v.Kind != jsontree.Object {
+		if n.never = v.Text == "false"; v.Kind != jsontree.Bool {
+			c.fail("a schema must be an object or a boolean, not %s", v.Brief())
+		}
+		return
+	}
+	n.hasDefault = v.Get("default") != nil
+	d := n.resource.draft
+	if ref := v.Get("$ref"); ref != nil {
+		if n.ref = c.ref(ref, n.resource); d <= 7 {
+			return // before 2019, the other keywords beside $ref do not count
+		}
+	}
+	for i := range v.Items {
+		if k := &v.Items[i]; d >= since(k.Name) {
+			c.keyword(n, k, v)
+		}
+	}
+	if dynamic := cmp.Or(v.Get("$dynamicRef"), v.Get("$recursiveRef")); dynamic != nil && d >= 2019 {
+		c.dynamicRef(n, dynamic)
+	}
+	if a := n.array; a != nil && a.tuple == nil {
+		a.additional = nil
+	} else if a != nil && d == 2020 {
+		a.items, a.additional = nil, cmp.Or(a.items, a.additional)
+	}
+}
+
+// since returns the first draft that has a keyword.
+func since(keyword string) draft {
+	switch keyword {
+	case "const", "contains", "propertyNames":
+		return 6
+	case "if", "then", "else":
+		return 7
+	case "dependentRequired", "dependentSchemas", "unevaluatedItems", "unevaluatedProperties", "minContains",
+		"maxContains":
+		return 2019
+	case "prefixItems":
+		return 2020
+	}
+	return 4
+}
+
+func (c *compiler) ref(k *jsontree.Value, from *resource) *node {
+	if !c.is(k, jsontree.String) {
+		return nil
+	}
+	v, r, err := c.find(k.Text, from)
+	if err != nil {
+		c.fail("%s %s: %v", k.Name, k.Brief(), err)
+		return nil
+	}
+	return c.enqueue(task{text: v, parent: -1, step: k.Text}, r)
+}
+
+func (c *compiler) dynamicRef(n *node, k *jsontree.Value) {
+	if n.ref != nil {
+		n.allOf = append(n.allOf, n.ref)
+	}
+	if n.ref = c.ref(k, n.resource); n.ref != nil {
+		_, anchor, _ := strings.Cut(k.Text, "#")
+		if n.ref.resource.dynamic[anchor] == n.ref {
+			n.dynamic = &anchor
+		}
+	}
+}
+
+// keyword reads member k of the schema v.
+func (c *compiler) keyword(n *node, k, v *jsontree.Value) {
+	switch k.Name {
+	case "type":
+		c.types(n, k)
+	case "enum":
+		n.enum = newValues(c.items(k, jsontree.Array))
+	case "const":
+		n.constant = newValues([]jsontree.Value{*k})
+	case "multipleOf":
+		if n.multipleOf = k; c.is(k, jsontree.Number) && k.Decimal().Sign <= 0 {
+			c.fail(`"multipleOf" must be greater than 0`)
+		}
+	case "pattern":
+		if c.is(k, jsontree.String) {
+			n.pattern = c.pattern(k.Text)
+		}
+	case "allOf":
+		n.allOf = c.subs(k)
+	case "anyOf":
+		n.anyOf = c.subs(k)
+	case "oneOf":
+		n.oneOf = c.subs(k)
+	case "not":
+		n.not = c.sub(k, k.Name)
+	case "if":
+		n.when = c.sub(k, k.Name)
+	case "then":
+		n.then = c.sub(k, k.Name)
+	case "else":
+		n.otherwise = c.sub(k, k.Name)
+	case "items", "prefixItems", "additionalItems", "contains", "uniqueItems", "unevaluatedItems":
+		n.array = cmp.Or(n.array, &arrayRules{})
+		c.arrayKeyword(n.array, k)
+	case "properties", "patternProperties", "additionalProperties", "required", "dependencies",
+		"dependentRequired", "dependentSchemas", "propertyNames", "unevaluatedProperties":
+		n.object = cmp.Or(n.object, &objectRules{})
+		c.objectKeyword(n.object, k)
+	default:
+		c.bound(n, k, v)
+	}
+}
+
+func (c *compiler) types(n *node, k *jsontree.Value) {
+	if n.types = []string{k.Text}; k.Kind != jsontree.String {
+		n.types = c.strings(k)
+	}
+	slices.Sort(n.types)
+	n.types = slices.Compact(n.types)
+	for _, t := range n.types {
+		if !slices.Contains([]string{"null", "boolean", "integer", "number", "string", "array", "object"}, t) {
+			c.fail("the type %s is none of null, boolean, integer, number, string, array and object", jsontree.Quote(t))
+		}
+	}
+}
+
+func newValues(list []jsontree.Value) *values {
+	set := &values{list: list, has: make(map[string]bool, len(list))}
+	for i := range list {
+		key := string(list[i].Append(nil, jsontree.Canonical))
+		set.keys, set.has[key] = append(set.keys, key), true
+	}
+	return set
+}
+
+func (c *compiler) pattern(text string) *pattern {
+	if c.patterns[text] == nil && c.err == nil {
+		c.patterns[text] = newPattern(text, maxPatternSize-c.patternSize)
+		if c.patternSize += c.patterns[text].size; c.patternSize > maxPatternSize {
+			c.fail("the patterns are too large together, with their repeats written out")
+		}
+	}
+	return c.patterns[text]
+}
+
+func boundKindOf(keyword string) (boundKind, bool) {
+	kind := boundKind{sign: 1, rule: "MAX"}
+	rest, exclusive := strings.CutPrefix(keyword, "exclusiveM")
+	if exclusive {
+		keyword = "m" + rest
+	}
+	rest, ok := strings.CutPrefix(keyword, "max")
+	if !ok {
+		rest, ok = strings.CutPrefix(keyword, "min")
+		kind = boundKind{sign: -1, rule: "MIN"}
+	}
+	switch {
+	case rest == "imum" && exclusive:
+		kind.of, kind.exclusive, kind.rule = jsontree.Number, true, "EXCLUSIVE_"+kind.rule+"IMUM"
+	case rest == "imum":
+		kind.of, kind.rule = jsontree.Number, kind.rule+"IMUM"
+	case rest == "Length":
+		kind.of, kind.rule = jsontree.String, kind.rule+"_LENGTH"
+	case rest == "Items":
+		kind.of, kind.rule = jsontree.Array, kind.rule+"_ITEMS"
+	case rest == "Properties":
+		kind.of, kind.rule = jsontree.Object, kind.rule+"_PROPERTIES"
+	case rest != "Contains":
+		ok = false
+	}
+	return kind, ok && exclusive == kind.exclusive
+}
+
+// bound reads k if it is a bound.
+func (c *compiler) bound(n *node, k, v *jsontree.Value) {
+	kind, ok := boundKindOf(k.Name)
+	if !ok {
+		return
+	}
+	limit := k
+	if kind.exclusive && k.Kind == jsontree.Bool { // draft 4 marks its minimum or maximum so
+		limit = v.Get(strings.ToLower(strings.TrimPrefix(k.Name, "exclusive")))
+		if limit == nil || k.Text == "false" {
+			return
+		}
+	}
+	if c.is(limit, jsontree.Number) {
+		n.bounds = append(n.bounds, bound{k.Name, jsontree.Clip(limit.Text), limit.Decimal(), kind})
+	}
+}
+
+func (c *compiler) arrayKeyword(a *arrayRules, k *jsontree.Value) {
+	switch {
+	case k.Name == "prefixItems" || k.Name == "items" && k.Kind == jsontree.Array:
+		a.tuple = c.subs(k)
+	case k.Name == "items":
+		a.items = c.sub(k, k.Name)
+	case k.Name == "additionalItems":
+		a.additional = c.sub(k, k.Name)
+	case k.Name == "contains":
+		a.contains = c.sub(k, k.Name)
+	case k.Name == "uniqueItems":
+		a.unique = c.is(k, jsontree.Bool) && k.Text == "true"
+	default:
+		a.unevaluated = c.sub(k, k.Name)
+	}
+}
+
+func (c *compiler) objectKeyword(o *objectRules, k *jsontree.Value) {
+	switch k.Name {
+	case "additionalProperties":
+		o.additional = c.sub(k, k.Name)
+	case "propertyNames":
+		o.names = c.sub(k, k.Name)
+	case "unevaluatedProperties":
+		o.unevaluated = c.sub(k, k.Name)
+	case "required":
+		o.required = c.strings(k)
+	default:
+		for i := range c.items(k, jsontree.Object) {
+			c.objectMember(o, k.Name, &k.Items[i])
+		}
+	}
+}
+
+// objectMember reads one member of a keyword that maps names to rules.
+func (c *compiler) objectMember(o *objectRules, keyword string, m *jsontree.Value) {
+	if keyword == "dependentRequired" || keyword == "dependencies" && m.Kind == jsontree.Array {
+		o.dependents = append(o.dependents, dependent{property{name: m.Name}, c.strings(m)})
+		return
+	}
+	p := property{m.Name, c.sub(m, keyword+"/"+m.Name)}
+	switch keyword {
+	case "properties":
+		if o.byName == nil {
+			o.byName = map[string]*node{}
+		}
+		o.properties, o.byName[p.name] = append(o.properties, p), p.schema
+	case "patternProperties":
+		o.patterns = append(o.patterns, patternProperty{c.pattern(p.name), p.schema})
+	default:
+		o.dependents = append(o.dependents, dependent{property: p})
+	}
+}

@@ -1,0 +1,160 @@
+// Package json is the JSON Schema format, drafts 4, 6, 7, 2019-09 and 2020-12. It parses schemas,
+// compares them as Confluent's registry does, and validates records.
+//
+// Validation runs on the graph that the comparison needs anyway. It is exact, so that 19.99 is a
+// multiple of 0.01, and its work is bounded, because the broker runs it on untrusted input.
+package json
+
+import (
+	"bytes"
+	stdjson "encoding/json"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// node is a schema or a subschema, the same for all drafts. An absent keyword is nil.
+type node struct {
+	never      bool // the schema false
+	hasDefault bool
+	resource   *resource
+
+	ref     *node
+	dynamic *string // the anchor that may redirect ref, for $dynamicRef and $recursiveRef
+
+	types          []string
+	enum, constant *values
+	bounds         []bound
+	multipleOf     *jsontree.Value
+	pattern        *pattern
+
+	allOf, anyOf, oneOf       []*node
+	not, when, then, otherwise *node
+
+	array  *arrayRules
+	object *objectRules
+}
+
+type arrayRules struct {
+	items       *node   // for every item; nil for a tuple
+	tuple       []*node // for the first items
+	additional  *node   // for the items after the tuple
+	contains    *node
+	unique      bool
+	unevaluated *node
+}
+
+type objectRules struct {
+	properties  []property
+	byName      map[string]*node
+	patterns    []patternProperty
+	additional  *node
+	required    []string
+	dependents  []dependent
+	names       *node
+	unevaluated *node
+}
+
+type property struct {
+	name   string
+	schema *node
+}
+
+type patternProperty struct {
+	pattern *pattern
+	schema  *node
+}
+
+// dependent is what an object must also fulfil if it has a property: names or a schema.
+type dependent struct {
+	property
+	required []string
+}
+
+// values are those of an enum, or the one of a const.
+type values struct {
+	list []jsontree.Value
+	keys []string // the canonical text of each
+	has  map[string]bool
+}
+
+// bound is a keyword such as minimum or maxLength.
+type bound struct {
+	keyword string
+	text    string
+	limit   jsontree.Decimal
+	boundKind
+}
+
+type boundKind struct {
+	of        jsontree.Kind // it applies to these values; Null for minContains and maxContains
+	sign      int           // 1 for an upper bound, -1 for a lower one
+	exclusive bool
+	rule      string // begins the name of a refusal
+}
+
+// isAlias reports whether n only stands for the schema that it refers to.
+func (n *node) isAlias() bool {
+	return n.ref != nil && n.types == nil && n.enum == nil && n.constant == nil && n.bounds == nil &&
+		n.multipleOf == nil && n.pattern == nil && n.allOf == nil && n.anyOf == nil && n.oneOf == nil &&
+		n.not == nil && n.array == nil && n.object == nil
+}
+
+type parsed struct {
+	text  *jsontree.Value
+	root  *node
+	nodes int // how many there are
+}
+
+// Parse parses a JSON Schema. Without $schema it is of draft 7. A $ref resolves only within the
+// text and its references.
+func Parse(src schema.Source) (schema.Schema, error) {
+	text, err := jsontree.Parse([]byte(src.Text), schema.MaxDepth)
+	if err != nil {
+		return nil, err
+	}
+	c := newCompiler()
+	root, err := c.compile(text, src.Imports)
+	if err != nil {
+		return nil, err
+	}
+	return &parsed{text: text, root: root, nodes: len(c.nodes)}, nil
+}
+
+func (*parsed) Type() schema.Type { return schema.JSON }
+
+func (s *parsed) Text(form schema.Form) string { return s.Key(form == schema.Normalized) }
+
+func (s *parsed) Key(normalize bool) string {
+	if normalize {
+		return string(s.text.Append(nil, jsontree.Sorted))
+	}
+	return string(s.text.Append(nil, jsontree.AsGiven))
+}
+
+func (s *parsed) RecordName([]int) string {
+	title, _ := s.text.Str("title")
+	return title
+}
+
+func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
+	if err := s.Validate(schema.Payload{Bytes: json}); err != nil {
+		return schema.Payload{}, err
+	}
+	b, err := compact(json)
+	return schema.Payload{Bytes: b}, err
+}
+
+// Decode shows any JSON, also if it does not match: serializers do not validate by default.
+func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
+	if _, err := jsontree.Parse(p.Bytes, jsontree.MaxRecordDepth); err != nil {
+		return nil, err
+	}
+	return compact(p.Bytes)
+}
+
+func compact(json []byte) ([]byte, error) {
+	var b bytes.Buffer
+	err := stdjson.Compact(&b, json)
+	return b.Bytes(), err
+}

@@ -1,0 +1,407 @@
+package json
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/internal/jsontree"
+)
+
+// The steps of a validation grow with the sizes of schema and record, and so does its time.
+const (
+	freeSteps    = 4096
+	stepsPerNode = 8
+	stepsPerByte = 128
+	// maxCallDepth allows a few $refs and combinators at each level of the deepest record.
+	maxCallDepth = 5 * jsontree.MaxRecordDepth
+)
+
+type fault = *jsontree.Fault
+
+// Validate enforces all keywords but format and content*, which are annotations.
+func (s *parsed) Validate(p schema.Payload) error {
+	v, err := jsontree.Parse(p.Bytes, jsontree.MaxRecordDepth)
+	if err != nil {
+		return err
+	}
+	w := validator{steps: freeSteps + stepsPerNode*s.nodes + stepsPerByte*len(p.Bytes)}
+	f := w.check(s.root, v, nil)
+	if w.steps < 0 {
+		return errors.New("the record takes too many steps to check against this schema")
+	}
+	return f.Err()
+}
+
+type validator struct {
+	steps int // how many are left; below 0, no result counts
+	depth int
+	scope []*resource // those on the way here that have dynamic anchors, outermost first
+	// trying counts the open branches that may fail without failing the record. Several of them
+	// often reach one definition with one value, which known then checks only once.
+	trying int
+	known  map[visit]fault
+}
+
+type visit struct {
+	schema *node
+	value  *jsontree.Value
+}
+
+// marks says which items of an array or object a keyword has evaluated. It is nil unless an
+// unevaluatedItems or unevaluatedProperties waits for it.
+type marks []bool
+
+func (m marks) set(i int) {
+	if m != nil {
+		m[i] = true
+	}
+}
+
+// check validates v, and adds to seen if v is valid.
+func (w *validator) check(n *node, v *jsontree.Value, seen marks) fault {
+	if w.steps -= 1 + len(v.Items)/4 + len(v.Text)/64; w.depth > maxCallDepth {
+		w.steps = -1
+	}
+	switch {
+	case n == nil || w.steps < 0:
+		return nil
+	case n.never:
+		return jsontree.Faultf("the schema does not allow it")
+	}
+	var own marks
+	rest := n.unevaluated(v)
+	if seen != nil || rest != nil {
+		own = make(marks, len(v.Items))
+	}
+	outer := len(w.scope)
+	if len(n.resource.dynamic) > 0 && !slices.Contains(w.scope, n.resource) {
+		w.scope = append(w.scope, n.resource)
+	}
+	w.depth++
+	f := w.keywords(n, v, own)
+	for i := 0; f == nil && rest != nil && i < len(own); i++ {
+		if !own[i] {
+			f = w.item(rest, v, i, own)
+		}
+	}
+	w.depth, w.scope = w.depth-1, w.scope[:outer]
+	for i := 0; f == nil && i < len(seen); i++ {
+		seen[i] = seen[i] || own[i]
+	}
+	return f
+}
+
+func (n *node) unevaluated(v *jsontree.Value) *node {
+	if v.Kind == jsontree.Array && n.array != nil {
+		return n.array.unevaluated
+	} else if v.Kind == jsontree.Object && n.object != nil {
+		return n.object.unevaluated
+	}
+	return nil
+}
+
+// item validates an item or a member of v, if n is a schema.
+func (w *validator) item(n *node, v *jsontree.Value, i int, seen marks) fault {
+	if n == nil {
+		return nil
+	}
+	seen.set(i)
+	f := w.check(n, &v.Items[i], nil)
+	if f == nil {
+		return nil
+	} else if v.Kind == jsontree.Array {
+		return f.At(i)
+	}
+	return f.In(v.Items[i].Name)
+}
+
+// try is check for a schema that may fail without failing the record.
+func (w *validator) try(n *node, v *jsontree.Value, seen marks) fault {
+	w.trying++
+	f := w.check(n, v, seen)
+	w.trying--
+	return f
+}
+
+func (w *validator) keywords(n *node, v *jsontree.Value, seen marks) fault {
+	f := w.plain(n, v)
+	if f == nil && v.Kind == jsontree.Array && n.array != nil {
+		f = w.array(n, v, seen)
+	}
+	if f == nil && v.Kind == jsontree.Object && n.object != nil {
+		f = w.object(n.object, v, seen)
+	}
+	if f == nil && n.ref != nil {
+		f = w.ref(n, v, seen)
+	}
+	if f == nil {
+		f = w.combined(n, v, seen)
+	}
+	return f
+}
+
+func hasType(v *jsontree.Value, name string) bool {
+	return name == v.Kind.String() || name == "integer" && v.Kind == jsontree.Number && v.Decimal().IsInteger()
+}
+
+// plain checks the keywords that have no subschemas.
+func (w *validator) plain(n *node, v *jsontree.Value) fault {
+	if n.types != nil && !slices.ContainsFunc(n.types, func(t string) bool { return hasType(v, t) }) {
+		return jsontree.Faultf("%s is not of type %s", v.Brief(), strings.Join(n.types, " or "))
+	}
+	for _, allowed := range [...]*values{n.enum, n.constant} {
+		if allowed != nil && !allowed.has[w.key(v)] {
+			return jsontree.Faultf("%s is not among the allowed values: %s", v.Brief(), allowed)
+		}
+	}
+	for i := range n.bounds {
+		if b := &n.bounds[i]; b.of == v.Kind && b.of != jsontree.Null && !b.allows(measure(v)) {
+			return jsontree.Faultf("%s breaks the %s of %s", v.Brief(), b.keyword, b.text)
+		}
+	}
+	if m := n.multipleOf; m != nil && v.Kind == jsontree.Number {
+		if w.steps -= len(m.Text); !v.Decimal().IsMultipleOf(m.Decimal()) {
+			return jsontree.Faultf("%s is no multiple of %s", v.Brief(), m.Brief())
+		}
+	}
+	if p := n.pattern; p != nil && p.re != nil && v.Kind == jsontree.String && !w.matches(p, v.Text) {
+		return jsontree.Faultf("%s does not match the pattern %s", v.Brief(), jsontree.Quote(p.text))
+	}
+	return nil
+}
+
+func (set *values) String() string {
+	var shown []string
+	for i := range set.list[:min(len(set.list), 8)] {
+		shown = append(shown, set.list[i].Brief())
+	}
+	if len(set.list) > len(shown) {
+		shown = append(shown, "...")
+	}
+	return strings.Join(shown, ", ")
+}
+
+func (w *validator) key(v *jsontree.Value) string {
+	key := v.Append(nil, jsontree.Canonical)
+	w.steps -= len(key) / 16
+	return string(key)
+}
+
+func (w *validator) matches(p *pattern, s string) bool {
+	w.steps -= p.steps(s)
+	return w.steps >= 0 && p.re.MatchString(s)
+}
+
+// measure returns what a bound limits: a number itself, or a length.
+func measure(v *jsontree.Value) jsontree.Decimal {
+	switch v.Kind {
+	case jsontree.Number:
+		return v.Decimal()
+	case jsontree.String:
+		return decimal(utf8.RuneCountInString(v.Text))
+	}
+	return decimal(len(v.Items))
+}
+
+func decimal(n int) jsontree.Decimal { return (&jsontree.Value{Text: strconv.Itoa(n)}).Decimal() }
+
+func (b *bound) allows(d jsontree.Decimal) bool {
+	beyond := d.Compare(b.limit) * b.sign
+	return beyond < 0 || beyond == 0 && !b.exclusive
+}
+
+func (w *validator) ref(n *node, v *jsontree.Value, seen marks) fault {
+	target := n.ref
+	for i := len(w.scope) - 1; n.dynamic != nil && i >= 0; i-- {
+		target = cmp.Or(w.scope[i].dynamic[*n.dynamic], target)
+	}
+	if w.trying == 0 || len(v.Items) == 0 || seen != nil || len(w.scope) > 0 {
+		return w.check(target, v, seen)
+	}
+	f, ok := w.known[visit{target, v}]
+	if !ok {
+		if f = w.check(target, v, nil); w.known == nil {
+			w.known = map[visit]fault{}
+		}
+		if len(w.known) == maxKnown {
+			clear(w.known)
+		}
+		w.known[visit{target, v}] = f
+	}
+	return f
+}
+
+// maxKnown bounds the memory of validator.known.
+const maxKnown = 1 << 14
+
+func (w *validator) combined(n *node, v *jsontree.Value, seen marks) fault {
+	for _, branch := range n.allOf {
+		if f := w.check(branch, v, seen); f != nil {
+			return f
+		}
+	}
+	if n.anyOf != nil {
+		if _, f := w.branches(n.anyOf, v, seen, seen == nil); f != nil {
+			return f
+		}
+	}
+	if n.oneOf != nil {
+		if passed, f := w.branches(n.oneOf, v, seen, false); f != nil {
+			return f
+		} else if passed > 1 {
+			return jsontree.Faultf("%s matches %d branches of a oneOf", v.Brief(), passed)
+		}
+	}
+	if n.not != nil && w.try(n.not, v, nil) == nil {
+		return jsontree.Faultf(`%s matches the schema under "not"`, v.Brief())
+	}
+	if n.when == nil {
+		return nil
+	} else if w.try(n.when, v, seen) == nil {
+		return w.check(n.then, v, seen)
+	}
+	return w.check(n.otherwise, v, seen)
+}
+
+// branches counts those that v matches. If there is none, the fault is the one deepest within v.
+func (w *validator) branches(list []*node, v *jsontree.Value, seen marks, oneIsEnough bool) (int, fault) {
+	passed, depth := 0, 0
+	var deepest fault
+	for _, branch := range list {
+		if f := w.try(branch, v, seen); f == nil {
+			if passed++; oneIsEnough || w.steps < 0 {
+				break
+			}
+		} else if d := f.Depth(); d > depth || d == depth && branch.admits(v) {
+			deepest, depth = f, d
+		}
+	}
+	switch {
+	case passed > 0:
+		return passed, nil
+	case deepest != nil:
+		return 0, deepest
+	}
+	return 0, jsontree.Faultf("%s matches none of the %d alternatives", v.Brief(), len(list))
+}
+
+// admits reports whether n names the type of v.
+func (n *node) admits(v *jsontree.Value) bool {
+	return slices.ContainsFunc(n.target().types, func(t string) bool { return hasType(v, t) })
+}
+
+func (w *validator) array(n *node, v *jsontree.Value, seen marks) fault {
+	a := n.array
+	for i := range v.Items {
+		if f := w.item(cmp.Or(a.items, a.at(i)), v, i, seen); f != nil {
+			return f
+		}
+	}
+	if a.unique {
+		first := make(map[string]int, len(v.Items))
+		for i := 0; i < len(v.Items) && w.steps >= 0; i++ {
+			key := w.key(&v.Items[i])
+			if j, ok := first[key]; ok {
+				return jsontree.Faultf("it equals item %d, and the items must be unique", j).At(i)
+			}
+			first[key] = i
+		}
+	}
+	if a.contains != nil {
+		return w.contains(n, v, seen)
+	}
+	return nil
+}
+
+// at returns the schema for a position of a tuple, or nil.
+func (a *arrayRules) at(i int) *node {
+	if i < len(a.tuple) {
+		return a.tuple[i]
+	}
+	return a.additional
+}
+
+func (w *validator) contains(n *node, v *jsontree.Value, seen marks) fault {
+	count, needsOne := 0, true
+	for i := range v.Items {
+		if w.try(n.array.contains, &v.Items[i], nil) == nil {
+			count++
+			seen.set(i)
+		}
+	}
+	for _, b := range n.bounds {
+		if b.of != jsontree.Null {
+			continue
+		}
+		if needsOne = needsOne && b.sign > 0; !b.allows(decimal(count)) {
+			return jsontree.Faultf(`%d items match "contains", which breaks the %s of %s`, count, b.keyword, b.text)
+		}
+	}
+	if needsOne && count == 0 {
+		return jsontree.Faultf(`no item matches "contains"`)
+	}
+	return nil
+}
+
+func (w *validator) object(o *objectRules, v *jsontree.Value, seen marks) fault {
+	has := func(name string) bool { return v.Get(name) != nil }
+	if len(v.Items) > 32 && len(o.required)+len(o.dependents) > 0 {
+		names := make(map[string]bool, len(v.Items))
+		for i := range v.Items {
+			names[v.Items[i].Name] = true
+		}
+		has = func(name string) bool { return names[name] }
+	}
+	w.steps -= (len(o.required) + len(o.dependents)) / 16
+	for _, name := range o.required {
+		if !has(name) {
+			return jsontree.Faultf("it is missing, and required").In(name)
+		}
+	}
+	for i := range v.Items {
+		if f := w.member(o, v, i, seen); f != nil {
+			return f
+		}
+	}
+	for _, d := range o.dependents {
+		if !has(d.name) {
+			continue
+		}
+		w.steps -= len(d.required) / 16
+		if i := slices.IndexFunc(d.required, func(name string) bool { return !has(name) }); i >= 0 {
+			return jsontree.Faultf("it is missing, and %s requires it", jsontree.Quote(d.name)).In(d.required[i])
+		}
+		if f := w.check(d.schema, v, seen); f != nil {
+			return f
+		}
+	}
+	return nil
+}
+
+func (w *validator) member(o *objectRules, v *jsontree.Value, i int, seen marks) fault {
+	name := v.Items[i].Name
+	if o.names != nil {
+		if f := w.check(o.names, &jsontree.Value{Kind: jsontree.String, Text: name}, nil); f != nil {
+			return f.In(name)
+		}
+	}
+	own := o.byName[name]
+	f, covered := w.item(own, v, i, seen), own != nil
+	for j := 0; f == nil && j < len(o.patterns) && w.steps >= 0; j++ {
+		if p := o.patterns[j]; p.pattern.re == nil { // it might match, so the member is let through
+			covered, w.steps = true, w.steps-1
+			seen.set(i)
+		} else if w.matches(p.pattern, name) {
+			f, covered = w.item(p.schema, v, i, seen), true
+		}
+	}
+	if f != nil || covered {
+		return f
+	}
+	return w.item(o.additional, v, i, seen)
+}
