@@ -65,10 +65,10 @@ type node struct {
 	symbols  []string
 	fallback *jsontree.Value // an enum's default
 	branches []*node
-	index    map[string]int        // of fields, symbols or branches, by name
+	index    map[string]int           // of fields, symbols or branches, by name
 	shapes   [jsontree.Object + 1]int // how many branches of a union look like each kind of JSON
-	item     *node                 // of an array or a map
-	size     int                   // of a fixed
+	item     *node                    // of an array or a map
+	size     int                      // of a fixed
 
 	logical          string
 	precision, scale int // precision is 0 unless this is a valid decimal

@@ -12,7 +12,7 @@ import (
 )
 
 // Reads applies the specification's rules of schema resolution. The rules have the names that
-// Java's SchemaCompatibility gives them; a path reads like Order.lines[].amount.
+// Java's library gives them; a path reads like Order.lines[].amount.
 func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, error) {
 	writer, ok := old.(*parsed)
 	if !ok {

@@ -5,6 +5,9 @@ import (
 	"fmt"
 
 	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/avro"
+	"github.com/karstlog/karst/schema/json"
+	"github.com/karstlog/karst/schema/proto"
 )
 
 // Parse parses a schema of any format. It checks the size; each format checks the depth.
@@ -12,7 +15,26 @@ func Parse(src schema.Source) (schema.Schema, error) {
 	if err := schema.CheckSize(src.Text); err != nil {
 		return nil, err
 	}
-	return nil, fmt.Errorf("unknown schema type %q", src.Type)
+	var parse func(schema.Source) (schema.Schema, error)
+	switch src.Type {
+	case schema.Avro:
+		parse = avro.Parse
+	case schema.Protobuf:
+		parse = proto.Parse
+	case schema.JSON:
+		parse = json.Parse
+	default:
+		return nil, fmt.Errorf("unknown schema type %q", src.Type)
+	}
+	s, err := parse(src)
+	if err != nil || !src.New {
+		return s, err
+	}
+	// Printing can make a text longer, and what is stored must parse again.
+	if err := schema.CheckSize(s.Text(schema.Stored)); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 // Reads returns why reader cannot read data written with writer, also if their formats differ.

@@ -28,7 +28,7 @@ type node struct {
 	multipleOf     *jsontree.Value
 	pattern        *pattern
 
-	allOf, anyOf, oneOf       []*node
+	allOf, anyOf, oneOf        []*node
 	not, when, then, otherwise *node
 
 	array  *arrayRules
@@ -78,7 +78,7 @@ type values struct {
 	has  map[string]bool
 }
 
-// bound is a keyword such as minimum or maxLength.
+// bound is a keyword that limits a number or a length.
 type bound struct {
 	keyword string
 	text    string

@@ -30,7 +30,7 @@ func newPattern(text string, maxSize int) *pattern {
 	return p
 }
 
-// goSyntax rewrites JavaScript's \uXXXX.
+// goSyntax rewrites the escape \u0041, which Go lacks.
 func goSyntax(text string) string {
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {

@@ -1,0 +1,120 @@
+package formats
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/schema"
+)
+
+func parse(t *testing.T, typ schema.Type, text string) schema.Schema {
+	t.Helper()
+	s, err := Parse(schema.Source{Type: typ, Text: text, New: true})
+	if err != nil {
+		t.Fatalf("%s: %v", text, err)
+	}
+	return s
+}
+
+func TestAnotherFormatIsRefused(t *testing.T) {
+	refusals, err := Reads(parse(t, schema.JSON, `{}`), parse(t, schema.Avro, `"int"`), schema.Strict)
+	if err != nil || len(refusals) != 1 || refusals[0].Rule != "SCHEMA_TYPE_CHANGED" {
+		t.Fatalf("got %v, %v", refusals, err)
+	}
+}
+
+func TestLimits(t *testing.T) {
+	const n = 300
+	for typ, deep := range map[schema.Type]string{
+		schema.Avro:     strings.Repeat(`{"type":"array","items":`, n) + `"int"` + strings.Repeat("}", n),
+		schema.JSON:     strings.Repeat(`{"items":`, n) + "{}" + strings.Repeat("}", n),
+		schema.Protobuf: strings.Repeat("message M {", n) + strings.Repeat("}", n),
+	} {
+		if _, err := Parse(schema.Source{Type: typ, Text: deep}); err == nil || !strings.Contains(err.Error(), "deeper than 100") {
+			t.Errorf("%s, deep: %v", typ, err)
+		}
+		long := strings.Repeat(" ", schema.MaxBytes+1)
+		if _, err := Parse(schema.Source{Type: typ, Text: long}); !errors.Is(err, schema.ErrTooLarge) {
+			t.Errorf("%s, long: %v", typ, err)
+		}
+	}
+}
+
+func TestTextThatGrowsPastTheLimitIsNotStored(t *testing.T) {
+	head, tail := `{"type":"fixed","name":"n.F","size":1,"doc":"`, `"}`
+	text := head + strings.Repeat("x", schema.MaxBytes-len(head)-len(tail)) + tail
+	if _, err := Parse(schema.Source{Type: schema.Avro, Text: text, New: true}); !errors.Is(err, schema.ErrTooLarge) {
+		t.Fatalf("got %v", err)
+	}
+}
+
+// recorded is a line of the files with Confluent's verdicts: a pair, or a row of a grid.
+type recorded struct {
+	Type              schema.Type
+	Name, Old, New    string
+	Backward, Forward bool
+	Schema            string
+	Reads             string // for each row of its type: 1 if this one reads it, 0 if not, ? if open
+}
+
+func readRecorded(t *testing.T, path string) (rows []recorded) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range bytes.Lines(text) {
+		var row recorded
+		if err := json.Unmarshal(line, &row); err != nil {
+			t.Fatal(err)
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// The suites are no part of the project. A relative SUITES counts from the root of the tree.
+func TestRecordedVerdicts(t *testing.T) {
+	dir := os.Getenv("SUITES")
+	if !filepath.IsAbs(dir) {
+		dir = filepath.Join("..", "..", dir)
+	}
+	dir = filepath.Join(dir, "scenarios")
+	if _, err := os.Stat(filepath.Join(dir, "schema_grid.jsonl")); err != nil {
+		t.Skip("SUITES names no directory with recorded verdicts")
+	}
+	verdicts := 0
+	check := func(reader, writer schema.Schema, want bool) {
+		t.Helper()
+		verdicts++
+		if refusals, err := Reads(reader, writer, schema.Strict); err != nil || (len(refusals) == 0) != want {
+			t.Errorf("%s reads %s: want %t, got %v, %v",
+				reader.Text(schema.Stored), writer.Text(schema.Stored), want, refusals, err)
+		}
+	}
+	for _, pair := range readRecorded(t, filepath.Join(dir, "schema_pairs.jsonl")) {
+		older, newer := parse(t, pair.Type, pair.Old), parse(t, pair.Type, pair.New)
+		check(newer, older, pair.Backward)
+		check(older, newer, pair.Forward)
+	}
+	rows, grids := readRecorded(t, filepath.Join(dir, "schema_grid.jsonl")), map[schema.Type][]schema.Schema{}
+	for _, row := range rows {
+		grids[row.Type] = append(grids[row.Type], parse(t, row.Type, row.Schema))
+	}
+	for _, row := range rows {
+		reader := parse(t, row.Type, row.Schema)
+		for i, want := range row.Reads {
+			if want != '?' {
+				check(reader, grids[row.Type][i], want == '1')
+			}
+		}
+	}
+	if t.Logf("%d verdicts", verdicts); verdicts == 0 {
+		t.Fatal("the files hold no verdicts")
+	}
+}
