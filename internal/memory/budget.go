@@ -47,6 +47,7 @@ type Budget struct {
 	// Console is for the records that pages of the console read.
 	Console *Pool
 	HTTP    HTTP
+	Schemas Schemas
 	// Mirror is for the records that mirrors have fetched and not yet written.
 	Mirror *Pool
 	// StoreCache is for what is read from the object store, and StoreUpload for what is written to
@@ -67,6 +68,14 @@ type HTTP struct {
 	Reading *Pool
 	// Pages is charged with that JSON until the client has read it.
 	Pages *Pool
+}
+
+// Schemas is the share of the schema registry. It comes out of the rest.
+type Schemas struct {
+	// Calls is for large calls while they are parsed, compared and answered. It follows HTTP.Bodies.
+	Calls *Pool
+	// ParsedBytes bounds the cache of parsed schemas. Above StoredBytes, registrations are refused.
+	ParsedBytes, StoredBytes int
 }
 
 // Connections is the pools of one server.
@@ -112,6 +121,7 @@ func New(o Options) *Budget {
 	b.Mirror = NewPool("mirror", limit/64)
 	http := min(limit/16, 64<<20)
 	b.HTTP = HTTP{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)}
+	b.Schemas = Schemas{NewPool("schemas", limit/64), int(min(limit/32, 32<<20)), int(min(limit/8, 1<<30))}
 	if o.Cache > 0 {
 		b.StoreCache, b.StoreUpload = NewPool("store_cache", o.Cache), NewPool("store_upload", limit/64)
 		if o.Limit > 0 {
@@ -161,7 +171,7 @@ type Usage struct {
 // Usage describes the pools.
 func (b *Budget) Usage() []Usage {
 	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console, b.Mirror}
-	pools = append(pools, b.HTTP.Bodies, b.HTTP.Reading, b.HTTP.Pages)
+	pools = append(pools, b.HTTP.Bodies, b.HTTP.Reading, b.HTTP.Pages, b.Schemas.Calls)
 	if b.StoreCache != nil {
 		pools = append(pools, b.StoreCache, b.StoreUpload)
 	}
