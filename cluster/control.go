@@ -152,6 +152,7 @@ type controllerTerm struct {
 	rebalanced               time.Time
 	raisedAt                 uint64 // image index at which raiseReplication found nothing to do
 	offsetsSize, shareSize   shrinkWatch
+	registrySize             shrinkWatch
 	warned                   time.Time // last warning about metadata lag
 	unproven                 bool      // there may be partitions to recover
 	recovering               atomic.Bool

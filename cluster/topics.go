@@ -82,6 +82,9 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 		t.Partitions, unplaced = 1, asked-1 // it is only checked
 	}
 	cmd, err := v.CreateTopic(t, draw)
+	if err == nil {
+		err = controller.CheckUnmarked(cmd.Configs)
+	}
 	if err != nil {
 		return cmd, err
 	}
@@ -114,8 +117,10 @@ func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	var at []int
 	im := a.log.quorum.Image()
 	for i, id := range ids {
-		if _, ok := im.TopicByID(id); !ok {
+		if t, ok := im.TopicByID(id); !ok {
 			errs[i] = &metadata.UnknownTopicIDError{ID: id}
+		} else if controller.OwnedByRegistry(im, t.Name) {
+			errs[i] = &controller.OwnedError{Topic: t.Name, Refused: "it cannot be deleted"}
 		} else {
 			cmds, at = append(cmds, metadata.DeleteTopic{ID: id}), append(at, i)
 		}
@@ -151,6 +156,9 @@ func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartition
 		topic, ok := v.Image.Topic(t.Name)
 		if ok && metadata.CopyOf(topic) != nil {
 			return nil, &metadata.CopyingError{Topic: t.Name, Copy: *metadata.CopyOf(topic)}
+		}
+		if controller.OwnedByRegistry(v.Image, t.Name) {
+			return nil, &controller.OwnedError{Topic: t.Name, Refused: "it must keep one partition"}
 		}
 		if ok && t.Assignment == nil { // before they are placed
 			if added := int64(t.Count) - int64(len(topic.Partitions)); added > left {
@@ -207,6 +215,9 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 // alterConfigs checks the level before the quorum does, so that a dry run is refused too.
 func (a *Admin) alterConfigs(v controller.View, ch controller.ConfigChange) (metadata.SetConfigs, error) {
 	cmd, err := v.AlterConfigs(ch)
+	if err == nil {
+		cmd, err = controller.GuardRegistryTopic(v, cmd, ch.Replace)
+	}
 	if err != nil {
 		return cmd, err
 	}

@@ -54,7 +54,7 @@ type SourceSetting struct {
 // aboutReplicas reports whether a setting describes this cluster and not the records.
 func aboutReplicas(name string) bool {
 	return name == "min.insync.replicas" || name == "unclean.leader.election.enable" ||
-		name == "karst.backup" || strings.HasSuffix(name, ".throttled.replicas")
+		name == "karst.backup" || name == config.RegistryOwner || strings.HasSuffix(name, ".throttled.replicas")
 }
 
 func aboutTiering(name string) bool {

@@ -21,7 +21,7 @@ const (
 	stepBegin    = 2 // pauses the uploads, so that none passes the cut
 	stepInternal = 3 // cuts the internal topics
 	stepOthers   = 4
-	stepUpload   = 5 // is repeated until the answer has the reports
+	stepUpload   = 5 // cuts the schemas, and is repeated until the answer has the reports
 	stepAbandon  = 6
 )
 
@@ -63,6 +63,7 @@ type leaderCut struct {
 	// closed when the uploads go on again; reports is then set, unless the cut was given up.
 	upload, abandoned, done chan struct{}
 	startUpload, abandon    func()
+	cutSchemas              sync.Once
 	reports                 []*wire.PbCutReport
 
 	mu    sync.Mutex
@@ -74,7 +75,7 @@ type leaderCut struct {
 type cutPart struct {
 	archive.Report
 	partition *replica.Partition
-	internal  bool
+	step      int32 // that cuts it
 	purgeable bool
 }
 
@@ -158,8 +159,9 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	}
 	switch q.GetStep() {
 	case stepInternal, stepOthers:
-		c.read(l.o.Quorum.Image, q.GetStep() == stepInternal)
+		c.read(l.o.Quorum.Image, q.GetStep())
 	case stepUpload:
+		c.cutSchemas.Do(func() { c.read(l.o.Quorum.Image, stepUpload) })
 		c.startUpload()
 		select {
 		case <-c.done:
@@ -211,7 +213,7 @@ func (l *leader) led() (parts []cutPart) {
 				continue
 			}
 			if p, err := l.o.Set.ByID(t.ID, int32(i)); err == nil && p.Settings().Topic.Archive.Backup {
-				part := cutPart{partition: p, internal: metadata.IsInternal(t.Name), purgeable: purgeable(p)}
+				part := cutPart{partition: p, step: stepOf(p), purgeable: purgeable(p)}
 				part.Topic, part.Partition, part.Epoch = t.ID, int32(i), t.Partitions[i].LeaderEpoch
 				part.Failure = "its leader was not asked in time"
 				parts = append(parts, part)
@@ -221,9 +223,21 @@ func (l *leader) led() (parts []cutPart) {
 	return parts
 }
 
-// read cuts the internal topics, or the others. It loads no log but those with kept decisions,
-// which their leader looks at anyway.
-func (c *leaderCut) read(image func() *metadata.Image, internal bool) {
+// stepOf says when a partition is cut. The registry's topic comes last, so that the point has the
+// schema of each of its records. No transaction writes to it, so it needs no hold.
+func stepOf(p *replica.Partition) int32 {
+	switch {
+	case metadata.IsInternal(p.Topic()):
+		return stepInternal
+	case p.Settings().Topic.Schemas.Owner:
+		return stepUpload
+	}
+	return stepOthers
+}
+
+// read cuts the topics of a step. It loads no log but those with kept decisions, which their leader
+// looks at anyway.
+func (c *leaderCut) read(image func() *metadata.Image, step int32) {
 	kept := map[metadata.PartitionID][]txn.Log{}
 	for k := range metadata.LedgerOf(image()).All() {
 		for _, p := range k.Partitions {
@@ -237,7 +251,7 @@ func (c *leaderCut) read(image func() *metadata.Image, internal bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.parts {
-		if p := &c.parts[i]; p.internal == internal {
+		if p := &c.parts[i]; p.step == step {
 			p.Failure = ""
 			if err := p.read(image, kept[p.PartitionID]); err != nil {
 				p.Failure = err.Error()

@@ -41,6 +41,8 @@ type Rules struct {
 	NoZstd bool
 	// AllowControl accepts control batches, which only brokers write.
 	AllowControl bool
+	// Check, if set, sees each record, also with HeaderOnly. It serves one batch.
+	Check RecordCheck
 }
 
 // NoLimit as BeforeMax or AfterMax switches the bound off.
@@ -81,11 +83,13 @@ func Admit(set []byte, r *Rules) (Admitted, error) {
 		return Admitted{}, err
 	}
 	target := r.target(b.Codec())
-	if r.HeaderOnly && !r.Compacted && target == b.Codec() {
+	if r.skipsRecords() && target == b.Codec() {
 		return admitHeader(b, r)
 	}
 	return admitRecords(b, r, target)
 }
+
+func (r *Rules) skipsRecords() bool { return r.HeaderOnly && !r.Compacted && r.Check == nil }
 
 // target is the codec that a batch of codec c is stored with.
 func (r *Rules) target(c Codec) Codec {

@@ -54,7 +54,7 @@ type converter struct {
 
 func newConverter(r *Rules, source Codec) *converter {
 	return &converter{
-		checker: checker{bounds: r.bounds(), compacted: r.Compacted},
+		checker: checker{bounds: r.bounds(), compacted: r.Compacted, content: r.Check},
 		w: NewBuilder(BuilderOptions{
 			Codec: r.target(source), Level: r.Level, MaxBytes: r.MaxBytes, LeaderEpoch: -1,
 			LogAppendTime: r.LogAppendTime, AppendTime: r.Now,
@@ -67,6 +67,12 @@ func (c *converter) add(m *legacyRecord) error {
 	noKey := m.key == nil && c.compacted
 	if noKey || !c.bounds.admit(m.timestamp) {
 		c.refuse(false, noKey, m.timestamp)
+	} else if c.content != nil {
+		if refusal := c.content.Check(m.key, m.value, nil); refusal != nil {
+			if err := c.refuseContent(refusal); err != nil {
+				return err
+			}
+		}
 	}
 	c.index++
 	if c.wrong > 0 {

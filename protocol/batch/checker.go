@@ -47,6 +47,8 @@ type checker struct {
 	baseTimestamp int64
 	compacted     bool
 	maxUnpacked   int
+	content       RecordCheck // may be nil
+	maxRecord     int         // for content
 
 	index        int32 // of the next record
 	maxTimestamp int64
@@ -60,6 +62,7 @@ func newChecker(b Batch, r *Rules) checker {
 	return checker{
 		bounds: r.bounds(), baseTimestamp: b.BaseTimestamp(), compacted: r.Compacted,
 		maxUnpacked: r.MaxDecompressedBytes, maxTimestamp: noTimestamp,
+		content: r.Check, maxRecord: r.checkedRecordLimit(),
 	}
 }
 
@@ -83,6 +86,10 @@ func (c *checker) check(s *stream, b Batch) error {
 }
 
 func (c *checker) walk(s *stream, count int32) error {
+	if c.content != nil {
+		s.maxTake = c.maxRecord
+		return c.walkWhole(s, count)
+	}
 	for c.index < count {
 		h, n, bad := parseHead(s.buf)
 		if bad != "" {

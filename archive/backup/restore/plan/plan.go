@@ -156,6 +156,7 @@ func (p *planner) oneTopic() error {
 	if groups, ok := p.Source.Topic(metadata.OffsetsTopic); ok && !groups.Stored() {
 		p.warnf("", noGroups)
 	}
+	p.warnOfOtherRegistry(t)
 	return p.topic(t, name)
 }
 
@@ -313,6 +314,7 @@ func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	c.Configs = map[string]string{}
 	maps.Copy(c.Configs, defaults)
 	maps.Copy(c.Configs, topicSettings(t, p.View.Layers(), p.HasStore, p.ageMillis))
+	p.keepOrDropMark(t, name, c.Configs)
 	c.Copy, c.LeaderEpoch = new(Copy(metadata.CopyRunning)), p.highestEpoch(t)+metadata.EpochGap
 	return c, nil
 }

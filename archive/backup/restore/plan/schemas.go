@@ -1,0 +1,34 @@
+package plan
+
+import (
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/config"
+)
+
+// keepOrDropMark lets the schema registry write a restored topic only if that has all schemas. An
+// empty one would give the ids of restored records to other schemas.
+func (p *planner) keepOrDropMark(t Topic, name string, configs map[string]string) {
+	switch {
+	case !controller.OwnedByRegistry(t.In.Image, t.Name):
+	case name != t.Name:
+		delete(configs, config.RegistryOwner)
+	case !t.BackedUp():
+		delete(configs, config.RegistryOwner)
+		p.warnf(name, "The schemas are not in the backup, so the registry stays read-only. After `kctl schema adopt`, "+
+			"import them with their ids: new schemas would get the ids of restored records.")
+	}
+}
+
+// warnOfOtherRegistry is for one topic that is restored into a cluster with other schemas, or none.
+func (p *planner) warnOfOtherRegistry(t Topic) {
+	from, here := t.In.Image, p.View.Image
+	if from.ClusterID() == here.ClusterID() {
+		return
+	}
+	for other := range from.Topics() {
+		if _, same := here.TopicByID(other.ID); !same && other.ID != t.ID && controller.OwnedByRegistry(from, other.Name) {
+			p.notef("", "Schema ids in the records belong to the old cluster's registry, whose topic is %s. "+
+				"Unless that is restored too, they mean other schemas here, or none.", other.Name)
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package controller
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+)
+
+// The schema registry's topic is an ordinary one until it has the mark config.RegistryOwner. With
+// the mark it is protected like __consumer_offsets, because a lost record gives an id a second schema.
+
+const (
+	// registryBatchBytes holds the largest schema, even if JSON escapes each of its bytes.
+	registryBatchBytes = 8 << 20
+	backupSetting      = "karst.backup"
+)
+
+// OwnedError refuses what would damage the topic of the schema registry.
+type OwnedError struct{ Topic, Refused string }
+
+func (e *OwnedError) Error() string {
+	return fmt.Sprintf("the topic %s belongs to Karst's schema registry, so %s; `kctl schema release` ends that",
+		e.Topic, e.Refused)
+}
+
+// OwnedByRegistry reports whether a topic has the mark.
+func OwnedByRegistry(im *metadata.Image, topic string) bool {
+	return marked(im.Configs(topicResource(topic)))
+}
+
+func marked(configs map[string]string) bool { return isTrue(configs[config.RegistryOwner]) }
+
+func isTrue(value string) bool { return strings.EqualFold(strings.TrimSpace(value), "true") }
+
+func topicResource(name string) metadata.Resource {
+	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
+}
+
+// withMark adds the mark, and the settings under which no acknowledged schema is lost.
+func withMark(configs map[string]string) map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, configs)
+	out[config.RegistryOwner], out[cleanupPolicy] = "true", "compact"
+	out["karst.durability"], out["unclean.leader.election.enable"] = "fsync", "false"
+	return out
+}
+
+// CreateRegistryTopic makes the command that creates the topic with its mark.
+func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.CreateTopic, error) {
+	c, err := v.CreateTopic(NewTopic{Name: name, Partitions: 1, ReplicationFactor: factor, Configs: []ConfigValue{
+		{Name: cleanupPolicy, Value: new("compact")},
+		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
+		{Name: "remote.storage.enable", Value: new("false")},
+	}}, d)
+	if c.Configs = withMark(c.Configs); factor >= safeFactor {
+		c.Configs = v.withSafeMinimum(c.Configs)
+	}
+	return c, err
+}
+
+// MarkRegistryTopic makes the command that sets or removes the mark of an existing topic.
+func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, error) {
+	t, ok := v.Image.Topic(name)
+	if !ok {
+		return metadata.SetConfigs{}, &metadata.UnknownTopicError{Name: name}
+	}
+	r, l := topicResource(name), v.Layers()
+	l.Topic = v.Image.Configs(r)
+	after := withMark(l.Topic)
+	var err error
+	switch policy, _ := l.TopicValue(cleanupPolicy); {
+	case !owned:
+		after = maps.Clone(l.Topic)
+		delete(after, config.RegistryOwner)
+	case metadata.CopyOf(t) != nil:
+		err = &metadata.CopyingError{Topic: name, Copy: *metadata.CopyOf(t)}
+	case len(t.Partitions) != 1:
+		err = badRequest("The topic %s has %d partitions, and a registry needs exactly one.", name, len(t.Partitions))
+	case strings.TrimSpace(policy.Value) != "compact":
+		err = badRequest("The topic %s has cleanup.policy=%s, under which retention deletes schemas. "+
+			"Run `kctl topic alter %s -c cleanup.policy=compact` first.", name, policy.Value, name)
+	}
+	return difference(r, l.Topic, after, v.Image.ConfigVersion(r)), err
+}
+
+// CheckUnmarked refuses the mark among the settings that a client asks for.
+func CheckUnmarked(configs map[string]string) error {
+	if !marked(configs) {
+		return nil
+	}
+	return &ConfigError{Name: config.RegistryOwner, Reason: config.RegistryOwner + " is set by `kctl schema adopt`, " +
+		"which checks that no other registry writes the topic."}
+}
+
+// GuardRegistryTopic checks the command of a client's change of settings. A change that replaces
+// all settings keeps the mark: its sender may not know it.
+func GuardRegistryTopic(v View, c metadata.SetConfigs, replace bool) (metadata.SetConfigs, error) {
+	if c.Resource.Type != metadata.ResourceTopic {
+		return c, nil
+	}
+	if !OwnedByRegistry(v.Image, c.Resource.Name) {
+		return c, CheckUnmarked(c.Set)
+	}
+	if replace {
+		c.Delete = slices.DeleteFunc(c.Delete, func(name string) bool { return name == config.RegistryOwner })
+	}
+	if policy, set := c.Set[cleanupPolicy]; set && strings.TrimSpace(policy) != "compact" ||
+		slices.Contains(c.Delete, cleanupPolicy) {
+		return c, &OwnedError{Topic: c.Resource.Name, Refused: "it must keep cleanup.policy=compact"}
+	}
+	return c, nil
+}
+
+// BackUpRegistryTopic makes the command that adds the marked topic to the backups, once any topic is
+// in them: restored records are of no use without their schemas. A value of its own stays.
+func BackUpRegistryTopic(v View, name string) (metadata.SetConfigs, bool) {
+	r := topicResource(name)
+	if _, own := v.Image.Configs(r)[backupSetting]; own || metadata.ArchivesOf(v.Image).Claim().State != metadata.ClaimHeld {
+		return metadata.SetConfigs{}, false
+	}
+	for other := range v.Image.ConfigResources() {
+		if other.Type == metadata.ResourceTopic && isTrue(v.Image.Configs(other)[backupSetting]) {
+			set := map[string]string{backupSetting: "true"}
+			return metadata.SetConfigs{Resource: r, Set: set, CheckVersion: true, Version: v.Image.ConfigVersion(r)}, true
+		}
+	}
+	return metadata.SetConfigs{}, false
+}

@@ -1,0 +1,18 @@
+package replica
+
+import "time"
+
+// RemovalsOf is commitlog.Removals.Get for a partition that this broker leads. A reader that
+// replays a compacted log needs it to know whether it has missed a tombstone.
+func RemovalsOf(p *Partition) (below, version int64) { return p.log.Removals().Get() }
+
+// Unrivalled reports whether no other leader can have committed anything before the call. Confirmed
+// allows that for a moment after a network cut. Unrivalled waits for a round trip to the followers,
+// so a handler of the cluster port needs a connection of its own for it.
+func Unrivalled(p *Partition) bool {
+	r := p.role.Load()
+	if len(r.meta.Replicas) == 1 {
+		return r.leading() == nil
+	}
+	return p.Confirmed() && p.awaitConfirmation(r, time.Time{})
+}

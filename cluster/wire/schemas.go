@@ -1,0 +1,15 @@
+package wire
+
+import "google.golang.org/protobuf/types/known/emptypb"
+
+//go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative schemas.proto"
+
+// The calls of the schema registry. They need metadata.SchemaLevel.
+var (
+	// ReadSchemas asks the leader of the registry's topic for committed batches.
+	ReadSchemas = Method[PbSchemaRead, PbSchemaPage, *PbSchemaRead, *PbSchemaPage]{Key: 10200}
+	// WriteSchemas has that leader decide on a change and write it.
+	WriteSchemas = Method[PbSchemaWrite, PbSchemaWritten, *PbSchemaWrite, *PbSchemaWritten]{Key: 10201}
+	// SchemaGroups asks a coordinator whether another registry is running.
+	SchemaGroups = Method[emptypb.Empty, PbSchemaGroups, *emptypb.Empty, *PbSchemaGroups]{Key: 10202}
+)

@@ -1,0 +1,38 @@
+package private
+
+// Schemas carries one call of the schema registry's REST API, so that kctl needs no URL. The
+// registry checks the rights for each subject. Releases up to level 2 lack it.
+var Schemas = Method[SchemaCall, SchemaAnswer]{SchemasKey}
+
+// SchemasKey is the API key of Schemas.
+const SchemasKey = 10080
+
+// SchemaCall is an HTTP request without its headers.
+type SchemaCall struct {
+	Method string `json:"method"`
+	URI    string `json:"uri"` // the escaped path and the query
+	Body   []byte `json:"body,omitempty"`
+}
+
+// SchemaAnswer is an HTTP response without its headers.
+type SchemaAnswer struct {
+	Status int    `json:"status"`
+	Body   []byte `json:"body,omitempty"`
+}
+
+// RegistryTopicPath is Karst's addition to the API. GET returns a RegistryTopic. POST adopts the
+// topic and DELETE releases it; both return it as it is then, or would be with ?dryRun=true.
+const RegistryTopicPath = "/karst/topic"
+
+// RegistryTopic describes the topic in which the registry keeps its state.
+type RegistryTopic struct {
+	Name   string `json:"topic"`
+	Exists bool   `json:"exists"`
+	// Owned says that Karst writes it. Otherwise Karst serves it read-only.
+	Owned bool `json:"owned"`
+	// Changed says that this call has adopted or released it, or would have.
+	Changed  bool `json:"changed,omitempty"`
+	Subjects int  `json:"subjects"`
+	Schemas  int  `json:"schemas"`
+	Skipped  int  `json:"skipped_records"` // that the registry cannot read
+}
