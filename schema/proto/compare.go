@@ -66,7 +66,7 @@ func (c *comparison) nested(r, w message) {
 			continue // it is compared with its field
 		}
 		name := join(w.name, m.GetName())
-		if found, ok := c.reader[join(r.name, m.GetName())]; ok {
+		if found := c.reader[join(r.name, m.GetName())]; found.file == r.file {
 			c.match(found, c.writer[name])
 		} else {
 			c.refuse("MESSAGE_REMOVED", name, "the reader lacks the writer's message %s; both must have it", m.GetName())

@@ -62,7 +62,7 @@ func locate(text []byte, err error) error {
 		cause = strings.TrimSpace(before) + ": " + cause
 	}
 	if path := pathAt(text, offset); path != "" {
-		return fmt.Errorf("field %s: %s", path, cause)
+		return fmt.Errorf("field %q: %s", path, cause)
 	}
 	return errors.New(cause)
 }

@@ -29,7 +29,7 @@ const (
 	metaName       = "confluent/meta.proto"
 
 	maxFullName = 1000       // bytes of a message's full name, which the linker copies for each field
-	maxLinkCost = 50_000_000 // see loader.charge; a second or two
+	maxLinkCost = 50_000_000 // see loader.charge; a few seconds
 )
 
 // builtins has the files that serializers import without a reference. As text they cost nothing
@@ -52,7 +52,7 @@ type loader struct {
 	symbols linker.Symbols
 	files   []*fileProto // each after its imports
 	bytes   int          // of all texts so far
-	cost    int
+	cost    float64
 }
 
 func newLoader(imports []schema.Import) *loader {
@@ -70,7 +70,7 @@ func (l *loader) load(name, text string) (*fileProto, string, error) {
 	}
 	l.linked[name] = nil
 	l.bytes += len(text)
-	if b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text)); err == nil {
+	if b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text)); err == nil && len(b) > 0 {
 		if text, err = l.printDescriptor(name, b); err != nil {
 			return nil, "", err
 		}
@@ -104,7 +104,7 @@ func (l *loader) printDescriptor(name string, b []byte) (string, error) {
 		if !slices.Contains(file.Dependency, metaName) && usesMeta(file) {
 			file.Dependency = append(file.Dependency, metaName)
 		}
-		l.cost += 10 * l.bytes // the symbols of all imports are collected again
+		l.cost += 10 * float64(l.bytes) // the symbols of all imports are collected again
 		result, err := l.link(name, printFile(file, style{}), nil)
 		if err != nil {
 			return "", fmt.Errorf("in the descriptor: %w", err)
@@ -140,7 +140,7 @@ func (l *loader) link(name, text string, symbols *linker.Symbols) (linker.Result
 	if err := l.charge(file, text); err != nil {
 		return nil, err
 	}
-	result, err := linker.Link(unlinked, imports, symbols, excusing(": unknown extension ", ": invalid extension: "))
+	result, err := linker.Link(unlinked, imports, symbols, excusing("unknown extension ", "invalid extension: "))
 	if err = failure(err); err != nil {
 		return nil, err
 	}
@@ -236,14 +236,25 @@ func (l *loader) resolve(name string) (linker.File, error) {
 	if !ok {
 		return nil, fmt.Errorf("import %q is not built in, and no reference has that name", name)
 	}
-	if _, _, err := l.load(name, text); err != nil {
-		return nil, fmt.Errorf("in %q: %w", name, err)
+	_, _, err := l.load(name, text)
+	if _, named := errors.AsType[importError](err); err != nil && !named {
+		err = importError{name, err}
 	}
-	return l.linked[name], nil
+	return l.linked[name], err
 }
+
+// importError names the imported file that has a fault. It does not unwrap: a reference that is
+// too large does not make the schema too large.
+type importError struct {
+	name string
+	err  error
+}
+
+func (e importError) Error() string { return fmt.Sprintf("in %q: %v", e.name, e.err) }
 
 // charge bounds the linker's work before it starts. It looks for each name under each prefix of
 // the package in each visible file, and follows public imports along every way to a file.
+// For each oneof and map, it searches the whole message.
 func (l *loader) charge(file *fileProto, text string) error {
 	files, public := 1, 1
 	for _, name := range file.Dependency {
@@ -254,8 +265,12 @@ func (l *loader) charge(file *fileProto, text string) error {
 	}
 	l.visible[file.GetName()] = public
 	names, prefixes := 1+strings.Count(text, "=")+strings.Count(text, "("), 2+strings.Count(file.GetPackage(), ".")
-	if l.cost += min(files, maxLinkCost) * (1 + len(file.Dependency)/64) * names * prefixes; l.cost > maxLinkCost {
-		return errors.New("the schema is too complex: it has too many names for the number of its imports")
+	l.cost += float64(files) * float64(1+len(file.Dependency)/16) * float64(names*prefixes)
+	eachMessage(file, func(m message) {
+		l.cost += float64(len(m.Field)) * float64(len(m.OneofDecl)+len(m.NestedType)) / 4
+	})
+	if l.cost > maxLinkCost {
+		return errors.New("the schema is too complex to link: use fewer imports, public imports or fields in one message")
 	}
 	return nil
 }

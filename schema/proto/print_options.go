@@ -86,12 +86,10 @@ func (p *printer) assignments(prefix string, m protoreflect.Message) (list []str
 		case name == "uninterpreted_option":
 		case name == "features" || prefix != "" && f.Message() != nil && !f.IsList() && !f.IsMap():
 			list = append(list, p.assignments(name+".", v.Message())...)
-		case f.IsList() || f.IsMap():
+		default:
 			for _, element := range elements(f, v) {
 				list = append(list, name+" = "+element)
 			}
-		default:
-			list = append(list, name+" = "+literal(f, v))
 		}
 	}
 	return list
@@ -119,13 +117,16 @@ func populated(m protoreflect.Message) (fields []protoreflect.FieldDescriptor) {
 	return fields
 }
 
-// elements returns the literals of a list, or those of a map's entries in a fixed order.
+// elements returns the literal of each value of a field. A map's entries get a fixed order.
 func elements(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []string) {
 	if f.IsList() {
 		for i := range v.List().Len() {
 			list = append(list, literal(f, v.List().Get(i)))
 		}
 		return list
+	}
+	if !f.IsMap() {
+		return []string{literal(f, v)}
 	}
 	for key, value := range v.Map().Range {
 		list = append(list, "{key: "+literal(f.MapKey(), key.Value())+", value: "+literal(f.MapValue(), value)+"}")
@@ -150,17 +151,25 @@ func literal(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 			return string(value.Name())
 		}
 	case protoreflect.MessageKind, protoreflect.GroupKind:
-		var parts []string
-		for _, field := range populated(v.Message()) {
-			if value := v.Message().Get(field); field.IsList() || field.IsMap() {
-				parts = append(parts, field.TextName()+": ["+strings.Join(elements(field, value), ", ")+"]")
-			} else {
-				parts = append(parts, field.TextName()+": "+literal(field, value))
-			}
-		}
-		return "{" + strings.Join(parts, ", ") + "}"
+		return aggregate(v.Message())
 	}
 	return v.String()
+}
+
+// aggregate prints a message. It repeats a field that has several messages, because protobuf.js
+// cannot parse a list of them.
+func aggregate(m protoreflect.Message) string {
+	var parts []string
+	for _, f := range populated(m) {
+		values := elements(f, m.Get(f))
+		if f.IsList() && f.Message() == nil {
+			values = []string{"[" + strings.Join(values, ", ") + "]"}
+		}
+		for _, value := range values {
+			parts = append(parts, f.TextName()+": "+value)
+		}
+	}
+	return "{" + strings.Join(parts, ", ") + "}"
 }
 
 func (p *printer) unresolvedOption(u *descriptorpb.UninterpretedOption) string {
