@@ -26,6 +26,10 @@ type Payload struct {
 	// It is nil for the other formats.
 	Message []int
 	Bytes   []byte
+	// Pathless is all that follows the id of a Protobuf record, path included. KafkaJS's
+	// serializer writes no path, so Decode tries these bytes if Message names no message. A
+	// malformed path is [-1].
+	Pathless []byte
 }
 
 // Frame is the schema that a key or a value names. It is a view of the record's bytes.
@@ -64,8 +68,13 @@ func (f Frame) Payload(t Type) (Payload, error) {
 	p := Payload{Bytes: f.after}
 	if t == Protobuf {
 		var err error
-		if p, err = readPath(f.after); err != nil {
+		if p, err = readPath(f.after); err != nil && f.inHeader {
 			return Payload{}, err
+		} else if err != nil {
+			p.Message = []int{-1}
+		}
+		if !f.inHeader {
+			p.Pathless = f.after
 		}
 	}
 	if f.inHeader {

@@ -32,7 +32,8 @@ func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, er
 	}
 	c := &comparison{reader: s.messages(), writer: writer.messages(), queued: map[[2]*messageProto]bool{}}
 	if r, w := s.root.GetPackage(), writer.root.GetPackage(); r != w {
-		c.refuse("PACKAGE_CHANGED", "package", "the reader's package is %q and the writer's is %q; keep the package", r, w)
+		c.refuse("PACKAGE_CHANGED", "package",
+			"the reader's package is %q and the writer's is %q; keep the package", r, w)
 	}
 	c.match(message{&messageProto{NestedType: s.root.MessageType}, s.root.GetPackage(), s.root},
 		message{&messageProto{NestedType: writer.root.MessageType}, writer.root.GetPackage(), writer.root})
@@ -69,7 +70,8 @@ func (c *comparison) nested(r, w message) {
 		if found := c.reader[join(r.name, m.GetName())]; found.file == r.file {
 			c.match(found, c.writer[name])
 		} else {
-			c.refuse("MESSAGE_REMOVED", name, "the reader lacks the writer's message %s; both must have it", m.GetName())
+			c.refuse("MESSAGE_REMOVED", name,
+				"the reader lacks the writer's message %s; both must have it", m.GetName())
 		}
 	}
 }
@@ -83,7 +85,8 @@ func (c *comparison) fields(r, w message) {
 		if wf, ok := writers[f.GetNumber()]; ok {
 			c.field(rf, wf)
 		} else if rf.label() == "required" {
-			c.refuse("REQUIRED_FIELD_ADDED", rf.path(), "the reader requires %s, which the writer lacks; make it optional", rf)
+			c.refuse("REQUIRED_FIELD_ADDED", rf.path(),
+				"the reader requires %s, which the writer lacks; make it optional", rf)
 		}
 	}
 	for _, f := range w.Field {

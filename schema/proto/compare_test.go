@@ -47,7 +47,10 @@ func TestReads(t *testing.T) {
 		{proto3, "repeated double a = 1; repeated N b = 2;", "double a = 1; optional N b = 2;", ""},
 		{proto3, "oneof o { bool a = 1; bool b = 2; }", "oneof other { bool a = 1; bool b = 2; }", ""},
 		{proto3, "oneof o { bool a = 1; bool b = 2; }", "oneof o { bool b = 2; }", "ONEOF_FIELD_REMOVED p.M.a"},
-		{proto3, "oneof o { bool a = 1; bool b = 2; }", "bool a = 1; oneof o { bool b = 2; }", "ONEOF_FIELD_REMOVED p.M.a"},
+		{
+			proto3, "oneof o { bool a = 1; bool b = 2; }", "bool a = 1; oneof o { bool b = 2; }",
+			"ONEOF_FIELD_REMOVED p.M.a",
+		},
 		{proto3, "bool a = 1;", "oneof o { bool a = 1; bool b = 2; }", ""},
 		{proto3, "bool a = 1;", "oneof o { string a = 1; }", scalar},
 		{proto3, "oneof o { bool a = 1; }", "string a = 1;", scalar},
@@ -79,8 +82,8 @@ func TestReads(t *testing.T) {
 func TestRefusalSaysWhy(t *testing.T) {
 	reader := mustParse(t, proto3+"message M { string total = 4; }")
 	refusals, _ := reader.Reads(mustParse(t, proto3+"message M { int64 total = 4; }"), "")
-	want := "[FIELD_SCALAR_KIND_CHANGED at p.M.total: field total = 4 is string for the reader and int64 for the writer; " +
-		"give another type a new number]"
+	want := "[FIELD_SCALAR_KIND_CHANGED at p.M.total: field total = 4 is string for the reader " +
+		"and int64 for the writer; give another type a new number]"
 	if got := fmt.Sprint(refusals); got != want {
 		t.Error(got)
 	}

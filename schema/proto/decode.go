@@ -31,6 +31,12 @@ const (
 // fields that have their zero value, so that a search finds them.
 func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
 	defer contain(&err)
+	if p.Pathless != nil && s.RecordName(p.Message) == "" {
+		// Only a full match counts, or any bytes would be shown as unknown fields.
+		if first := (schema.Payload{Bytes: p.Pathless}); s.Validate(first) == nil {
+			p = first
+		}
+	}
 	descriptor, types, err := s.messageAt(p.Message)
 	if err != nil {
 		return nil, err

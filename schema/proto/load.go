@@ -270,7 +270,7 @@ func (l *loader) charge(file *fileProto, text string) error {
 		l.cost += float64(len(m.Field)) * float64(len(m.OneofDecl)+len(m.NestedType)) / 4
 	})
 	if l.cost > maxLinkCost {
-		return errors.New("the schema is too complex to link: use fewer imports, public imports or fields in one message")
+		return errors.New("the schema is too complex: use fewer imports, or fewer fields in one message")
 	}
 	return nil
 }

@@ -190,9 +190,9 @@ func (p *printer) unresolvedOption(u *descriptorpb.UninterpretedOption) string {
 	case u.DoubleValue != nil:
 		value = float(u.GetDoubleValue(), 64)
 	case u.AggregateValue != nil && p.key:
-		value = "{" + strings.Join(slices.DeleteFunc(slices.Collect(tokens(u.GetAggregateValue())), func(t string) bool {
-			return strings.Contains(" ,;:", t)
-		}), " ") + "}"
+		optional := func(token string) bool { return strings.Contains(" ,;:", token) }
+		kept := slices.DeleteFunc(slices.Collect(tokens(u.GetAggregateValue())), optional)
+		value = "{" + strings.Join(kept, " ") + "}"
 	case u.AggregateValue != nil:
 		value = "{ " + u.GetAggregateValue() + " }"
 	case u.IdentifierValue == nil:

@@ -24,10 +24,11 @@ import (
 )
 
 type (
-	fileProto    = descriptorpb.FileDescriptorProto
-	messageProto = descriptorpb.DescriptorProto
-	fieldProto   = descriptorpb.FieldDescriptorProto
-	enumProto    = descriptorpb.EnumDescriptorProto
+	fileProto      = descriptorpb.FileDescriptorProto
+	messageProto   = descriptorpb.DescriptorProto
+	fieldProto     = descriptorpb.FieldDescriptorProto
+	enumProto      = descriptorpb.EnumDescriptorProto
+	enumValueProto = descriptorpb.EnumValueDescriptorProto
 )
 
 // parsed is a linked schema. Nothing changes its descriptors.

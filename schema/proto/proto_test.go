@@ -57,7 +57,8 @@ func sample(t testing.TB, name string) schema.Schema {
 
 // fromProtoc returns what protoc made of the files in testdata:
 //
-//	protoc --retain_options -o protoc.binpb units.proto order.proto legacy.proto edition.proto newest.proto
+//	protoc --retain_options -o protoc.binpb units.proto order.proto legacy.proto \
+//	  edition.proto newest.proto
 func fromProtoc(t testing.TB) []*fileProto {
 	t.Helper()
 	var set descriptorpb.FileDescriptorSet
@@ -113,7 +114,7 @@ func TestTextAndDescriptorAreOneSchema(t *testing.T) {
 			for _, form := range []string{encoded(t, file), encoded(t, bare), text.Text(schema.Serialized)} {
 				s := mustParse(t, form, "units.proto", units)
 				if s.Key(false) != text.Key(false) {
-					t.Errorf("another key:\n%s", cmp.Diff(printFile(text.(*parsed).file, style{}), s.Text(schema.Stored)))
+					t.Errorf("another key for\n%s", s.Text(schema.Stored))
 				}
 			}
 			if s := mustParse(t, text.Text(schema.Normalized), "units.proto", units); s.Key(false) != text.Key(true) {
@@ -180,11 +181,13 @@ func TestKey(t *testing.T) {
 	}{
 		{"comments", `message M { int32 a = 1; }`, "// why\nmessage M {\n int32 a=1; /* { */ }", true, true},
 		{"type names", `message M { M a = 1; }`, `message M { .p.M a = 1; }`, true, true},
-		{"default JSON name", `message M { int32 a_b = 1; }`, `message M { int32 a_b = 1 [json_name="aB"]; }`, true, true},
+		{"usual JSON name", `message M { int32 a_b = 1; }`, `message M { int32 a_b = 1 [json_name="aB"]; }`, true, true},
 		{"JSON name", `message M { int32 a = 1; }`, `message M { int32 a = 1 [json_name = "A"]; }`, false, false},
 		{"field order", `message M { bool a = 1; bool b = 2; }`, `message M { bool b = 2; bool a = 1; }`, false, true},
-		{"import order", `import "google/type/date.proto"; import "google/type/money.proto";`,
-			`import "google/type/money.proto"; import "google/type/date.proto";`, false, true},
+		{
+			"import order", `import "google/type/date.proto"; import "google/type/money.proto";`,
+			`import "google/type/money.proto"; import "google/type/date.proto";`, false, true,
+		},
 		{"message order", `message A {} message B {}`, `message B {} message A {}`, false, false},
 		{"optional", `message M { bool a = 1; }`, `message M { optional bool a = 1; }`, false, false},
 		{"Java's map", `message M { map<string, bool> a = 1; }`, `message M { repeated AEntry a = 1;
@@ -212,7 +215,7 @@ func TestNormalizingKeepsPositions(t *testing.T) {
 func TestTagsSurviveWithoutTheirImport(t *testing.T) {
 	s := mustParse(t, proto3+`message M { string ssn = 1 [(confluent.field_meta).tags = "PII", (acme.x) = 1]; }`)
 	file := serialized(t, s)
-	if options := file.MessageType[0].Field[0].Options; len(options.UninterpretedOption) > 0 || len(file.Dependency) > 0 {
+	if len(file.MessageType[0].Field[0].Options.UninterpretedOption) > 0 || len(file.Dependency) > 0 {
 		t.Errorf("the descriptor is %v", file)
 	}
 	if text := mustParse(t, encoded(t, file)).Text(schema.Stored); !strings.Contains(text, `{tags: ["PII"]}`) {
@@ -230,7 +233,8 @@ func TestEveryBuiltInFileLinks(t *testing.T) {
 		text += fmt.Sprintf("import %q;", name)
 	}
 	s := mustParse(t, proto3+text+`message M { google.type.Money m = 1; confluent.type.Decimal d = 2; }`)
-	roundTrip(t, s, "", `{"m":{"currency_code":"EUR","units":"1","nanos":5},"d":{"value":"AQ==","precision":3,"scale":2}}`)
+	roundTrip(t, s, "",
+		`{"m":{"currency_code":"EUR","units":"1","nanos":5},"d":{"value":"AQ==","precision":3,"scale":2}}`)
 }
 
 func TestReferenceReplacesBuiltInFile(t *testing.T) {

@@ -95,6 +95,25 @@ func TestMessagesByNameAndPosition(t *testing.T) {
 	roundTrip(t, forwarding, "p.M", `{"a":true}`)
 }
 
+func TestRecordWithoutAPathIsShownButNotValid(t *testing.T) {
+	s := mustParse(t, proto3+"message M { string s = 1; int32 n = 2; }")
+	for body, want := range map[string]string{
+		"":                 `{"s":"","n":0}`,
+		"1001":             `{"s":"","n":1}`,
+		"0a06626262626262": `{"s":"bbbbbb","n":0}`, // it reads as a path of five indexes
+		"1801":             "",
+	} {
+		frame, _ := schema.Split(nil, payload(t, "0000000001"+body).Bytes)
+		p, err := frame.Payload(schema.Protobuf)
+		if got, _ := s.Decode(p); err != nil || string(got) != want {
+			t.Errorf("%s: got %s, %v", body, got, err)
+		}
+		if s.Validate(p) == nil {
+			t.Errorf("%s is valid, but Java cannot read it", body)
+		}
+	}
+}
+
 func TestEncodeNamesTheField(t *testing.T) {
 	order := sample(t, "order.proto")
 	if _, err := order.Encode([]byte(`{"id":9007199254740993,"byName":{},"Remark":"x","state":1}`), ""); err != nil {

@@ -1,6 +1,7 @@
 package proto
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -50,11 +51,11 @@ func mended(file *fileProto) *fileProto {
 		}
 	})
 	for _, e := range enums {
-		zero := slices.IndexFunc(e.Value, func(v *descriptorpb.EnumValueDescriptorProto) bool { return v.GetNumber() == 0 })
+		zero := slices.IndexFunc(e.Value, func(v *enumValueProto) bool { return v.GetNumber() == 0 })
 		if file.GetSyntax() == "proto3" && zero > 0 {
 			e.Value[0], e.Value[zero] = e.Value[zero], e.Value[0]
 		} else if file.GetSyntax() == "proto3" && zero < 0 {
-			unset := &descriptorpb.EnumValueDescriptorProto{Name: new(e.GetName() + "_0"), Number: new(int32(0))}
+			unset := &enumValueProto{Name: new(e.GetName() + "_0"), Number: new(int32(0))}
 			e.Value = slices.Insert(e.Value, 0, unset)
 		}
 		if e.GetOptions().GetAllowAlias() && !hasAlias(e) {
@@ -75,7 +76,9 @@ func hasAlias(e *enumProto) bool {
 // messageAt returns the descriptor of the message that a record names, and all types.
 func (s *parsed) messageAt(path []int) (protoreflect.MessageDescriptor, *dynamicpb.Types, error) {
 	name := s.RecordName(path)
-	if name == "" {
+	if slices.Contains(path, -1) {
+		return nil, nil, errors.New("no Protobuf message path follows the schema id")
+	} else if name == "" {
 		return nil, nil, fmt.Errorf("the schema has no message at the position %v", path)
 	}
 	types, err := s.types()
