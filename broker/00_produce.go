@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/schema/registry/validation"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -37,6 +38,7 @@ type produceAPI struct {
 	metrics *metrics
 	txns    txnGate
 	guard   *Guard
+	schemas validation.Registry
 	pool    *sync.Pool
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/readmodel/telemetry"
+	"github.com/karstlog/karst/schema/registry/validation"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
@@ -56,6 +57,9 @@ type Options struct {
 	// AfterCut runs a deletion of records, once no backup under way needs them. It may be nil.
 	AfterCut func(*replica.Partition, func())
 
+	// Schemas serves the topics that validate schemas.
+	Schemas validation.Registry
+
 	Telemetry *telemetry.Receiver // nil: one without subscriptions
 }
 
@@ -90,7 +94,7 @@ func New(o Options) *Broker {
 	return &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
-			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard,
+			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
 		},
 		fetches,
 		&offsetsAPI{set: o.Set, guard: o.Guard, afterCut: o.AfterCut},

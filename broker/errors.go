@@ -323,6 +323,7 @@ var errorTable = []errorRow{
 
 	value(batch.ErrProducerEpoch, codeInvalidProducerEpoch),
 	value(batch.ErrShort, codeCorruptMessage),
+	value(batch.ErrUndecided, codeNotEnoughReplicas), // every client retries it
 
 	typed[*metadata.UnknownTopicError](codeUnknownTopic),
 	typed[*metadata.UnknownTopicIDError](codeUnknownTopicID),
@@ -335,6 +336,7 @@ var errorTable = []errorRow{
 	typed[*metadata.StalePartitionError](codeInvalidUpdateVersion),
 	typed[*metadata.IneligibleReplicaError](codeIneligibleReplica),
 	typed[*metadata.CopyingError](codePolicyViolation),
+	typed[*controller.OwnedError](codePolicyViolation),
 	typed[*metadata.PreconditionError](codeInvalidRequest),
 	typed[*metadata.ConfigVersionError](codeRequestTimedOut),
 	typed[*metadata.CorruptError](codeUnknown),

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
@@ -9,7 +10,7 @@ import (
 
 // Produce can refuse a partition in four places, listed by precedence:
 //  1. writablePartition and checkDuplicate: ACLs, acks, and unknown, internal, copied or repeated partitions.
-//  2. validateRecords, through batch.Admit: size, CRC, format, timestamps and keys.
+//  2. validateRecords, through batch.Admit: size, CRC, format, timestamps, keys and schemas.
 //  3. verifyTxns: the partition is not in the producer's transaction, or the producer is fenced.
 //  4. replica.Partition.Append: leadership, min.insync.replicas, sequence numbers and the disk.
 //
@@ -35,6 +36,9 @@ func (p *produce) writablePartition(t *protocol.ProduceTopic, partition int32) (
 	}
 	if err == nil && metadata.IsInternal(part.Topic()) {
 		return nil, errInternalTopic
+	}
+	if err == nil && part.Settings().Topic.Schemas.Owner {
+		return nil, &controller.OwnedError{Topic: part.Topic(), Refused: "clients cannot write to it"}
 	}
 	if err == nil {
 		err = replica.CopierOf(part).Refusal()
@@ -64,13 +68,13 @@ func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Part
 	p.rules.Now = p.opts.Now.UnixMilli()
 	p.rules.NoZstd = version < 7
 	if version < firstBatchVersion {
-		return p.validateMessageSet(records)
+		return p.validateMessageSet(part, records)
 	}
-	return p.admit(records, batch.Admit)
+	return p.admitWithSchemas(part, records, batch.Admit)
 }
 
-func (p *produce) validateMessageSet(records []byte) (batch.Admitted, error) {
-	a, err := p.admit(records, batch.AdmitLegacy)
+func (p *produce) validateMessageSet(part *replica.Partition, records []byte) (batch.Admitted, error) {
+	a, err := p.admitWithSchemas(part, records, batch.AdmitLegacy)
 	if err == nil && a.Rebuilt {
 		p.api.metrics.produceConversions(records)
 	}

@@ -139,6 +139,8 @@ var rights = map[int16]apiRights{
 	10076: {"KarstDeleteBackup", rightSet{acl.Cluster: acl.Alter}},
 	10077: {"KarstStartRestore", rightSet{acl.Cluster: acl.Alter}},
 	10078: {"KarstCancelRestore", rightSet{acl.Cluster: acl.Alter}},
+	// The registry asks for rights on the topics of the subjects.
+	10080: {"KarstSchemas", nil},
 }
 
 // mustHaveRights returns the rights of an API that is being registered.

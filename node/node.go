@@ -36,6 +36,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/readmodel/telemetry"
+	"github.com/karstlog/karst/schema/registry"
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
@@ -84,6 +85,7 @@ type Node struct {
 	mirrors     mirrors
 	archive     archiveParts
 	restores    *restore.Service
+	schemas     *registry.Service
 	budget      *memory.Budget
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
@@ -258,6 +260,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
 	n.mirrors = newMirrors(n, n.budget)
+	n.schemas = newSchemas(n)
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: checkLoginChange(n),
@@ -265,7 +268,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
-		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterCut,
+		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterCut, Schemas: n.schemas,
 	})
 	stored := buildArchive(n)
 	n.restores = newRestores(n)
@@ -278,9 +281,9 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	})
 	n.registry.MustRegister(archiveGauges(n, kctl))
 	n.model = newModel(n, kctl, pushes)
-	kctlAPIs := append(kctl.APIs(), kctl.GroupLags(n.model.Lags))
+	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), kctl.GroupLags(n.model.Lags))), n.schemas.API())
 	o := protocol.ServerOptions{
-		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctlAPIs)...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
+		APIs: append(n.handlers.APIs(), kctlAPIs...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: n.budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,

@@ -12,7 +12,7 @@ import (
 )
 
 // The schema registry's topic is an ordinary one until it has the mark config.RegistryOwner. With
-// the mark it is protected like __consumer_offsets, because a lost record gives an id a second schema.
+// the mark it is protected like __consumer_offsets: a lost record gives an id a second schema.
 
 const (
 	// registryBatchBytes holds the largest schema, even if JSON escapes each of its bytes.
@@ -116,11 +116,12 @@ func GuardRegistryTopic(v View, c metadata.SetConfigs, replace bool) (metadata.S
 	return c, nil
 }
 
-// BackUpRegistryTopic makes the command that adds the marked topic to the backups, once any topic is
-// in them: restored records are of no use without their schemas. A value of its own stays.
+// BackUpRegistryTopic makes the command that adds the marked topic to the backups, once any topic
+// is in them: restored records are of no use without their schemas. A value of its own stays.
 func BackUpRegistryTopic(v View, name string) (metadata.SetConfigs, bool) {
 	r := topicResource(name)
-	if _, own := v.Image.Configs(r)[backupSetting]; own || metadata.ArchivesOf(v.Image).Claim().State != metadata.ClaimHeld {
+	_, own := v.Image.Configs(r)[backupSetting]
+	if own || metadata.ArchivesOf(v.Image).Claim().State != metadata.ClaimHeld {
 		return metadata.SetConfigs{}, false
 	}
 	for other := range v.Image.ConfigResources() {

@@ -33,6 +33,6 @@ type RegistryTopic struct {
 	// Changed says that this call has adopted or released it, or would have.
 	Changed  bool `json:"changed,omitempty"`
 	Subjects int  `json:"subjects"`
-	Schemas  int  `json:"schemas"`
+	Versions int  `json:"versions"`
 	Skipped  int  `json:"skipped_records"` // that the registry cannot read
 }

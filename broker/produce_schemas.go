@@ -1,0 +1,31 @@
+package broker
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/schema/registry/validation"
+)
+
+// admitWithSchemas is admit for a topic that validates schemas. If this broker's copy of the
+// registry may be out of date, it catches up, with no lock and no claim for a decoder.
+func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admit admitFunc) (batch.Admitted, error) {
+	rules := &part.Settings().Topic.Schemas
+	if !rules.Key.Validate && !rules.Value.Validate {
+		return p.admit(records, admit)
+	}
+	check := validation.New(p.api.schemas, part.Topic(), rules)
+	p.rules.Check = check
+	before := p.rules // admit may lower a limit
+	a, err := p.admit(records, admit)
+	for errors.Is(err, batch.ErrUndecided) {
+		p.wakes.Fire() // the request's earlier batches need not wait
+		if !check.CatchUp(p.call.Ctx()) {
+			break
+		}
+		p.rules = before
+		a, err = p.admit(records, admit)
+	}
+	return a, err
+}

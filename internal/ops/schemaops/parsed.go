@@ -1,0 +1,124 @@
+package schemaops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/formats"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Parsed is a version with its parsed schema.
+type Parsed struct {
+	Version state.Version
+	schema.Schema
+	// Bytes is about the memory that it takes.
+	Bytes int
+}
+
+// cache keeps what never changes: the schemas of ids and GUIDs. When it is full, it starts anew.
+type cache struct {
+	sync.Mutex
+	entries  map[cacheKey]*Parsed
+	bytes    int
+	maxBytes int // 0: schema.MaxCacheBytes
+}
+
+type cacheKey struct {
+	id   int32
+	guid [16]byte
+	hint string // ids count in each context
+}
+
+// LimitCache bounds the parsed schemas that the client keeps. It always keeps the last one.
+func (c *Client) LimitCache(bytes int) *Client {
+	c.parsed.Lock()
+	defer c.parsed.Unlock()
+	c.parsed.maxBytes = bytes
+	return c
+}
+
+// ParsedFrame returns the schema that a record's frame names, from the cache if it can. hint is as
+// for ByID. Failures are not cached.
+func (c *Client) ParsedFrame(ctx context.Context, f schema.Frame, hint string) (*Parsed, error) {
+	key := cacheKey{id: f.ID, hint: hint}
+	if f.ByGUID {
+		key = cacheKey{guid: f.GUID}
+	}
+	c.parsed.Lock()
+	p := c.parsed.entries[key]
+	c.parsed.Unlock()
+	if p != nil {
+		return p, nil
+	}
+	var v state.Version
+	var err error
+	if f.ByGUID {
+		v, err = c.ByGUID(ctx, schema.FormatGUID(f.GUID))
+	} else {
+		v, err = c.ByID(ctx, f.ID, hint)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if p, err = c.Parse(ctx, v); err == nil {
+		c.parsed.keep(key, p)
+	}
+	return p, err
+}
+
+func (c *cache) keep(key cacheKey, p *Parsed) {
+	c.Lock()
+	defer c.Unlock()
+	if c.bytes += p.Bytes; c.entries == nil || c.bytes > cmp.Or(c.maxBytes, schema.MaxCacheBytes) {
+		c.entries, c.bytes = map[cacheKey]*Parsed{}, p.Bytes
+	}
+	c.entries[key] = p
+}
+
+// ParsedVersion returns a live version of a subject. It asks the registry each time.
+func (c *Client) ParsedVersion(ctx context.Context, subject string, version int32) (*Parsed, error) {
+	v, err := c.Version(ctx, subject, version, false)
+	if err != nil {
+		return nil, err
+	}
+	return c.Parse(ctx, v)
+}
+
+// Parse fetches the references of a version, which need not be registered, and parses it.
+func (c *Client) Parse(ctx context.Context, v state.Version) (*Parsed, error) {
+	imports, err := schema.Resolve(inContextOf(v), func(r schema.Reference) (string, []schema.Reference, error) {
+		target, err := c.Version(ctx, r.Subject, r.Version, true)
+		return target.Text, inContextOf(target), err
+	})
+	if err != nil {
+		return nil, err
+	}
+	const perSchema, perByte = 2048, 16
+	p := &Parsed{Version: v, Bytes: perSchema + perByte*len(v.Text)}
+	for _, i := range imports {
+		p.Bytes += perByte * len(i.Text)
+	}
+	if p.Schema, err = formats.Parse(schema.Source{Type: v.Type, Text: v.Text, Imports: imports}); err != nil {
+		return nil, fmt.Errorf("schema %d cannot be parsed: %w", v.ID, err)
+	}
+	return p, nil
+}
+
+// inContextOf returns a version's references, whose subjects are in its own context.
+func inContextOf(v state.Version) []schema.Reference {
+	context := "."
+	if strings.HasPrefix(v.Subject, ":.") {
+		context, _, _ = strings.Cut(v.Subject[1:], ":")
+	}
+	references := slices.Clone(v.References)
+	for i := range references {
+		references[i].Subject = state.Qualify(context, references[i].Subject)
+	}
+	return references
+}

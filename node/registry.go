@@ -1,0 +1,29 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/node/peerapi"
+	"github.com/karstlog/karst/schema/registry"
+)
+
+// newSchemas builds the schema registry. It needs the partitions and the groups.
+func newSchemas(n *Node) *registry.Service {
+	peers := &peerapi.Pool{Level: metadata.SchemaLevel, InForce: n.cluster.Level}
+	if n.member != nil {
+		peers.Link = n.member.Link()
+	}
+	return registry.New(registry.Options{
+		Self: n.id, Topic: n.o.Config.RegistryTopic, ClusterID: n.ClusterID, Replicas: n.set, Peers: peers,
+		Topics: cluster.RegistryTopicOf(n.cluster.Admin, n.o.Config), Support: n.cluster.Support, Groups: n.groups.Each,
+		Decide: n.guard.Decide, Audit: n.audit, Memory: n.budget, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
+		Barrier: func(ctx context.Context) error {
+			if err := n.quorum.Barrier(ctx); err != nil {
+				return err
+			}
+			return n.set.WaitApplied(ctx, n.quorum.Image().Index())
+		},
+	})
+}

@@ -1,0 +1,163 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// maxRecordBytes bounds a record that is replayed. It is above any that a registry accepts.
+const maxRecordBytes = 16 << 20
+
+// snapshot is a copy that has reached the leader's high watermark. Later records go into the same
+// State, until the topic must be read anew.
+type snapshot struct {
+	state *state.State
+	topic uuid.UUID // zero: there is none, and the state is empty
+	owned bool      // as the leader saw it
+	// end is the offset that it has read up to, and epoch the leader epoch of the record before.
+	end   int64
+	epoch metadata.LeaderEpoch
+}
+
+// foreign reports whether the topic belongs to another registry or a mirror.
+func (s *snapshot) foreign() bool { return !s.owned && !s.topic.IsZero() }
+
+// localCopy is this broker's copy of the registry. It changes only by replaying committed records,
+// and only when a request asks for it, so an idle registry costs nothing.
+type localCopy struct {
+	leader *leaderClient
+	shown  atomic.Pointer[snapshot] // nil before the first load
+	loads  atomic.Int64
+
+	// Requests share a round of catching up, but only one that began after they arrived: an earlier
+	// one may lack a write that was acknowledged meanwhile.
+	begun atomic.Uint64
+	turn  turn // guards the rest
+	// The numbers of the last rounds that succeeded, without and with proof.
+	done, doneStrict uint64
+
+	// The state that the next page goes into. A load that a request gives up is continued by the next.
+	building *state.State
+	topic    uuid.UUID
+	at       *wire.PbSchemaPosition
+}
+
+// turn is a mutex whose waiters can give up, and are served in order.
+type turn chan struct{}
+
+func newTurn() turn { return make(turn, 1) }
+
+func (t turn) take(ctx context.Context) error {
+	select {
+	case t <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return errors.New("earlier requests still wait for the leader of its topic")
+	}
+}
+
+func (t turn) give() { <-t }
+
+// catchUp returns a copy with every write that was acknowledged before the call. Without strict, a
+// leader that has just been cut off may answer, which is good enough to find a schema by its id.
+func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error) {
+	arrived := c.begun.Load()
+	if err := c.turn.take(ctx); err != nil {
+		return nil, err
+	}
+	defer c.turn.give()
+	if c.doneStrict > arrived || !strict && c.done > arrived {
+		return c.shown.Load(), nil
+	}
+	round := c.begun.Add(1)
+	if err := c.read(ctx, strict); err != nil {
+		return nil, err
+	}
+	if c.done = round; strict {
+		c.doneStrict = round
+	}
+	return c.shown.Load(), nil
+}
+
+func (c *localCopy) read(ctx context.Context, strict bool) error {
+	t, err := c.leader.topic(ctx)
+	if err != nil {
+		return err
+	}
+	if t == nil {
+		if c.building == nil || !c.topic.IsZero() {
+			c.restart(uuid.UUID{})
+			c.shown.Store(&snapshot{state: c.building})
+		}
+		return nil
+	}
+	if t.ID != c.topic {
+		c.restart(t.ID)
+	}
+	for {
+		page, err := c.leader.read(ctx, t, &wire.PbSchemaRead{Topic: t.ID[:], From: c.at, Strict: strict})
+		if err != nil {
+			return err
+		}
+		if page.GetRestart() {
+			c.restart(t.ID)
+		}
+		if err := replay(c.building, page.GetBatches()); err != nil {
+			c.restart(t.ID)
+			return fmt.Errorf("its topic cannot be read: %w", err)
+		}
+		if c.at = page.GetTo(); !page.GetMore() {
+			c.shown.Store(&snapshot{
+				state: c.building, topic: t.ID, owned: page.GetOwned(),
+				end: c.at.GetNext(), epoch: metadata.LeaderEpoch(c.at.GetEpoch()),
+			})
+			return nil
+		}
+	}
+}
+
+func (c *localCopy) restart(topic uuid.UUID) {
+	if c.building, c.topic, c.at = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil; !topic.IsZero() {
+		c.loads.Add(1)
+	}
+}
+
+// replay applies whole batches. Like other registries, it does not care about transactions.
+func replay(s *state.State, batches []byte) error {
+	r := batch.NewReader(0)
+	defer r.Close()
+	var records []state.Record
+	for len(batches) > 0 {
+		b, rest, err := batch.Next(batches)
+		if err != nil {
+			return err
+		}
+		if batches = rest; b.Control() {
+			continue
+		}
+		_ = r.Reset(b) // Err has it too
+		size := 0
+		for records = records[:0]; r.NextWithin(maxRecordBytes); {
+			key, value := slices.Clone(r.Record().Key), slices.Clone(r.Record().Value)
+			records = append(records, state.Record{Key: key, Value: value})
+			if size += 64 + len(key) + len(value); size > maxRecordBytes { // only a foreign batch is so large
+				s.Apply(records...)
+				records, size = records[:0], 0
+			}
+		}
+		if err := r.Err(); err != nil {
+			return fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)
+		}
+		s.Apply(records...)
+	}
+	return nil
+}

@@ -1,0 +1,243 @@
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const (
+	// pageBytes is the size above which a page gets no more batches.
+	pageBytes = 1 << 20
+	// idGap is how many ids are left out after a restore or the end of a mirror. The old cluster may
+	// have given them out later, and its clients have cached them.
+	idGap = 10_000
+)
+
+var (
+	errPageFull = errors.New("the page is full")
+	errChanged  = errors.New("its topic has changed meanwhile")
+)
+
+// leader is a broker's part while it leads the topic: it serves the log, and is the one writer.
+type leader struct {
+	o       *Options
+	copy    *localCopy
+	writing turn
+}
+
+// partition returns the local replica if its high watermark covers all that was ever acknowledged.
+func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, error) {
+	if len(topic) != len(uuid.UUID{}) {
+		return nil, replica.Ends{}, errors.New("malformed topic id")
+	}
+	p, err := l.o.Replicas.ByID(uuid.UUID(topic), 0)
+	if err != nil {
+		return nil, replica.Ends{}, err
+	}
+	ends, err := p.ConfirmedEnds(-1)
+	if err == nil {
+		err = ends.Behind
+	}
+	return p, ends, err
+}
+
+// prove checks that no later leader has committed anything. The followers tell that fastest, and
+// the metadata log does if too few of them are left.
+func (l *leader) prove(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
+	if !replica.Unrivalled(p) {
+		if err := l.o.Barrier(ctx); err != nil {
+			return fmt.Errorf("broker %d cannot confirm that it leads its topic: %w", l.o.Self, err)
+		}
+	}
+	_, err := p.Ends(epoch)
+	return err
+}
+
+func (l *leader) read(ctx context.Context, q *wire.PbSchemaRead) *wire.PbSchemaPage {
+	page, err := l.page(ctx, q)
+	if err != nil {
+		return &wire.PbSchemaPage{Failure: err.Error()}
+	}
+	return page
+}
+
+func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead) (*wire.PbSchemaPage, error) {
+	p, ends, err := l.partition(q.GetTopic())
+	if err != nil {
+		return nil, err
+	}
+	removedBelow, removals := replica.RemovalsOf(p)
+	from := q.GetFrom().GetNext()
+	page := &wire.PbSchemaPage{Owned: p.Settings().Topic.Schemas.Owner}
+	// An unclean election or a mirror may have taken back what the copy has read.
+	diverged := from > ends.HighWatermark || int32(p.EpochAt(from-1)) != q.GetFrom().GetEpoch()
+	missedTombstone := from < removedBelow && removals != q.GetFrom().GetRemovals()
+	if from > 0 && (diverged || missedTombstone) {
+		from, page.Restart = 0, true
+	}
+	next := ends.HighWatermark
+	err = replica.Scan(ctx, p, ends.Epoch, from, next, pageBytes, func(b batch.Batch) error {
+		if len(page.Batches) >= pageBytes {
+			next, page.More = b.BaseOffset(), true
+			return errPageFull
+		}
+		page.Batches = append(page.Batches, b...)
+		return nil
+	})
+	if err != nil && !page.More {
+		return nil, err
+	}
+	if _, after := replica.RemovalsOf(p); after != removals {
+		return nil, errChanged
+	}
+	page.To = &wire.PbSchemaPosition{Next: next, Epoch: int32(p.EpochAt(next - 1)), Removals: removals}
+	if q.GetStrict() && !page.More {
+		return page, l.prove(ctx, p, ends.Epoch)
+	}
+	return page, nil
+}
+
+// write decides on a change with all earlier ones committed and replayed, and answers once it is
+// committed too. The leader epoch fences it: a deposed leader can commit nothing.
+func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchemaWritten {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.GetTimeoutMs())*time.Millisecond)
+	defer cancel()
+	w := attempt{leader: l}
+	result, err := w.run(ctx, q)
+	a := &wire.PbSchemaWritten{Appended: w.appended}
+	if err == nil {
+		a.Result = state.JSON(result)
+	}
+	if refusal, ok := errors.AsType[*state.Error](err); ok {
+		a.Code, a.Message = int32(refusal.Code), refusal.Message
+	} else if err != nil {
+		a.Failure = err.Error()
+	}
+	return a
+}
+
+// attempt is one write.
+type attempt struct {
+	*leader
+	p        *replica.Partition
+	epoch    metadata.LeaderEpoch
+	base     *snapshot // the whole log
+	appended bool
+}
+
+func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Result, err error) {
+	var change state.Change
+	if err := json.Unmarshal(q.GetChange(), &change); err != nil {
+		return none, err
+	}
+	if err := w.writing.take(ctx); err != nil {
+		return none, err
+	}
+	defer w.writing.give()
+	if err := w.settle(ctx, q.GetTopic()); err != nil {
+		return none, err
+	}
+	if !w.base.owned {
+		return none, state.Errorf(state.CodeNotPermitted, "The topic %s belongs to another registry or to a mirror, "+
+			"so Karst only reads it. Once they have stopped, `kctl schema adopt` lets Karst write.", w.o.Topic)
+	}
+	if w.base.end > 0 && w.epoch-w.base.epoch >= metadata.EpochGap { // a copy has ended
+		if err := w.append(ctx, w.base.state.SkipIDs(idGap)...); err != nil {
+			return none, err
+		}
+		w.appended = false
+		if err := w.settle(ctx, q.GetTopic()); err != nil {
+			return none, err
+		}
+	}
+	d, err := w.decide(change)
+	if err == nil && len(d.Records) > 0 {
+		return d.Result, w.append(ctx, d.Records...)
+	}
+	if doubt := w.prove(ctx, w.p, w.epoch); doubt != nil { // no commit proves it
+		return none, doubt
+	}
+	return d.Result, err
+}
+
+// decide bounds the state, which every broker must hold in its memory.
+func (w *attempt) decide(c state.Change) (state.Decision, error) {
+	d, err := w.base.state.Decide(c)
+	if limit := w.o.Memory.Schemas.StoredBytes; err == nil && len(d.Records) > 0 && c.Kind == state.Register &&
+		storedBytes(w.base.state) > limit {
+		err = state.Errorf(state.CodeTooLarge, "The registry is full: its schemas take more than %d MiB, which is "+
+			"an eighth of the memory limit. Delete some permanently, or raise karst.memory.limit.", limit>>20)
+	}
+	return d, err
+}
+
+// settle waits until the whole log is committed and replayed. It may end with the batch of a write
+// that gave up.
+func (w *attempt) settle(ctx context.Context, topic []byte) error {
+	p, ends, err := w.partition(topic)
+	if err != nil {
+		return err
+	}
+	w.p, w.epoch = p, ends.Epoch
+	owned := p.Settings().Topic.Schemas.Owner
+	if owned {
+		if err := replica.WaitCommitted(ctx, p, ends.Epoch, ends.End); err != nil {
+			return fmt.Errorf("an earlier change is not replicated yet: %w", err)
+		}
+	}
+	if w.base, err = w.copy.catchUp(ctx, false); err != nil {
+		return err
+	}
+	if w.base.topic != p.TopicID() || w.base.owned != owned || owned && w.base.end != ends.End {
+		return errChanged
+	}
+	return nil
+}
+
+func (w *attempt) append(ctx context.Context, records ...state.Record) error {
+	now := w.o.Wall()
+	b, err := w.build(records, now)
+	if err != nil {
+		return err
+	}
+	a, err := w.p.AppendIn(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
+	if err != nil {
+		return err
+	}
+	w.appended = true
+	if err := replica.WaitCommitted(ctx, w.p, w.epoch, a.Last+1); err != nil {
+		return fmt.Errorf("the change is not replicated yet: %w", err)
+	}
+	if a.First != w.base.end { // a producer passed its check just before the adoption
+		return errChanged
+	}
+	return nil
+}
+
+// build obeys max.message.bytes, because a mirror's cut-over freezes its source with that.
+func (w *attempt) build(records []state.Record, now time.Time) (batch.Batch, error) {
+	limit := w.p.Rules().MaxBytes
+	builder := batch.NewBuilder(batch.BuilderOptions{})
+	defer builder.Drop()
+	for _, r := range records {
+		if err := builder.Append(batch.Record{Timestamp: now.UnixMilli(), Key: r.Key, Value: r.Value}); err != nil {
+			return nil, err
+		}
+	}
+	b, err := builder.Build()
+	if err == nil && limit > 0 && len(b) > limit {
+		return nil, state.Errorf(state.CodeNotPermitted, "The change takes %d bytes, and the topic %s has max.message.bytes=%d. "+
+			"Raise that, unless a mirror's cut-over has frozen the topic with it.", len(b), w.o.Topic, limit)
+	}
+	return b, err
+}

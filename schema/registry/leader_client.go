@@ -1,0 +1,93 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+)
+
+// watchInterval is how often a pending call checks that its broker still leads.
+const watchInterval = 50 * time.Millisecond
+
+// leaderClient calls the leader of the registry's topic, which may be this broker.
+type leaderClient struct {
+	o     *Options
+	local *leader
+}
+
+// topic returns nil if the cluster had no such topic at the time of the call.
+func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
+	t, ok := c.o.Replicas.Image().Topic(c.o.Topic)
+	if !ok { // another broker may have just created it
+		if err := c.o.Barrier(ctx); err != nil {
+			return nil, fmt.Errorf("the metadata log does not answer: %w", err)
+		}
+		if t, ok = c.o.Replicas.Image().Topic(c.o.Topic); !ok {
+			return nil, nil
+		}
+	}
+	if copying := metadata.CopyOf(t); copying != nil && copying.Hold {
+		return nil, errors.New("its topic is being restored")
+	}
+	return t, nil
+}
+
+func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaRead,
+) (page *wire.PbSchemaPage, err error) {
+	if t.Partitions[0].Leader == c.o.Self {
+		page = c.local.read(ctx, q)
+	} else {
+		err = c.call(ctx, t, func(ctx context.Context, to metadata.BrokerID) (err error) {
+			page, err = wire.ReadSchemas.Call(ctx, c.o.Peers, to, q)
+			return err
+		})
+	}
+	if page.GetFailure() != "" {
+		err = errors.New(page.GetFailure())
+	}
+	return page, err
+}
+
+// write reports every failure in its answer.
+func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaWrite) (a *wire.PbSchemaWritten) {
+	if t.Partitions[0].Leader == c.o.Self {
+		return c.local.write(ctx, q)
+	}
+	sent := false
+	if err := c.call(ctx, t, func(ctx context.Context, to metadata.BrokerID) (err error) {
+		sent = true
+		a, err = wire.WriteSchemas.Call(ctx, c.o.Peers, to, q)
+		return err
+	}); err != nil {
+		return &wire.PbSchemaWritten{Failure: err.Error(), Appended: sent}
+	}
+	return a
+}
+
+// call gives up as soon as the topic has another leader: a paused one never answers.
+func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(context.Context, metadata.BrokerID) error,
+) error {
+	to := t.Partitions[0].Leader
+	if to == metadata.NoBroker {
+		return fmt.Errorf("its topic %s has no leader", t.Name)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var watch func()
+	watch = func() {
+		if now, ok := c.o.Replicas.Image().TopicByID(t.ID); !ok || now.Partitions[0].Leader != to {
+			cancel()
+		} else if ctx.Err() == nil {
+			time.AfterFunc(watchInterval, watch)
+		}
+	}
+	defer time.AfterFunc(watchInterval, watch).Stop()
+	if err := f(ctx, to); err != nil {
+		return fmt.Errorf("broker %d, which leads its topic, does not answer: %w", to, err)
+	}
+	return nil
+}

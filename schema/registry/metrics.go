@@ -1,0 +1,25 @@
+package registry
+
+import "github.com/prometheus/client_golang/prometheus"
+
+// Describe implements prometheus.Collector. It lists nothing, so that a start spends nothing on it.
+func (s *Service) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector. The sizes are those of this broker's last request.
+func (s *Service) Collect(to chan<- prometheus.Metric) {
+	add := func(name, help string, kind prometheus.ValueType, value int) {
+		to <- prometheus.MustNewConstMetric(prometheus.NewDesc("karst_registry_"+name, help, nil, nil), kind, float64(value))
+	}
+	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
+	var versions, bytes, skipped int
+	if now := s.copy.shown.Load(); now != nil {
+		c := now.state.Counts()
+		versions, bytes, skipped = c.Versions, storedBytes(now.state), c.Skipped
+	}
+	add("calls_total", "Calls of the schema registry's API.", counter, int(s.calls.Load()))
+	add("loads_total", "Times that this broker has read the registry's topic from its start.",
+		counter, int(s.copy.loads.Load()))
+	add("versions", "Versions of subjects in this broker's copy of the registry.", gauge, versions)
+	add("stored_bytes", "Estimated memory of this broker's copy of the registry.", gauge, bytes)
+	add("skipped_records", "Records of the registry's topic that cannot be read.", gauge, skipped)
+}

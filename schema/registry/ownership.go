@@ -1,0 +1,159 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+// rivalProtocol is the protocol type of the group in which Confluent's registry and Karapace elect
+// their writer.
+const rivalProtocol = "sr"
+
+// topicCall serves private.RegistryTopicPath.
+func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTopic, err error) {
+	_, query, _ := strings.Cut(uri, "?")
+	dryRun := query == "dryRun=true"
+	if !dryRun && query != "" && query != "dryRun=false" { // a misspelt dry run must not be a real one
+		return t, state.Errorf(state.CodeBadRequest, "The only parameter is dryRun=true")
+	}
+	op := state.Alter
+	switch u.method {
+	case http.MethodGet:
+		op = state.Describe
+	case http.MethodPost, http.MethodDelete:
+	default:
+		return t, state.Errorf(state.CodeNoMethod, "The method must be GET, POST or DELETE.")
+	}
+	if !u.decide(operation(op), "").Allowed {
+		return t, u.audited(&state.Error{
+			Code: state.CodeDenied, Message: fmt.Sprintf("Access denied: this needs %s on the cluster", op),
+			Denied: &state.Need{Operation: op},
+		})
+	}
+	if err := u.checkLevel(); err != nil {
+		return t, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	now, err := u.catchUp(ctx, true)
+	if err != nil {
+		return t, err
+	}
+	owned := u.method == http.MethodPost
+	// Without a topic there is nothing to adopt yet, and one of Karst's own would keep a mirror's out.
+	if op == state.Alter && now.topic.IsZero() {
+		return t, state.Errorf(http.StatusNotFound, "There is no topic %s. The first registration creates it.", u.o.Topic)
+	}
+	changes := op == state.Alter && now.owned != owned
+	if changes && !dryRun {
+		u.log(audit.Change, acl.Alter, "", fmt.Sprintf("%s=%v on the topic %s", config.RegistryOwner, owned, u.o.Topic))
+	}
+	if changes {
+		if now, err = u.mark(ctx, owned, dryRun); err != nil {
+			return t, err
+		}
+	}
+	counts := now.state.Counts()
+	return private.RegistryTopic{
+		Name: u.o.Topic, Exists: !now.topic.IsZero(), Owned: now.owned != (changes && dryRun), Changed: changes,
+		Subjects: counts.Subjects, Versions: counts.Versions, Skipped: counts.Skipped,
+	}, nil
+}
+
+// mark returns once the topic's leader obeys the change.
+func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, err error) {
+	if err := retry(ctx, func() error {
+		if owned {
+			if err := s.checkNoRival(ctx); err != nil {
+				return err
+			}
+		}
+		err := s.o.Topics.Mark(ctx, owned, dryRun)
+		if errors.As(err, new(*controller.RequestError)) || errors.As(err, new(*metadata.CopyingError)) {
+			return state.Errorf(state.CodeNotPermitted, "%v", err)
+		}
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	err = retry(ctx, func() (err error) {
+		if now, err = s.copy.catchUp(ctx, false); err == nil && !dryRun && now.owned != owned {
+			return errors.New("the leader of its topic has not applied the change yet")
+		}
+		return err
+	})
+	if err == nil && !dryRun {
+		s.o.Logger.Info("the owner of the schema registry's topic has changed", "topic", s.o.Topic, "karst", owned)
+	}
+	return now, err
+}
+
+// checkNoRival asks every coordinator of groups. One that does not answer may have the rival.
+func (s *Service) checkNoRival(ctx context.Context) error {
+	offsets, ok := s.o.Replicas.Image().Topic(metadata.OffsetsTopic)
+	if !ok {
+		return nil
+	}
+	asked := map[metadata.BrokerID]bool{}
+	for i := range offsets.Partitions {
+		id := offsets.Partitions[i].Leader
+		if asked[id] {
+			continue
+		}
+		asked[id] = true
+		groups, err := s.rivalsAt(ctx, id)
+		if err != nil {
+			return fmt.Errorf("cannot tell whether another registry runs: the groups of %s-%d: %w", offsets.Name, i, err)
+		}
+		if len(groups) > 0 {
+			return state.Errorf(state.CodeNotPermitted, "Another schema registry is running: the group %s has members. "+
+				"Stop all its instances first.", strings.Join(groups, " and "))
+		}
+	}
+	return nil
+}
+
+func (s *Service) rivalsAt(ctx context.Context, id metadata.BrokerID) (groups []string, err error) {
+	var a *wire.PbSchemaGroups
+	switch id {
+	case metadata.NoBroker:
+		return nil, errors.New("it has no leader")
+	case s.o.Self:
+		a = s.localRivals()
+	default:
+		a, err = wire.SchemaGroups.Call(ctx, s.o.Peers, id, &emptypb.Empty{})
+	}
+	if a.GetFailure() != "" {
+		err = errors.New(a.GetFailure())
+	}
+	return a.GetGroups(), err
+}
+
+func (s *Service) localRivals() *wire.PbSchemaGroups {
+	a := &wire.PbSchemaGroups{}
+	if err := s.o.Groups(func(g *group.Group) {
+		if g.ProtocolType() == rivalProtocol && g.State() != group.Empty && g.State() != group.Dead {
+			a.Groups = append(a.Groups, g.ID())
+		}
+	}); err != nil {
+		a.Failure = err.Error()
+	}
+	slices.Sort(a.Groups)
+	return a
+}

@@ -1,0 +1,67 @@
+package registry
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const (
+	// refreshInterval is how long validation goes on accepting a schema that was deleted.
+	refreshInterval = 5 * time.Second
+	// refreshPatience is how long a batch waits for such a periodic refresh.
+	refreshPatience = 100 * time.Millisecond
+)
+
+// refresh paces the catch-ups of validation. Produce requests do not ask the leader each time.
+type refresh struct {
+	sync.Mutex
+	due     time.Time
+	failure error // of the last catch-up for a miss
+	failed  time.Time
+}
+
+// Current implements validation.Registry.
+func (s *Service) Current() (_ *state.State, due bool) {
+	now := s.copy.shown.Load()
+	if now == nil {
+		return nil, false
+	}
+	r, t := &s.refresh, time.Now()
+	r.Lock()
+	defer r.Unlock()
+	if due = t.After(r.due); due {
+		r.due = t.Add(refreshInterval)
+	}
+	return now.state, due
+}
+
+// CatchUp implements validation.Registry. For a moment after a failure it fails at once, so that a
+// request with many partitions does not wait for each.
+func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
+	if !miss {
+		ctx, cancel := context.WithTimeout(ctx, refreshPatience)
+		defer cancel()
+		_, err = s.copy.catchUp(ctx, false)
+		return err
+	}
+	r := &s.refresh
+	r.Lock()
+	if time.Since(r.failed) < shortPatience {
+		err = r.failure
+	}
+	r.Unlock()
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, shortPatience)
+	defer cancel()
+	if _, err = s.catchUp(limited, true); err != nil && ctx.Err() == nil {
+		r.Lock()
+		defer r.Unlock()
+		r.failure, r.failed = err, time.Now()
+	}
+	return err
+}

@@ -1,0 +1,145 @@
+// Package registry runs the schema registry in a broker. Package state has its rules, and package
+// routes its API.
+//
+// The state is the replay of one compacted partition. Its leader is the only writer, so the leader
+// epoch fences writes as it does for any producer. The broker that receives a request brings its
+// own copy up to the leader's high watermark, checks the user's rights, and then answers or passes
+// the change on. All of that runs on the request's goroutine: the registry has none of its own.
+package registry
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+const (
+	// patience is how long a request waits for a leader.
+	patience = 10 * time.Second
+	// shortPatience is how long it waits if an older copy can give its answer.
+	shortPatience = time.Second
+	maxPause      = 50 * time.Millisecond
+
+	// codeOldBrokers has the status 503.
+	codeOldBrokers = 50301
+)
+
+// Topics creates and marks the registry's topic. cluster.RegistryTopic implements it.
+type Topics interface {
+	Create(ctx context.Context) error
+	Mark(ctx context.Context, owned, dryRun bool) error
+}
+
+// Options names the parts of a broker that the registry uses.
+type Options struct {
+	Self      metadata.BrokerID
+	Topic     string // karst.registry.topic
+	ClusterID func() string
+	Replicas  *replica.Set
+	Topics    Topics
+	// Barrier returns when Replicas has applied all that the metadata log had at the call.
+	Barrier func(context.Context) error
+	Support func() metadata.Support
+	// Peers must give each call a connection of its own, because the handlers wait.
+	Peers wire.Caller
+	// Groups visits the groups that this broker coordinates.
+	Groups func(func(*group.Group)) error
+
+	Decide   func(acl.Request) acl.Decision
+	Audit    *audit.Logger // may be nil
+	Memory   *memory.Budget
+	Wall     func() time.Time
+	Logger   *slog.Logger
+	Registry prometheus.Registerer
+}
+
+// Service is the registry of one broker.
+type Service struct {
+	o       *Options
+	copy    *localCopy
+	leader  *leaderClient
+	calls   atomic.Int64
+	refresh refresh
+}
+
+// New starts nothing, and reads nothing.
+func New(o Options) *Service {
+	s := &Service{o: &o}
+	s.leader = &leaderClient{o: s.o}
+	s.copy = &localCopy{leader: s.leader, turn: newTurn()}
+	s.leader.local = &leader{o: s.o, copy: s.copy, writing: newTurn()}
+	o.Registry.MustRegister(s)
+	return s
+}
+
+// PeerAPIs returns the rows for the cluster port.
+func (s *Service) PeerAPIs() []protocol.API {
+	l := s.leader.local
+	return []protocol.API{
+		wire.ReadSchemas.Route(func(c *protocol.Call, q *wire.PbSchemaRead) {
+			c.ReleaseBody()
+			ctx, cancel := context.WithTimeout(c.Ctx(), patience)
+			defer cancel()
+			wire.ReadSchemas.Reply(c, l.read(ctx, q))
+		}),
+		wire.WriteSchemas.Route(func(c *protocol.Call, q *wire.PbSchemaWrite) {
+			c.ReleaseBody()
+			wire.WriteSchemas.Reply(c, l.write(c.Ctx(), q))
+		}),
+		wire.SchemaGroups.Route(func(c *protocol.Call, _ *emptypb.Empty) { wire.SchemaGroups.Reply(c, s.localRivals()) }),
+	}
+}
+
+// checkLevel refuses every call while a broker lacks the registry: it may be the leader.
+func (s *Service) checkLevel() error {
+	const need = metadata.SchemaLevel
+	support := s.o.Support()
+	if have := support.InForce(s.o.Replicas.Image()); have < need {
+		err := &metadata.LevelError{Feature: "The schema registry", Need: need, Have: have, HeldBy: support.Below(need)}
+		return state.Errorf(codeOldBrokers, "%v", err)
+	}
+	return nil
+}
+
+// catchUp is localCopy.catchUp with retries.
+func (s *Service) catchUp(ctx context.Context, strict bool) (now *snapshot, err error) {
+	err = retry(ctx, func() (err error) {
+		now, err = s.copy.catchUp(ctx, strict)
+		return err
+	})
+	return now, err
+}
+
+// retry repeats f until it returns nil or a *state.Error. If ctx ends first, the error is 50003 with
+// the last cause that was not ctx's doing. It is never 404, which clients would take for an answer.
+func retry(ctx context.Context, f func() error) error {
+	var cause error
+	for pause := time.Millisecond; ; pause = min(2*pause, maxPause) {
+		err := f()
+		if _, final := errors.AsType[*state.Error](err); final || err == nil {
+			return err
+		}
+		if cause == nil || ctx.Err() == nil {
+			cause = err
+		}
+		if ctx.Err() != nil || !tick.Sleep(ctx.Done(), pause) {
+			return state.Errorf(state.CodeNoLeader, "The registry is unavailable: %v", cause)
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package registry
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/routes"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const (
+	// smallBodyBytes and smallCallBytes need no claim, so that large calls never hold up the ordinary
+	// ones. A connection has one call at a time.
+	smallBodyBytes = 4 << 10
+	smallCallBytes = 128 << 10
+	// parseRatio is about what parsing and comparing allocate for each byte of a schema.
+	parseRatio = 32
+	// httpTimeout ends a response that the client does not read.
+	httpTimeout = 30 * time.Second
+)
+
+// API returns the row for the client listeners. The handler waits, as those for topics do.
+func (s *Service) API() protocol.API {
+	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaCall) {
+		u := s.newUser(*c.Identity(), q.Method, q.URI, len(q.Body))
+		defer u.claim.Release()
+		u.clientID = c.ClientID()
+		c.ReleaseBody()
+		c.Hold(len(q.Body))
+		private.Schemas.Reply(c, u.serve(c.Ctx(), q))
+	})
+}
+
+// Serve answers a call for a user who has logged in elsewhere.
+func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaCall) private.SchemaAnswer {
+	u := s.newUser(who, q.Method, q.URI, len(q.Body))
+	defer u.claim.Release()
+	return u.serve(ctx, q)
+}
+
+// ServeHTTP is Serve for a request whose path begins at the API's root. See routes.ServeHTTP.
+func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol.Identity) {
+	size := int(min(r.ContentLength, routes.MaxBodyBytes))
+	if size < 0 {
+		size = routes.MaxBodyBytes
+	}
+	u := s.newUser(who, r.Method, r.URL.EscapedPath(), size)
+	defer u.claim.Release()
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*patience + httpTimeout)) // if it can
+	if u.path == private.RegistryTopicPath {
+		routes.Answer(u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery})).Send(w, r)
+		return
+	}
+	if size > smallBodyBytes {
+		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		body, err := s.o.Memory.HTTP.Bodies.Wait(ctx, size)
+		if cancel(); err != nil {
+			routes.Refusal(errNoMemory()).Send(w, r)
+			return
+		}
+		defer body.Release()
+		r.Body = countedBody{r.Body, &u.bodyBytes}
+		u.bodyBytes = 0
+	}
+	routes.ServeHTTP(w, r, u)
+}
+
+func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *user {
+	s.calls.Add(1)
+	uri, _, _ = strings.Cut(uri, "?")
+	return &user{Service: s, who: who, method: method, path: uri, bodyBytes: bodyBytes}
+}
+
+func (u *user) serve(ctx context.Context, q private.SchemaCall) private.SchemaAnswer {
+	if u.path != private.RegistryTopicPath {
+		return private.SchemaAnswer(routes.Serve(ctx, u, routes.Call(q)))
+	}
+	t, err := u.topicCall(ctx, q.URI)
+	if err != nil {
+		return private.SchemaAnswer(routes.Refusal(err))
+	}
+	return private.SchemaAnswer{Status: http.StatusOK, Body: state.JSON(t)}
+}
+
+// claimMemory makes a large call wait for its share of the budget, once.
+func (u *user) claimMemory(ctx context.Context, s *state.State) (err error) {
+	need := parseRatio * u.bodyBytes
+	switch path.Base(u.path) {
+	case "schemas":
+		need += 2 * storedBytes(s)
+	case "subjects", "contexts":
+		need += 128 * s.Counts().Subjects
+	}
+	if u.claimed || need <= smallCallBytes {
+		return nil
+	}
+	if u.claim, err = u.o.Memory.Schemas.Calls.Wait(ctx, need); err != nil {
+		return errNoMemory()
+	}
+	u.claimed = true
+	return nil
+}
+
+// storedBytes is about the memory that a state takes.
+func storedBytes(s *state.State) int {
+	const perVersion = 1 << 10
+	c := s.Counts()
+	return c.Bytes + perVersion*c.Versions
+}
+
+func errNoMemory() error {
+	return state.Errorf(state.CodeNoLeader, "The registry is busy with other large requests: try again")
+}
+
+// countedBody tells the size of a body that came without a length.
+type countedBody struct {
+	io.ReadCloser
+	bytes *int
+}
+
+func (b countedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	*b.bytes += n
+	return n, err
+}

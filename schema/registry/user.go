@@ -1,0 +1,178 @@
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+// user is the routes.Backend of one call.
+type user struct {
+	*Service
+	who      protocol.Identity
+	clientID string
+	// The call, for the audit log and for the size of claim.
+	method, path string
+	bodyBytes    int
+	claim        memory.Claim
+	claimed      bool
+}
+
+// ClusterID implements routes.Backend.
+func (u *user) ClusterID() string { return u.o.ClusterID() }
+
+// Read implements routes.Backend.
+func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) error) error {
+	if err := u.checkLevel(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if immutable { // any copy that has the id has the right schema; only a miss needs a proof
+		short, cancel := context.WithTimeout(ctx, shortPatience)
+		_, _ = u.catchUp(short, false) // the older copy stays
+		cancel()
+		if now := u.copy.shown.Load(); now != nil && u.query(ctx, now, query) == nil {
+			return nil
+		}
+	}
+	now, err := u.catchUp(ctx, true)
+	if err != nil {
+		return err
+	}
+	return u.audited(u.query(ctx, now, query))
+}
+
+func (u *user) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
+	// Another registry's topic was open only to its readers before Karst served it.
+	if now.foreign() && !u.decide(acl.Read, u.o.Topic).Allowed {
+		return &state.Error{
+			Code: state.CodeDenied, Denied: &state.Need{Operation: "Read", Topic: u.o.Topic},
+			Message: "Access denied: until `kctl schema adopt`, this needs Read on the topic " + u.o.Topic,
+		}
+	}
+	if err := u.claimMemory(ctx, now.state); err != nil {
+		return err
+	}
+	return query(state.View{State: now.state, May: func(n state.Need) bool {
+		return u.decide(operation(n.Operation), n.Topic).Allowed
+	}})
+}
+
+// Write implements routes.Backend.
+func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, err error) {
+	if err := u.checkLevel(); err != nil {
+		return result, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	now, err := u.catchUp(ctx, c.Kind != state.Register) // that has just done a Read
+	if err != nil {
+		return result, err
+	}
+	var need state.Need
+	if err := u.query(ctx, now, func(v state.View) (err error) {
+		c, need, err = v.Authorize(c)
+		return err
+	}); err != nil {
+		return result, u.audited(err)
+	}
+	u.log(audit.Change, operation(need.Operation), need.Topic, describe(c))
+	if now.topic.IsZero() { // only a change that is made creates it
+		if d, err := now.state.Decide(c); err != nil || len(d.Records) == 0 {
+			return d.Result, err
+		}
+	}
+	err = retry(ctx, func() (err error) {
+		result, err = u.send(ctx, &c)
+		return err
+	})
+	if err != nil && c.Repeat && state.AsError(err).Code == state.CodeNoLeader {
+		err = state.Errorf(state.CodeNoLeader, "%v. The change may still take effect.", err)
+	}
+	return result, err
+}
+
+// send makes one attempt, and notes in c if that may have been written.
+func (u *user) send(ctx context.Context, c *state.Change) (result state.Result, err error) {
+	t, err := u.leader.topic(ctx)
+	if err != nil {
+		return result, err
+	}
+	if t == nil {
+		return result, errors.Join(u.o.Topics.Create(ctx), errors.New("its topic is being created"))
+	}
+	deadline, _ := ctx.Deadline()
+	a := u.leader.write(ctx, t, &wire.PbSchemaWrite{
+		Topic: t.ID[:], Change: state.JSON(c), TimeoutMs: time.Until(deadline).Milliseconds(),
+	})
+	switch c.Repeat = c.Repeat || a.GetAppended(); {
+	case a.GetFailure() != "":
+		return result, errors.New(a.GetFailure())
+	case a.GetCode() != 0:
+		return result, &state.Error{Code: int(a.GetCode()), Message: a.GetMessage()}
+	}
+	err = json.Unmarshal(a.GetResult(), &result)
+	return result, err
+}
+
+// describe leaves out the schema, whose text is long and in the topic anyway.
+func describe(c state.Change) string {
+	c.Schema, c.Expected = state.Schema{}, state.Result{}
+	return string(state.JSON(c))
+}
+
+func operation(op state.Operation) acl.Operation {
+	for _, known := range [...]acl.Operation{acl.Describe, acl.Read, acl.Write, acl.Delete, acl.AlterConfigs, acl.Alter} {
+		if known.String() == string(op) {
+			return known
+		}
+	}
+	panic("registry: no ACL has the operation " + op)
+}
+
+// access is an operation on a topic, or on the cluster if topic is "".
+func (u *user) access(op acl.Operation, topic string) acl.Request {
+	q := acl.Request{Principal: u.who.Principal, Host: u.who.Host, Operation: op, Type: acl.Topic, Name: topic}
+	if topic == "" {
+		q.Type, q.Name = acl.Cluster, acl.ClusterName
+	}
+	return q
+}
+
+func (u *user) decide(op acl.Operation, topic string) acl.Decision {
+	return u.o.Decide(u.access(op, topic))
+}
+
+// audited records err if it is a refusal for lack of a right.
+func (u *user) audited(err error) error {
+	if e, ok := errors.AsType[*state.Error](err); ok && e.Denied != nil {
+		kind := audit.Change
+		if op := operation(e.Denied.Operation); u.method == http.MethodGet || op == acl.Describe || op == acl.Read {
+			kind = audit.Access
+		}
+		u.log(kind, operation(e.Denied.Operation), e.Denied.Topic, u.method+" "+u.path)
+	}
+	return err
+}
+
+func (u *user) log(kind audit.Kind, op acl.Operation, topic, detail string) {
+	const maxDetail = 512
+	q := u.access(op, topic)
+	d := u.o.Decide(q)
+	u.o.Audit.Log(audit.Event{
+		Kind: kind, Allowed: d.Allowed, Rule: d.Rule(), Principal: q.Principal, Host: q.Host.String(),
+		Listener: u.who.Listener, Mechanism: u.who.Mechanism, ClientID: u.clientID, Request: "KarstSchemas",
+		Operation: op.String(), ResourceType: q.Type.String(), Resource: q.Name,
+		Detail: detail[:min(len(detail), maxDetail)],
+	})
+}

@@ -1,0 +1,221 @@
+// Package validation checks the keys and values of produced records against the schema registry.
+package validation
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// payloadRatio is about what decoding allocates for each byte of a payload.
+const payloadRatio = 16
+
+// Registry is a broker's copy of the registry.
+type Registry interface {
+	// Current returns the copy as it is, or nil. due asks this caller for a CatchUp, so that
+	// deletions take effect.
+	Current() (s *state.State, due bool)
+	// CatchUp waits for a second at most. After a miss, nil means that the copy has all that was
+	// acknowledged before.
+	CatchUp(ctx context.Context, miss bool) error
+}
+
+// Check is the batch.RecordCheck of one batch. It never waits: if the copy may be out of date it
+// returns batch.ErrUndecided, and the caller tries again after CatchUp.
+type Check struct {
+	registry   Registry
+	state      *state.State // may be nil
+	topic      string
+	payload    bool
+	key, value side
+
+	due      bool  // the periodic refresh comes first
+	caughtUp bool  // so a miss is final
+	failure  error // of the catch-up
+}
+
+// side is the keys or the values. It remembers the last schema that passed, which is nearly always
+// that of the next record too.
+type side struct {
+	config.SchemaRule
+	name, header string
+
+	known   bool
+	id      int32
+	guid    [16]byte
+	message []int         // with a record name strategy, the Protobuf message that passed
+	parsed  schema.Schema // nil if the id is all that counts
+}
+
+// New returns the check of a topic's batch.
+func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
+	c := &Check{
+		registry: r, topic: topic, payload: rules.Payload,
+		key:   side{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
+		value: side{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
+	}
+	c.state, c.due = r.Current()
+	return c
+}
+
+// CatchUp follows batch.ErrUndecided. It reports whether another attempt may end otherwise.
+func (c *Check) CatchUp(ctx context.Context) bool {
+	if c.caughtUp || c.failure != nil {
+		return false
+	}
+	if err := c.registry.CatchUp(ctx, !c.due); !c.due { // a failed refresh leaves the older copy
+		c.caughtUp, c.failure = err == nil, err
+	}
+	c.state, _ = c.registry.Current()
+	c.due, c.key.known, c.value.known = false, false, false
+	return true
+}
+
+// Ratio implements batch.RecordCheck.
+func (c *Check) Ratio() int {
+	if c.payload {
+		return payloadRatio
+	}
+	return 0
+}
+
+// Check implements batch.RecordCheck. Nulls pass.
+func (c *Check) Check(key, value []byte, headers []batch.Header) error {
+	if c.key.Validate && key != nil {
+		if err := c.check(&c.key, key, headers); err != nil {
+			return err
+		}
+	}
+	if c.value.Validate && value != nil {
+		return c.check(&c.value, value, headers)
+	}
+	return nil
+}
+
+func (c *Check) check(s *side, data []byte, headers []batch.Header) error {
+	if s.known && s.parsed == nil && len(headers) == 0 && s.id >= 0 &&
+		len(data) >= 5 && data[0] == 0 && binary.BigEndian.Uint32(data[1:]) == uint32(s.id) { // the usual record, at once
+		return nil
+	}
+	var header []byte
+	for _, h := range headers {
+		if string(h.Key) == s.header {
+			header = h.Value
+		}
+	}
+	f, err := schema.Split(header, data)
+	if err == nil {
+		err = c.checkFrame(s, f)
+	}
+	if err == nil || errors.Is(err, batch.ErrUndecided) {
+		return err
+	}
+	return fmt.Errorf("the topic validates schemas, and the %s is refused: %w", s.name, err)
+}
+
+func (c *Check) checkFrame(s *side, f schema.Frame) error {
+	if c.due {
+		return batch.ErrUndecided
+	}
+	if f.ByGUID {
+		f.ID = -1
+	}
+	same := s.known && s.id == f.ID && s.guid == f.GUID
+	if !same {
+		if err := c.find(s, f); err != nil {
+			return err
+		}
+	}
+	if s.parsed == nil {
+		return nil
+	}
+	p, err := f.Payload(s.parsed.Type())
+	if err != nil {
+		return err
+	}
+	if s.Strategy != config.TopicNameStrategy && (!same || !slices.Equal(p.Message, s.message)) {
+		if err := c.checkRecordName(s, f, p.Message); err != nil {
+			s.known = false
+			return err
+		}
+		s.message = p.Message
+	}
+	if !c.payload {
+		return nil
+	}
+	if err := s.parsed.Validate(p); err != nil {
+		return fmt.Errorf("it does not match schema %s: %w", nameOf(f), err)
+	}
+	return nil
+}
+
+// find makes a frame's schema the side's. With the record name strategies, the subject follows from
+// the schema, and is checked afterwards.
+func (c *Check) find(s *side, f schema.Frame) (err error) {
+	s.known, s.parsed = false, nil
+	var v state.Version
+	switch view := (state.View{State: c.state}); {
+	case c.state == nil:
+		return c.miss("the registry is not loaded")
+	case s.Strategy == config.TopicNameStrategy:
+		subject := c.topic + "-" + s.name
+		if v.Subject, v.Version, _ = c.state.Find(subject, f); v.Version == 0 {
+			return c.miss("schema %s is no version of the subject %s", nameOf(f), subject)
+		}
+	case f.ByGUID:
+		v, err = view.ByGUID(f.GUID)
+	default:
+		v, err = view.ByID(f.ID, "")
+	}
+	if err != nil {
+		return c.miss("the registry has no schema %s", nameOf(f))
+	}
+	if c.payload || s.Strategy != config.TopicNameStrategy {
+		if s.parsed, err = c.state.Parse(v.Subject, v.Version); err != nil {
+			return c.miss("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
+		}
+	}
+	s.known, s.id, s.guid = true, f.ID, f.GUID
+	return nil
+}
+
+// checkRecordName names no subject, because the producer may have no right to know it.
+func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
+	subject := s.parsed.RecordName(message)
+	if subject == "" {
+		return fmt.Errorf("schema %s has no record name, which the topic's subject name strategy needs", nameOf(f))
+	}
+	if s.Strategy == config.TopicRecordNameStrategy {
+		subject = c.topic + "-" + subject
+	}
+	if _, version, _ := c.state.Find(subject, f); version == 0 {
+		return c.miss("schema %s is no version of the subject that its record name gives it", nameOf(f))
+	}
+	return nil
+}
+
+// miss is a refusal only if the copy is known to be up to date.
+func (c *Check) miss(format string, args ...any) error {
+	switch {
+	case c.caughtUp:
+		return fmt.Errorf(format, args...)
+	case c.failure != nil:
+		return fmt.Errorf("%w: %v", batch.ErrUndecided, c.failure)
+	}
+	return batch.ErrUndecided
+}
+
+func nameOf(f schema.Frame) string {
+	if f.ByGUID {
+		return schema.FormatGUID(f.GUID)
+	}
+	return strconv.Itoa(int(f.ID))
+}
