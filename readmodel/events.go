@@ -72,7 +72,7 @@ func (e *events) describe(self metadata.BrokerID, before, after *metadata.Image,
 		_, existed := before.Topic(r.Name)
 		if _, exists := after.Topic(r.Name); r.Type == metadata.ResourceTopic && existed && exists {
 			e.add("config", r.Name, "the settings of topic %s changed", r.Name)
-		} else if r.Type == metadata.ResourceBroker {
+		} else if r.Type == metadata.ResourceBroker && !r.Hidden() {
 			e.add("config", "", "the settings of broker %s changed", cmp.Or(r.Name, "default"))
 		}
 	}

@@ -58,6 +58,12 @@ var features = []feature{
 	recorded(CopyLevel, "a copied topic", Copies),
 	// Level 2 cannot decode the commands, and would not find records that are only in the store.
 	archiveFeature(),
+	// Level 2 would copy at full speed, and as the controller it would not balance.
+	pacesFeature(),
+	clusterDefault(BalanceLevel, "karst.balance"),
+	clusterDefault(BalanceLevel, "karst.balance.dead.ms"),
+	clusterDefault(BalanceLevel, "karst.balance.interval.ms"),
+	clusterDefault(BalanceLevel, "karst.balance.throttle.bytes"),
 	// Level 2 ignores these, and refuses every change of a topic that has one.
 	topicSetting(SchemaLevel, "karst.registry.owner"),
 	topicSetting(SchemaLevel, "karst.schema.validation"),

@@ -281,6 +281,10 @@ func (f *fetcher) due(now time.Time) (next time.Duration) {
 	kept := f.mu.delayed[:0]
 	for _, d := range f.mu.delayed {
 		left := d.until.Sub(now)
+		if left <= 0 { // a throttle's debt may outlast the longest pause
+			left = d.p.fetchDelay(0)
+			d.until = now.Add(left)
+		}
 		switch {
 		case d.gone:
 		case left <= 0:

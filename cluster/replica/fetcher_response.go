@@ -74,8 +74,8 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		d.p.env.requestSync(d.p.log)
 		f.all.synced(d.p) // an earlier sync may not be reported yet
 	}
-	if len(res.Records) > 0 && d.p.isThrottled() {
-		if pause := throttlePause(&d.p.env.following, len(res.Records), d.p.env.mono()); pause > 0 {
+	if len(res.Records) > 0 {
+		if pause := d.p.fetchDelay(len(res.Records)); pause > 0 {
 			f.pause(d, pause)
 			return
 		}

@@ -81,6 +81,7 @@ type env struct {
 	// rackOf returns a broker's rack; nil: clients are not sent to followers.
 	rackOf             func(metadata.BrokerID) string
 	leading, following pace.Pacer // outgoing and incoming throttled replication
+	paced              pacedMoves
 	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
 	starts startSaver

@@ -301,9 +301,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		p.mu.Unlock()
 	default:
 		p.topic.replicated.Add(int64(res.Slice.Len()))
-		if p.env.leading.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self) {
-			p.env.leading.Take(int64(res.Slice.Len()), p.env.mono())
-		}
+		p.countSent(c.session.follower.Broker, res.Slice.Len())
 	}
 	return res, true
 }

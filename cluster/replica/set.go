@@ -134,6 +134,7 @@ func (s *Set) replicate(o Options) {
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
 	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newSparseLog(o.Logger, o.Mono)
 	s.env.leading.Burst, s.env.following.Burst = throttleBurst, throttleBurst
+	s.env.paced.leading.Burst, s.env.paced.following.Burst = throttleBurst, throttleBurst
 	if o.Remote != nil {
 		s.env.remote, s.env.catchUps.more = o.Remote, make(chan struct{}, 1)
 	}

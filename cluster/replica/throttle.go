@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -84,17 +85,75 @@ func (s *Set) rates(im *metadata.Image) {
 	s.env.following.SetRate(float64(read(followerRate)))
 }
 
-// throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
-func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) time.Duration {
-	t := &p.env.leading
-	if !t.Limits() || slices.Contains(isr, follower) || !p.Settings().leaderThrottled.has(p.index, p.env.self) {
-		return 0
-	}
-	return throttlePause(t, 0, p.env.mono())
+// pacedMoves throttles the moves that have a metadata.Pace. Its pacers are apart from those of
+// Kafka's settings, so neither throttle changes the other.
+type pacedMoves struct {
+	all                atomic.Pointer[map[metadata.PartitionID]metadata.Pace] // nil: there are none
+	leading, following pace.Pacer
 }
 
-// isThrottled reports whether this broker, as a follower outside of the ISR, is throttled.
-func (p *Partition) isThrottled() bool {
-	return p.env.following.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
-		!slices.Contains(p.role.Load().meta.ISR, p.env.self)
+// read takes the paces from the image. Where their rates differ, the lowest counts.
+func (m *pacedMoves) read(im *metadata.Image) {
+	all := metadata.PacesOf(im)
+	if len(all) == 0 {
+		m.all.Store(nil)
+		return
+	}
+	rate := int64(math.MaxInt64)
+	for _, p := range all {
+		rate = min(rate, p.BytesPerSecond)
+	}
+	m.leading.SetRate(float64(rate))
+	m.following.SetRate(float64(rate))
+	m.all.Store(&all)
+}
+
+// isPaced reports whether a paced move adds the follower, which is not in sync yet.
+func (p *Partition) isPaced(follower metadata.BrokerID) bool {
+	all := p.env.paced.all.Load()
+	if all == nil {
+		return false
+	}
+	meta := &p.role.Load().meta
+	return slices.Contains(meta.Adding, follower) && !slices.Contains(meta.ISR, follower) &&
+		(*all)[metadata.PartitionID{Topic: p.topic.id, Partition: p.index}].Governs(meta)
+}
+
+// leadsThrottled reports whether Kafka's settings throttle this broker as the leader.
+func (p *Partition) leadsThrottled() bool {
+	return p.env.leading.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
+}
+
+// throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
+func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
+	if p.leadsThrottled() && !slices.Contains(isr, follower) {
+		pause = throttlePause(&p.env.leading, 0, p.env.mono())
+	}
+	if p.isPaced(follower) {
+		pause = max(pause, throttlePause(&p.env.paced.leading, 0, p.env.mono()))
+	}
+	return pause
+}
+
+// countSent counts bytes that a follower was sent.
+func (p *Partition) countSent(follower metadata.BrokerID, n int) {
+	if p.leadsThrottled() {
+		p.env.leading.Take(int64(n), p.env.mono())
+	}
+	if p.isPaced(follower) {
+		p.env.paced.leading.Take(int64(n), p.env.mono())
+	}
+}
+
+// fetchDelay counts n fetched bytes. It returns how long this broker, as a throttled follower
+// outside of the ISR, must wait before it fetches more; 0: it need not.
+func (p *Partition) fetchDelay(n int) (pause time.Duration) {
+	if p.env.following.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
+		!slices.Contains(p.role.Load().meta.ISR, p.env.self) {
+		pause = throttlePause(&p.env.following, n, p.env.mono())
+	}
+	if p.isPaced(p.env.self) {
+		pause = max(pause, throttlePause(&p.env.paced.following, n, p.env.mono()))
+	}
+	return pause
 }

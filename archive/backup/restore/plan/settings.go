@@ -52,7 +52,7 @@ func topicSettings(t Topic, here config.Layers, hasStore bool, ageMillis int64) 
 func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.Command) {
 	for r := range from.ConfigResources() {
 		_, noID := strconv.Atoi(r.Name)
-		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker && noID == nil {
+		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker && noID == nil || r.Hidden() {
 			continue
 		}
 		set := maps.Clone(from.Configs(r))

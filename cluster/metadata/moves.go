@@ -1,0 +1,93 @@
+package metadata
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// BalanceLevel is the level of brokers that obey a Pace and can balance the cluster.
+const BalanceLevel Level = 3
+
+// The balancer's state is kept in settings that no client can name, because a broker's name must be
+// a number. So it needs no command of its own, and it cannot collide with a user's throttles.
+var (
+	// Paces has a Pace for each throttled move, under PaceKey.
+	Paces = Resource{Type: ResourceBroker, Name: "paces"}
+	// Balanced has a key for each broker that karst.balance=auto has given its share: its id.
+	Balanced = Resource{Type: ResourceBroker, Name: "balanced"}
+)
+
+// Hidden reports whether r holds the balancer's state, and no settings of a user.
+func (r Resource) Hidden() bool { return r == Paces || r == Balanced }
+
+// Pace throttles one reassignment. It is written before the reassignment begins, and has no effect
+// once that has ended or has been replaced. The controller then deletes it.
+type Pace struct {
+	BytesPerSecond int64          // that each broker sends, and fetches, for all paced moves together
+	Auto           bool           // karst.balance=auto began the move
+	Epoch          PartitionEpoch // on which the reassignment was decided
+	Target         []BrokerID
+}
+
+// PaceKey names the Pace of a partition.
+func PaceKey(of PartitionID) string { return of.Topic.String() + "/" + strconv.Itoa(int(of.Partition)) }
+
+// String is the stored form: "52428800 true 7 1 2 4".
+func (p Pace) String() string {
+	text := fmt.Sprint(p.BytesPerSecond, p.Auto, p.Epoch)
+	for _, id := range p.Target {
+		text += " " + strconv.Itoa(int(id))
+	}
+	return text
+}
+
+// Governs reports whether the partition is on its way to the target. Reassignments keep the target
+// at the front of Replicas.
+func (p Pace) Governs(part *Partition) bool {
+	return len(part.Adding) > 0 && slices.Equal(part.Replicas[:len(part.Replicas)-len(part.Removing)], p.Target)
+}
+
+// PacesOf parses all paces. Brokers write them, so a number that does not parse is not expected;
+// it reads as 0.
+func PacesOf(im *Image) map[PartitionID]Pace {
+	stored := im.Configs(Paces)
+	if len(stored) == 0 {
+		return nil
+	}
+	number := func(text string) int64 {
+		n, _ := strconv.ParseInt(text, 10, 64)
+		return n
+	}
+	all := make(map[PartitionID]Pace, len(stored))
+	for key, value := range stored {
+		topic, index, _ := strings.Cut(key, "/")
+		id, err := uuid.Parse(topic)
+		f := strings.Fields(value)
+		if err != nil || len(f) < 4 {
+			continue
+		}
+		p := Pace{BytesPerSecond: number(f[0]), Auto: f[1] == "true", Epoch: PartitionEpoch(number(f[2]))}
+		for _, broker := range f[3:] {
+			p.Target = append(p.Target, BrokerID(number(broker)))
+		}
+		all[PartitionID{Topic: id, Partition: int32(number(index))}] = p
+	}
+	return all
+}
+
+// pacesFeature is in use only while a throttled move runs.
+func pacesFeature() feature {
+	return feature{
+		level: BalanceLevel,
+		name:  "a move with --throttle",
+		usedBy: func(c Command) bool {
+			set, _ := c.(SetConfigs)
+			return set.Resource == Paces && len(set.Set) > 0
+		},
+		usedIn: func(im *Image) bool { return len(im.Configs(Paces)) > 0 },
+	}
+}
