@@ -18,7 +18,7 @@ dist=$(cd "$DIST" && pwd)
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 mkdir "$stage/out"
-cp LICENSE README.md packaging/linux/* "$stage"
+cp LICENSE schema/proto/NOTICE README.md packaging/linux/* "$stage"
 cd "$stage"
 "$tree/bin/kctl" man --dir man >/dev/null
 gzip -n man/*
@@ -33,9 +33,9 @@ for platform in $PLATFORMS; do
   echo "$name"
   build_for "$platform" "$tree" -ldflags "$LDFLAGS" -o "$stage/$binary" ./cmd/kctl
   if [ "$os" = windows ]; then
-    zip -q "out/$name.zip" $binary LICENSE README.md
+    zip -q "out/$name.zip" $binary LICENSE NOTICE README.md
   else
-    tar -czf "out/$name.tar.gz" $binary LICENSE README.md
+    tar -czf "out/$name.tar.gz" $binary LICENSE NOTICE README.md
   fi
   SYFT_CHECK_FOR_APP_UPDATE=false syft scan -q "file:$binary" --source-name karst --source-version "$SEMVER" -o "spdx-json=out/$name.spdx.json"
   [ "$os" = linux ] || continue

@@ -135,7 +135,7 @@ func TestNothingIsWrittenThroughAMapping(t *testing.T) {
 }
 
 func TestNoInitAndNoPanicGuards(t *testing.T) {
-	recovers := map[string]bool{"protocol": true, "internal/vfs": true, "cluster/quorum": true}
+	recovers := map[string]bool{"protocol": true, "internal/vfs": true, "cluster/quorum": true, "schema/proto": true}
 	for _, s := range sources(t) {
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			switch n := n.(type) {

@@ -18,6 +18,7 @@ contents:
   - {src: kctl.zsh, dst: /usr/share/zsh/vendor-completions/_kctl, packager: deb}
   - {src: kctl.zsh, dst: /usr/share/zsh/site-functions/_kctl, packager: rpm}
   - {src: LICENSE, dst: /usr/share/doc/karst/copyright}
+  - {src: NOTICE, dst: /usr/share/doc/karst/NOTICE}
 scripts:
   postinstall: postinstall
   preremove: preremove
