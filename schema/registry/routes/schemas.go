@@ -35,10 +35,7 @@ func (r *request) one(immutable bool, query func(state.View) (state.Version, err
 		if err != nil || r.form(v.Type) == schema.Stored {
 			return v, err
 		}
-		parsed, err := view.State.Parse(v.Subject, v.Version)
-		if err == nil {
-			v.Text = parsed.Text(r.form(v.Type))
-		}
+		v.Text, err = view.State.Print(v, r.form(v.Type))
 		return v, err
 	})
 }

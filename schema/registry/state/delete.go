@@ -26,9 +26,7 @@ func (s *State) deleteVersion(subject string, version int32, permanent bool) (De
 	if permanent {
 		d.Records = s.purge(gone, len(versions) == 1)
 	} else {
-		v := e.answer()
-		v.Deleted = true
-		d.Records = s.rewrite(v)
+		d.Records = s.mark(e, true)
 	}
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(gone, permanent))
 }
@@ -81,6 +79,7 @@ func (s *State) purge(gone []*entry, last bool) []Record {
 	for _, e := range gone {
 		records = append(records, s.tombstones(e.key())...)
 	}
+	records = append(records, s.rivalsLast(gone)...)
 	for _, keyType := range []string{keyConfig, keyMode} {
 		if _, ok := s.setting(keyType, gone[0].subject); ok && last {
 			records = append(records, s.tombstones(key{Type: keyType, Subject: gone[0].subject})...)
@@ -121,21 +120,25 @@ func (s *State) tombstones(k key) []Record {
 	return records
 }
 
-// rewrite returns the records that change a stored version's mark of deletion. That moves it to the
-// end of a compacted log. So if its id has two schemas, all versions with the id move in their
-// order, and the first stays the first.
-func (s *State) rewrite(v Version) []Record {
-	id := schemaID{contextOf(v.Subject), v.ID}
-	all := get(s, s.mu.ids, id)
-	if len(all) == len(s.holders(id)) {
-		return []Record{schemaRecord(v)}
-	}
+// mark returns the records that delete a version softly, or bring it back.
+func (s *State) mark(e *entry, deleted bool) []Record {
+	v := e.answer()
+	v.Deleted = deleted
+	return append([]Record{schemaRecord(v)}, s.rivalsLast([]*entry{e})...)
+}
+
+// rivalsLast follows the records that rewrite or remove versions of one subject. If another schema
+// has the id of one, that could become the first in the log, and so take the id over. These records
+// move it to the end.
+func (s *State) rivalsLast(changed []*entry) []Record {
 	var records []Record
-	for _, other := range answers(all) {
-		if other.Subject == v.Subject && other.Version == v.Version {
-			other = v
+	for _, e := range changed {
+		all := get(s, s.mu.ids, e.schemaID())
+		for _, rival := range all {
+			if rival.guid != all[0].guid && find(changed, rival.version) != rival {
+				records = append(append(records, s.tombstones(rival.key())...), schemaRecord(rival.answer()))
+			}
 		}
-		records = append(records, schemaRecord(other))
 	}
 	return records
 }

@@ -53,6 +53,20 @@ func (s *State) Parse(subject string, version int32) (schema.Schema, error) {
 	return s.parse(e)
 }
 
+// Print returns the text of a version in a form.
+func (s *State) Print(v Version, form schema.Form) (string, error) {
+	// A query's answer may have been deleted since.
+	e := find(s.versions(v.Subject, true), v.Version)
+	if e == nil || !e.equal(v.Schema) {
+		e = &entry{Schema: v.Schema, subject: v.Subject, version: v.Version}
+	}
+	p, err := s.parse(e)
+	if err != nil {
+		return "", err
+	}
+	return p.Text(form), nil
+}
+
 func (s *State) parse(e *entry) (schema.Schema, error) {
 	if p := e.parsed.Load(); p != nil {
 		return p.schema, p.err

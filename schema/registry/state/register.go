@@ -70,11 +70,11 @@ func (s *State) addVersion(c Change) (Decision, error) {
 			contextOf(c.Subject), math.MaxInt32)
 	}
 	d := s.write(v)
-	for _, e := range all {
-		if e.id == v.ID && e.deleted.Load() && len(get(s, s.mu.referrers, e.key())) == 0 &&
-			!slices.ContainsFunc(v.References, func(r schema.Reference) bool { return target(v.Subject, r) == e.key() }) {
-			d.Records = append(d.Records, s.tombstones(e.key())...)
-		}
+	replaced := filter(all, func(e *entry) bool {
+		return e.id == v.ID && e.deleted.Load() && len(get(s, s.mu.referrers, e.key())) == 0
+	})
+	if len(replaced) > 0 {
+		d.Records = append(d.Records, s.purge(replaced, false)...)
 	}
 	return d, nil
 }
@@ -200,7 +200,7 @@ func (s *State) importVersion(c Change) (Decision, error) {
 	d := Decision{Result: Result{Version: e.answer()}}
 	if d.Result.Version.Deleted {
 		d.Result.Version.Deleted = false
-		d.Records = s.rewrite(d.Result.Version)
+		d.Records = s.mark(e, false)
 	}
 	return d, nil
 }
