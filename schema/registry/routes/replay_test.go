@@ -70,7 +70,7 @@ func TestADeletedSchemaReturnsInNoSpelling(t *testing.T) {
 	r.foreign(`{"subject":null,"magic":0,"keytype":"CONFIG"}`, `{"compatibilityLevel":"NONE"}`)
 	r.foreign(`{"keytype":"SCHEMA","subject":"s","version":2}`, `{"id":"two"}`)
 	r.foreign(`{"keytype":"EXPORTER"}`, `{}`)
-	if got := r.state.Counts(); got != (state.Counts{Subjects: 1, Versions: 1, Bytes: 5, Skipped: 2}) {
+	if got := r.state.Counts(); got != (state.Counts{Subjects: 1, Versions: 1, Bytes: 6, Skipped: 2}) {
 		t.Errorf("counts are %+v", got)
 	}
 	r.want("DELETE /subjects/s/versions/1", "1")

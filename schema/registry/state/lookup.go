@@ -26,7 +26,7 @@ func (v View) admit(subject string, s Schema) (Schema, error) {
 	if len(s.References) > schema.MaxReferences {
 		return s, Errorf(CodeInvalidSchema, "Invalid schema: it has more than %d references", schema.MaxReferences)
 	}
-	if len(JSON(Schema{References: s.References, Metadata: s.Metadata, RuleSet: s.RuleSet})) > schema.MaxBytes {
+	if s.attachedBytes() > schema.MaxBytes {
 		return s, Errorf(CodeTooLarge, "Invalid schema: its references, metadata and rules have more than %d bytes",
 			schema.MaxBytes)
 	}

@@ -42,7 +42,7 @@ type tables struct {
 // Counts are the sizes of a State.
 type Counts struct {
 	Subjects, Versions int
-	Bytes              int // of the versions' texts
+	Bytes              int // of the versions' subjects, texts, references, metadata and rules
 	Skipped            int // records that could not be read
 }
 
@@ -65,6 +65,8 @@ type entry struct {
 func (e *entry) key() key { return key{Type: keySchema, Subject: e.subject, Version: e.version} }
 
 func (e *entry) schemaID() schemaID { return schemaID{contextOf(e.subject), e.id} }
+
+func (e *entry) bytes() int { return len(e.subject) + len(e.Text) + e.attachedBytes() }
 
 func (e *entry) answer() Version {
 	return Version{e.subject, e.version, e.id, schema.FormatGUID(e.guid), e.Schema, e.deleted.Load()}
@@ -231,7 +233,7 @@ func (t *tables) add(e *entry) {
 		t.referrers[k] = append(t.referrers[k], e)
 	}
 	t.counts.Versions++
-	t.counts.Bytes += len(e.Text)
+	t.counts.Bytes += e.bytes()
 }
 
 func (t *tables) drop(e *entry) {
@@ -245,7 +247,7 @@ func (t *tables) drop(e *entry) {
 		remove(t.referrers, target(e.subject, r), e)
 	}
 	t.counts.Versions--
-	t.counts.Bytes -= len(e.Text)
+	t.counts.Bytes -= e.bytes()
 }
 
 // remove replaces the list of k by one without v.

@@ -91,6 +91,14 @@ func (s Schema) guid() [16]byte {
 	return md5.Sum(b)
 }
 
+// attachedBytes is the size of the references, the metadata and the rules.
+func (s Schema) attachedBytes() int {
+	if s.Type, s.Text = "", ""; s.References == nil && s.Metadata == nil && s.RuleSet == nil {
+		return 0
+	}
+	return len(JSON(s))
+}
+
 // equal reports whether two schemas would be stored alike.
 func (s Schema) equal(o Schema) bool {
 	return s.Type == o.Type && s.Text == o.Text && slices.Equal(s.References, o.References) &&
