@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/hmac"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -22,20 +23,31 @@ func (v *visit) action(f page.Form, do func() error) {
 	}
 	if v.input("do") == f.Title {
 		err := do()
-		if err == nil {
+		if err == nil && v.Status == http.StatusOK { // with another status, do has written the answer
 			v.redirect = withAnswer(v, cmp.Or(v.redirect, v.With()))
 			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
 			return
 		}
-		v.fail(err)
-		v.redirect, f.Open, f.Fields = "", true, slices.Clone(f.Fields)
-		for i, field := range f.Fields {
-			if field.Type != "password" && field.Type != "hidden" {
-				f.Fields[i].Value = v.input(field.Name)
-			}
+		if err != nil {
+			v.fail(err)
+			v.redirect, f = "", refilled(v, f)
 		}
 	}
 	v.Forms = append(v.Forms, f)
+}
+
+func refilled(v *visit, f page.Form) page.Form {
+	f.Open, f.Fields = true, slices.Clone(f.Fields)
+	for i, field := range f.Fields {
+		if field.Type != "password" && field.Type != "hidden" {
+			f.Fields[i].Value = v.input(field.Name)
+		}
+	}
+	return f
+}
+
+func hidden(name, value string) page.Field {
+	return page.Field{Name: name, Value: value, Type: "hidden"}
 }
 
 // destructive is an action that the user confirms by typing a word.

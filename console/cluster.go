@@ -6,7 +6,6 @@ import (
 	"iter"
 	"maps"
 	"net"
-	"net/http"
 	"slices"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 )
@@ -45,65 +43,6 @@ func visiblePartitions(v *visit) iter.Seq2[string, readmodel.Partition] {
 }
 
 func address(e metadata.Endpoint) string { return net.JoinHostPort(e.Host, fmt.Sprint(e.Port)) }
-
-func brokersPage(v *visit) error {
-	var rows [][]any
-	for _, b := range v.view.Brokers {
-		var addrs []string
-		if registered, ok := v.view.Image.Broker(metadata.BrokerID(b.ID)); ok {
-			for _, e := range registered.Endpoints {
-				addrs = append(addrs, address(e))
-			}
-		}
-		rows = append(rows, []any{
-			brokerLink(b.ID), stateBadge(b.State), addrs, b.Rack, b.Leaders, b.Replicas, page.Bytes(b.Size),
-			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
-		})
-	}
-	v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections", rows)
-	certificatesTable(v, v.view.Brokers...)
-	return nil
-}
-
-func brokerPage(v *visit) error {
-	i := slices.IndexFunc(v.view.Brokers, func(b readmodel.Broker) bool { return fmt.Sprint(b.ID) == v.param("id") })
-	if i < 0 {
-		return refuse(http.StatusNotFound, "There is no broker %q.", v.param("id"))
-	}
-	b := v.view.Brokers[i]
-	v.Title = fmt.Sprint("Broker ", b.ID)
-	v.Tile("State", stateBadge(b.State))
-	v.Tile("Leaders", b.Leaders)
-	v.Tile("Replicas", b.Replicas)
-	if b.Node == nil {
-		v.Note(page.Warn, "No report: "+b.Silent)
-		return nil
-	}
-	v.Tile("Connections", b.Connections)
-	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
-	v.Tile("Version", b.Node.Version)
-	drain := page.Form{Title: "Drain", Help: "Other brokers take over its leaderships until it restarts or is undrained.", Danger: true}
-	if b.State == "draining" {
-		drain = page.Form{Title: "Undrain", Help: "It may lead partitions again."}
-	}
-	v.action(drain, func() error {
-		done, err := private.Drain.Call(v.ctx, controller(v), private.DrainRequest{Broker: b.ID, Undo: b.State == "draining"})
-		return cmp.Or(err, done.Err())
-	})
-	settingForm(v, "The change applies to this broker. ", ops.BrokerResource(b.ID))
-	directoriesTable(v, b)
-	certificatesTable(v, b)
-	var rows [][]any
-	for _, r := range b.Requests {
-		rows = append(rows, []any{r.API, r.Total, latency(r.P50), latency(r.P99)})
-	}
-	v.Table("Requests", "API, Total, p50, p99", rows)
-	ctx, cancel := v.briefly()
-	defer cancel()
-	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
-	v.partial(cmp.Or(err, settingsTable(v, described), logLevel(ctx, v, b.ID)))
-	return nil
-}
 
 // latency is absent for an API without recent requests.
 func latency(d time.Duration) any {
@@ -164,9 +103,12 @@ func storagePage(v *visit) error {
 	directoriesTable(v, v.view.Brokers...)
 	var rows [][]any
 	bySize := func(a, b readmodel.Topic) int { return cmp.Compare(b.DiskSize, a.DiskSize) }
+	var largest int64
 	for _, t := range slices.SortedStableFunc(slices.Values(v.view.Topics), bySize) {
 		if v.seesTopic(t.Name) {
-			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), page.Bytes(t.DiskSize), page.Rate(t.BytesIn)})
+			largest = max(largest, int64(t.DiskSize))
+			stored := page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}
+			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), stored, page.Rate(t.BytesIn)})
 		}
 	}
 	v.Table("Topics by size", "Topic, Records, Size, On all disks, In", rows)
@@ -184,7 +126,10 @@ func quorumPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	v.Tile("Controller", brokerLink(c.Controller))
+	if c.Controller < 0 {
+		v.Lead(page.Bad, "The cluster has no controller: a majority of the voters below must run and reach each other.")
+	}
+	v.Tile("Controller", toneIf(c.Controller < 0, page.Bad, brokerLink(c.Controller)))
 	v.Tile("Term", int64(c.Term))
 	v.Tile("Commit index", int64(c.Commit))
 	v.Tile("Cluster level", int64(v.Image().Level()))
@@ -196,10 +141,14 @@ func quorumPage(v *visit) error {
 		} else if s.Voter {
 			role.Text = "voter"
 		}
-		servers = append(servers, []any{brokerLink(s.Broker), role, s.Addr, s.Match, s.Lag, page.Millis(s.ContactMs)})
+		contact := toneIf(slices.Contains(v.view.Silent, s.Broker), page.Bad, page.Millis(s.ContactMs))
+		servers = append(servers, []any{brokerLink(s.Broker), role, s.Addr, s.Match, s.Lag, contact})
 	}
 	for _, b := range c.Brokers {
-		members = append(members, []any{brokerLink(b.ID), stateBadge(b.Gossip), stateBadge(b.State), b.ClusterAddr, b.OutOfSync})
+		members = append(members, []any{
+			brokerLink(b.ID), stateBadge(b.Gossip), brokerState(v, b.ID, b.State), b.ClusterAddr,
+			troubleCount(v, b.OutOfSync, page.Warn),
+		})
 	}
 	v.Table("Raft", "Broker, Role, Address, Match index, Lag, Last contact", servers)
 	v.Table("Members", "Broker, Gossip, State, Cluster address, Replicas out of sync", members)
@@ -225,7 +174,8 @@ func clientsPage(v *visit) error {
 			metrics = append(metrics, []any{c.ClientID, c.Host, m.Name, m.Value})
 		}
 	}
-	v.Table("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled", clients)
+	v.Table("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled", clients).
+		Empty = "No client is connected."
 	if v.site.secured() {
 		var failures [][]any
 		for _, b := range v.view.Brokers {
@@ -233,9 +183,9 @@ func clientsPage(v *visit) error {
 				failures = append(failures, []any{brokerLink(b.ID), f.Listener, f.Mechanism, f.Total})
 			}
 		}
-		v.Table("Failed logins", "Broker, Listener, Mechanism, Since start", failures)
+		tableIfAny(v, "Failed logins", "Broker, Listener, Mechanism, Since start", failures)
 	}
-	v.Table("API versions", "Client, Host, Lowest in use", versions)
-	v.Table("Telemetry", "Client, Host, Metric, Value", metrics)
+	tableIfAny(v, "API versions", "Client, Host, Lowest in use", versions)
+	tableIfAny(v, "Telemetry", "Client, Host, Metric, Value", metrics)
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol/private"
@@ -17,40 +18,36 @@ var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warn
 
 // showFindings shows findings, the most urgent first. Exports also have the column ID, because their
 // column Finding keeps the names that the console has released.
-func showFindings(v *visit, found []health.Finding) {
-	switch {
-	case len(found) == 0 || found[0].Severity == health.Info:
-		v.Note(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
-	case found[0].Severity == health.Critical:
-		v.Note(page.Bad, "Critical: data or service is at risk now. See the findings.")
-	default:
-		v.Note(page.Warn, "Degraded: the cluster needs attention. See the findings.")
-	}
+func showFindings(v *visit, c health.Cluster, found []health.Finding) {
+	verdict(v, c, found)
 	var rows [][]any
 	for _, f := range found {
 		f = censored(v, f)
-		row := []any{badge(tones[f.Severity], string(f.Severity)), f.ID, subjectLink(f), f.Evidence, f.Fix}
-		if v.Format() != "" {
-			row[1] = releasedName(v, f)
-			row = append(row, f.ID)
-		}
-		rows = append(rows, row)
+		rows = append(rows, append(findingRow(f, releasedName(v, f)), f.ID))
 	}
-	if v.Format() != "" {
-		v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix, ID", rows)
-	} else if len(rows) > 0 {
-		v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix", rows)
-	}
+	findingsTable(v, ", ID", rows)
 }
 
 // showSomeFindings is for a page about one subject. It passes no verdict on the cluster.
 func showSomeFindings(v *visit, found []health.Finding) {
 	var rows [][]any
 	for _, f := range found {
-		f = censored(v, f)
-		rows = append(rows, []any{badge(tones[f.Severity], string(f.Severity)), f.ID, subjectLink(f), f.Evidence, f.Fix})
+		rows = append(rows, findingRow(censored(v, f), f.ID))
 	}
-	tableIfAny(v, "Findings", "Severity, Finding, Subject, Evidence, Fix", rows)
+	findingsTable(v, "", rows)
+}
+
+func findingRow(f health.Finding, exportedAs string) []any {
+	return []any{
+		badge(tones[f.Severity], string(f.Severity)), page.Shown{As: f.ID, Export: exportedAs}, subjectLink(f),
+		page.Prose(f.Evidence), page.Prose(f.Fix),
+	}
+}
+
+func findingsTable(v *visit, moreColumns string, rows [][]any) {
+	t := v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix"+moreColumns, rows)
+	t.Top, t.Unseen = true, len(rows) == 0
+	t.Hide("ID")
 }
 
 func releasedName(v *visit, f health.Finding) string {
@@ -93,7 +90,7 @@ func subjectLink(f health.Finding) any {
 	var id int32
 	switch _, err := fmt.Sscanf(f.Subject, "broker %d", &id); {
 	case err == nil:
-		return link(f.Subject, fmt.Sprint("/broker?id=", id))
+		return link(f.Subject, brokerAddress(id))
 	case f.Mirror != "":
 		return mirrorLink(f.Subject, f.Mirror)
 	case f.Topic != "":
@@ -109,15 +106,22 @@ func subjectLink(f health.Finding) any {
 }
 
 // clusterOf is the part of a snapshot that the view has, so that the overview asks no broker.
-func clusterOf(view *readmodel.View) health.Cluster {
-	c := health.Cluster{Nodes: map[int32]private.Node{}}
+func clusterOf(v *visit) health.Cluster {
+	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}}
 	c.Controller = view.Controller
 	c.Partitions = private.Partitions{
 		Total: view.Health.Partitions, Leaderless: view.Leaderless, UnderReplicated: view.UnderReplicated,
 		UnderMinISR: view.UnderMinISR, Moving: view.Moving,
 	}
 	for _, b := range view.Brokers {
-		c.Brokers = append(c.Brokers, private.Broker{ID: b.ID, State: b.State, Replicas: b.Replicas})
+		member := private.Broker{ID: b.ID, State: b.State, Replicas: b.Replicas}
+		if addrs := addressesOf(v, b.ID); len(addrs) > 0 {
+			member.Addr = addrs[0]
+		}
+		if b.State == "fenced" {
+			member.FencedMs = v.FencedFor(metadata.BrokerID(b.ID)).Milliseconds()
+		}
+		c.Brokers = append(c.Brokers, member)
 		if b.Node != nil {
 			c.Nodes[b.ID] = *b.Node
 		}
@@ -156,38 +160,6 @@ func used(d private.Directory) page.Percent {
 	return page.Percent(100 * float64(d.Total-d.Usable) / float64(d.Total))
 }
 
-func overviewPage(v *visit) error {
-	view := v.view
-	snapshot := &health.Snapshot{Cluster: clusterOf(view), Taken: time.Now()}
-	addMirrors(v, snapshot)
-	snapshot.Archive = archiveStatus(v)
-	showFindings(v, health.Examine(snapshot, health.Checks()))
-	v.Tile("Brokers", fmt.Sprintf("%d of %d", len(reporting(v)), len(view.Brokers)))
-	v.Tile("Partitions", view.Health.Partitions)
-	v.Tile("Leaderless", view.Leaderless)
-	v.Tile("Under-replicated", view.UnderReplicated)
-	groups := readmodel.Unknown
-	if view.GroupsComplete {
-		groups = readmodel.Count(len(view.Groups))
-	}
-	v.Tile("Groups", groups)
-	v.Tile("Stored", page.Bytes(view.Size))
-	if snapshot.Archive.Store() != "" {
-		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
-	}
-	v.charts([]readmodel.Series{
-		{Of: readmodel.BytesIn, Cluster: true}, {Of: readmodel.BytesOut, Cluster: true}, {Of: readmodel.Lag, Cluster: true},
-	}, view.BytesIn, view.BytesOut, view.Lag)
-	var rows [][]any
-	for _, e := range v.Model.Events() {
-		if (e.Topic == "" || v.seesTopic(e.Topic)) && (e.Kind != "config" || v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)) {
-			rows = append(rows, []any{e.At, badge(page.Info, e.Kind), e.Text})
-		}
-	}
-	v.Table("Recent events", "Time, Kind, Event", rows)
-	return nil
-}
-
 func doctorPage(v *visit) error {
 	client := v.ops()
 	cluster, err := client.Survey(v.ctx)
@@ -200,7 +172,7 @@ func doctorPage(v *visit) error {
 		return err
 	}
 	client.LookAgain(v.ctx, snapshot, health.Checks())
-	showFindings(v, health.Examine(snapshot, health.Checks()))
+	showFindings(v, cluster, health.Examine(snapshot, health.Checks()))
 	v.Note(page.Info, "The command below has the same findings. "+
 		"It also checks addresses and clocks from where it runs, and the host.")
 	v.Command = "kctl doctor"

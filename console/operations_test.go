@@ -61,7 +61,7 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 	c.Broker(3).Stop()
 	u.await(200, "/topics", "leaderless")
 	for _, path := range []string{"/", "/brokers", "/broker?id=3", "/quorum", "/storage", "/config", "/doctor", "/transactions"} {
-		u.await(200, path, "No report from brokers [3]")
+		u.await(200, path, "No report from broker 3")
 	}
 	u.await(200, messages+"&from=time&at=-1h", ">reachable<")
 	u.await(200, messages+"&format=json", `"incomplete":true`)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -18,11 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/scram"
 )
-
-// scramIterations is the default of Kafka's tools.
-const scramIterations = 4096
 
 func securityTab(tab string, show func(*visit) error) func(*visit) error {
 	return func(v *visit) error {
@@ -38,56 +33,13 @@ func securityTab(tab string, show func(*visit) error) func(*visit) error {
 func explainSecurity(v *visit) error {
 	v.Status = http.StatusNotFound
 	v.Lead(page.Info, "Security is off, so there are no users, ACLs, quotas or tokens to manage here.",
-		"Whoever reaches a broker may read, write and delete everything.")
+		"Whoever reaches a broker may read, write and delete everything.",
+		"docs/security.md leads through TLS, logins and ACLs.")
+	steps := v.Code("Turn it on", "kctl user create admin --data karst-data --admin --generate --password-file admin.pw\n"+
+		"kctl serve --data karst-data --listen SASL_PLAINTEXT://127.0.0.1:9092 \\\n"+
+		"  --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+	steps.Help = "For one broker on this machine, while it is stopped. The console then asks for the login."
 	return nil
-}
-
-func usersPage(v *visit) error {
-	users, err := v.ops().Users(v.ctx)
-	if err != nil {
-		return refused(err)
-	}
-	var rows [][]any
-	for _, name := range slices.Sorted(maps.Keys(users)) {
-		for _, m := range slices.Sorted(maps.Keys(users[name])) {
-			rows = append(rows, []any{name, m, users[name][m]})
-		}
-	}
-	v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
-	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
-	v.action(page.Form{
-		Title: "Set password", Help: "Creates the user if needed, with SCRAM-SHA-256 and SCRAM-SHA-512.",
-		Fields: []page.Field{field, {Name: "password", Label: "Password", Type: "password"}},
-	}, func() (err error) {
-		if v.input("password") == "" {
-			return invalid("A password is needed.")
-		}
-		for _, m := range scram.Mechanisms {
-			err = cmp.Or(err, v.ops().SetPassword(v.ctx, user, m, scramIterations, v.input("password")))
-		}
-		return refused(err)
-	})
-	const ends = "Ends the user's connections, console sessions and tokens on all brokers. "
-	deletion := page.Form{Title: "Delete user", Help: ends + "The user's ACLs stay.", Fields: []page.Field{field}}
-	v.destructive(deletion, "delete", func() error {
-		if len(users[user]) == 0 {
-			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
-		}
-		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user, Delete: true})
-	})
-	v.destructive(page.Form{
-		Title: "Revoke user", Fields: []page.Field{field},
-		Help: ends + "A valid password or certificate, or a new OAuth token, can log in again.",
-	}, "revoke", func() error { return revokeUser(v, private.RevokeRequest{Principal: "User:" + user}) })
-	return nil
-}
-
-func revokeUser(v *visit, q private.RevokeRequest) error {
-	r, err := v.ops().Revoke(v.ctx, q)
-	if err == nil && !r.Complete() {
-		return refuse(http.StatusGatewayTimeout, "The change is stored, but %s.", r.Remarks())
-	}
-	return err
 }
 
 // tokensPage shows the tokens that DescribeDelegationToken would. It reads the metadata, which does not hold their secrets.
@@ -99,7 +51,8 @@ func tokensPage(v *visit) error {
 			rows = append(rows, []any{t.ID, t.Owner, t.Requester, t.Renewers, time.UnixMilli(t.ExpiresMillis), time.UnixMilli(t.MaxMillis)})
 		}
 	}
-	v.Table("Delegation tokens", "Token, Owner, Requester, Renewers, Expires, Renewable until", rows)
+	v.Table("Delegation tokens", "Token, Owner, Requester, Renewers, Expires, Renewable until", rows).
+		Empty = "No tokens. Clients ask for them over SASL."
 	return nil
 }
 
@@ -156,7 +109,15 @@ func aclsPage(v *visit) error {
 			kmsg.ACLResourcePatternType(b.Pattern), b.Host,
 		})
 	}
-	v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
+	t := v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
+	t.Empty = "No ACLs yet."
+	t.Add("Remove", func(row []any) any {
+		f := page.Form{Title: "Remove ACL", Danger: true}
+		for i, name := range strings.Fields("principal permission operation type resource pattern host") {
+			f.Fields = append(f.Fields, hidden(name, page.Text(row[i])))
+		}
+		return v.inRow("Remove", f)
+	})
 	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
 	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() error { return addACL(v) })
@@ -195,11 +156,20 @@ func bindingOf(a kmsg.CreateACLsRequestCreation) acl.Binding {
 	}
 }
 
+func aclInWords(a kmsg.CreateACLsRequestCreation) string {
+	b := bindingOf(a)
+	if b.Pattern == acl.Prefixed {
+		b.Name += "*"
+	}
+	return fmt.Sprintf("%s %s to %s %s %s", b.Permission, b.Principal, b.Operation, b.Type, b.Name)
+}
+
 func addACL(v *visit) error {
 	a, err := readACL(v.input)
 	if err != nil {
 		return err
 	}
+	v.done("Added: %s.", aclInWords(a))
 	return refused(v.ops().CreateACLs(v.ctx, []acl.Binding{bindingOf(a)})[0])
 }
 
@@ -208,6 +178,7 @@ func removeACL(v *visit) error {
 	if err != nil {
 		return err
 	}
+	v.done("Removed: %s.", aclInWords(a))
 	err = v.ops().DeleteACL(v.ctx, bindingOf(a))
 	if errors.Is(err, ops.ErrNoSuchACL) {
 		return refuse(http.StatusNotFound, "There is no such ACL.")
@@ -223,11 +194,15 @@ func quotasPage(v *visit) error {
 	var rows [][]any
 	for _, q := range quotas {
 		for key, value := range q.Values {
-			rows = append(rows, []any{q.Entity.Parts(), key, value})
+			shown := page.Hinted{Value: value}
+			if strings.HasSuffix(key, "byte_rate") {
+				shown.Hint = page.Words(page.Rate(value))
+			}
+			rows = append(rows, []any{q.Entity.Parts(), key, shown})
 		}
 	}
 	slices.SortFunc(rows, func(a, b []any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
-	v.Table("Quotas", "Entity, Quota, Value", rows)
+	v.Table("Quotas", "Entity, Quota, Value", rows).Empty = "No quotas: no client is slowed down."
 	v.action(page.Form{Title: "Set quota", Help: "An empty value removes the quota.", Fields: []page.Field{
 		{Name: "type", Label: "For", Options: []string{"user", "client-id", "ip"}},
 		{Name: "entity", Label: "Name", Hint: "the default for all"},
@@ -250,6 +225,10 @@ func setQuota(v *visit) error {
 	}
 	if text != "" && value == 0 { // AlterQuota would remove it
 		return invalid("Value: a quota must be above 0. An empty value removes it.")
+	}
+	whose := v.input("type") + " " + cmp.Or(v.input("entity"), "(default)")
+	if v.done("%s of %s is now %s.", v.input("quota"), whose, text); text == "" {
+		v.done("%s of %s was removed.", v.input("quota"), whose)
 	}
 	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
 	return refused(v.ops().AlterQuota(v.ctx, q, false))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/security/acl"
 )
 
 func settingValue(c kadm.Config) string {
@@ -22,8 +23,9 @@ func settingValue(c kadm.Config) string {
 	return c.MaybeValue()
 }
 
-// settingsTable lists the settings of one resource, with the defaults last.
-func settingsTable(v *visit, described kadm.ResourceConfigs) error {
+// settingsTable lists the settings of one resource, with the defaults last. The rows change them
+// for target.
+func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs) error {
 	var set, defaults [][]any
 	for _, r := range described {
 		if r.Err != nil {
@@ -32,27 +34,96 @@ func settingsTable(v *visit, described kadm.ResourceConfigs) error {
 		slices.SortFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(a.Key, b.Key) })
 		for _, c := range r.Configs {
 			source := strings.ToLower(strings.ReplaceAll(strings.TrimSuffix(c.Source.String(), "_CONFIG"), "_", " "))
+			e := target.Explain(c.Key, settingValue(c))
+			value := page.Hinted{Value: e.Words}
+			if e.Words != settingValue(c) {
+				value.Hint = settingValue(c)
+			}
+			row := []any{page.Hinted{Value: c.Key, Hint: e.Doc}, page.Shown{As: value, Export: settingValue(c)}}
 			if c.Source == kmsg.ConfigSourceDefaultConfig {
-				defaults = append(defaults, []any{c.Key, settingValue(c), badge(page.Info, source)})
+				defaults = append(defaults, append(row, badge(page.Info, source)))
 			} else {
-				set = append(set, []any{c.Key, settingValue(c), badge(page.Good, source)})
+				set = append(set, append(row, badge(page.Good, source)))
 			}
 		}
 	}
-	v.Table("Settings", "Name, Value, Source", append(set, defaults...))
+	v.Table("Settings", "Name, Value, Source", append(set, defaults...)).Add("Edit", func(row []any) any {
+		name := page.Text(row[0])
+		e := target.Explain(name, page.Text(row[1]))
+		if !e.Changeable {
+			return ""
+		}
+		value := page.Field{Name: "value", Label: "New value", Value: e.Typed, Suggestions: e.Choices, Help: emptyValue}
+		if e.Secret {
+			value.Value, value.Type = "", "password"
+		}
+		return v.inRow("Edit", page.Form{
+			Title: changeSetting, Button: "Save", Fields: []page.Field{hidden("setting", name), value},
+		})
+	})
 	return nil
 }
 
+const (
+	changeSetting = "Change setting"
+	emptyValue    = "An empty value restores the default."
+)
+
 func settingForm(v *visit, scope string, r ops.Resource) {
-	v.action(page.Form{Title: "Change setting", Help: scope + "An empty value restores the default.", Fields: []page.Field{
-		{Name: "setting", Label: "Name"}, {Name: "value", Label: "Value"},
-	}}, func() error {
-		key, value := strings.TrimSpace(v.input("setting")), strings.TrimSpace(v.input("value"))
-		if value == "" {
-			return alter(v, r.Unset(key))
+	key := strings.TrimSpace(v.input("setting"))
+	value := page.Field{Name: "value", Label: "Value", Help: "Units work: 7 days, 512 MiB."}
+	if v.posted() && ops.LooksSecret(key) {
+		value.Type = "password" // so that it is not sent back
+	}
+	f := page.Form{Title: changeSetting, Help: scope + emptyValue, Fields: []page.Field{{Name: "setting", Label: "Name"}, value}}
+	v.action(f, func() error { return change(v, r, key, strings.TrimSpace(v.input("value"))) })
+}
+
+// ownSettings asks this broker, which answers even if others do not. It returns nothing to a user
+// who may not describe the settings.
+func ownSettings(v *visit, r ops.Resource, keys ...string) map[string]string {
+	kind, name := acl.Cluster, acl.ClusterName
+	if r.Kind == kmsg.ConfigResourceTypeTopic {
+		kind, name = acl.Topic, r.Name
+	}
+	if !v.may(acl.DescribeConfigs, kind, name) {
+		return nil
+	}
+	resp, err := r.Describe(keys).RequestWith(v.ctx, requester(v, v.ID))
+	if err != nil {
+		return nil
+	}
+	values := map[string]string{}
+	rows, _ := ops.RowsOf(resp) // none after an error
+	for _, row := range rows {
+		if row.Value != nil {
+			values[row.Key] = *row.Value
 		}
-		return alter(v, r.Set(value, key))
-	})
+	}
+	return values
+}
+
+// change alters a setting, and says in people's units what it has become.
+func change(v *visit, r ops.Resource, key, text string) error {
+	whose := r.String()
+	if r == ops.BrokerDefaults() {
+		whose = "all brokers"
+	}
+	if text == "" {
+		v.done("%s of %s is back at its default.", key, whose)
+		return alter(v, r.Unset(key))
+	}
+	value := r.FromWords(key, text)
+	old, known := ownSettings(v, r, key)[key]
+	switch now, before := r.Explain(key, value), r.Explain(key, old); {
+	case now.Secret || before.Secret:
+		v.done("%s of %s was changed.", key, whose)
+	case known && old != "" && old != value:
+		v.done("%s of %s is now %s; it was %s.", key, whose, now.Words, before.Words)
+	default:
+		v.done("%s of %s is now %s.", key, whose, now.Words)
+	}
+	return alter(v, r.Set(value, key))
 }
 
 // logLevel shows a broker's log level and offers to change it. An embedded broker has none.
@@ -74,6 +145,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	v.action(page.Form{Title: "Set log level", Help: "It lasts until the broker restarts.", Fields: []page.Field{
 		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
 	}}, func() error {
+		v.done("Broker %d logs at level %s until it restarts.", id, v.input("level"))
 		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kind, ResourceName: fmt.Sprint(id),
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: root.Name, Value: new(v.input("level"))}},
@@ -114,7 +186,11 @@ func configPage(v *visit) error {
 		}
 	}
 	v.Title = fmt.Sprint("Settings of broker ", v.ID)
-	err = settingsTable(v, slices.DeleteFunc(described, func(r kadm.ResourceConfig) bool { return r.Name != fmt.Sprint(v.ID) }))
-	v.Table("Differences between brokers", "Name, Value, Brokers", rows)
+	if len(v.view.Brokers) > 1 && v.Format() == "" {
+		v.Note(page.Info, "A change made here applies to all brokers that have no value of their own.")
+	}
+	others := func(r kadm.ResourceConfig) bool { return r.Name != fmt.Sprint(v.ID) }
+	err = settingsTable(v, ops.BrokerDefaults(), slices.DeleteFunc(described, others))
+	tableIfAny(v, "Differences between brokers", "Name, Value, Brokers", rows)
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -43,6 +44,8 @@ type Backend struct {
 	Decide func(acl.Request) acl.Decision
 	Audit  *audit.Logger
 	Memory *memory.Pool // for reading records; nil: not counted
+	// FencedFor is how long this broker has known another to be fenced.
+	FencedFor func(metadata.BrokerID) time.Duration
 }
 
 // PageOptions says who may see and change what.
@@ -202,7 +205,8 @@ func show(v *visit, rt route) (err error) {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
 	if len(v.view.Silent) > 0 {
-		v.Incomplete(fmt.Sprintf("No report from brokers %v. Their sizes, rates, groups and clients are missing.", v.view.Silent))
+		v.Incomplete(fmt.Sprintf("No report from %s: some sizes, rates, groups and clients are unknown.",
+			health.BrokerList(v.view.Silent)))
 	}
 	noteDone(v)
 	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {

@@ -4,24 +4,27 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
 
-func healthBadge(h readmodel.Health) page.Badge {
-	switch {
+func healthBadge(v *visit, t *readmodel.Topic) page.Badge {
+	switch h := t.Health; {
 	case h.Leaderless > 0:
 		return badge(page.Bad, "leaderless")
+	case v.view.Controller < 0 || !t.DiskSize.Known(): // the metadata does not tell yet
+		return badge(page.Warn, "unknown")
 	case h.UnderMinISR > 0:
 		return badge(page.Bad, "under min ISR")
 	case h.UnderReplicated > 0:
@@ -52,38 +55,14 @@ func topicsPage(v *visit) error {
 			}
 		}
 		rows = append(rows, []any{
-			topicLink(t.Name), healthBadge(t.Health), t.Partitions, t.ReplicationFactor, t.Records, page.Bytes(t.Size),
+			topicLink(t.Name), healthBadge(v, &t), t.Partitions, t.ReplicationFactor, t.Records, page.Bytes(t.Size),
 			page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
 		})
 	}
-	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows)
-	v.action(page.Form{Title: "Create topic", Fields: []page.Field{
-		{Name: "topic", Label: "Name"},
-		{Name: "partitions", Label: "Partitions", Hint: "default"},
-		{Name: "replicas", Label: "Replicas", Hint: "default"},
-		{Name: "settings", Label: "Settings, one per line", Type: "textarea", Hint: "cleanup.policy=compact"},
-	}}, func() error { return createTopic(v) })
+	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
+		Empty = "No topics yet."
+	createTopicForm(v)
 	return nil
-}
-
-func createTopic(v *visit) error {
-	partitions, badPartitions := number[int32]("Partitions", v.input("partitions"))
-	replicas, badReplicas := number[int16]("Replicas", v.input("replicas"))
-	settings, badSettings := pairs(v.input("settings"))
-	if err := cmp.Or(badPartitions, badReplicas, badSettings); err != nil {
-		return err
-	}
-	t := kmsg.CreateTopicsRequestTopic{NumPartitions: partitions, ReplicationFactor: replicas}
-	for _, s := range settings {
-		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &s[1]})
-	}
-	return createAs(v, t)
-}
-
-// createAs creates a topic under the name in the form.
-func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
-	t.Topic = strings.TrimSpace(v.input("topic"))
-	return refused(ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)))
 }
 
 func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit) error {
@@ -105,35 +84,106 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 }
 
 func topicPage(v *visit, topic *metadata.Topic) error {
+	kept := ownSettings(v, ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy)
+	retentionForm(v, topic.Name, kept)
+	if topicForms(v, topic); v.redirect != "" {
+		return nil
+	}
 	t, ok := v.view.Topic(topic.Name)
 	if !ok {
-		v.Note(page.Info, "This topic is new and has not been measured yet. Reload in a moment.")
+		v.Note(page.Info, "This topic is new and has not been measured yet.")
 		return nil
 	}
 	noteMissingGroups(v)
-	v.Tile("Health", healthBadge(t.Health))
+	leadWithTrouble(v, t)
+	v.Tile("Health", healthBadge(v, t))
 	v.Tile("Partitions", t.Partitions)
 	v.Tile("Replicas", t.ReplicationFactor)
 	v.Tile("Records", t.Records)
 	v.Tile("Size", page.Bytes(t.Size))
 	v.Tile("On all disks", page.Bytes(t.DiskSize))
-	v.charts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}}, t.BytesIn, t.BytesOut)
-	var partitions, groups [][]any
-	for _, p := range v.view.Partitions(t.Name) {
-		partitions = append(partitions, []any{
-			link(page.ID(p.Index), fmt.Sprint(named("/topic/messages", t.Name), "&partition=", p.Index)), brokerLink(int32(p.Leader)),
-			p.Replicas, p.ISR, p.ELR, page.ID(p.Start), page.ID(p.Stable), page.ID(p.HighWatermark), page.Bytes(p.Size),
-		})
+	if len(kept) > 0 {
+		v.Tile("Retention", retention(ops.TopicResource(t.Name), kept))
 	}
+	v.charts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}}, t.BytesIn, t.BytesOut)
+	partitionsTable(v, t.Name)
+	showArchivedTopic(v, t.Name)
+	var groups [][]any
 	for _, g := range t.Groups {
 		if v.may(acl.Describe, acl.Group, g.Group) {
-			groups = append(groups, []any{groupLink(g.Group), g.Members, g.Lag, page.Millis(g.TimeLagMs)})
+			behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
+			groups = append(groups, []any{groupLink(g.Group), g.Members, g.Lag, behind})
 		}
 	}
-	v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", partitions)
-	showArchivedTopic(v, t.Name)
-	v.Table("Groups", "Group, Members, Lag, Time lag", groups)
+	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = "No group reads this topic."
 	return nil
+}
+
+// leadWithTrouble speaks only of the brokers that have replicas of the topic.
+func leadWithTrouble(v *visit, t *readmodel.Topic) {
+	state := healthBadge(v, t)
+	if state.Tone != page.Bad && state.Tone != page.Warn {
+		return
+	}
+	c, offline, holds := clusterOf(v), "", map[metadata.BrokerID]bool{}
+	for _, p := range slices.Backward(v.view.Partitions(t.Name)) {
+		for _, id := range p.Replicas {
+			holds[id] = true
+		}
+		if p.Leader == metadata.NoBroker {
+			offline = fmt.Sprint(t.Name, "/", p.Index)
+		}
+	}
+	c.Brokers = slices.DeleteFunc(c.Brokers, func(b private.Broker) bool { return !holds[metadata.BrokerID(b.ID)] })
+	c.Partitions = private.Partitions{Leaderless: t.Leaderless, UnderMinISR: t.UnderMinISR, UnderReplicated: t.UnderReplicated}
+	if text := health.Headline(c, offline, time.Now()); text != "" {
+		v.Lead(state.Tone, text)
+	}
+}
+
+func leaderOf(v *visit, p readmodel.Partition) any {
+	if p.Leader == metadata.NoBroker {
+		return page.Shown{As: page.Toned{Tone: page.Bad, Value: "none"}}
+	}
+	return toneIf(slices.Contains(v.view.Silent, int32(p.Leader)), page.Bad, brokerLink(int32(p.Leader)))
+}
+
+// replicasOf marks the replicas that are not in sync, in words as well as in colour.
+func replicasOf(v *visit, p readmodel.Partition) page.Shown {
+	var list page.List
+	for _, id := range p.Replicas {
+		switch name := fmt.Sprint(id); {
+		case slices.Contains(v.view.Silent, int32(id)):
+			list = append(list, badge(page.Bad, name+" down"))
+		case slices.Contains(p.Adding, id):
+			list = append(list, badge(page.Info, name+" joining"))
+		case !slices.Contains(p.ISR, id):
+			list = append(list, badge(page.Warn, name+" behind"))
+		default:
+			list = append(list, badge(page.Good, name))
+		}
+	}
+	return page.Shown{As: list, Export: p.Replicas}
+}
+
+func partitionsTable(v *visit, topic string) {
+	all := v.view.Partitions(topic)
+	var largest int64
+	for _, p := range all {
+		largest = max(largest, int64(p.Size))
+	}
+	var rows [][]any
+	for _, p := range all {
+		rows = append(rows, []any{
+			link(page.ID(p.Index), fmt.Sprint(named("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
+			replicasOf(v, p), p.ISR, p.ELR, page.ID(p.Start), toneIf(p.Stable < p.HighWatermark, page.Warn, page.ID(p.Stable)),
+			page.ID(p.HighWatermark), page.Bar{Value: page.Bytes(p.Size), Of: largest},
+		})
+	}
+	t := v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)
+	if t.Hide("ISR"); !slices.ContainsFunc(all, func(p readmodel.Partition) bool { return len(p.ELR) > 0 }) {
+		t.Hide("ELR")
+	}
 }
 
 func producersPage(v *visit, t *metadata.Topic) error {
@@ -156,7 +206,8 @@ func producersPage(v *visit, t *metadata.Topic) error {
 			optional(p.CurrentTxnStartOffset), time.UnixMilli(p.LastTimestamp),
 		})
 	}
-	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows)
+	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows).
+		Empty = "No idempotent or transactional producer has written here lately."
 	return nil
 }
 
@@ -169,60 +220,11 @@ func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
 	return producers
 }
 
-func cloneTopic(v *visit, t *metadata.Topic) error {
-	rows, err := v.ops().ConfigRows(v.ctx, ops.TopicResource(t.Name), nil)
-	if err != nil {
-		return refused(err)
-	}
-	clone := kmsg.CreateTopicsRequestTopic{
-		NumPartitions: int32(len(t.Partitions)), ReplicationFactor: int16(len(copyOf(&t.Partitions[0]).From)),
-	}
-	for _, r := range ops.ChangedOnly(rows) {
-		if r.Key != partitionops.LeaderReplicas && r.Key != partitionops.FollowerReplicas {
-			clone.Configs = append(clone.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: r.Key, Value: r.Value})
-		}
-	}
-	v.redirect = "/topics?done=1"
-	return createAs(v, clone)
-}
-
 func topicSettingsPage(v *visit, t *metadata.Topic) error {
 	settingForm(v, "", ops.TopicResource(t.Name))
-	v.action(page.Form{
-		Title: "Add partitions", Help: "Keys will map to other partitions. Partitions cannot be removed.",
-		Fields: []page.Field{{Name: "total", Label: "New total", Hint: fmt.Sprint("now ", len(t.Partitions))}},
-	}, func() error {
-		total, err := requiredNumber[int32]("New total", v.input("total"))
-		if err != nil {
-			return err
-		}
-		grown := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: total}
-		return refused(ops.AllTopics(v.ops().AddPartitions(v.ctx, false, grown)))
-	})
-	v.action(page.Form{
-		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
-		Fields: []page.Field{{Name: "topic", Label: "New name"}},
-	}, func() error { return cloneTopic(v, t) })
-	v.destructive(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
-		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
-	}}, t.Name, func() error {
-		partition, badPartition := requiredNumber[int32]("Partition", v.input("partition"))
-		before, badOffset := requiredNumber[int64]("Offset", v.input("before"))
-		if err := cmp.Or(badPartition, badOffset); err != nil {
-			return err
-		}
-		var offsets kadm.Offsets
-		offsets.AddOffset(t.Name, partition, before, -1)
-		trimmed, err := v.ops().DeleteRecords(v.ctx, offsets)
-		return refused(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
-	})
-	v.destructive(page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}, t.Name, func() error {
-		v.redirect = "/topics?done=1"
-		return refused(ops.AllTopics(v.ops().DeleteTopics(v.ctx, t.Name)))
-	})
-	if v.redirect != "" {
+	if topicForms(v, t); v.redirect != "" {
 		return nil
 	}
 	described, err := v.admin.DescribeTopicConfigs(v.ctx, t.Name)
-	return cmp.Or(err, settingsTable(v, described))
+	return cmp.Or(err, settingsTable(v, ops.TopicResource(t.Name), described))
 }

@@ -161,6 +161,7 @@ func (v *visit) charts(series []readmodel.Series, now ...readmodel.Count) {
 		}
 	}
 	start, trends := v.history(span, series...)
+	v.Marks = marks(v, series[0])
 	for i, s := range series {
 		switch s.Of {
 		case readmodel.BytesIn:

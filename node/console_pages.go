@@ -35,7 +35,7 @@ func portHandler(n *Node) http.Handler {
 		case <-n.Ready():
 			return &console.Backend{
 				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.guard.Decide, Audit: n.audit,
-				Memory: n.server.Memory().Console, Name: c.Cluster.Name,
+				Memory: n.server.Memory().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
 			}
 		default:
 			return nil

@@ -53,7 +53,12 @@ func (m *Model) followMetadata(ctx context.Context) {
 func (e *events) add(kind, topic, format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.list = append(e.list[max(0, len(e.list)-maxEvents+1):], Event{time.Now(), kind, topic, fmt.Sprintf(format, args...)})
+	if len(e.list) == maxEvents { // the many effects of a broker's death must not displace their cause
+		effect := func(old Event) bool { return old.Kind == "election" || old.Kind == "isr" }
+		drop := max(0, slices.IndexFunc(e.list[:maxEvents/2], effect))
+		e.list = slices.Delete(e.list, drop, drop+1)
+	}
+	e.list = append(e.list, Event{time.Now(), kind, topic, fmt.Sprintf(format, args...)})
 }
 
 // describe adds the brokers last, so that their many elections do not displace them.

@@ -89,14 +89,19 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	return t
 }
 
-// kindOf says how a column is aligned: like its first value.
+// kindOf says how a column is aligned: like its first value that is no exception.
 func kindOf(rows [][]any, column int) string {
+	kind := "text"
 	for _, row := range rows[:min(len(rows), Size)] {
 		if row[column] != nil && row[column] != "" {
-			return cellOf(row[column]).Kind
+			if c := cellOf(row[column]); !c.Unknown && (c.Tone == "" || c.Kind != "text") {
+				return c.Kind
+			} else if kind == "text" {
+				kind = c.Kind
+			}
 		}
 	}
-	return "text"
+	return kind
 }
 
 // Hide leaves columns to the exports.

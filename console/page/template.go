@@ -4,10 +4,11 @@ import (
 	"embed"
 	"fmt"
 	"hash/crc32"
-	"html/template"
 	"net/http"
 	"strings"
 	"sync"
+
+	template "github.com/DataDog/datadog-agent/pkg/template/html"
 )
 
 //go:embed assets
@@ -22,7 +23,8 @@ var (
 
 var templates = sync.OnceValue(func() *template.Template {
 	t := template.New("page").Funcs(template.FuncMap{
-		"cell": cellOf, "visible": Visible, "icon": icon, "actions": actionsOf, "query": queryOf, "blocks": blocksOf,
+		"cell": cellOf, "prose": proseOf, "visible": Visible, "icon": icon,
+		"actions": actionsOf, "query": queryOf, "blocks": blocksOf,
 		"address": (*Page).With, "without": (*Page).Without, "measured": func(p *Page) bool { return !p.Measured.IsZero() },
 	})
 	return template.Must(t.Parse(pageSource + piecesSource))

@@ -65,6 +65,9 @@ type Bar struct {
 // Shown is a value that people see in another form than exports, searches and sorting do.
 type Shown struct{ As, Export any }
 
+// Prose is a sentence. It is never cut short, and what stands between backquotes is shown as code.
+type Prose string
+
 // List is several values in one cell.
 type List []any
 
@@ -138,6 +141,9 @@ func plain(value any) any {
 	return fmt.Sprint(value)
 }
 
+// Words returns a value as pages show it.
+func Words(value any) string { return cellOf(value).Text }
+
 func instant(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 
 func cellOf(value any) (c cell) {
@@ -167,6 +173,8 @@ func cellOf(value any) (c cell) {
 		for _, part := range v {
 			c.Parts = append(c.Parts, cellOf(part))
 		}
+	case Prose:
+		return proseOf(string(v))
 	case *RowForm:
 		return cell{Kind: "act", Form: v}
 	case Badge:
@@ -179,6 +187,22 @@ func cellOf(value any) (c cell) {
 		return cell{Kind: "trend", Text: line}
 	default:
 		return simpleCell(value)
+	}
+	return c
+}
+
+func proseOf(text string) cell {
+	c := cell{Kind: "prose"}
+	parts := strings.Split(Visible(text), "`")
+	for i, part := range parts {
+		switch {
+		case i%2 == 0:
+			c.Parts = append(c.Parts, cell{Text: part})
+		case i == len(parts)-1: // it was not closed
+			c.Parts = append(c.Parts, cell{Text: "`" + part})
+		default:
+			c.Parts = append(c.Parts, cell{Kind: "code", Text: part})
+		}
 	}
 	return c
 }

@@ -41,7 +41,7 @@ func TestConsoleBesideAReleasedBroker(t *testing.T) {
 			return strings.Contains(string(body), text)
 		})
 	}
-	shows("/", "No report from brokers [3]")
+	shows("/", "No report from broker 3")
 	shows("/config?format=csv&table=differences_between_brokers", "node.id,2,2")
 	client, err := kgo.NewClient(kgo.SeedBrokers(c.Broker(3).Addr))
 	if err != nil {

@@ -13,11 +13,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Rights lists operations by resource type.
-type Rights map[acl.ResourceType][]acl.Operation
-
 // Operations are the operations that have a meaning for each resource type.
-var Operations = Rights{
+var Operations = ops.Rights{
 	acl.Topic: {acl.Read, acl.Write, acl.Create, acl.Describe, acl.Delete, acl.Alter, acl.DescribeConfigs, acl.AlterConfigs, acl.All},
 	acl.Group: {acl.Read, acl.Describe, acl.Delete, acl.DescribeConfigs, acl.AlterConfigs, acl.All},
 	acl.Cluster: {
@@ -26,16 +23,6 @@ var Operations = Rights{
 	acl.TransactionalID: {acl.Describe, acl.Write, acl.TwoPhaseCommit, acl.All},
 	acl.DelegationToken: {acl.Describe, acl.All},
 	acl.User:            {acl.DescribeTokens, acl.CreateTokens, acl.All},
-}
-
-// Roles are bundles of operations. The producer and the consumer are those of kafka-acls.
-var Roles = map[string]Rights{
-	"producer": {acl.Topic: {acl.Write, acl.Describe, acl.Create}, acl.TransactionalID: {acl.Write, acl.Describe}},
-	"consumer": {acl.Topic: {acl.Read, acl.Describe}, acl.Group: {acl.Read}},
-	"admin": {
-		acl.Topic: {acl.All}, acl.Group: {acl.All}, acl.Cluster: {acl.All}, acl.TransactionalID: {acl.All},
-		acl.DelegationToken: {acl.All}, acl.User: {acl.All},
-	},
 }
 
 // Resource is the resource pattern of an ACL.

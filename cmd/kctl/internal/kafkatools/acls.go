@@ -153,7 +153,7 @@ func aclOperations(a *aliasCall, t acl.ResourceType) ([]acl.Operation, error) {
 	}
 	for _, role := range []string{"producer", "consumer"} {
 		if a.has(role) {
-			operations = append(operations, aclrules.Roles[role][t]...)
+			operations = append(operations, ops.Roles[role][t]...)
 		}
 	}
 	if t == acl.Cluster && a.has("idempotent") {

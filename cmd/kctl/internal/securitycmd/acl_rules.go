@@ -61,7 +61,7 @@ func parseRules(c *cli.Context) (r rules, err error) {
 		hosts:  list("host"), roles: list("role"),
 	}
 	for _, role := range r.roles {
-		if aclrules.Roles[role] == nil {
+		if ops.Roles[role] == nil {
 			return r, exit.Usagef("unknown role %q; choose from producer, consumer, admin", role)
 		}
 	}
@@ -106,7 +106,7 @@ func allOf(t acl.ResourceType) aclrules.Resource {
 func (r rules) operationsOn(t acl.ResourceType) []acl.Operation {
 	operations := slices.Clone(r.operations)
 	for _, role := range r.roles {
-		operations = append(operations, aclrules.Roles[role][t]...)
+		operations = append(operations, ops.Roles[role][t]...)
 	}
 	return operations
 }

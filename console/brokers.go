@@ -1,0 +1,151 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func addressesOf(v *visit, id int32) (all []string) {
+	if registered, ok := v.view.Image.Broker(metadata.BrokerID(id)); ok {
+		for _, e := range registered.Endpoints {
+			all = append(all, address(e))
+		}
+	}
+	return all
+}
+
+// brokerState shows a broker's state in kctl's words, and exports that of the metadata.
+func brokerState(v *visit, id int32, state string) page.Shown {
+	c := health.Cluster{Nodes: map[int32]private.Node{}}
+	if c.Brokers = []private.Broker{{ID: id, State: state}}; !slices.Contains(v.view.Silent, id) {
+		c.Nodes[id] = private.Node{}
+	}
+	shown := badge(page.Bad, c.Members()[0].State)
+	switch shown.Text {
+	case "alive":
+		shown.Tone = page.Good
+	case "draining":
+		shown.Tone = page.Warn
+	}
+	return page.Shown{As: shown, Export: state}
+}
+
+// leadWithAbsences is for the pages about brokers.
+func leadWithAbsences(v *visit) {
+	if len(v.view.Silent) > 0 {
+		v.Lead(page.Bad, health.Headline(clusterOf(v), firstOffline(v), time.Now()))
+	}
+}
+
+func brokersPage(v *visit) error {
+	leadWithAbsences(v)
+	var largest int64
+	for _, b := range v.view.Brokers {
+		largest = max(largest, int64(b.Size))
+	}
+	var rows [][]any
+	for _, b := range v.view.Brokers {
+		name := page.Hinted{Value: brokerLink(b.ID)}
+		if b.ID == v.view.Controller {
+			name.Hint = "controller"
+		}
+		rows = append(rows, []any{
+			name, brokerState(v, b.ID, b.State), addressesOf(v, b.ID), b.Rack, b.Leaders, b.Replicas,
+			page.Bar{Value: page.Bytes(b.Size), Of: largest}, page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
+		})
+	}
+	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections", rows)
+	if !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.Rack != "" }) {
+		t.Hide("Rack")
+	}
+	certificatesTable(v, v.view.Brokers...)
+	return nil
+}
+
+func brokerPage(v *visit) error {
+	i := slices.IndexFunc(v.view.Brokers, func(b readmodel.Broker) bool { return fmt.Sprint(b.ID) == v.param("id") })
+	if i < 0 {
+		return refuse(http.StatusNotFound, "There is no broker %q.", v.param("id"))
+	}
+	b := v.view.Brokers[i]
+	v.Title = fmt.Sprint("Broker ", b.ID)
+	v.Tile("State", brokerState(v, b.ID, b.State))
+	v.Tile("Address", page.Shown{As: page.Prose(strings.Join(addressesOf(v, b.ID), " ")), Export: addressesOf(v, b.ID)})
+	if b.Rack != "" {
+		v.Tile("Rack", b.Rack)
+	}
+	v.Tile("Leaders", b.Leaders)
+	v.Tile("Replicas", b.Replicas)
+	if b.Node == nil {
+		absentBroker(v, b)
+		return nil
+	}
+	v.Tile("Connections", b.Connections)
+	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
+	v.Tile("Version", b.Node.Version)
+	settingForm(v, "The change applies to this broker. ", ops.BrokerResource(b.ID))
+	drainForm(v, b)
+	directoriesTable(v, b)
+	certificatesTable(v, b)
+	var rows [][]any
+	for _, r := range b.Requests {
+		rows = append(rows, []any{r.API, r.Total, latency(r.P50), latency(r.P99)})
+	}
+	v.Table("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."
+	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) // each refusal is audited
+	ctx, cancel := v.briefly()
+	defer cancel()
+	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
+	v.partial(cmp.Or(err, settingsTable(v, ops.BrokerResource(b.ID), described), logLevel(ctx, v, b.ID)))
+	return nil
+}
+
+func drainForm(v *visit, b readmodel.Broker) {
+	f, answer := page.Form{Title: "Drain", Danger: true}, "Broker %d is draining: others take over its leaderships."
+	f.Help = "Other brokers take over its leaderships until it restarts or is undrained."
+	if b.State == "draining" {
+		f, answer = page.Form{Title: "Undrain", Help: "It may lead partitions again.", Main: true}, "Broker %d may lead again."
+	}
+	v.action(f, func() error {
+		v.done(answer, b.ID)
+		done, err := private.Drain.Call(v.ctx, controller(v), private.DrainRequest{Broker: b.ID, Undo: !f.Danger})
+		return cmp.Or(err, done.Err())
+	})
+}
+
+// absentBroker shows what the others know: since when it is away, what to do, and who misses it.
+func absentBroker(v *visit, b readmodel.Broker) {
+	leadWithAbsences(v)
+	v.Leading.Details = []string{"No report: " + b.Silent}
+	found := health.Examine(&health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}, health.Checks())
+	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
+		return f.Subject != health.BrokerSubject(b.ID)
+	}))
+	var offline, others, internal [][]any
+	for topic, p := range visiblePartitions(v) {
+		if !slices.Contains(p.Replicas, metadata.BrokerID(b.ID)) {
+			continue
+		}
+		switch row := []any{topicLink(topic), page.ID(p.Index), leaderOf(v, p), replicasOf(v, p)}; {
+		case p.Leader == metadata.NoBroker:
+			offline = append(offline, row)
+		case metadata.IsInternal(topic):
+			internal = append(internal, row)
+		default:
+			others = append(others, row)
+		}
+	}
+	v.Table("Partitions that miss it", "Topic, Partition, Leader, Replicas", slices.Concat(offline, others, internal))
+}

@@ -1,0 +1,138 @@
+package console
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// foldWithin is how near to a broker's coming or going a change of partitions counts as its effect.
+const foldWithin = time.Minute
+
+// effects are the changes of partitions, by the words of their events. A broker's going or coming
+// causes only some of them.
+var effects = []struct {
+	words, summary string
+	going, coming  bool
+}{
+	{": no leader", "No leader in", true, false},
+	{": new leader", "New leaders in", true, true},
+	{": the ISR shrank", "Replicas fell out of sync in", true, false},
+	{": the ISR grew", "Replicas caught up in", false, true},
+}
+
+// story is an event, and for each of the effects the topics in which it had it.
+type story struct {
+	readmodel.Event
+	topics [4][]string
+}
+
+func visibleEvents(v *visit) []readmodel.Event {
+	settings := v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	return slices.DeleteFunc(v.Model.Events(), func(e readmodel.Event) bool {
+		return e.Topic != "" && !v.seesTopic(e.Topic) || e.Kind == "config" && !settings
+	})
+}
+
+func (s story) coming() bool {
+	return strings.HasSuffix(s.Text, " is alive") || strings.HasSuffix(s.Text, " started")
+}
+
+// fold gives each change of partitions to the nearest event of a broker that explains it.
+func fold(events []readmodel.Event) (kept []*story) {
+	var all, causes []*story
+	for _, e := range events {
+		if all = append(all, &story{Event: e}); e.Kind == "broker" {
+			causes = append(causes, all[len(all)-1])
+		}
+	}
+	for _, s := range all {
+		if !explain(s.Event, causes) {
+			kept = append(kept, s)
+		}
+	}
+	return kept
+}
+
+func explain(e readmodel.Event, causes []*story) bool {
+	for i, effect := range effects {
+		if !strings.Contains(e.Text, effect.words) {
+			continue
+		}
+		var cause *story
+		nearest := foldWithin
+		for _, c := range causes {
+			if gap := c.At.Sub(e.At).Abs(); gap < nearest && (c.coming() && effect.coming || !c.coming() && effect.going) {
+				cause, nearest = c, gap
+			}
+		}
+		if cause != nil && !slices.Contains(cause.topics[i], e.Topic) {
+			cause.topics[i] = append(cause.topics[i], e.Topic)
+		}
+		return cause != nil
+	}
+	return false
+}
+
+// consequences counts no topics, because the oldest events may have been dropped.
+func (s story) consequences() string {
+	var sentences []string
+	for i, topics := range s.topics {
+		slices.SortFunc(topics, func(a, b string) int { // the internal ones last
+			return strings.Compare(strings.Replace(a, "_", "~", 1), strings.Replace(b, "_", "~", 1))
+		})
+		if len(topics) > 3 {
+			sentences = append(sentences, effects[i].summary+" "+strings.Join(topics[:3], ", ")+" and others.")
+		} else if len(topics) > 0 {
+			sentences = append(sentences, effects[i].summary+" "+strings.Join(topics, ", ")+".")
+		}
+	}
+	return strings.Join(sentences, " ")
+}
+
+func (s story) told() (page.Tone, string) {
+	switch name, down := strings.CutSuffix(s.Text, " is fenced"); {
+	case s.Kind == "broker" && down:
+		return page.Bad, name + " is down"
+	case s.Kind == "broker" && s.coming():
+		return page.Good, s.Text
+	case strings.Contains(s.Text, effects[0].words):
+		return page.Bad, s.Text
+	case strings.Contains(s.Text, effects[2].words):
+		return page.Warn, s.Text
+	}
+	return page.Info, s.Text
+}
+
+// eventsTable folds the events for people, and exports them all.
+func eventsTable(v *visit) {
+	var rows [][]any
+	if events := visibleEvents(v); v.Format() != "" {
+		for _, e := range events {
+			rows = append(rows, []any{e.At, e.Kind, e.Text})
+		}
+	} else {
+		for _, s := range fold(events) {
+			tone, text := s.told()
+			rows = append(rows, []any{s.At, badge(tone, s.Kind), page.Hinted{Value: text, Hint: s.consequences()}})
+		}
+	}
+	v.Table("Recent events", "Time, Kind, Event", rows).Empty = "Nothing has happened since this broker started."
+}
+
+// marks are the events that may explain a series.
+func marks(v *visit, of readmodel.Series) (all []page.Mark) {
+	operator := v.operator()
+	for _, s := range fold(visibleEvents(v)) {
+		own := of.Of != readmodel.Lag && s.Topic == of.Name
+		if s.Topic == "" && operator || s.Topic != "" && (own || of.Cluster && s.Kind == "config") {
+			tone, text := s.told()
+			all = append(all, page.Mark{At: s.At, Tone: tone, Text: text})
+		}
+	}
+	return all
+}

@@ -1,0 +1,198 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	excerptRows = 5
+	// farBehind is the time lag from which a group is pointed out.
+	farBehind = readmodel.Count(10 * time.Minute / time.Millisecond)
+)
+
+// toneIf colours a value while it means trouble.
+func toneIf(trouble bool, tone page.Tone, value any) any {
+	if trouble {
+		return page.Toned{Tone: tone, Value: value}
+	}
+	return value
+}
+
+// troubleCount shows a number of partitions that should be 0. The metadata does not tell it while
+// there is no controller, or while a broker is silent and not yet fenced.
+func troubleCount(v *visit, n int, tone page.Tone) any {
+	if v.view.Controller < 0 || !v.view.Size.Known() && n == 0 {
+		return toneIf(true, page.Warn, readmodel.Unknown)
+	}
+	return toneIf(n > 0, tone, n)
+}
+
+func overviewPage(v *visit) error {
+	view := v.view
+	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
+	addMirrors(v, snapshot)
+	snapshot.Archive = archiveStatus(v)
+	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
+	up, all := len(reporting(v)), len(view.Brokers)
+	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
+	v.Tile("Partitions", view.Health.Partitions)
+	v.Tile("Leaderless", troubleCount(v, view.Leaderless, page.Bad))
+	v.Tile("Under-replicated", troubleCount(v, view.UnderReplicated, page.Warn))
+	groups := readmodel.Unknown
+	if view.GroupsComplete {
+		groups = readmodel.Count(len(view.Groups))
+	}
+	v.Tile("Groups", groups)
+	v.Tile("Stored", page.Bytes(view.Size))
+	if snapshot.Archive.Store() != "" {
+		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
+	}
+	if !slices.ContainsFunc(view.Topics, func(t readmodel.Topic) bool { return !t.Internal }) {
+		firstSteps(v)
+	} else if v.Format() == "" {
+		v.charts([]readmodel.Series{
+			{Of: readmodel.BytesIn, Cluster: true}, {Of: readmodel.BytesOut, Cluster: true}, {Of: readmodel.Lag, Cluster: true},
+		}, view.BytesIn, view.BytesOut, view.Lag)
+		slowestGroups(v)
+		busiestTopics(v)
+	}
+	eventsTable(v)
+	return nil
+}
+
+// verdict leads a page with the state of the cluster.
+func verdict(v *visit, c health.Cluster, found []health.Finding) {
+	if len(found) == 0 || found[0].Severity == health.Info {
+		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
+		return
+	}
+	first := censored(v, found[0])
+	text := health.Headline(c, firstOffline(v), time.Now())
+	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
+	switch { // the notes that scripts know
+	case v.Format() == "":
+	case first.Severity == health.Critical:
+		v.Note(page.Bad, "Critical: data or service is at risk now. See the findings.")
+	default:
+		v.Note(page.Warn, "Degraded: the cluster needs attention. See the findings.")
+	}
+}
+
+// firstOffline names a partition without a leader, if possible one of an application.
+func firstOffline(v *visit) (name string) {
+	for _, t := range v.view.Topics {
+		if t.Leaderless == 0 || !v.seesTopic(t.Name) {
+			continue
+		}
+		lacksLeader := func(p readmodel.Partition) bool { return p.Leader == metadata.NoBroker }
+		if name = fmt.Sprint(t.Name, "/", slices.IndexFunc(v.view.Partitions(t.Name), lacksLeader)); !t.Internal {
+			break
+		}
+	}
+	return name
+}
+
+func excerpt(t *page.Table, all, empty string) { t.Half, t.All, t.Empty = true, all, empty }
+
+func slowestGroups(v *visit) {
+	var groups []readmodel.Group
+	for _, g := range v.view.Groups {
+		if g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
+			if g, _ = visiblePart(v, g); g.Lag != 0 {
+				groups = append(groups, g)
+			}
+		}
+	}
+	slices.SortStableFunc(groups, func(a, b readmodel.Group) int { // as unsigned, the unknown come first
+		return cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag))
+	})
+	late := slices.IndexFunc(groups, func(g readmodel.Group) bool { return g.Members > 0 && g.TimeLagMs >= farBehind })
+	if late >= 0 && v.Leading.Tone == page.Good {
+		v.Lead(page.Warn, fmt.Sprintf("The brokers are healthy, but group %s is %s behind.",
+			page.Clip(groups[late].ID, 200), page.Words(page.Millis(groups[late].TimeLagMs))))
+	}
+	groups = groups[:min(len(groups), excerptRows)]
+	var most readmodel.Count
+	for _, g := range groups {
+		most = max(most, g.Lag)
+	}
+	var rows [][]any
+	for _, g := range groups {
+		behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
+		rows = append(rows, []any{groupLink(g.ID), g.Members, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
+	}
+	empty := "No group is behind."
+	if !v.view.GroupsComplete {
+		empty = "Unknown: a coordinator is loading or cannot be reached."
+	}
+	excerpt(v.Table("Slowest groups", "Group, Members, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
+}
+
+func busiestTopics(v *visit) {
+	var topics []*readmodel.Topic
+	for i, t := range v.view.Topics {
+		if !t.Internal && v.seesTopic(t.Name) {
+			topics = append(topics, &v.view.Topics[i])
+		}
+	}
+	slices.SortStableFunc(topics, func(a, b *readmodel.Topic) int {
+		return cmp.Or(cmp.Compare(b.BytesIn, a.BytesIn), cmp.Compare(b.BytesOut, a.BytesOut), cmp.Compare(b.Size, a.Size))
+	})
+	var rows [][]any
+	for _, t := range topics[:min(len(topics), excerptRows)] {
+		in := page.Bar{Value: page.Rate(t.BytesIn), Of: int64(topics[0].BytesIn)}
+		rows = append(rows, []any{topicLink(t.Name), in, page.Rate(t.BytesOut), page.Bytes(t.Size)})
+	}
+	excerpt(v.Table("Busiest topics", "Topic, In, Out, Size", rows), "/topics?topics.sort=-in", "You may describe no topic.")
+}
+
+// listener returns this broker's first listener whose protocol begins with prefix, and the
+// addresses that the brokers have on it.
+func listener(v *visit, prefix string) (protocol, addresses string) {
+	self, ok := v.Image().Broker(metadata.BrokerID(v.ID))
+	if !ok {
+		return "", ""
+	}
+	i := slices.IndexFunc(self.Endpoints, func(e metadata.Endpoint) bool { return strings.HasPrefix(e.Security, prefix) })
+	if i < 0 {
+		return "", ""
+	}
+	var all []string
+	for _, b := range v.Image().Brokers() {
+		for _, e := range b.Endpoints {
+			if e.Name == self.Endpoints[i].Name && len(all) < 3 {
+				all = append(all, address(e))
+			}
+		}
+	}
+	return self.Endpoints[i].Security, strings.Join(all, ",")
+}
+
+// firstSteps stands in place of the charts of a cluster without topics.
+func firstSteps(v *visit) {
+	if v.Leading.Tone == page.Good && v.Format() == "" {
+		v.Lead(page.Good, "The cluster is ready, and has no topics yet. Create one, or connect a client.")
+	}
+	createTopicForm(v)
+	protocol, addresses := listener(v, "")
+	first, _, _ := strings.Cut(addresses, ",")
+	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
+		"echo 'first record' | kctl produce hello -b ADDR\n"+
+		"kctl consume hello --start start --num 1 -b ADDR", "ADDR", shellWord(first)))
+	shell.Half, shell.Help = true, "In a shell. The record then shows under Topics."
+	client := v.Code("Connect a client", "bootstrap.servers="+addresses+"\nsecurity.protocol="+protocol)
+	client.Half, client.Help = true, "Every Kafka client works as it is."
+	if protocol != "PLAINTEXT" {
+		shell.Help = "This listener needs a login or TLS: `kctl help profile` says how to give them to kctl."
+	}
+}

@@ -1,0 +1,193 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	retentionTime = "retention.ms"
+	retentionSize = "retention.bytes"
+	cleanupPolicy = "cleanup.policy"
+)
+
+// retention says how long a topic keeps records.
+func retention(r ops.Resource, settings map[string]string) page.Hinted {
+	policy := settings[cleanupPolicy]
+	switch deletes, compacts := strings.Contains(policy, "delete"), strings.Contains(policy, "compact"); {
+	case !deletes && compacts:
+		return page.Hinted{Value: "compacted", Hint: "the last of each key"}
+	case !deletes:
+		return page.Hinted{Value: "forever"}
+	case compacts:
+		return page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Words, Hint: "and compacted"}
+	}
+	kept := page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Words}
+	if size := settings[retentionSize]; !strings.HasPrefix(size, "-") {
+		kept.Hint = "up to " + r.Explain(retentionSize, size).Words + " a partition"
+	}
+	return kept
+}
+
+func retentionField(value string) page.Field {
+	return page.Field{
+		Name: "retention", Label: "Keep records for", Value: value, Hint: "default", Help: "12 hours, 30 days or forever",
+		Suggestions: []string{"1 hour", "1 day", "7 days", "30 days", "365 days", "forever"},
+	}
+}
+
+// typedRetention refuses a bare number: whoever types 7 does not mean milliseconds.
+func typedRetention(v *visit) (string, error) {
+	text := strings.TrimSpace(v.input("retention"))
+	if text != "" && strings.Trim(text, "0123456789.") == "" {
+		return "", invalid("Give the retention a unit, such as %s days or %s hours.", text, text)
+	}
+	return text, nil
+}
+
+func retentionForm(v *visit, topic string, settings map[string]string) {
+	r := ops.TopicResource(topic)
+	now := r.Explain(retentionTime, settings[retentionTime]).Typed
+	if now != "" && now == settings[retentionTime] {
+		now += " ms"
+	}
+	f := page.Form{Title: "Change retention", Fields: []page.Field{retentionField(now)}}
+	f.Help = "Records that are older are deleted for good, a segment at a time. " + emptyValue
+	if len(settings) > 0 && !strings.Contains(settings[cleanupPolicy], "delete") {
+		f.Help = "This has no effect until the topic's cleanup.policy includes delete."
+	}
+	v.action(f, func() error {
+		text, err := typedRetention(v)
+		if err != nil {
+			return err
+		}
+		return change(v, r, retentionTime, text)
+	})
+}
+
+func createTopicForm(v *visit) {
+	v.action(page.Form{Title: "Create topic", Fields: []page.Field{
+		{Name: "topic", Label: "Name"},
+		retentionField(""),
+		{Name: "partitions", Label: "Partitions", Hint: "default"},
+		{Name: "replicas", Label: "Replicas", Hint: "default"},
+		{Name: "compact", Label: "Compact: keep the last record of each key", Type: "checkbox"},
+		{Name: "settings", Label: "More settings, one per line", Type: "textarea", Hint: "max.message.bytes=8 MiB"},
+	}}, func() error { return createTopic(v) })
+}
+
+func createTopic(v *visit) error {
+	partitions, badPartitions := number[int32]("Partitions", v.input("partitions"))
+	replicas, badReplicas := number[int16]("Replicas", v.input("replicas"))
+	settings, badSettings := pairs(v.input("settings"))
+	kept, badRetention := typedRetention(v)
+	if err := cmp.Or(badPartitions, badReplicas, badSettings, badRetention); err != nil {
+		return err
+	}
+	policy := "compact"
+	if kept != "" {
+		settings, policy = append(settings, [2]string{retentionTime, kept}), "compact,delete"
+	}
+	if v.input("compact") != "" {
+		settings = append(settings, [2]string{cleanupPolicy, policy})
+	}
+	t := kmsg.CreateTopicsRequestTopic{NumPartitions: partitions, ReplicationFactor: replicas}
+	given := map[string]bool{}
+	for _, s := range settings {
+		if given[s[0]] {
+			return invalid("%s is given twice.", s[0])
+		}
+		value := ops.TopicResource("").FromWords(s[0], s[1])
+		given[s[0]], t.Configs = true, append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &value})
+	}
+	return createAs(v, t)
+}
+
+// createAs creates a topic under the name in the form, and goes there.
+func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
+	t.Topic = strings.TrimSpace(v.input("topic"))
+	if err := ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)); err != nil {
+		return refused(err)
+	}
+	v.done("Topic %s was created.", t.Topic)
+	v.redirect = "/topics"
+	ctx, cancel := v.briefly()
+	defer cancel()
+	for v.seesTopic(t.Topic) { // this broker may learn of it a moment after the controller
+		if _, known := v.Image().Topic(t.Topic); known {
+			v.redirect = named("/topic", t.Topic)
+			break
+		} else if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
+			break
+		}
+	}
+	return nil
+}
+
+func cloneTopic(v *visit, t *metadata.Topic) error {
+	rows, err := v.ops().ConfigRows(v.ctx, ops.TopicResource(t.Name), nil)
+	if err != nil {
+		return refused(err)
+	}
+	first := t.Partitions[0]
+	clone := kmsg.CreateTopicsRequestTopic{
+		NumPartitions: int32(len(t.Partitions)), ReplicationFactor: int16(len(first.Replicas) - len(first.Adding)),
+	}
+	for _, r := range ops.ChangedOnly(rows) {
+		if r.Key != partitionops.LeaderReplicas && r.Key != partitionops.FollowerReplicas {
+			clone.Configs = append(clone.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: r.Key, Value: r.Value})
+		}
+	}
+	return createAs(v, clone)
+}
+
+// topicForms are the actions in a topic's menu.
+func topicForms(v *visit, t *metadata.Topic) {
+	v.action(page.Form{
+		Title: "Add partitions", Help: "Keys will map to other partitions. Partitions cannot be removed.",
+		Fields: []page.Field{{Name: "total", Label: "New total", Hint: fmt.Sprint("now ", len(t.Partitions))}},
+	}, func() error {
+		total, err := requiredNumber[int32]("New total", v.input("total"))
+		if err != nil {
+			return err
+		}
+		v.done("%s now has %d partitions; it had %d.", t.Name, total, len(t.Partitions))
+		grown := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: total}
+		return refused(ops.AllTopics(v.ops().AddPartitions(v.ctx, false, grown)))
+	})
+	v.action(page.Form{
+		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
+		Fields: []page.Field{{Name: "topic", Label: "New name"}},
+	}, func() error { return cloneTopic(v, t) })
+	v.destructive(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
+		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
+	}}, t.Name, func() error {
+		partition, badPartition := requiredNumber[int32]("Partition", v.input("partition"))
+		before, badOffset := requiredNumber[int64]("Offset", v.input("before"))
+		if err := cmp.Or(badPartition, badOffset); err != nil {
+			return err
+		}
+		var offsets kadm.Offsets
+		offsets.AddOffset(t.Name, partition, before, -1)
+		v.done("%s/%d has no records before offset %d now.", t.Name, partition, before)
+		trimmed, err := v.ops().DeleteRecords(v.ctx, offsets)
+		return refused(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
+	})
+	deletion := page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}
+	v.destructive(deletion, t.Name, func() error {
+		v.redirect = "/topics"
+		v.done("Topic %s was deleted.", t.Name)
+		return refused(ops.AllTopics(v.ops().DeleteTopics(v.ctx, t.Name)))
+	})
+}

@@ -1,0 +1,93 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// BrokerList names brokers in a sentence: "broker 3", "brokers 1, 2 and 3".
+func BrokerList(ids []int32) string {
+	if len(ids) == 1 {
+		return BrokerSubject(ids[0])
+	}
+	names := strings.Fields(strings.Trim(fmt.Sprint(ids), "[]"))
+	return "brokers " + strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+}
+
+// Headline says in one sentence which brokers are away and what that does to the partitions. It is
+// empty if neither needs a word. offline names a leaderless partition, if the reader may know one.
+func Headline(c Cluster, offline string, now time.Time) string {
+	parts := absences(c, now)
+	count := func(n int, one, many string) {
+		if n == 1 {
+			parts = append(parts, "1 partition "+one)
+		} else {
+			parts = append(parts, fmt.Sprint(n, " partitions ", many))
+		}
+	}
+	switch p := c.Partitions; {
+	case c.Controller < 0:
+		parts = append(parts, "the cluster has no controller, so the state of its partitions is unknown")
+	case p.Leaderless == 1 && offline != "":
+		return sentence(parts, offline+" is offline")
+	case p.Leaderless > 1 && offline != "":
+		return sentence(parts, fmt.Sprintf("%s and %d more are offline", offline, p.Leaderless-1))
+	case p.Leaderless > 0:
+		count(p.Leaderless, "is offline", "are offline")
+	case p.UnderMinISR > 0:
+		count(p.UnderMinISR, "refuses writes with acks=all", "refuse writes with acks=all")
+	case p.UnderReplicated > 0:
+		count(p.UnderReplicated, "lacks a replica", "lack a replica")
+	}
+	return sentence(parts)
+}
+
+// sentence leaves the case of a name at its beginning alone.
+func sentence(parts []string, named ...string) string {
+	if len(parts) > 0 {
+		parts[0] = strings.ToUpper(parts[0][:1]) + parts[0][1:]
+	} else if len(named) == 0 {
+		return ""
+	}
+	return strings.Join(append(parts, named...), "; ") + "."
+}
+
+func absences(c Cluster, now time.Time) (parts []string) {
+	for _, words := range [][3]string{{"dead", " is down", " are down"}, {"no answer", " does not answer", " do not answer"}} {
+		away := slices.DeleteFunc(c.Members(), func(m Member) bool { return m.State != words[0] })
+		var ids []int32
+		for _, m := range away {
+			ids = append(ids, m.ID)
+		}
+		if len(away) == 1 {
+			parts = append(parts, BrokerList(ids)+words[1]+downSince(c, away[0], now))
+		} else if len(away) > 1 {
+			parts = append(parts, BrokerList(ids)+words[2])
+		}
+	}
+	return parts
+}
+
+// downSince is careful if the broker that tells the time may have started after the other's death.
+func downSince(c Cluster, m Member, now time.Time) (text string) {
+	at := now.Add(-time.Duration(m.FencedMs) * time.Millisecond).UTC()
+	switch {
+	case m.FencedMs <= 0:
+		return ""
+	case now.Sub(at) < 20*time.Hour:
+		text = at.Format(" since 15:04 UTC")
+	default:
+		text = at.Format(" since 2006-01-02 15:04 UTC")
+	}
+	for _, n := range c.Nodes {
+		if n.UptimeMs < m.FencedMs+startMargin.Milliseconds() {
+			return text + " or earlier"
+		}
+	}
+	return text
+}
+
+// startMargin is how long a broker that starts may take to learn who is fenced.
+const startMargin = 10 * time.Second
