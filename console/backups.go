@@ -20,7 +20,7 @@ var (
 func archiveStatus(v *visit) health.Archive {
 	ctx, cancel := v.briefly()
 	defer cancel()
-	status, gaps := v.ops().ArchiveOf(ctx, clusterOf(v.view))
+	status, gaps := v.ops().ArchiveOf(ctx, clusterOf(v))
 	for _, g := range gaps {
 		v.Incomplete("No report about " + g.What + ": " + g.Why)
 	}
@@ -110,7 +110,7 @@ func showPoints(v *visit) {
 
 // showArchivedTopic completes a topic's page for a user who may describe the cluster.
 func showArchivedTopic(v *visit, name string) {
-	if !clusterOf(v.view).HasArchive() || !v.operator() {
+	if !clusterOf(v).HasArchive() || !v.operator() {
 		return
 	}
 	ctx, cancel := v.briefly()
