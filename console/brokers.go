@@ -42,15 +42,23 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 	return page.Shown{As: shown, Export: state}
 }
 
-// leadWithAbsences is for the pages about brokers.
-func leadWithAbsences(v *visit) {
-	if len(v.view.Silent) > 0 {
+// tellAbsences says on every page which brokers are away, after the page has had its own word.
+func tellAbsences(v *visit) {
+	if v.view == nil || len(v.view.Silent) == 0 { // a stream drops its view
+		return
+	}
+	if v.Leading == nil && v.operator() {
 		v.Lead(page.Bad, health.Headline(clusterOf(v), firstOffline(v), time.Now()))
+	}
+	missing := "No report from " + health.BrokerList(v.view.Silent) + ": some sizes, rates, groups and clients are unknown."
+	if v.Format() == "" && v.Leading != nil && strings.HasPrefix(v.Leading.Text, "Broker") {
+		v.Leading.Details = append(v.Leading.Details, missing)
+	} else {
+		v.Incomplete(missing)
 	}
 }
 
 func brokersPage(v *visit) error {
-	leadWithAbsences(v)
 	var largest int64
 	for _, b := range v.view.Brokers {
 		largest = max(largest, int64(b.Size))
@@ -82,7 +90,7 @@ func brokerPage(v *visit) error {
 	b := v.view.Brokers[i]
 	v.Title = fmt.Sprint("Broker ", b.ID)
 	v.Tile("State", brokerState(v, b.ID, b.State))
-	v.Tile("Address", page.Shown{As: page.Prose(strings.Join(addressesOf(v, b.ID), " ")), Export: addressesOf(v, b.ID)})
+	v.Tile("Address", addressesOf(v, b.ID))
 	if b.Rack != "" {
 		v.Tile("Rack", b.Rack)
 	}
@@ -127,8 +135,9 @@ func drainForm(v *visit, b readmodel.Broker) {
 
 // absentBroker shows what the others know: since when it is away, what to do, and who misses it.
 func absentBroker(v *visit, b readmodel.Broker) {
-	leadWithAbsences(v)
-	v.Leading.Details = []string{"No report: " + b.Silent}
+	if b.State != "fenced" {
+		v.Note(page.Warn, "No report: "+b.Silent)
+	}
 	found := health.Examine(&health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}, health.Checks())
 	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
 		return f.Subject != health.BrokerSubject(b.ID)

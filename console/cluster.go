@@ -107,8 +107,8 @@ func storagePage(v *visit) error {
 	for _, t := range slices.SortedStableFunc(slices.Values(v.view.Topics), bySize) {
 		if v.seesTopic(t.Name) {
 			largest = max(largest, int64(t.DiskSize))
-			stored := page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}
-			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), stored, page.Rate(t.BytesIn)})
+			onDisks := page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}
+			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), onDisks, page.Rate(t.BytesIn)})
 		}
 	}
 	v.Table("Topics by size", "Topic, Records, Size, On all disks, In", rows)

@@ -43,7 +43,7 @@ func refreshes(path string) bool {
 
 func ownVersion(v *visit) string {
 	for _, b := range v.view.Brokers {
-		if b.ID == v.ID && b.Node != nil {
+		if b.ID == v.ID && b.Node != nil && b.Node.Version != "unknown" {
 			return b.Node.Version
 		}
 	}

@@ -37,6 +37,14 @@ func troubleCount(v *visit, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
+// stored is a size on all disks, which lacks the part of dead brokers.
+func stored(v *visit, size readmodel.Count) any {
+	if size.Known() && len(v.view.Silent) > 0 {
+		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
+	}
+	return page.Bytes(size)
+}
+
 func overviewPage(v *visit) error {
 	view := v.view
 	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
@@ -53,7 +61,7 @@ func overviewPage(v *visit) error {
 		groups = readmodel.Count(len(view.Groups))
 	}
 	v.Tile("Groups", groups)
-	v.Tile("Stored", page.Bytes(view.Size))
+	v.Tile("Stored", stored(v, view.Size))
 	if snapshot.Archive.Store() != "" {
 		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
 	}
@@ -104,6 +112,13 @@ func firstOffline(v *visit) (name string) {
 
 func excerpt(t *page.Table, all, empty string) { t.Half, t.All, t.Empty = true, all, empty }
 
+func unlessGroupsMissing(v *visit, sentence string) string {
+	if v.view.GroupsComplete {
+		return sentence
+	}
+	return "Unknown: a coordinator is loading or cannot be reached."
+}
+
 func slowestGroups(v *visit) {
 	var groups []readmodel.Group
 	for _, g := range v.view.Groups {
@@ -131,10 +146,7 @@ func slowestGroups(v *visit) {
 		behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
 		rows = append(rows, []any{groupLink(g.ID), g.Members, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
 	}
-	empty := "No group is behind."
-	if !v.view.GroupsComplete {
-		empty = "Unknown: a coordinator is loading or cannot be reached."
-	}
+	empty := unlessGroupsMissing(v, "No group is behind.")
 	excerpt(v.Table("Slowest groups", "Group, Members, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
 }
 
@@ -193,6 +205,6 @@ func firstSteps(v *visit) {
 	client := v.Code("Connect a client", "bootstrap.servers="+addresses+"\nsecurity.protocol="+protocol)
 	client.Half, client.Help = true, "Every Kafka client works as it is."
 	if protocol != "PLAINTEXT" {
-		shell.Help = "This listener needs a login or TLS: `kctl help profile` says how to give them to kctl."
+		shell.Help = "This listener needs a login or TLS: `kctl profile --help` says how to give them to kctl."
 	}
 }

@@ -23,6 +23,11 @@ func settingValue(c kadm.Config) string {
 	return c.MaybeValue()
 }
 
+// usualSettings come first on a page.
+var usualSettings = []string{
+	retentionTime, retentionSize, cleanupPolicy, "min.insync.replicas", "max.message.bytes", "compression.type",
+}
+
 // settingsTable lists the settings of one resource, with the defaults last. The rows change them
 // for target.
 func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs) error {
@@ -32,6 +37,10 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 			return r.Err
 		}
 		slices.SortFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(a.Key, b.Key) })
+		if v.Format() == "" {
+			rank := func(c kadm.Config) uint { return uint(slices.Index(usualSettings, strings.TrimPrefix(c.Key, "log."))) }
+			slices.SortStableFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(rank(a), rank(b)) })
+		}
 		for _, c := range r.Configs {
 			source := strings.ToLower(strings.ReplaceAll(strings.TrimSuffix(c.Source.String(), "_CONFIG"), "_", " "))
 			e := target.Explain(c.Key, settingValue(c))

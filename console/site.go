@@ -14,7 +14,6 @@ import (
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
-	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -204,11 +203,8 @@ func show(v *visit, rt route) (err error) {
 	if old := time.Since(v.view.At); old > staleView {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
-	if len(v.view.Silent) > 0 {
-		v.Incomplete(fmt.Sprintf("No report from %s: some sizes, rates, groups and clients are unknown.",
-			health.BrokerList(v.view.Silent)))
-	}
 	noteDone(v)
+	defer tellAbsences(v)
 	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
 		return err
 	}

@@ -48,9 +48,12 @@ func topicsPage(v *visit) error {
 			continue
 		}
 		var slowest, lag any = "", nil
+		if !v.view.GroupsComplete {
+			lag = readmodel.Unknown
+		}
 		for _, g := range t.Groups {
 			if v.may(acl.Describe, acl.Group, g.Group) {
-				slowest, lag = groupLink(g.Group), g.Lag
+				slowest, lag = groupLink(g.Group), toneIf(g.TimeLagMs >= farBehind, page.Warn, g.Lag)
 				break
 			}
 		}
@@ -101,7 +104,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	v.Tile("Replicas", t.ReplicationFactor)
 	v.Tile("Records", t.Records)
 	v.Tile("Size", page.Bytes(t.Size))
-	v.Tile("On all disks", page.Bytes(t.DiskSize))
+	v.Tile("On all disks", stored(v, t.DiskSize))
 	if len(kept) > 0 {
 		v.Tile("Retention", retention(ops.TopicResource(t.Name), kept))
 	}
@@ -115,7 +118,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 			groups = append(groups, []any{groupLink(g.Group), g.Members, g.Lag, behind})
 		}
 	}
-	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = "No group reads this topic."
+	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = unlessGroupsMissing(v, "No group reads this topic.")
 	return nil
 }
 
@@ -152,9 +155,12 @@ func leaderOf(v *visit, p readmodel.Partition) any {
 func replicasOf(v *visit, p readmodel.Partition) page.Shown {
 	var list page.List
 	for _, id := range p.Replicas {
+		b, registered := v.view.Image.Broker(id)
 		switch name := fmt.Sprint(id); {
-		case slices.Contains(v.view.Silent, int32(id)):
+		case !registered || b.Fenced:
 			list = append(list, badge(page.Bad, name+" down"))
+		case slices.Contains(v.view.Silent, int32(id)):
+			list = append(list, badge(page.Bad, name+" silent"))
 		case slices.Contains(p.Adding, id):
 			list = append(list, badge(page.Info, name+" joining"))
 		case !slices.Contains(p.ISR, id):

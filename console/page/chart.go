@@ -59,8 +59,12 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 	}
 	c.Values = strings.Join(values, "|")
 	span := max(end.Sub(start), time.Second)
+	layout := "15:04"
+	if span < 3*time.Minute {
+		layout = time.TimeOnly
+	}
 	for _, at := range []time.Time{start, start.Add(span / 2), end} {
-		c.Times = append(c.Times, tick{instant(at), at.UTC().Format("15:04")})
+		c.Times = append(c.Times, tick{instant(at), at.UTC().Format(layout)})
 	}
 	for _, m := range p.Marks {
 		if m.At.After(start) && len(c.Marks) < maxMarks {

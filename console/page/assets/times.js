@@ -19,7 +19,7 @@ export function localize(root) {
     const date = new Date(time.dateTime);
     if (!(date.getUTCFullYear() > 0 && date.getUTCFullYear() < 9999)) continue;
     time.title = time.dateTime;
-    time.textContent = "short" in time.dataset ? clock(date) : written(date).slice(0, time.textContent.length);
+    time.textContent = written(date).slice("short" in time.dataset ? 11 : 0).slice(0, time.textContent.length);
   }
   for (const zone of root.querySelectorAll("[data-zone]")) {
     zone.textContent = Intl.DateTimeFormat().resolvedOptions().timeZone;

@@ -55,7 +55,9 @@ func sentence(parts []string, named ...string) string {
 }
 
 func absences(c Cluster, now time.Time) (parts []string) {
-	for _, words := range [][3]string{{"dead", " is down", " are down"}, {"no answer", " does not answer", " do not answer"}} {
+	for _, words := range [][3]string{
+		{"dead", " is down", " are down"}, {"no answer", " does not answer", " do not answer"},
+	} {
 		away := slices.DeleteFunc(c.Members(), func(m Member) bool { return m.State != words[0] })
 		var ids []int32
 		for _, m := range away {

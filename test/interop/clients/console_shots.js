@@ -28,7 +28,7 @@ const click = (text) => (page) => page.getByText(text, { exact: true }).first().
 const moments = {
   create: ["/topics", click("Create topic")],
   menu: ["/topic?name=orders", click("More")],
-  edit: ["/topic/settings?name=orders&settings.q=retention", click("Edit")],
+  edit: ["/topic/settings?name=orders&settings.q=retention", (page) => page.locator(".inline summary").first().click()],
   palette: ["/groups", (page) => page.keyboard.press("Control+k").then(() => page.waitForSelector("#found a"))],
   pointer: ["/", (page) => page.locator(".plot").first().press("ArrowLeft")],
   burger: ["/groups", (page) => page.evaluate("menu.showPopover()")],
@@ -60,6 +60,7 @@ async function serve(count, flags) {
   for (const b of brokers) {
     const args = `serve --id ${b.id} --data ${data}/${count}-${b.id} --http-addr ${b.http} ${flags(b, brokers)}`;
     processes.push((b.process = spawn(kctl, args.split(" "), { stdio: "ignore" })));
+    b.process.on("exit", (status) => status && (console.error(`kctl ${args} failed`), process.exit(1)));
   }
   for (const b of brokers) while (!(await fetch(`http://${b.http}/readyz`).catch(() => ({}))).ok) await sleep(200);
   return brokers;
@@ -70,8 +71,9 @@ const secured = (b, all) => `--listen PLAINTEXT://${b.kafka},SASL_PLAINTEXT://${
   `--store file://${data}/store --set karst.cluster.name=shop-prod --set super.users=User:ANONYMOUS;User:ops ` +
   "--set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer " +
   "--set offsets.topic.num.partitions=6 --set transaction.state.log.num.partitions=6 " +
-  "--set group.initial.rebalance.delay.ms=0";
+  `--set group.initial.rebalance.delay.ms=0 --set karst.backup=true --set karst.store.key=${"A".repeat(43)}=`;
 
+const run = (broker, line) => promisify(execFile)(kctl, [...line.split(" "), "-b", broker]);
 const order = (i) => ({
   key: `customer-${(i * 37) % 400}`, headers: { source: "shop" },
   value: JSON.stringify({
@@ -81,17 +83,16 @@ const order = (i) => ({
 });
 
 async function seed(broker) {
-  const run = (line) => promisify(execFile)(kctl, [...line.split(" "), "-b", broker]);
   fs.writeFileSync(`${data}/password`, "secret");
   for (const line of [
     "topic create orders -p 6 -r 3", "topic create payments -p 3 -r 3 -c retention.ms=30d", "topic create clicks -p 6 -r 2",
     "topic create customers -p 3 -r 3 -c cleanup.policy=compact", "topic create scratch -p 3 -r 1",
     `user create ops --password-file ${data}/password`, "user create shop --generate",
     "acl create --allow shop --role producer --topic orders",
-  ]) await run(line);
+  ]) await run(broker, line);
   for (const fields of ['{"name":"id","type":"long"}', '{"name":"id","type":"long"},{"name":"n","type":"int","default":1}']) {
     fs.writeFileSync(`${data}/order.avsc`, `{"type":"record","name":"Order","fields":[${fields}]}`);
-    await run(`schema create orders-value ${data}/order.avsc`).catch((err) => console.error(err.message));
+    await run(broker, `schema create orders-value ${data}/order.avsc`).catch((err) => console.error(err.message));
   }
   const kafka = new Kafka({ brokers: [broker], clientId: "shop", logLevel: logLevel.NOTHING, retry: { retries: 12 } });
   const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner });
@@ -168,7 +169,9 @@ async function main() {
   const [[alone], brokers] = await Promise.all([serve(1, (b) => `--listen ${b.kafka}`), serve(3, secured)]);
   const empty = ["overview", "topics", "groups", "schemas", "backups", "users"];
   await Promise.all([open(alone).then((page) => shootAll(page, "empty", empty)), seed(brokers[0].kafka)]);
-  alone.process.kill();
+  await run(alone.kafka, "topic create legacy -p 2");
+  await run(brokers[0].kafka, `mirror create old --from ${alone.kafka}`);
+  await run(brokers[0].kafka, "backup create");
   const page = await open(brokers[0]);
   await shoot(page, "healthy-login", "/");
   await page.goto("/");
