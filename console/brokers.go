@@ -50,7 +50,8 @@ func tellAbsences(v *visit) {
 	if v.Leading == nil && v.operator() {
 		v.Lead(page.Bad, health.Headline(clusterOf(v), firstOffline(v), time.Now()))
 	}
-	missing := "No report from " + health.BrokerList(v.view.Silent) + ": some sizes, rates, groups and clients are unknown."
+	missing := "No report from " + health.BrokerList(v.view.Silent) +
+		": some sizes, rates, groups and clients are unknown."
 	if v.Format() == "" && v.Leading != nil && strings.HasPrefix(v.Leading.Text, "Broker") {
 		v.Leading.Details = append(v.Leading.Details, missing)
 	} else {
@@ -124,7 +125,8 @@ func drainForm(v *visit, b readmodel.Broker) {
 	f, answer := page.Form{Title: "Drain", Danger: true}, "Broker %d is draining: others take over its leaderships."
 	f.Help = "Other brokers take over its leaderships until it restarts or is undrained."
 	if b.State == "draining" {
-		f, answer = page.Form{Title: "Undrain", Help: "It may lead partitions again.", Main: true}, "Broker %d may lead again."
+		f = page.Form{Title: "Undrain", Help: "It may lead partitions again.", Main: true}
+		answer = "Broker %d may lead again."
 	}
 	v.action(f, func() error {
 		v.done(answer, b.ID)

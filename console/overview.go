@@ -165,7 +165,8 @@ func busiestTopics(v *visit) {
 		in := page.Bar{Value: page.Rate(t.BytesIn), Of: int64(topics[0].BytesIn)}
 		rows = append(rows, []any{topicLink(t.Name), in, page.Rate(t.BytesOut), page.Bytes(t.Size)})
 	}
-	excerpt(v.Table("Busiest topics", "Topic, In, Out, Size", rows), "/topics?topics.sort=-in", "You may describe no topic.")
+	t := v.Table("Busiest topics", "Topic, In, Out, Size", rows)
+	excerpt(t, "/topics?topics.sort=-in", "None that you may see.")
 }
 
 // listener returns this broker's first listener whose protocol begins with prefix, and the

@@ -84,7 +84,8 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 	if v.posted() && ops.LooksSecret(key) {
 		value.Type = "password" // so that it is not sent back
 	}
-	f := page.Form{Title: changeSetting, Help: scope + emptyValue, Fields: []page.Field{{Name: "setting", Label: "Name"}, value}}
+	f := page.Form{Title: changeSetting, Help: scope + emptyValue}
+	f.Fields = []page.Field{{Name: "setting", Label: "Name"}, value}
 	v.action(f, func() error { return change(v, r, key, strings.TrimSpace(v.input("value"))) })
 }
 

@@ -108,7 +108,8 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	if len(kept) > 0 {
 		v.Tile("Retention", retention(ops.TopicResource(t.Name), kept))
 	}
-	v.charts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}}, t.BytesIn, t.BytesOut)
+	v.charts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}},
+		t.BytesIn, t.BytesOut)
 	partitionsTable(v, t.Name)
 	showArchivedTopic(v, t.Name)
 	var groups [][]any
@@ -138,7 +139,9 @@ func leadWithTrouble(v *visit, t *readmodel.Topic) {
 		}
 	}
 	c.Brokers = slices.DeleteFunc(c.Brokers, func(b private.Broker) bool { return !holds[metadata.BrokerID(b.ID)] })
-	c.Partitions = private.Partitions{Leaderless: t.Leaderless, UnderMinISR: t.UnderMinISR, UnderReplicated: t.UnderReplicated}
+	c.Partitions = private.Partitions{
+		Leaderless: t.Leaderless, UnderMinISR: t.UnderMinISR, UnderReplicated: t.UnderReplicated,
+	}
 	if text := health.Headline(c, offline, time.Now()); text != "" {
 		v.Lead(state.Tone, text)
 	}

@@ -139,8 +139,9 @@ func addUserForm(open bool) page.Form {
 		{Name: "user", Label: "Name"},
 	}}
 	if !open {
+		roles := []string{"producer", "consumer", "producer and consumer", noRole}
 		f.Fields = append(f.Fields,
-			page.Field{Name: "role", Label: "Rights", Options: []string{"producer", "consumer", "producer and consumer", noRole}},
+			page.Field{Name: "role", Label: "Rights", Options: roles},
 			page.Field{Name: "topic", Label: "Topic", Hint: "orders", Help: "orders* covers all that begin so."},
 			page.Field{Name: "group", Label: "Group of a consumer", Hint: "the user's name", Help: "billing* works too."})
 	}
