@@ -32,12 +32,7 @@ import (
 // AppendJSON appends one record without a line end. metaOnly leaves key, value and headers
 // out and tells their sizes instead.
 func AppendJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
-	b = append(b, `{"topic":`...)
-	b = AppendString(b, []byte(r.Topic))
-	b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
-	b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
-	b = AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp)
-	b = strconv.AppendInt(append(b, `,"epoch":`...), int64(r.LeaderEpoch), 10)
+	b = appendPosition(b, r)
 	if metaOnly {
 		b = appendSize(append(b, `,"key_size":`...), r.Key)
 		b = strconv.AppendInt(append(b, `,"header_count":`...), int64(len(r.Headers)), 10)
@@ -48,6 +43,15 @@ func AppendJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	b = AppendHeaders(append(b, `,"headers":`...), r.Headers)
 	b = AppendBytes(append(b, `,"value":`...), r.Value)
 	return append(b, '}')
+}
+
+func appendPosition(b []byte, r *kgo.Record) []byte {
+	b = append(b, `{"topic":`...)
+	b = AppendString(b, []byte(r.Topic))
+	b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
+	b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
+	b = AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp)
+	return strconv.AppendInt(append(b, `,"epoch":`...), int64(r.LeaderEpoch), 10)
 }
 
 func AppendHeaders(b []byte, headers []kgo.RecordHeader) []byte {
@@ -149,11 +153,10 @@ func AppendString(b, v []byte) []byte {
 	return append(b, '"')
 }
 
-// ParseJSON reads a line. Partition is -1 when the line names none; Timestamp is zero
-// likewise.
-func ParseJSON(line []byte) (*kgo.Record, error) {
-	r := &kgo.Record{Partition: -1}
-	err := textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
+// parseLine reads all of a line but key and value, which may need a schema.
+func parseLine(line []byte) (r *kgo.Record, key, value given, err error) {
+	r = &kgo.Record{Partition: -1}
+	err = textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
 		switch name {
 		case "topic", "offset", "epoch": // consume writes them
 		case "partition":
@@ -162,10 +165,10 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 			}
 		case "timestamp":
 			r.Timestamp, err = timestampFromJSON(raw)
-		case "key":
-			r.Key, err = bytesFromJSON(raw)
-		case "value":
-			r.Value, err = bytesFromJSON(raw)
+		case "key", "key_schema_id", "key_message", "key_error":
+			err = key.set(name[len("key"):], raw)
+		case "value", "value_schema_id", "value_message", "value_error":
+			err = value.set(name[len("value"):], raw)
 		case "headers":
 			err = AddHeaders(r, raw)
 		default:
@@ -174,7 +177,7 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 		}
 		return fault.About(name, err)
 	})
-	return r, err
+	return r, key, value, err
 }
 
 func AddHeaders(r *kgo.Record, list []byte) error {

@@ -1,0 +1,34 @@
+package admin
+
+import (
+	"net/http"
+	"net/url"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+)
+
+// RegistryFlag is for the commands that use schemas.
+func RegistryFlag() cli.Flag {
+	return &cli.StringFlag{
+		Name: "registry", Category: "Connection",
+		Usage: "`URL` of another schema registry, with USER:PASSWORD@ if it wants a login " +
+			"(default: KCTL_REGISTRY, else the brokers' own)",
+	}
+}
+
+// Registry returns the client of the schema registry that the command names. It asks nothing yet.
+func (l *Client) Registry(c *cli.Context) (*schemaops.Client, error) {
+	address := c.String("registry")
+	if !c.IsSet("registry") {
+		if address = l.Session.Getenv("KCTL_REGISTRY"); address == "" {
+			return schemaops.New(l.Ops()), nil
+		}
+	}
+	if u, err := url.Parse(address); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, exit.Usagef("--registry: want a URL such as http://localhost:8081") // err would quote the password
+	}
+	return schemaops.AtURL(address, &http.Client{Timeout: l.Timeout}), nil
+}

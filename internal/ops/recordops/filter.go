@@ -1,0 +1,143 @@
+package recordops
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Filter chooses records. All of its parts that are set must match. It is for one goroutine.
+type Filter struct {
+	Key   *Key
+	Text  *Text          // in the key, the value or a header, as they are shown
+	Regex *regexp.Regexp // likewise, or in their bytes
+	Where []Condition
+
+	// Undecoded counts the records that were turned down although a part that the filter looked at
+	// could not be decoded. Cause is why the first one could not.
+	Undecoded int64
+	Cause     error
+}
+
+// IsSet reports whether the filter can turn a record down.
+func (f *Filter) IsSet() bool {
+	return f.Key != nil || f.Text != nil || f.Regex != nil || f.Where != nil
+}
+
+// Match decodes no more of a record than it needs.
+func (f *Filter) Match(r *View) bool {
+	if f.match(r) {
+		return true
+	}
+	if err := r.err(); err != nil {
+		if f.Undecoded++; f.Cause == nil {
+			f.Cause = err
+		}
+	}
+	return false
+}
+
+// Wants returns Match for a search through many records.
+func (f *Filter) Wants(ctx context.Context, c *Codec) func(*kgo.Record) bool {
+	view := new(View)
+	return func(r *kgo.Record) bool {
+		if f.Key != nil && f.Key.excludes(r) {
+			return false
+		}
+		*view = View{ctx: ctx, codec: c, record: r}
+		return f.Match(view)
+	}
+}
+
+// Doubt says why the filter may have missed records, or is empty.
+func (f *Filter) Doubt() string {
+	if f.Cause == nil {
+		return ""
+	}
+	return fmt.Sprintf("the search may have missed records that could not be decoded (%d): %s", f.Undecoded, f.Cause)
+}
+
+func (f *Filter) match(r *View) bool {
+	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !anywhere(r, f.Text.in) {
+		return false
+	}
+	if re := f.Regex; re != nil && !anywhere(r, re.Match) && !inEncoded(r.Key(), re) && !inEncoded(r.Value(), re) {
+		return false
+	}
+	return !slices.ContainsFunc(f.Where, func(c Condition) bool { return !c.holds(r) })
+}
+
+func anywhere(r *View, in func([]byte) bool) bool {
+	if in(r.Value().Shown()) || in(r.Key().Shown()) {
+		return true
+	}
+	for _, h := range r.record.Headers {
+		if in(h.Value) || in([]byte(h.Key)) {
+			return true
+		}
+	}
+	return false
+}
+
+func inEncoded(f *Field, re *regexp.Regexp) bool {
+	return !bytes.Equal(f.Shown(), f.Raw) && re.Match(f.Raw)
+}
+
+// Text is plain text that is sought in any case.
+type Text struct {
+	// Regex finds the text, also where JSON has written a letter as \u00fc.
+	Regex  *regexp.Regexp
+	lower  []byte // the text if it is ASCII, which is found 20 times faster without Regex
+	folded []byte
+}
+
+// NewText returns nil for no text. Bytes that are not UTF-8 match any such byte.
+func NewText(text string) *Text {
+	if text == "" {
+		return nil
+	}
+	t, expr := &Text{lower: appendLower(nil, []byte(text))}, []string{"(?i)"}
+	for _, r := range text {
+		if r < utf8.RuneSelf {
+			expr = append(expr, regexp.QuoteMeta(string(r)))
+			continue
+		}
+		t.lower = nil
+		expr = append(expr, "(?:", string(r), "|", escaped(unicode.ToLower(r)), "|", escaped(unicode.ToUpper(r)), ")")
+	}
+	t.Regex = regexp.MustCompile(strings.Join(expr, ""))
+	return t
+}
+
+func escaped(r rune) (expr string) {
+	for _, unit := range utf16.AppendRune(nil, r) {
+		expr += fmt.Sprintf(`\\u%04x`, unit)
+	}
+	return expr
+}
+
+func (t *Text) in(data []byte) bool {
+	if t.lower == nil {
+		return t.Regex.Match(data)
+	}
+	t.folded = appendLower(t.folded[:0], data)
+	return bytes.Contains(t.folded, t.lower)
+}
+
+func appendLower(b, text []byte) []byte {
+	b = append(b, text...)
+	for i, c := range b {
+		if c-'A' < 26 {
+			b[i] = c + 'a' - 'A'
+		}
+	}
+	return b
+}

@@ -1,0 +1,79 @@
+package recordops
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Key is a key as a person writes it: its text, the number in its 8 bytes, or what its schema
+// decodes it to.
+type Key struct {
+	text   []byte
+	number []byte // the 8 bytes that are shown as text; nil if there are none
+	doc    []byte // text, if it is a JSON object or array
+}
+
+// NewKey reads a key.
+func NewKey(text string) *Key {
+	k := &Key{text: []byte(text)}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil && strconv.FormatInt(n, 10) == text {
+		if raw := binary.BigEndian.AppendUint64(nil, uint64(n)); isLong(raw) {
+			k.number = raw
+		}
+	}
+	if doc := Document(k.text); doc != nil && (doc[0] == '{' || doc[0] == '[') {
+		k.doc = sortedJSON(doc)
+	}
+	return k
+}
+
+func (k *Key) isRaw(key []byte) bool {
+	return key != nil && (bytes.Equal(key, k.text) || k.number != nil && bytes.Equal(key, k.number))
+}
+
+// excludes is a quick test for most keys that do not match: those that can name no schema.
+func (k *Key) excludes(r *kgo.Record) bool {
+	return len(r.Key) > 0 && r.Key[0] != 0 && !k.isRaw(r.Key) && keyPart.headerIn(r) == nil
+}
+
+func (k *Key) matches(r *View) bool {
+	if k.isRaw(r.record.Key) {
+		return true
+	}
+	decoded := r.Key().JSON
+	if decoded == nil {
+		return false
+	}
+	return bytes.Equal(decoded, k.text) || bytes.Equal(Unquoted(decoded), k.text) ||
+		k.doc != nil && bytes.Equal(sortedJSON(decoded), k.doc)
+}
+
+// sortedJSON is equal for documents that differ only in blanks, escapes and the order of fields.
+func sortedJSON(doc []byte) []byte {
+	var value any
+	d := json.NewDecoder(bytes.NewReader(doc))
+	d.UseNumber()
+	_ = d.Decode(&value) // doc is valid
+	sorted, _ := json.Marshal(value)
+	return sorted
+}
+
+// like returns the bytes that the key has if it is written as a key of the topic was, or nil if
+// no such key can match. ok is false if the bytes cannot be known.
+func (k *Key) like(sample *Field) (form []byte, ok bool) {
+	switch {
+	case sample.Err != nil:
+		return nil, false
+	case sample.JSON != nil:
+		again, err := sample.by.encode(sample.JSON)
+		form, _ = sample.by.encodeKey(k.text)
+		return form, err == nil && bytes.Equal(again, sample.Raw)
+	case k.number != nil && isLong(sample.Raw):
+		return k.number, true
+	}
+	return k.text, true
+}
