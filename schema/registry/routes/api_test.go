@@ -135,7 +135,7 @@ func TestReferences(t *testing.T) {
 
 func TestLevels(t *testing.T) {
 	for level, want := range map[string][3]bool{
-		// Whether it takes a required field, a field's removal, and a type that only version 1 has otherwise.
+		// Whether it takes a required field, a removal, and a type that conflicts with version 1.
 		"BACKWARD": {false, true, true}, "BACKWARD_TRANSITIVE": {false, true, false},
 		"FORWARD": {true, false, true}, "FORWARD_TRANSITIVE": {true, false, false},
 		"FULL": {false, false, true}, "FULL_TRANSITIVE": {false, false, false}, "NONE": {true, true, true},
@@ -266,6 +266,7 @@ func TestImportNeverChangesAnIDOrAVersion(t *testing.T) {
 	r.want("DELETE /subjects/s/versions/5", "5")
 	r.want("POST /subjects/s/versions "+body(`"long"`, `"id":7`, `"version":5`), "E42205 Version 5")
 	r.register("s", body(text, `"id":100`, `"version":5`), 5, 100)
+	r.register("s", body(`"null"`, `"id":3`, `"version":3`, `"deleted":true`), 3, 3)
 	r.want("GET /subjects/s/versions", "[2,5,6]")
 
 	// A schema that does not parse keeps its id, and is served as text.

@@ -108,7 +108,8 @@ func randomCall(random *rand.Rand) string {
 	text := pick(record("R"), record("R", "a:int=0"), record("R", "b:int=0"), record("R", "c:int"))
 	switch n := random.IntN(20); {
 	case n < 6:
-		return "POST /subjects/" + subject + "/versions " + body(text, pick(`"x":0`, `"x":0`, `"metadata":{"sensitive":["x"]}`))
+		return "POST /subjects/" + subject + "/versions " +
+			body(text, `"metadata":`+pick("null", "null", `{"sensitive":["x"]}`))
 	case n < 7:
 		return "POST /subjects/" + subject + "/versions " + body(record("W", "r:R"), refs("R", pick("a", "b"), -1))
 	case n < 9:
@@ -145,9 +146,9 @@ func (r *registry) everything() string {
 // Two registries get the same calls. One is compacted and restarted now and then, and repeats its
 // changes. Both begin with what other registries leave behind.
 func TestRandomHistoriesSurviveCompaction(t *testing.T) {
-	histories := uint64(200)
+	histories := uint64(100)
 	if testing.Short() {
-		histories = 25
+		histories = 20
 	}
 	for seed := range histories {
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -151,7 +151,7 @@ func register(r *request) ([]byte, error) {
 	body := decode[state.Version](r)
 	c := state.Change{
 		Kind: state.Register, Subject: r.subject(), Schema: body.Schema, ID: body.ID, Version: body.Version,
-		Normalize: r.flag("normalize"),
+		Deleted: body.Deleted, Normalize: r.flag("normalize"),
 	}
 	var known bool
 	found, err := read(r, false, func(v state.View) (found state.Version, _ error) {

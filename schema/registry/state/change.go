@@ -28,6 +28,7 @@ type Change struct {
 	ID        int32  `json:"id,omitempty"`        // to register with, in IMPORT mode
 	Schema    Schema `json:"schema,omitzero"`     // to register
 	Normalize bool   `json:"normalize,omitempty"` // of Register
+	Deleted   bool   `json:"deleted,omitempty"`   // import the version as soft-deleted
 	Permanent bool   `json:"permanent,omitempty"` // of DeleteVersion and DeleteSubject
 	Config    Config `json:"config,omitzero"`     // the fields to set
 	Mode      Mode   `json:"mode,omitempty"`

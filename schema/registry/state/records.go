@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // Record is a record of the registry's topic. A nil Value is a tombstone.
@@ -73,6 +75,45 @@ type schemaValue struct {
 	Deleted bool `json:"deleted"`
 }
 
+// readSchemaValue decodes a value. Most of it is the schema's text, which encoding/json passes over
+// three times. So where the value ends as ours and Confluent's do, the text is read in one pass.
+func readSchemaValue(value []byte) (schemaValue, error) {
+	var v schemaValue
+	head, rest, _ := bytes.Cut(value, []byte(`,"schema":"`))
+	if quoted, ok := bytes.CutSuffix(rest, []byte(`","deleted":false}`)); ok {
+		if text, ok := unquote(quoted); ok && json.Unmarshal(append(slices.Clip(head), `,"":0}`...), &v) == nil {
+			v.Text, v.Deleted = text, false
+			return v, nil
+		}
+	}
+	v = schemaValue{}
+	err := json.Unmarshal(value, &v)
+	return v, err
+}
+
+// unquote reads the inside of a JSON string, if it is valid and has only the common escapes.
+func unquote(b []byte) (string, bool) {
+	text := make([]byte, 0, len(b))
+	for i := 0; i < len(b); i++ {
+		c := b[i]
+		if c == '"' || c < ' ' {
+			return "", false
+		}
+		if c == '\\' {
+			switch i++; {
+			case i < len(b) && (b[i] == '"' || b[i] == '\\'):
+				c = b[i]
+			case i < len(b) && b[i] == 'n':
+				c = '\n'
+			default:
+				return "", false
+			}
+		}
+		text = append(text, c)
+	}
+	return string(text), utf8.Valid(text)
+}
+
 // subjectValue is the value of CONFIG, MODE and DELETE_SUBJECT. Each has its own fields.
 type subjectValue struct {
 	Subject string `json:"subject,omitempty"`
@@ -100,8 +141,7 @@ func subjectRecord(keyType string, v subjectValue) Record {
 	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), JSON(v)}
 }
 
-// JSON encodes a record's value or an answer of the API. Unlike json.Marshal, it leaves <, > and &
-// as they are.
+// JSON encodes a record's value or an answer of the API. It leaves <, > and & as they are.
 func JSON[T any](v T) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)

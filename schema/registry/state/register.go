@@ -180,10 +180,10 @@ func (s *State) importVersion(c Change) (Decision, error) {
 		return Decision{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)
 	}
 	all := s.versions(c.Subject, true)
-	v := Version{Subject: c.Subject, Version: c.Version, ID: c.ID, Schema: c.Schema}
+	v := Version{Subject: c.Subject, Version: c.Version, ID: c.ID, Schema: c.Schema, Deleted: c.Deleted}
 	if v.Version <= 0 {
 		var err error
-		if e := find(filter(visible(all, false), func(e *entry) bool { return e.id == c.ID }), Latest); e != nil {
+		if e := find(filter(visible(all, c.Deleted), func(e *entry) bool { return e.id == c.ID }), Latest); e != nil {
 			v.Version = e.version
 		} else if v.Version, err = nextVersion(all); err != nil {
 			return Decision{}, err
@@ -198,7 +198,7 @@ func (s *State) importVersion(c Change) (Decision, error) {
 			e.version, c.Subject, e.id)
 	}
 	d := Decision{Result: Result{Version: e.answer()}}
-	if d.Result.Version.Deleted {
+	if d.Result.Version.Deleted && !c.Deleted {
 		d.Result.Version.Deleted = false
 		d.Records = s.mark(e, false)
 	}

@@ -154,8 +154,8 @@ func (t *tables) applySchema(k key, value []byte) bool {
 		remove(t.cleared, k.Subject, k.Version)
 		return true
 	}
-	var v schemaValue
-	if json.Unmarshal(value, &v) != nil || v.ID < 0 || v.Text == "" {
+	v, err := readSchemaValue(value)
+	if err != nil || v.ID < 0 || v.Text == "" {
 		return false
 	}
 	v.Type = cmp.Or(v.Type, schema.Avro)

@@ -1,7 +1,9 @@
 package state
 
 import (
+	"encoding/json"
 	"fmt"
+	"reflect"
 	"sync"
 	"testing"
 
@@ -80,6 +82,23 @@ func TestReadersNeverMissAnIDThatMoves(t *testing.T) {
 		}
 	}
 	wg.Wait()
+}
+
+func FuzzSchemaValueReadsAsEncodingJSONDoes(f *testing.F) {
+	for _, text := range []string{"", "a\"\\\né", "\t\u2028", `\`} {
+		metadata := &Metadata{Properties: map[string]string{"a": "", "schema": text}}
+		f.Add(schemaRecord(Version{ID: 1, Schema: Schema{Text: text}}).Value)
+		f.Add(schemaRecord(Version{ID: 1, Schema: Schema{Text: text, Metadata: metadata}}).Value)
+	}
+	f.Add([]byte(`{,"schema":"","deleted":false}`))
+	f.Add([]byte(`{"deleted":true,"schema":"\","deleted":false}`))
+	f.Fuzz(func(t *testing.T, value []byte) {
+		var want schemaValue
+		wantErr := json.Unmarshal(value, &want)
+		if got, err := readSchemaValue(value); (err == nil) != (wantErr == nil) || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v; want %+v, %v", got, err, want, wantErr)
+		}
+	})
 }
 
 func BenchmarkLoad10000(b *testing.B) {
