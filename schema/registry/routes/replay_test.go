@@ -73,7 +73,7 @@ func TestADeletedSchemaReturnsInNoSpelling(t *testing.T) {
 	if got := r.state.Counts(); got != (state.Counts{Subjects: 1, Versions: 1, Bytes: 6, Skipped: 2}) {
 		t.Errorf("counts are %+v", got)
 	}
-	r.want("DELETE /subjects/s/versions/1", "1")
+	r.foreign(`{"keytype":"DELETE_SUBJECT","seq":5,"node":0,"subject":"s","magic":0}`, `{"subject":"s"}`)
 	r.want("DELETE /subjects/s/versions/1?permanent=true", "1")
 	r.want("DELETE /config", `{"compatibilityLevel":"NONE"}`)
 	r.compact(len(r.log))
@@ -86,6 +86,7 @@ func TestTheFirstSchemaUnderAnIDStaysItsSchema(t *testing.T) {
 	r.foreignSchema("first", 1, 1, `"int"`)
 	r.foreignSchema("a-rival", 1, 1, `"string"`)
 	r.foreignSchema("third", 1, 1, `"int"`)
+	r.foreignSchema("first", 1, 1, `"long"`) // it has lost the race for that version
 	for _, line := range []string{
 		"DELETE /subjects/first/versions/1", "POST /subjects/first/versions " + body(`"int"`),
 		"DELETE /subjects/third", "DELETE /subjects/third?permanent=true", "DELETE /subjects/first/versions/2",

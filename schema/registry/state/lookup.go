@@ -50,13 +50,18 @@ type candidate struct {
 	subject   string
 	normalize bool
 	parsed    schema.Schema
+	// metadata and rules are the canonical forms, which many versions are compared with.
+	metadata, rules string
 }
 
 func (s *State) candidate(subject string, sch Schema, normalize bool) *candidate {
 	if configured := s.config(subject).Normalize; configured != nil && *configured {
 		normalize = true
 	}
-	return &candidate{Schema: sch, state: s, subject: subject, normalize: normalize}
+	return &candidate{
+		Schema: sch, state: s, subject: subject, normalize: normalize,
+		metadata: sch.Metadata.canonical(), rules: sch.RuleSet.canonical(),
+	}
 }
 
 // parse parses the schema and gives it the text to store. isNew also refuses what only stored
@@ -86,13 +91,13 @@ func (c *candidate) parse(isNew bool) error {
 // newest. A serializer knows no metadata and no rules, so absent ones match any, if none is equal.
 func (c *candidate) among(versions []*entry) (*entry, error) {
 	versions = filter(versions, func(e *entry) bool {
-		return e.Type == c.Type && (c.Metadata == nil || c.Metadata.canonical() == e.Metadata.canonical()) &&
-			(c.RuleSet == nil || c.RuleSet.canonical() == e.RuleSet.canonical())
+		return e.Type == c.Type && (c.Metadata == nil || c.metadata == e.Metadata.canonical()) &&
+			(c.RuleSet == nil || c.rules == e.RuleSet.canonical())
 	})
 	slices.Reverse(versions)
 	sameText := func() *entry {
 		same := filter(versions, func(e *entry) bool { return e.Text == c.Text && c.sameReferences(e) })
-		if i := slices.IndexFunc(same, func(e *entry) bool { return e.equal(c.Schema) }); i >= 0 {
+		if i := slices.IndexFunc(same, c.sameAttachments); i >= 0 {
 			return same[i]
 		}
 		return first(same)
@@ -127,6 +132,10 @@ func first(entries []*entry) *entry {
 		return nil
 	}
 	return entries[0]
+}
+
+func (c *candidate) sameAttachments(e *entry) bool {
+	return c.metadata == e.Metadata.canonical() && c.rules == e.RuleSet.canonical()
 }
 
 // sameReferences ignores their order.

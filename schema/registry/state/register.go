@@ -112,13 +112,7 @@ func (c *candidate) checkNew() error {
 				r.Name, r.Version, r.Subject)
 		}
 	}
-	if err := c.parse(true); err != nil {
-		return err
-	}
-	if err := schema.CheckSize(c.Text); err != nil {
-		return invalid(err)
-	}
-	return nil
+	return c.parse(true)
 }
 
 func nextVersion(all []*entry) (int32, error) {
@@ -141,8 +135,7 @@ const maxLookalikes = 100
 func (c *candidate) stored(own []*entry) *entry {
 	s, context := c.state, contextOf(c.subject)
 	usable := func(e *entry) bool {
-		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) &&
-			c.Metadata.canonical() == e.Metadata.canonical() && c.RuleSet.canonical() == e.RuleSet.canonical() &&
+		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) && c.sameAttachments(e) &&
 			get(s, s.mu.ids, e.schemaID())[0].guid == e.guid
 	}
 	newestFirst := func(entries []*entry, keep func(*entry) bool) []*entry {

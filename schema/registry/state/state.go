@@ -4,6 +4,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
@@ -121,7 +122,7 @@ func (t *tables) apply(r Record) bool {
 	var ok bool
 	switch k.Type {
 	case keySchema:
-		ok = t.applySchema(k, r.Value)
+		ok = t.applySchema(k, r)
 	case keyConfig, keyMode, keyDeleteSubject, keyClearSubject:
 		ok = t.applySubject(k, r.Value)
 	case keyContext:
@@ -144,17 +145,17 @@ func (t *tables) apply(r Record) bool {
 	return ok
 }
 
-func (t *tables) applySchema(k key, value []byte) bool {
+func (t *tables) applySchema(k key, r Record) bool {
 	if k.Version < 1 {
 		return false
 	}
 	old := find(t.subjects[k.Subject], k.Version)
-	if value == nil {
+	if r.Value == nil {
 		t.drop(old)
 		remove(t.cleared, k.Subject, k.Version)
 		return true
 	}
-	v, err := readSchemaValue(value)
+	v, err := readSchemaValue(r.Value)
 	if err != nil || v.ID < 0 || v.Text == "" {
 		return false
 	}
@@ -163,6 +164,10 @@ func (t *tables) applySchema(k key, value []byte) bool {
 	e := &entry{Schema: v.Schema, subject: k.Subject, version: k.Version, id: v.ID, guid: v.guid()}
 	if old != nil && old.id == e.id && old.guid == e.guid && old.equal(e.Schema) {
 		old.deleted.Store(v.Deleted)
+		return true
+	}
+	// In Redpanda, whose keys have "seq", the loser of a race for a version leaves a void record.
+	if old != nil && bytes.Contains(r.Key, []byte(`"seq":`)) {
 		return true
 	}
 	e.deleted.Store(v.Deleted)
@@ -183,7 +188,7 @@ func (t *tables) applySubject(k key, value []byte) bool {
 	switch k.Type {
 	case keyDeleteSubject:
 		for _, e := range t.subjects[k.Subject] {
-			if e.version <= v.Version {
+			if e.version <= v.Version || v.Version == 0 { // without a version, it means all
 				e.deleted.Store(true)
 			}
 		}
