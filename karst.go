@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -166,6 +167,18 @@ func (b *Broker) HTTPAddr() string {
 		return a.String()
 	}
 	return ""
+}
+
+// APIAddrs returns the addresses of karst.rest.addr and karst.registry.addr; empty if not set.
+func (b *Broker) APIAddrs() (rest, registry string) {
+	text := func(a net.Addr) string {
+		if a == nil {
+			return ""
+		}
+		return a.String()
+	}
+	restAddr, registryAddr := b.node.APIAddrs()
+	return text(restAddr), text(registryAddr)
 }
 
 // Metrics returns the metrics that /metrics serves.

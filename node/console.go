@@ -17,8 +17,8 @@ import (
 func (n *Node) Handler() http.Handler { return monitoringHandler(n, &httpLogins{n: n}) }
 
 func (n *Node) openConsole(ctx context.Context, parts *stages) error {
-	if n.o.Config.HTTPAddr == "" || n.http != nil {
-		return nil
+	if err := openAPIPorts(ctx, n, parts); err != nil || n.o.Config.HTTPAddr == "" || n.http != nil {
+		return err
 	}
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", n.o.Config.HTTPAddr)
 	if errors.Is(err, syscall.EADDRINUSE) && slices.Contains(n.o.Config.OptionalAddrs, n.o.Config.HTTPAddr) {
@@ -29,17 +29,24 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 		return fmt.Errorf("console: %w", err)
 	}
 	n.http = l
-	server := &http.Server{Handler: portHandler(n), ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
-	served := withTLS(n, n.lobby.Guard(server, l, n.o.Config.HTTPS()))
-	parts.start("console", func(ctx context.Context) error {
+	server := newHTTPServer(n, portHandler(n))
+	serveHTTP(parts, "console", server, withTLS(n, n.lobby.Guard(server, l, n.o.Config.HTTPS())))
+	return nil
+}
+
+func newHTTPServer(n *Node, handler http.Handler) *http.Server {
+	return &http.Server{Handler: handler, ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
+}
+
+func serveHTTP(parts *stages, name string, server *http.Server, l net.Listener) {
+	parts.start(name, func(ctx context.Context) error {
 		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 		defer stop()
-		if err := server.Serve(served); !errors.Is(err, http.ErrServerClosed) {
+		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			return err
 		}
 		return nil
 	}, nil)
-	return nil
 }
 
 // notReady lists the reasons for /readyz.

@@ -19,14 +19,15 @@ func startRelay(n *Node, parts *stages) {
 	}
 	n.relay = relay.New(o)
 	parts.start("requests of the console", n.relay.Run, nil)
+	startRecordsAPI(n, parts)
 }
 
-// portHandler serves the HTTP port: what Handler serves, and the web console if it is on.
+// portHandler serves the HTTP port: what Handler serves, the APIs, and the web console if it is on.
 func portHandler(n *Node) http.Handler {
 	c, logins := n.o.Config, &httpLogins{n: n, ownPort: true}
 	next := monitoringHandler(n, logins)
 	if !c.Console {
-		return next
+		return withAPIs(n, logins, next)
 	}
 	o := console.PageOptions{Loopback: n.loopbackHTTP(), Records: c.ConsoleRecords, Write: c.ConsoleWrite}
 	o.Hosts = append([]string{c.HTTPAddr}, c.HTTPHosts...)
@@ -47,7 +48,7 @@ func portHandler(n *Node) http.Handler {
 	if c.SingleSignOn != nil {
 		o.SignOn, o.RedirectURL = true, c.SingleSignOn.RedirectURL
 	}
-	return console.Pages(o, next)
+	return withAPIs(n, logins, console.Pages(o, next))
 }
 
 // monitoringHandler serves the health checks, the metrics and the profiles.

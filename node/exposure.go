@@ -35,6 +35,11 @@ func exposure(n *Node) *private.Security {
 	if c.HTTPAddr != "" {
 		s.HTTP = private.Port{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), Login: secured, Cleartext: secured}
 	}
+	for _, p := range apiPorts(c) {
+		s.Listeners = append(s.Listeners, private.Port{
+			Name: p.option, Exposed: exposed(p.Addr), Encrypted: p.TLS, Login: secured,
+		})
+	}
 	if n.member != nil {
 		mutual, keyed := c.Cluster.TLS == config.TLSRequire, c.Cluster.GossipKeyFile != ""
 		s.Cluster = private.Port{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, Login: mutual}

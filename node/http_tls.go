@@ -18,6 +18,9 @@ func withTLS(n *Node, l net.Listener) net.Listener {
 		n.log.Warn("passwords cross the network in clear text on the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
 			"addr", l.Addr().String())
 	}
+	if n.o.Config.HTTPPlain {
+		return l
+	}
 	return n.https.Listen(l)
 }
 

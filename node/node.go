@@ -97,8 +97,9 @@ type Node struct {
 	lobby       *lobby.Lobby
 	server      *protocol.Server
 	http        net.Listener
-	https       *login.Port // nil: the HTTP port has no TLS
+	https       *login.Port // nil: no HTTP port has TLS
 	relay       *relay.Relay
+	api         httpAPI
 	phase       atomic.Pointer[string] // why the node is not ready; nil: it is
 }
 

@@ -13,14 +13,14 @@ import (
 	"github.com/karstlog/karst/security/sasl"
 )
 
-// Port is the TLS of the HTTP port. It exists before the other listeners, because the health checks
+// Port is the TLS of the HTTP ports. It exists before the other listeners, because health checks
 // must answer while the broker waits for its cluster. Until Open takes it over, it has only the
 // static settings.
 type Port struct{ l *listener }
 
-// OpenPort returns nil if the HTTP port has no TLS. It uses only the Certs and the Logger of o.
+// OpenPort returns nil if no HTTP port has TLS. It uses only the Certs and the Logger of o.
 func OpenPort(static *config.Broker, o Options) (*Port, error) {
-	if !static.HTTPS() {
+	if static.Logins[config.HTTPListener].TLS == nil {
 		return nil, nil
 	}
 	l := &listener{name: config.HTTPListener}

@@ -19,6 +19,7 @@ type banner struct {
 	clients               []string
 	http, cluster, gossip string // empty: not open
 	httpURL               string
+	rest, registry        string // URLs of the ports of their own; empty: not open
 	console               bool
 	partitions            int
 	next                  []string
@@ -56,9 +57,11 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 			b.http = "localhost:" + strconv.Itoa(a.Port)
 		}
 		if b.httpURL = "http://" + b.http; c.HTTPS() {
-			b.httpURL = "https://" + net.JoinHostPort(certifiedHost(c, a), strconv.Itoa(a.Port))
+			b.httpURL = "https://" + net.JoinHostPort(certifiedHost(c, c.HTTPAddr, a), strconv.Itoa(a.Port))
 		}
 	}
+	rest, registry := n.APIAddrs()
+	b.rest, b.registry = portURL(c, c.RESTPort, rest), portURL(c, c.RegistryPort, registry)
 	b.next = []string{
 		"echo hello | " + program + " produce greetings" + bootstrap,
 		program + " consume greetings" + bootstrap + " -s start --exit",
@@ -66,10 +69,23 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 	return b
 }
 
+// portURL returns "" for a port that is not open.
+func portURL(c *config.Broker, p config.HTTPPort, addr net.Addr) string {
+	switch bound, open := addr.(*net.TCPAddr); {
+	case !open:
+		return ""
+	case p.TLS:
+		return "https://" + net.JoinHostPort(certifiedHost(c, p.Addr, bound), strconv.Itoa(bound.Port))
+	case bound.IP.IsUnspecified():
+		return "http://localhost:" + strconv.Itoa(bound.Port)
+	}
+	return "http://" + addr.String()
+}
+
 // certifiedHost is the host that the HTTP port's certificate most likely names: the one that was
 // given, or for a wildcard the one that clients are told.
-func certifiedHost(c *config.Broker, bound *net.TCPAddr) string {
-	if host, _, err := net.SplitHostPort(c.HTTPAddr); err == nil && !bound.IP.IsUnspecified() {
+func certifiedHost(c *config.Broker, given string, bound *net.TCPAddr) string {
+	if host, _, err := net.SplitHostPort(given); err == nil && !bound.IP.IsUnspecified() {
 		return host
 	}
 	return c.Advertised[0].Host
@@ -96,6 +112,12 @@ func (b banner) summary() string {
 		if b.console {
 			fmt.Fprintf(w, "  console   %s/\n", b.httpURL)
 		}
+	}
+	if b.rest != "" {
+		fmt.Fprintf(w, "  records   %s/v1\n", b.rest)
+	}
+	if b.registry != "" {
+		fmt.Fprintf(w, "  schemas   %s\n", b.registry)
 	}
 	if b.cluster != "" {
 		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  others join with --join %[2]s\n", b.cluster, b.gossip)

@@ -1,0 +1,94 @@
+package console
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/protocol"
+)
+
+// Gate decides who reaches an API for programs: the HTTP API and the schema registry. They have no
+// cookies, but browsers still send certificates and passwords by themselves, and a developer's
+// broker needs neither. So the gate also keeps out the pages of other sites.
+type Gate struct {
+	// Ready reports whether the broker has started.
+	Ready func() bool
+	// Logins is nil if security is off.
+	Logins Logins
+	// Loopback says that only this machine can reach the port.
+	Loopback bool
+	// OwnPort is the setting that gives the API a port of its own, or "" on that port. Without
+	// security, only that port serves other machines.
+	OwnPort string
+	// Hosts lists the names that are accepted in the Host header, beside addresses and localhost.
+	Hosts func() []string
+	// Origins are the pages that may call the API (CORS).
+	Origins []string
+	// Refuse writes an error in the form of the API.
+	Refuse func(w http.ResponseWriter, r *http.Request, status int, message string)
+}
+
+// Admit returns a request's login. Otherwise it has answered the request.
+func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
+	h, origin := w.Header(), r.Header.Get("Origin")
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	listed := slices.Contains(g.Origins, origin)
+	if listed {
+		h.Set("Access-Control-Allow-Origin", origin)
+		h.Set("Access-Control-Allow-Credentials", "true")
+		h.Set("Access-Control-Expose-Headers", "Retry-After")
+	}
+	refuse := func(status int, format string, args ...any) (Login, bool) {
+		g.Refuse(w, r, status, fmt.Sprintf(format, args...))
+		return Login{}, false
+	}
+	switch {
+	case !listed && crossOrigin(r):
+		return refuse(http.StatusForbidden, "pages of other sites may not call this API; see karst.http.origins")
+	case listed && r.Method == http.MethodOptions:
+		h.Set("Access-Control-Allow-Methods", "GET, POST, PUT, DELETE")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Last-Event-ID")
+		h.Set("Access-Control-Max-Age", "600")
+		w.WriteHeader(http.StatusNoContent)
+		return Login{}, false
+	case !g.Ready():
+		return refuse(http.StatusServiceUnavailable, "the broker is starting; /readyz says what it is waiting for")
+	case g.Logins == nil && g.OwnPort != "" && (!g.Loopback || !direct(r)):
+		return refuse(http.StatusForbidden, "without security, this port serves the API only on a loopback address "+
+			"and not through a proxy; turn on logins, or set %s", g.OwnPort)
+	case g.checksHost(r) && !knownHost(r, nil) && !knownHost(r, g.Hosts()):
+		return refuse(http.StatusMisdirectedRequest,
+			"the API is not served under this name; to allow it, set karst.http.hosts=%s", hostName(r.Host))
+	}
+	login := Login{Principal: protocol.Anonymous}
+	if g.Logins != nil {
+		var err error
+		if login, err = g.Logins.Request(r); err != nil {
+			h.Set("WWW-Authenticate", basicChallenge)
+			return refuse(http.StatusUnauthorized, "log in with a password (Basic), a bearer token or a certificate")
+		}
+	}
+	lobby.Admit(r.Context())
+	return login, true
+}
+
+// crossOrigin also refuses reads by scripts. They could not see the answer, but would hold streams.
+func crossOrigin(r *http.Request) bool {
+	if r.Header.Get("Origin") != "" {
+		r = &http.Request{Method: http.MethodPost, Header: r.Header, Host: r.Host, URL: r.URL}
+	}
+	return new(http.CrossOriginProtection).Check(r) != nil
+}
+
+// checksHost reports whether a page could have pointed a name of its own at the port. A container's
+// port may be published on loopback, so an open port does not trust browsers either. Programs reach
+// it under any name.
+func (g Gate) checksHost(r *http.Request) bool {
+	browser := r.Header.Get("Origin") != "" || strings.HasPrefix(r.UserAgent(), "Mozilla/")
+	return g.Loopback || g.Logins == nil && browser
+}

@@ -1,0 +1,111 @@
+package rest
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+// loginInterval is how often a stream checks its login and its right again.
+const loginInterval = time.Second
+
+// call is one HTTP request.
+type call struct {
+	s     *Service
+	w     http.ResponseWriter
+	r     *http.Request
+	ctx   context.Context
+	user  User
+	query url.Values
+
+	checked  time.Time // when the login was last checked
+	answered bool      // the status is sent
+}
+
+// topic returns a topic on which the user has a right. The partitions' leaders check it again, but
+// a refusal here comes before the body is read, and does not tell whether the topic exists.
+func (c *call) topic(name string, op acl.Operation) (*metadata.Topic, error) {
+	if err := c.require(name, op); err != nil {
+		return nil, err
+	}
+	t, ok := c.s.o.Image().Topic(name)
+	if !ok {
+		return nil, fault.WithMessage(kerr.UnknownTopicOrPartition,
+			"there is no topic "+name+"; kctl topic create makes one")
+	}
+	return t, nil
+}
+
+func (c *call) require(topic string, op acl.Operation) error {
+	u := c.user
+	d := c.s.o.Decide(acl.Request{Principal: u.Principal, Host: u.Host, Operation: op, Type: acl.Topic, Name: topic})
+	if d.Allowed {
+		return nil
+	}
+	c.s.o.Audit.Log(audit.Event{
+		Kind: audit.Access, Principal: u.Principal, Host: u.Host.String(), Listener: config.HTTPListener,
+		ClientID: clientID, Request: c.r.URL.Path, Operation: op.String(), ResourceType: acl.Topic.String(),
+		Resource: topic, Rule: d.Rule(),
+	})
+	return fault.WithMessage(kerr.TopicAuthorizationFailed,
+		u.Principal+" lacks the "+op.String()+" permission on topic "+topic)
+}
+
+// recheck ends a request that has outlived its login or its right.
+func (c *call) recheck(topic string, op acl.Operation) error {
+	if time.Since(c.checked) < loginInterval {
+		return nil
+	}
+	c.checked = time.Now()
+	if c.user.Holds != nil && !c.user.Holds(c.r) {
+		return refuse(http.StatusUnauthorized, "the login is no longer valid")
+	}
+	return c.require(topic, op)
+}
+
+// current returns the newest state of a topic.
+func (c *call) current(t *metadata.Topic) (*metadata.Topic, error) {
+	if now, ok := c.s.o.Image().TopicByID(t.ID); ok {
+		return now, nil
+	}
+	return nil, fault.WithMessage(kerr.UnknownTopicOrPartition, "topic "+t.Name+" was deleted")
+}
+
+// retry repeats a step during a change of leaders.
+func (c *call) retry(step func() error) error {
+	return ops.Retry{Retriable: passing, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
+}
+
+// begin sends the status. The content type is JSON unless the handler has set another.
+func (c *call) begin(status int) {
+	if c.w.Header().Get("Content-Type") == "" {
+		c.w.Header().Set("Content-Type", "application/json")
+	}
+	c.w.WriteHeader(status)
+	c.answered = true
+}
+
+func (c *call) reply(status int, body []byte) error {
+	c.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	c.begin(status)
+	return c.send(body)
+}
+
+func (c *call) replyJSON(v any) error { return c.reply(http.StatusOK, jsonLine(v)) }
+
+func jsonLine(v any) []byte {
+	text, _ := json.Marshal(v) // only of this package's types, which always encode
+	return append(text, '\n')
+}

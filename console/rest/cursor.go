@@ -1,0 +1,87 @@
+package rest
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// cursor is a reader's place in a topic. Clients keep it for as long as they like, so its text
+// must stay readable: base64url of a version byte, the topic's id, the varints only and turn, the
+// varints partition, offset and epoch of each place, and a CRC-32 of all that. Without the CRC, a
+// cursor that was cut short would send partitions back to their start.
+type cursor struct {
+	topic  uuid.UUID
+	only   bool  // partitions without a place are not read; otherwise they are, from their start
+	turn   int32 // counts pages, to choose the partition that goes first
+	places map[int32]place
+}
+
+type place struct {
+	offset int64 // the next to read
+	// epoch is the leader epoch of the batch before it, or -1. With it, the leader notices that an
+	// unclean election has replaced records that the client has read (KIP-595).
+	epoch int32
+}
+
+const cursorVersion = 1
+
+func (c cursor) String() string {
+	b, only := append([]byte{cursorVersion}, c.topic[:]...), int64(0)
+	if c.only {
+		only = 1
+	}
+	b = binary.AppendVarint(binary.AppendVarint(b, only), int64(c.turn))
+	for _, p := range slices.Sorted(maps.Keys(c.places)) {
+		for _, n := range [...]int64{int64(p), c.places[p].offset, int64(c.places[p].epoch)} {
+			b = binary.AppendVarint(b, n)
+		}
+	}
+	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
+}
+
+func parseCursor(text string) (cursor, error) {
+	const head = 1 + len(uuid.UUID{})
+	bad := invalid("%.40q is no cursor; pass on the whole text that a read has returned", text)
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	end := len(b) - crc32.Size
+	if err != nil || end < head || b[0] != cursorVersion ||
+		crc32.ChecksumIEEE(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
+		return cursor{}, bad
+	}
+	c, ok := cursor{topic: uuid.UUID(b[1:head]), places: map[int32]place{}}, true
+	b = b[head:end]
+	next := func(least, most int64) int64 {
+		n, size := binary.Varint(b)
+		ok = ok && size > 0 && least <= n && n <= most
+		b = b[max(0, size):]
+		return n
+	}
+	c.only, c.turn = next(0, 1) == 1, int32(next(0, math.MaxInt32))
+	for ok && len(b) > 0 {
+		p := int32(next(0, math.MaxInt32))
+		c.places[p] = place{next(0, math.MaxInt64), int32(next(-1, math.MaxInt32))}
+	}
+	if !ok {
+		return cursor{}, bad
+	}
+	return c, nil
+}
+
+func cursorOf(t *metadata.Topic, text string) (cursor, error) {
+	c, err := parseCursor(text)
+	if err == nil && c.topic != t.ID {
+		err = fault.WithMessage(kerr.InconsistentTopicID,
+			"the cursor is for another topic, or "+t.Name+" was deleted and created again")
+	}
+	return c, err
+}

@@ -1,0 +1,319 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	fetchVersion  = 13
+	maxFetchBytes = 1 << 20
+	// usualRecordBytes sizes the fetch for a few records. Quotas count all that is fetched.
+	usualRecordBytes = 512
+	// replanInterval is how soon a waiting read notices new leaders and new partitions.
+	replanInterval = 500 * time.Millisecond
+)
+
+// fetcher moves a cursor through a topic, and puts the records that it passes into out.
+type fetcher struct {
+	c         *call
+	topic     *metadata.Topic // as of the last plan
+	committed bool
+	at        cursor
+	out       output
+
+	ends    map[int32]int64 // where the partitions ended at their last fetch, unless that failed
+	failure error           // the last one that may pass
+	polls   polls
+}
+
+// polls are the fetches that wait, one for each leader. A poll reads only the length of its
+// response, so it holds no memory for records.
+type polls struct {
+	byLeader map[metadata.BrokerID]*poll
+	ready    chan *poll
+	failed   map[metadata.BrokerID]bool // the next poll begins with a pause
+	complete bool                       // every partition of fetcher.topic is in a poll
+	running  sync.WaitGroup
+}
+
+// poll is a fetch from one leader.
+type poll struct {
+	leader     metadata.BrokerID
+	partitions []kmsg.FetchRequestTopicPartition
+	cancel     context.CancelFunc
+	link       *link
+	err        error
+}
+
+func newFetcher(c *call, t *metadata.Topic) *fetcher {
+	f := &fetcher{c: c, topic: t, ends: map[int32]int64{}, out: output{memory: c.s.o.Memory}}
+	f.polls.byLeader, f.polls.ready = map[metadata.BrokerID]*poll{}, make(chan *poll)
+	f.polls.failed = map[metadata.BrokerID]bool{}
+	return f
+}
+
+func (f *fetcher) close() {
+	f.dropPolls()
+	f.polls.running.Wait()
+	f.out.reset()
+}
+
+func (f *fetcher) dropPolls() {
+	for _, p := range f.polls.byLeader {
+		p.cancel()
+	}
+	clear(f.polls.byLeader)
+}
+
+func (f *fetcher) placed(partition int32) bool {
+	_, ok := f.at.places[partition]
+	return ok
+}
+
+// behind reports whether a partition has more records, or has not said so.
+func (f *fetcher) behind() bool {
+	for _, p := range partitionsOf(f.topic) {
+		at, placed := f.at.places[p]
+		if end, known := f.ends[p]; (placed || !f.at.only) && (!known || at.offset < end) {
+			return true
+		}
+	}
+	return false
+}
+
+// plan lists a fetch for each leader, beginning with the partition whose turn it is. It leaves out
+// the partitions that cannot be read now, and says whether there are none.
+func (f *fetcher) plan() (all []*poll, complete bool, err error) {
+	now, err := f.c.current(f.topic)
+	if err != nil {
+		return nil, false, err
+	}
+	f.topic, complete = now, true
+	if added := slices.DeleteFunc(partitionsOf(f.topic), f.placed); !f.at.only && len(added) > 0 {
+		starts, err := listOffsets(f.c, f.topic, added, logStart, false)
+		if err != nil && !passing(err) {
+			return nil, false, err
+		}
+		for p, start := range starts {
+			f.at.places[p] = place{start, -1}
+		}
+		complete, f.failure = err == nil, cmp.Or(err, f.failure)
+	}
+	order := slices.Sorted(maps.Keys(f.at.places))
+	for i := range order {
+		p := order[(i+int(f.at.turn))%len(order)]
+		at := f.at.places[p]
+		// The cursor may come from a broker whose metadata is newer.
+		if int(p) >= len(f.topic.Partitions) || f.topic.Partitions[p].Leader == metadata.NoBroker ||
+			at.epoch > int32(f.topic.Partitions[p].LeaderEpoch) {
+			complete = false
+			f.miss(p, noLeader(p))
+			continue
+		}
+		state := &f.topic.Partitions[p]
+		n := slices.IndexFunc(all, func(q *poll) bool { return q.leader == state.Leader })
+		if n < 0 {
+			n, all = len(all), append(all, &poll{leader: state.Leader})
+		}
+		all[n].partitions = append(all[n].partitions, kmsg.FetchRequestTopicPartition{
+			Partition: p, CurrentLeaderEpoch: int32(state.LeaderEpoch), FetchOffset: at.offset,
+			LastFetchedEpoch: at.epoch, LogStartOffset: -1, PartitionMaxBytes: maxFetchBytes,
+		})
+	}
+	return all, complete, nil
+}
+
+// miss notes a failure that may pass.
+func (f *fetcher) miss(partition int32, err error) {
+	f.failure = err
+	delete(f.ends, partition)
+}
+
+func (f *fetcher) request(p *poll, wait time.Duration) *kmsg.FetchRequest {
+	req := kmsg.NewPtrFetchRequest()
+	req.Version, req.IsolationLevel = fetchVersion, isolationLevel(f.committed)
+	req.MaxWaitMillis, req.MinBytes = int32(wait.Milliseconds()), 1
+	req.MaxBytes = int32(min(f.out.room(), min(f.out.left, maxFetchBytes/usualRecordBytes)*usualRecordBytes))
+	req.Topics = []kmsg.FetchRequestTopic{{TopicID: f.topic.ID, Partitions: p.partitions}}
+	return req
+}
+
+// run sends a fetch, and waits for the length of its response.
+func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
+	if p.link, p.err = c.request(ctx, p.leader, req, time.Duration(req.MaxWaitMillis)*time.Millisecond); p.err == nil {
+		p.err = c.await(p.link)
+	}
+}
+
+// gather takes what is there, without waiting for more.
+func (f *fetcher) gather() error {
+	for begun := time.Now(); ; {
+		if moved, err := f.sweep(); err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > patience {
+			return err
+		}
+	}
+}
+
+// sweep fetches once from each leader without waiting, until out is full.
+func (f *fetcher) sweep() (moved bool, _ error) {
+	all, _, err := f.plan()
+	for _, p := range all {
+		if err != nil || f.out.full || f.c.pause(kmsg.Fetch) > 0 {
+			break
+		}
+		p.run(f.c.ctx, f.c, f.request(p, 0))
+		var some bool
+		some, err = f.take(p)
+		moved = moved || some
+	}
+	return moved, cmp.Or(err, f.c.ctx.Err())
+}
+
+// await keeps a poll at every leader, and takes the first response. It returns without one after
+// replanInterval at the latest.
+func (f *fetcher) await(wait time.Duration) error {
+	sleep := replanInterval
+	if pause := f.c.pause(kmsg.Fetch); pause > 0 {
+		sleep = min(sleep, pause)
+	} else if now, _ := f.c.current(f.topic); now != f.topic || !f.polls.complete {
+		if err := f.startPolls(wait); err != nil {
+			return err
+		}
+	}
+	timer := time.NewTimer(min(sleep, wait+retryPause)) // a poll that ends in time keeps its connection
+	defer timer.Stop()
+	select {
+	case p := <-f.polls.ready:
+		if f.polls.byLeader[p.leader] != p {
+			return nil
+		}
+		defer p.cancel()
+		delete(f.polls.byLeader, p.leader)
+		f.polls.complete = false
+		_, err := f.take(p)
+		return err
+	case <-timer.C:
+		return nil
+	case <-f.c.ctx.Done():
+		return f.c.ctx.Err()
+	}
+}
+
+// startPolls replaces those whose leader has gained or lost partitions. None is ever in two.
+func (f *fetcher) startPolls(wait time.Duration) error {
+	all, complete, err := f.plan()
+	if err != nil {
+		return err
+	}
+	before := f.polls.byLeader
+	f.polls.byLeader, f.polls.complete = map[metadata.BrokerID]*poll{}, complete
+	for _, p := range all {
+		if old := before[p.leader]; old != nil && maps.Equal(old.epochs(), p.epochs()) {
+			f.polls.byLeader[p.leader] = old
+			delete(before, p.leader)
+			continue
+		}
+		var ctx context.Context
+		ctx, p.cancel = context.WithCancel(f.c.ctx)
+		f.polls.byLeader[p.leader] = p
+		req, pause := f.request(p, wait), f.polls.failed[p.leader]
+		f.polls.running.Go(func() {
+			if pause && !tick.Sleep(ctx.Done(), 2*retryPause) {
+				return
+			}
+			p.run(ctx, f.c, req)
+			select {
+			case f.polls.ready <- p:
+			case <-ctx.Done():
+			}
+		})
+	}
+	for _, old := range before {
+		old.cancel()
+	}
+	return nil
+}
+
+func (p *poll) epochs() map[int32]int32 {
+	all := make(map[int32]int32, len(p.partitions))
+	for _, q := range p.partitions {
+		all[q.Partition] = q.CurrentLeaderEpoch
+	}
+	return all
+}
+
+// take reads the response of a poll into out. It returns only failures that last.
+func (f *fetcher) take(p *poll) (moved bool, _ error) {
+	resp := &kmsg.FetchResponse{Version: fetchVersion}
+	if p.err == nil {
+		work, err := f.out.admit(f.c.ctx, p.link.size)
+		if err != nil {
+			return false, err
+		}
+		defer work.Release()
+		defer f.out.charge()
+		p.err = cmp.Or(f.c.receive(p.link, resp), kerr.ErrorForCode(resp.ErrorCode))
+	}
+	if p.err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(p.partitions)) {
+		p.err = unreachable{fault.ErrNoAnswer}
+	}
+	failed := false
+	for i, asked := range p.partitions {
+		err, before := p.err, f.at.places[asked.Partition]
+		if err == nil {
+			err = f.advance(&resp.Topics[0].Partitions[i])
+		}
+		if err != nil && !passing(err) {
+			return false, err
+		}
+		if err != nil {
+			failed = true
+			f.miss(asked.Partition, err)
+		}
+		moved = moved || f.at.places[asked.Partition] != before
+	}
+	f.out.moved = f.out.moved || moved
+	f.polls.failed[p.leader] = failed && !moved
+	return moved, nil
+}
+
+func (f *fetcher) advance(got *kmsg.FetchResponseTopicPartition) error {
+	at := f.at.places[got.Partition]
+	defer func() { f.at.places[got.Partition] = at }()
+	gone := func(format string, args ...any) error {
+		return fault.WithMessage(kerr.OffsetOutOfRange, fmt.Sprintf(format, args...)+"; choose a new start")
+	}
+	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
+	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
+		// That is also the answer if only the records before the offset are deleted, and so their epoch.
+		at.epoch = -1
+		delete(f.ends, got.Partition)
+		return nil
+	case errors.Is(err, kerr.OffsetOutOfRange):
+		return gone("partition %d does not hold offset %d: it was deleted, or is beyond the end",
+			got.Partition, at.offset)
+	case err != nil:
+		return fault.About(fmt.Sprint("partition ", got.Partition), err)
+	case got.DivergingEpoch.Epoch >= 0:
+		return gone("partition %d has lost its records from offset %d on, and the cursor is at %d",
+			got.Partition, got.DivergingEpoch.EndOffset, at.offset)
+	}
+	if f.ends[got.Partition] = got.HighWatermark; f.committed {
+		f.ends[got.Partition] = got.LastStableOffset
+	}
+	return f.out.render(f.c.ctx, f.topic.Name, got, &at)
+}

@@ -1,0 +1,109 @@
+package rest
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const maxCommitBytes = 256 << 10
+
+// askCoordinator repeats a request until check passes its response, or finds a lasting error.
+func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
+	return fault.About("group "+group, c.retry(func() error {
+		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}
+		found, err := ask[*kmsg.FindCoordinatorResponse](c, c.s.o.ID, find)
+		if err != nil {
+			return err
+		} else if found.ErrorCode != 0 {
+			return fault.Kafka(found.ErrorCode, found.ErrorMessage)
+		}
+		resp, err := ask[R](c, metadata.BrokerID(found.NodeID), req)
+		if err != nil {
+			return err
+		}
+		return check(resp)
+	}))
+}
+
+// committedPlaces adds a group's offsets to a cursor. They are those of finished transactions.
+func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]place) error {
+	req := &kmsg.OffsetFetchRequest{
+		Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Name, Partitions: partitionsOf(t)}},
+	}
+	return askCoordinator(c, group, req, func(resp *kmsg.OffsetFetchResponse) error {
+		failure := kerr.ErrorForCode(resp.ErrorCode)
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				if failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil)); p.Offset >= 0 {
+					places[p.Partition] = place{p.Offset, -1}
+				}
+			}
+		}
+		return failure
+	})
+}
+
+// commit stores a cursor as the offsets of a group. A coordinator allows that while it is empty.
+func commit(c *call) error {
+	if err := c.checkQuota(anyRequest); err != nil {
+		return err
+	}
+	var asked struct{ Topic, Cursor string }
+	err := c.withBody(func(text []byte) error {
+		if len(text) > maxCommitBytes || json.Unmarshal(text, &asked) != nil || asked.Topic == "" {
+			return invalid(`the body must be {"topic":"NAME","cursor":"CURSOR"}`)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	t, err := c.topic(asked.Topic, acl.Read)
+	if err != nil {
+		return err
+	}
+	at, err := cursorOf(t, asked.Cursor)
+	if err != nil {
+		return err
+	}
+	type entry struct {
+		Partition int32 `json:"partition"`
+		Offset    int64 `json:"offset"`
+	}
+	done, topic := []entry{}, kmsg.OffsetCommitRequestTopic{Topic: t.Name}
+	for _, p := range slices.Sorted(maps.Keys(at.places)) {
+		done = append(done, entry{p, at.places[p].offset})
+		topic.Partitions = append(topic.Partitions,
+			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at.places[p].offset, LeaderEpoch: -1})
+	}
+	group := c.r.PathValue("group")
+	req := &kmsg.OffsetCommitRequest{
+		Version: 9, Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic},
+	}
+	err = askCoordinator(c, group, req, func(resp *kmsg.OffsetCommitResponse) (failure error) {
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil))
+			}
+		}
+		return failure
+	})
+	members := []error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.StaleMemberEpoch}
+	if slices.ContainsFunc(members, func(code error) bool { return errors.Is(err, code) }) {
+		return refuse(http.StatusConflict, "group %s has members, so its offsets cannot be changed; stop them first", group)
+	} else if err != nil {
+		return err
+	}
+	return c.replyJSON(map[string][]entry{"offsets": done})
+}

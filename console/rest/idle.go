@@ -1,0 +1,87 @@
+package rest
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	maxIdle  = 256
+	idleTime = time.Minute
+)
+
+// idle keeps what is expensive to make between requests. One request at a time uses each thing.
+type idle[K comparable, V any] struct {
+	close func(V)
+
+	mu      sync.Mutex
+	entries []idleEntry[K, V] // the oldest first
+	timer   *time.Timer       // nil: not running
+}
+
+type idleEntry[K comparable, V any] struct {
+	key   K
+	value V
+	since time.Time
+}
+
+// take returns the newest thing of a key, so that the others can expire.
+func (p *idle[K, V]) take(key K) (value V, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, e := range slices.Backward(p.entries) {
+		if e.key == key {
+			p.entries = slices.Delete(p.entries, i, i+1)
+			return e.value, true
+		}
+	}
+	return value, false
+}
+
+func (p *idle[K, V]) put(key K, value V) {
+	p.mu.Lock()
+	p.entries = append(p.entries, idleEntry[K, V]{key, value, time.Now()})
+	excess := len(p.entries) - maxIdle
+	if p.timer == nil {
+		p.timer = time.AfterFunc(idleTime, p.expire)
+	}
+	p.mu.Unlock()
+	if excess > 0 {
+		p.remove(func(idleEntry[K, V]) bool { excess--; return excess >= 0 })
+	}
+}
+
+func (p *idle[K, V]) expire() {
+	p.remove(func(e idleEntry[K, V]) bool { return time.Since(e.since) >= idleTime })
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer = nil; len(p.entries) > 0 {
+		p.timer = time.AfterFunc(max(time.Second, idleTime-time.Since(p.entries[0].since)), p.expire)
+	}
+}
+
+func (p *idle[K, V]) clear() {
+	p.remove(func(idleEntry[K, V]) bool { return true })
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+}
+
+func (p *idle[K, V]) remove(unwanted func(idleEntry[K, V]) bool) {
+	var gone []V
+	p.mu.Lock()
+	p.entries = slices.DeleteFunc(p.entries, func(e idleEntry[K, V]) bool {
+		if !unwanted(e) {
+			return false
+		}
+		gone = append(gone, e.value)
+		return true
+	})
+	p.mu.Unlock()
+	for _, v := range gone {
+		p.close(v)
+	}
+}

@@ -1,0 +1,116 @@
+package rest
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+const (
+	retryPause = 50 * time.Millisecond
+	// brokerTimeout is what a broker may take beyond the time that the request gives it.
+	brokerTimeout = 5 * time.Second
+)
+
+type linkKey struct {
+	principal string
+	host      netip.Addr
+	broker    metadata.BrokerID
+}
+
+// link is a user's connection to a broker. It has one request in flight at most, in a version that
+// every broker with a relay speaks.
+type link struct {
+	conn   net.Conn
+	key    linkKey
+	unhook func() bool // stops the request's context from closing the connection
+	size   int         // of the response, once its length is read
+}
+
+func (l *link) drop() { _ = l.conn.Close() } // nothing waits to be written
+
+// ask sends a request that does not wait, and reads its response.
+func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
+	l, err := c.request(c.ctx, broker, req, 0)
+	if err == nil {
+		err = c.await(l)
+	}
+	if err != nil {
+		return resp, err
+	}
+	resp = req.ResponseKind().(R)
+	return resp, c.receive(l, resp)
+}
+
+// request sends a request that may take wait. If it fails, the broker has not got all of it.
+func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration) (*link, error) {
+	key := linkKey{c.user.Principal, c.user.Host, to}
+	l, ok := c.s.links.take(key)
+	if !ok {
+		dialing, cancel := context.WithTimeout(ctx, brokerTimeout)
+		defer cancel()
+		conn, err := c.s.o.Dial(dialing, key.principal, key.host, to)
+		if err != nil {
+			return nil, unreachable{fmt.Errorf("broker %d cannot be reached: %w", to, err)}
+		}
+		l = &link{conn: conn, key: key}
+	}
+	l.unhook = context.AfterFunc(ctx, l.drop)
+	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 0)
+	_, err := l.conn.Write(frame)
+	return l, c.broken(l, err)
+}
+
+// await reads only the length of the response, so that the caller can claim memory for the rest.
+func (c *call) await(l *link) error {
+	var size [4]byte
+	_, err := io.ReadFull(l.conn, size[:])
+	l.size = int(binary.BigEndian.Uint32(size[:]))
+	return c.broken(l, err)
+}
+
+// receive reads the response, and keeps the connection for the next request.
+func (c *call) receive(l *link, resp kmsg.Response) error {
+	_ = l.conn.SetDeadline(time.Now().Add(brokerTimeout)) // the read reports a closed connection
+	frame := kbin.Reader{Src: make([]byte, l.size)}
+	_, err := io.ReadFull(l.conn, frame.Src)
+	if err == nil {
+		frame.Int32() // the correlation id
+		kmsg.SkipTags(&frame)
+		err = resp.ReadFrom(frame.Src)
+	}
+	if err != nil {
+		return c.broken(l, err)
+	}
+	ms, _ := resp.(kmsg.ThrottleResponse).Throttle()
+	switch open := l.unhook(); {
+	case ms > 0: // the broker does not read this connection meanwhile
+		c.s.throttle(l.key.principal, kmsg.Key(resp.Key()), time.Duration(ms)*time.Millisecond)
+		l.drop()
+	case open:
+		c.s.links.put(l.key, l)
+	}
+	return nil
+}
+
+// broken closes a link after an error. If the broker has closed it, the idle ones are dead too.
+func (c *call) broken(l *link, err error) error {
+	if err == nil {
+		return nil
+	}
+	if l.drop(); l.unhook() && !errors.Is(err, net.ErrClosed) {
+		c.s.links.remove(func(e idleEntry[linkKey, *link]) bool { return e.key.broker == l.key.broker })
+	}
+	return unreachable{fmt.Errorf("broker %d does not answer: %w", l.key.broker, err)}
+}

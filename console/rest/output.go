@@ -1,0 +1,186 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+const (
+	// maxPageBytes leaves room for the cursor in 4 MiB.
+	maxPageBytes = 4<<20 - 64<<10
+	// smallPageBytes is what a reader gets while memory is short. All readers together fit with it.
+	smallPageBytes = 8 << 10
+	// expansion is the usual most that JSON and decompression add to a fetch.
+	expansion = 4
+
+	pageHead = `{"records":[`
+)
+
+// output is the text of a page, or of a stream's next events.
+type output struct {
+	memory *memory.Budget
+	events bool
+	codec  *recordops.Codec // nil: records are not decoded
+	left   int              // records that may follow
+
+	text  []byte
+	claim memory.Claim // for text
+	limit int          // of text, for the response that is being read
+	count int
+	full  bool
+	moved bool // the cursor has changed
+}
+
+func (o *output) reset() {
+	o.claim.Release()
+	o.text, o.count, o.full, o.moved = nil, 0, false, false
+}
+
+// room is how long the text may get. Large texts come only out of the first half of the pool, and
+// shrink as that fills. Clients that stop reading thus leave the others a small text each.
+func (o *output) room() int {
+	pool := o.memory.HTTP.Pages
+	free := int(pool.Size()/2-pool.Used()) + cap(o.text)
+	return min(max(free/4, smallPageBytes), maxPageBytes)
+}
+
+// admit claims the memory to read a response of some size. If the pool of texts is full, it first
+// waits without any claim, which makes slow clients give way.
+func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
+	pools := o.memory.HTTP
+	for {
+		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.room()))
+		if err != nil || o.count > 0 || !pools.Pages.Full() {
+			o.limit = o.room()
+			return work, err
+		}
+		work.Release()
+		turn, err := pools.Pages.Wait(ctx, smallPageBytes)
+		if turn.Release(); err != nil {
+			return turn, err
+		}
+	}
+}
+
+// charge counts the text.
+func (o *output) charge() {
+	old := o.claim
+	o.claim = o.memory.HTTP.Pages.Force(cap(o.text))
+	old.Release()
+}
+
+// render adds the records of a fetched partition while there is room. It moves at past them, and
+// past markers and aborted records.
+func (o *output) render(ctx context.Context, topic string, got *kmsg.FetchResponseTopicPartition, at *place) error {
+	aborts := got.AbortedTransactions // only with read_committed
+	slices.SortFunc(aborts, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
+		return cmp.Compare(a.FirstOffset, b.FirstOffset)
+	})
+	aborted := map[int64]bool{} // by producer, until its marker
+	record := &kgo.Record{Topic: topic, Partition: got.Partition}
+	for b, rest, err := batch.Next(got.RecordBatches); !o.full && !errors.Is(err, batch.ErrShort); {
+		if err == nil {
+			err = b.Check()
+		}
+		for ; err == nil && len(aborts) > 0 && aborts[0].FirstOffset <= b.LastOffset(); aborts = aborts[1:] {
+			aborted[aborts[0].ProducerID] = true
+		}
+		switch {
+		case err != nil:
+		case b.Control():
+			delete(aborted, b.ProducerID())
+		case !b.Transactional() || !aborted[b.ProducerID()]:
+			err = o.renderBatch(ctx, b, record, at)
+		}
+		if err != nil {
+			return fmt.Errorf("partition %d cannot be read at offset %d: %w", got.Partition, at.offset, err)
+		}
+		if !o.full && b.NextOffset() > at.offset {
+			*at = place{b.NextOffset(), b.LeaderEpoch()}
+		}
+		b, rest, err = batch.Next(rest)
+	}
+	return nil
+}
+
+func (o *output) renderBatch(ctx context.Context, b batch.Batch, r *kgo.Record, at *place) error {
+	records := batch.NewReader(o.memory.RecordBytes)
+	defer records.Close()
+	if err := records.Reset(b); err != nil {
+		return err
+	}
+	for !o.full && records.Next() {
+		next := records.Record()
+		if next.Offset < at.offset {
+			continue
+		}
+		r.Offset, r.LeaderEpoch, r.Timestamp = next.Offset, b.LeaderEpoch(), time.UnixMilli(next.Timestamp)
+		r.Key, r.Value, r.Headers = next.Key, next.Value, r.Headers[:0]
+		for _, h := range next.Headers {
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
+		}
+		if o.add(ctx, r) {
+			*at = place{next.Offset + 1, b.LeaderEpoch()}
+		}
+	}
+	return records.Err()
+}
+
+// add reports whether the record fits. The first one always does.
+func (o *output) add(ctx context.Context, r *kgo.Record) bool {
+	if o.count > 0 && len(o.text)+len(r.Key)+len(r.Value) > o.limit {
+		o.full = true
+		return false
+	}
+	first, between := pageHead, ","
+	if o.events {
+		first, between = "data: ", "\n\ndata: "
+	}
+	if o.count == 0 {
+		between = first
+	}
+	text := append(o.text, between...)
+	if o.codec == nil {
+		text = recordops.AppendJSON(text, r, false)
+	} else {
+		text = recordops.AppendDecodedJSON(text, o.codec.View(ctx, r))
+	}
+	if o.full = o.count > 0 && len(text) > o.limit; o.full {
+		return false
+	}
+	o.text, o.count, o.left = text, o.count+1, o.left-1
+	o.full = o.left == 0
+	return true
+}
+
+func (o *output) page(at cursor, more bool) []byte {
+	if o.count == 0 {
+		o.text = []byte(pageHead)
+	}
+	o.text = fmt.Appendf(o.text, "],\"cursor\":%q,\"more\":%t}\n", at, more)
+	o.charge()
+	return o.text
+}
+
+// event ends the events with the cursor as their id. It is empty if the cursor has not moved.
+func (o *output) event(at cursor) []byte {
+	if o.count > 0 {
+		o.text = append(o.text, '\n')
+	}
+	if o.moved {
+		o.text = fmt.Appendf(o.text, "id: %s\n\n", at)
+	}
+	o.charge()
+	return o.text
+}

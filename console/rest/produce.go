@@ -1,0 +1,165 @@
+package rest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// parsedSchemaBytes bounds the schemas that one request keeps.
+const parsedSchemaBytes = 256 << 10
+
+// registry reaches the schemas that the user may read.
+func (c *call) registry() *schemaops.Client {
+	return schemaops.Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+		return c.s.o.Schemas(ctx, c.user, q), nil
+	}).LimitCache(parsedSchemaBytes)
+}
+
+func mediaType(r *http.Request) string {
+	name, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // one that cannot be read is none
+	return name
+}
+
+// writableTopic makes the checks that precede the body.
+func writableTopic(c *call) (*metadata.Topic, error) {
+	t, err := c.topic(c.r.PathValue("topic"), acl.Write)
+	if err != nil {
+		return nil, err
+	}
+	return t, c.checkQuota(kmsg.Produce)
+}
+
+// writeBody reads the body, lets parse add its records, sends them, and lets answer report.
+func writeBody(c *call, t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
+	return c.withBody(func(text []byte) error {
+		w, err := newWrite(c, t)
+		if err != nil {
+			return err
+		}
+		if err = parse(w, text); err == nil {
+			err = w.send()
+		}
+		if w.close(); err != nil {
+			return err
+		}
+		return answer(w)
+	})
+}
+
+// produce writes the body as one value, or its lines as records.
+func produce(c *call) error {
+	t, err := writableTopic(c)
+	if err != nil {
+		return err
+	}
+	given, err := recordOfQuery(c)
+	if err != nil {
+		return err
+	}
+	encoder, err := recordops.NewCodec(c.registry()).Encoder(c.ctx, t.Name, recordops.Choice{
+		Key: c.query.Get("key_schema"), Value: c.query.Get("value_schema"), Message: c.query.Get("message"),
+	})
+	if err != nil {
+		return err
+	}
+	return writeBody(c, t, func(w *write, text []byte) error {
+		lines := mediaType(c.r) == "application/x-ndjson"
+		if !lines {
+			given.Value = text
+		}
+		if err := encoder.Encode(given); err != nil {
+			return err
+		}
+		if lines {
+			return addLines(w, text, encoder, given)
+		}
+		return w.add(given)
+	}, answerOffsets)
+}
+
+func recordOfQuery(c *call) (*kgo.Record, error) {
+	r := &kgo.Record{Partition: -1}
+	if c.query.Has("key") {
+		r.Key = append([]byte{}, c.query.Get("key")...)
+	}
+	if c.query.Has("partition") {
+		n, err := strconv.ParseUint(c.query.Get("partition"), 10, 31)
+		if err != nil {
+			return nil, invalid("partition must be a number from 0 on, not %q", c.query.Get("partition"))
+		}
+		r.Partition = int32(n)
+	}
+	for _, header := range c.query["header"] {
+		name, value, ok := strings.Cut(header, ":")
+		if !ok {
+			return nil, invalid("header must be NAME:VALUE, not %q", header)
+		}
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: append([]byte{}, value...)})
+	}
+	return r, nil
+}
+
+// addLines reads records as kctl does. The query's key and partition are for lines without one,
+// and its headers for all.
+func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
+	objects := textfile.NewObjects(textfile.NewReader(bytes.NewReader(text)), 2*maxBodyBytes)
+	for {
+		line, err := objects.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return invalid("%v", err)
+		}
+		r, err := encoder.ParseJSON(w.c.ctx, line)
+		if err == nil {
+			if r.Key == nil {
+				r.Key = given.Key
+			}
+			if r.Partition == -1 {
+				r.Partition = given.Partition
+			}
+			r.Headers = append(r.Headers, given.Headers...)
+			err = w.add(r)
+		}
+		if err != nil {
+			return fault.About(fmt.Sprint("line ", objects.Line()), err)
+		}
+	}
+}
+
+func answerOffsets(w *write) error {
+	status, head := http.StatusOK, []byte(`{"offsets":[`)
+	for _, s := range w.records {
+		if _, e := s.outcome(); e != nil {
+			status, head = e.status, jsonLine(classify(s.chunk.err).v1())
+			head = append(bytes.TrimSuffix(head, []byte("}\n")), `,"offsets":[`...)
+			break
+		}
+	}
+	return w.answer(status, string(head), "]}", func(b []byte, s slot) []byte {
+		b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)
+		offset, e := s.outcome()
+		if e != nil {
+			return append(append(b, ','), bytes.TrimSpace(jsonLine(e.v1()))[1:]...)
+		}
+		return append(strconv.AppendInt(append(b, `,"offset":`...), offset, 10), '}')
+	})
+}

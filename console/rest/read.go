@@ -1,0 +1,282 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	eventStream = "text/event-stream"
+	lastEventID = "Last-Event-ID"
+
+	defaultMax = 100
+	maxWait    = time.Minute
+	// patience is how long an empty page waits for a leader or for the store, whatever wait says.
+	patience = 5 * time.Second
+	// streamWait is the time of a stream's fetches.
+	streamWait = 30 * time.Second
+	heartbeat  = 15 * time.Second
+)
+
+func wantsEvents(r *http.Request) bool {
+	return r.Method == http.MethodGet && strings.Contains(r.Header.Get("Accept"), eventStream)
+}
+
+// read answers with a page of records, or with a stream of them.
+func read(c *call) error {
+	t, err := c.topic(c.r.PathValue("topic"), acl.Read)
+	if err != nil {
+		return err
+	}
+	defer c.s.readers.Add(-1)
+	if limit := c.s.o.Readers; c.s.readers.Add(1) > int64(limit) {
+		e := refuse(http.StatusTooManyRequests, "this broker already serves %d reads and streams", limit)
+		e.after = time.Second
+		return e
+	}
+	lobby.Exempt(c.ctx)
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer context.AfterFunc(c.s.stopping, cancel)()
+	c.ctx = ctx
+	f := newFetcher(c, t)
+	defer f.close()
+	defer cancel()
+	wait, err := readOptions(f)
+	if err == nil {
+		err = c.checkQuota(kmsg.Fetch)
+	}
+	if err == nil {
+		err = locate(f)
+	}
+	switch {
+	case err != nil:
+		return err
+	case f.out.events:
+		return stream(f)
+	}
+	return page(f, wait)
+}
+
+func readOptions(f *fetcher) (wait time.Duration, err error) {
+	q, out := f.c.query, &f.out
+	if out.events, out.left = wantsEvents(f.c.r), defaultMax; out.events {
+		out.left = math.MaxInt
+	}
+	if out.events && (q.Has("max") || q.Has("wait")) {
+		return 0, invalid("max and wait are for pages; a stream has no end")
+	}
+	if q.Has("max") {
+		if out.left, err = strconv.Atoi(q.Get("max")); err != nil || out.left < 1 {
+			return 0, invalid("max must be a number from 1 on, not %q", q.Get("max"))
+		}
+	}
+	if q.Has("wait") {
+		if wait, err = time.ParseDuration(q.Get("wait")); err != nil || wait < 0 || wait > maxWait {
+			return 0, invalid("wait must be a time from 0s to 60s, with its unit, not %q", q.Get("wait"))
+		}
+	}
+	switch q.Get("decode") {
+	case "true":
+		out.codec = recordops.NewCodec(f.c.registry())
+	case "", "false":
+	default:
+		return 0, invalid("decode must be true or false, not %q", q.Get("decode"))
+	}
+	f.committed, err = isCommitted(f.c)
+	return wait, err
+}
+
+// locate finds where the read begins: at the cursor, else at the group's offsets, else at start.
+func locate(f *fetcher) error {
+	c, t := f.c, f.topic
+	wanted, err := wantedPartitions(f)
+	if err != nil {
+		return err
+	}
+	start, text := cmp.Or(c.query.Get("start"), "start"), c.query.Get("cursor")
+	if f.out.events {
+		start, text = cmp.Or(c.query.Get("start"), "end"), cmp.Or(c.r.Header.Get(lastEventID), text)
+	}
+	f.at = cursor{topic: t.ID, places: map[int32]place{}}
+	switch group := c.query.Get("group"); {
+	case text != "":
+		if f.at, err = cursorOf(t, text); err != nil || wanted == nil {
+			return err
+		}
+		start = "start"
+	case group != "":
+		err = committedPlaces(c, group, t, f.at.places)
+	}
+	if f.at.only = wanted != nil; f.at.only {
+		maps.DeleteFunc(f.at.places, func(p int32, _ place) bool { return !slices.Contains(wanted, p) })
+	} else {
+		wanted = partitionsOf(t)
+	}
+	if err != nil {
+		return err
+	}
+	return resolve(f, start, wanted)
+}
+
+// wantedPartitions returns nil for all.
+func wantedPartitions(f *fetcher) (wanted []int32, _ error) {
+	list := f.c.query.Get("partitions")
+	if list == "" {
+		return nil, nil
+	}
+	for word := range strings.SplitSeq(list, ",") {
+		p, err := strconv.ParseUint(strings.TrimSpace(word), 10, 31)
+		if err != nil {
+			return nil, invalid("partitions must be numbers such as 0,2, not %q", list)
+		}
+		if p >= uint64(len(f.topic.Partitions)) {
+			return nil, noPartition(f.topic, int32(p))
+		}
+		wanted = append(wanted, int32(p))
+	}
+	slices.Sort(wanted)
+	return slices.Compact(wanted), nil
+}
+
+// resolve gives the partitions that have no place yet the one that start names.
+func resolve(f *fetcher, start string, wanted []int32) error {
+	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
+		start = "+" + after
+	} else if strings.HasPrefix(start, "@") && strings.Contains(start, "T") {
+		start = strings.ReplaceAll(start, " ", "+")
+	}
+	position, err := ops.ParsePosition(start)
+	if err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	if position.Kind == ops.PerPartition {
+		f.at.only = true
+	} else {
+		wanted = slices.DeleteFunc(wanted, f.placed)
+	}
+	logs, err := logsOf(f.c, f.topic, wanted, f.committed)
+	if err != nil || len(logs) == 0 {
+		return err
+	}
+	offsets := map[ops.TopicPartition]int64{}
+	if text, isTime := strings.CutPrefix(start, "@"); isTime {
+		err = offsetsAt(f, text, logs, offsets)
+	} else {
+		offsets, err = ops.Client{}.Resolve(f.c.ctx, position, logs) // only a time needs a client
+	}
+	for tp, offset := range offsets {
+		if !f.placed(tp.Partition) {
+			f.at.places[tp.Partition] = place{offset, -1}
+		}
+	}
+	return err
+}
+
+// offsetsAt finds the first record at or after a time in each log, or else its end.
+func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
+	at, err := timetext.Time(text, time.Now())
+	if err != nil {
+		return invalid("start: %v", err)
+	}
+	var partitions []int32
+	for _, g := range logs {
+		partitions = append(partitions, g.Partition)
+	}
+	return f.c.retry(func() error {
+		found, err := listOffsets(f.c, f.topic, partitions, max(0, at.UnixMilli()), f.committed)
+		for _, g := range logs {
+			if into[g.TopicPartition] = g.End; found[g.Partition] >= 0 {
+				into[g.TopicPartition] = min(found[g.Partition], g.End)
+			}
+		}
+		return err
+	})
+}
+
+// page first takes what is there, from one leader after the other. Only if that is nothing does it
+// wait, for all leaders at once.
+func page(f *fetcher, wait time.Duration) error {
+	begun, out := time.Now(), &f.out
+	if err := f.gather(); err != nil {
+		return err
+	}
+	for out.count == 0 {
+		if err := cmp.Or(f.c.checkQuota(kmsg.Fetch), f.c.recheck(f.topic.Name, acl.Read)); err != nil {
+			return err
+		}
+		left := wait - time.Since(begun)
+		if f.behind() {
+			left = max(wait, patience) - time.Since(begun)
+		}
+		if left <= 0 {
+			break
+		}
+		if err := f.await(left); err != nil {
+			return err
+		}
+	}
+	if out.count == 0 && f.behind() && f.failure != nil {
+		return f.failure
+	}
+	f.dropPolls()
+	if out.count > 0 {
+		f.at.turn = (f.at.turn + 1) % math.MaxInt32
+	}
+	return f.c.reply(http.StatusOK, out.page(f.at, f.behind()))
+}
+
+// stream sends events until the client leaves or a failure lasts. It fetches nothing while it
+// writes, so a slow client is never ahead of its memory and misses nothing.
+func stream(f *fetcher) error {
+	c := f.c
+	c.w.Header().Set("Content-Type", eventStream)
+	c.w.Header().Set("X-Accel-Buffering", "no")
+	// The start has an id, so that a client which has got no record yet resumes there too.
+	first := "retry: 1000\nid: " + f.at.String() + "\n\n"
+	// An offset that is gone gets its status. After a mere event, a browser would reconnect.
+	if err := f.gather(); err != nil {
+		return err
+	}
+	c.begin(http.StatusOK)
+	if err := c.send([]byte(first)); err != nil {
+		return err
+	}
+	for spoke := time.Now(); ; {
+		text := f.out.event(f.at)
+		if len(text) == 0 && time.Since(spoke) >= heartbeat {
+			text = []byte(": alive\n\n")
+		}
+		if len(text) > 0 {
+			if err := c.send(text); err != nil {
+				return err
+			}
+			spoke = time.Now()
+		}
+		f.out.reset()
+		f.at.turn = rand.Int32() // a counter could keep step with the leaders, and starve a partition
+		failure := cmp.Or(f.await(streamWait), c.recheck(f.topic.Name, acl.Read))
+		switch {
+		case c.ctx.Err() != nil: // the client comes back, here or elsewhere
+			return nil
+		case failure != nil:
+			return c.send(fmt.Appendf(nil, "event: error\ndata: %s\n", jsonLine(classify(failure).v1())))
+		}
+	}
+}

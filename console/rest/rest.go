@@ -1,0 +1,215 @@
+// Package rest serves records over HTTP: Karst's stateless /v1 API, and the produce calls of
+// Confluent's REST Proxy. docs/http.md describes both.
+//
+// Records travel as Kafka requests of the user, through package relay, so ACLs, quotas, validation
+// and the audit log apply as on any listener. The requests use plain connections and not a
+// client library: its producer would put the records of different callers into one batch, so that
+// they fail together, and its consumer reads ahead into memory that no budget counts.
+package rest
+
+import (
+	"context"
+	_ "embed"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+const (
+	// MaxReaders is the most reads and streams that a broker serves at a time.
+	MaxReaders = 1000
+
+	clientID = "karst-http"
+	// stopGrace lets the requests in flight finish at shutdown. Reads and streams end at once.
+	stopGrace = 500 * time.Millisecond
+)
+
+// Options names the parts of a broker that the API uses.
+type Options struct {
+	ID metadata.BrokerID
+	// Dial connects to a broker as a user.
+	Dial    func(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error)
+	Image   func() *metadata.Image
+	Layers  func(im *metadata.Image, topic string) config.Layers
+	Decide  func(acl.Request) acl.Decision
+	Audit   *audit.Logger // nil: none
+	Memory  *memory.Budget
+	Readers int // at most MaxReaders
+	// Schemas answers a call of the schema registry, with the rights of a user.
+	Schemas func(context.Context, User, private.SchemaCall) private.SchemaAnswer
+}
+
+// User is who sends a request.
+type User struct {
+	Principal string
+	Host      netip.Addr
+	Holds     func(*http.Request) bool // whether the login is still valid; nil: security is off
+}
+
+// Service is the API of one broker. While it is unused, it has no timer and no connection.
+type Service struct {
+	o Options
+
+	links     idle[linkKey, *link]
+	producers idle[struct{}, *producer]
+	throttles throttles
+
+	readers atomic.Int64
+	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
+
+	stopping context.Context
+	stop     context.CancelFunc
+	calls    sync.RWMutex // each request holds it for reading, so that Run can wait for all
+}
+
+// New starts nothing.
+func New(o Options) *Service {
+	s := &Service{o: o}
+	s.links.close, s.producers.close = (*link).drop, func(*producer) {}
+	s.stopping, s.stop = context.WithCancel(context.Background())
+	return s
+}
+
+// Run waits until ctx ends. It then ends all requests, and closes what they have left open.
+func (s *Service) Run(ctx context.Context) error {
+	<-ctx.Done()
+	s.stop()
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.links.clear()
+	s.producers.clear()
+	return nil
+}
+
+// Readers is the number of reads and streams in progress.
+func (s *Service) Readers() int { return int(s.readers.Load()) }
+
+// route is one call of the API. In its path, a segment in braces matches any.
+type route struct {
+	method, path string
+	params       string // that the query may have; the REST Proxy's calls ignore the query
+	serve        func(*call) error
+}
+
+func routes() []route {
+	return []route{
+		{"POST", "/v1/topics/{topic}/records", "key partition header key_schema value_schema message", produce},
+		{"GET", "/v1/topics/{topic}/records", "start cursor group partitions max wait isolation decode", read},
+		{"PUT", "/v1/groups/{group}/offsets", "", commit},
+		{"GET", "/v1/topics", "", listTopics},
+		{"GET", "/v1/topics/{topic}", "isolation", describeTopic},
+		{"GET", "/v1/openapi.json", "", func(c *call) error { return c.reply(http.StatusOK, []byte(openAPI)) }},
+
+		{"POST", "/topics/{topic}", "", produceV2},
+		{"POST", "/topics/{topic}/partitions/{partition}", "", produceV2},
+		{"GET", "/topics", "", listTopicsV2},
+		{"POST", "/v3/clusters/{cluster}/topics/{topic}/records", "", produceV3},
+		{"GET", "/v3/clusters", "", listClusters},
+	}
+}
+
+//go:embed openapi.json
+var openAPI string
+
+// IsV1 reports whether a request is for the /v1 API, and not for the REST Proxy's paths.
+func IsV1(r *http.Request) bool { return strings.HasPrefix(r.URL.Path+"/", "/v1/") }
+
+// Serve answers a request that has logged in.
+func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
+	if !s.calls.TryRLock() {
+		fail(w, r, errStopping)
+		return
+	}
+	defer s.calls.RUnlock()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(s.stopping, func() { time.AfterFunc(stopGrace, cancel) })()
+	c := &call{s: s, w: w, r: r, ctx: ctx, user: who, checked: time.Now()}
+	if err := dispatch(c); err != nil && !c.answered {
+		fail(w, r, err)
+	}
+}
+
+// dispatch routes on the escaped path. http.ServeMux would redirect a group that is called "..".
+func dispatch(c *call) error {
+	if c.s.stopping.Err() != nil {
+		return errStopping
+	}
+	path := strings.TrimSuffix(c.r.URL.EscapedPath(), "/")
+	if strings.HasPrefix(path, "/kafka/v3/") {
+		path = strings.TrimPrefix(path, "/kafka")
+	}
+	segments := strings.Split(path, "/")
+	var allowed []string
+	for _, rt := range routes() {
+		if !match(c.r, rt.path, segments) {
+			continue
+		}
+		if rt.method != c.r.Method {
+			allowed = append(allowed, rt.method)
+			continue
+		}
+		if err := parseQuery(c, rt.params); err != nil {
+			return err
+		}
+		return rt.serve(c)
+	}
+	switch {
+	case allowed != nil:
+		c.w.Header().Set("Allow", strings.Join(allowed, ", "))
+		return refuse(http.StatusMethodNotAllowed, "this path takes %s", strings.Join(allowed, " or "))
+	case strings.HasPrefix(path+"/", "/consumers/"):
+		return refuse(http.StatusNotImplemented,
+			"Karst has no consumer instances: read with GET /v1/topics/TOPIC/records; see /v1/openapi.json")
+	}
+	return refuse(http.StatusNotFound, "there is no such path; /v1/openapi.json describes the API")
+}
+
+// match sets the path values of a request whose segments fit the pattern.
+func match(r *http.Request, pattern string, segments []string) bool {
+	if strings.Count(pattern, "/") != len(segments)-1 {
+		return false
+	}
+	for part := range strings.SplitSeq(pattern, "/") {
+		name, isValue := strings.CutPrefix(part, "{")
+		if value, err := url.PathUnescape(segments[0]); isValue && err == nil && value != "" {
+			r.SetPathValue(strings.TrimSuffix(name, "}"), value)
+		} else if part != segments[0] {
+			return false
+		}
+		segments = segments[1:]
+	}
+	return true
+}
+
+// parseQuery refuses what it does not know: with a mistyped value_schema, JSON would be stored.
+func parseQuery(c *call, known string) (err error) {
+	if !IsV1(c.r) {
+		return nil
+	}
+	if c.query, err = url.ParseQuery(c.r.URL.RawQuery); err != nil {
+		return invalid("the query cannot be read: %v", err)
+	}
+	for name, values := range c.query {
+		if !slices.Contains(strings.Fields(known), name) {
+			return invalid("there is no parameter %q; this call has [%s]", name, known)
+		}
+		if len(values) > 1 && name != "header" {
+			return invalid("%s is given twice", name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package rest
+
+import (
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// A broker answers a request that exceeds a quota, and tells the client how long to pause. HTTP
+// clients do not pause by themselves, so their next requests get 429 during that time.
+
+// anyRequest stands for all but Produce and Fetch. Only the quota of handler time throttles those,
+// and it applies to every call.
+const anyRequest = kmsg.Metadata
+
+type throttleKey struct {
+	principal string
+	request   kmsg.Key
+}
+
+type throttles struct {
+	mu     sync.Mutex
+	until  map[throttleKey]time.Time
+	quotas metadata.Table[metadata.Quota] // that caused them; a change of quotas ends all pauses
+}
+
+func (s *Service) throttle(principal string, request kmsg.Key, pause time.Duration) {
+	if request != kmsg.Produce && request != kmsg.Fetch {
+		request = anyRequest
+	}
+	t, now, quotas := &s.throttles, time.Now(), s.o.Image().Security().Quotas
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.until == nil || t.quotas != quotas {
+		t.until, t.quotas = map[throttleKey]time.Time{}, quotas
+	}
+	maps.DeleteFunc(t.until, func(_ throttleKey, until time.Time) bool { return until.Before(now) })
+	if key := (throttleKey{principal, request}); now.Add(pause).After(t.until[key]) {
+		t.until[key] = now.Add(pause)
+	}
+}
+
+// pause is how long the user must wait before a request.
+func (c *call) pause(request kmsg.Key) time.Duration {
+	t, quotas := &c.s.throttles, c.s.o.Image().Security().Quotas
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.quotas != quotas {
+		return 0
+	}
+	own, all := t.until[throttleKey{c.user.Principal, request}], t.until[throttleKey{c.user.Principal, anyRequest}]
+	return max(0, time.Until(own), time.Until(all))
+}
+
+func (c *call) checkQuota(request kmsg.Key) error {
+	pause := c.pause(request)
+	if pause == 0 {
+		return nil
+	}
+	e := refuse(http.StatusTooManyRequests, "%s is over a quota; nothing was done; try again in %v",
+		c.user.Principal, pause.Round(time.Millisecond))
+	e.after = pause
+	return e
+}

@@ -1,0 +1,173 @@
+package rest
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func listTopics(c *call) error {
+	names, err := topicNames(c)
+	if err != nil {
+		return err
+	}
+	return c.replyJSON(map[string][]string{"topics": names})
+}
+
+// topicNames lists those that the user may describe, without the internal ones.
+func topicNames(c *call) ([]string, error) {
+	resp, err := askMetadata(c, nil)
+	if err != nil {
+		return nil, err
+	}
+	names := []string{}
+	for _, t := range resp.Topics {
+		if t.Topic != nil && !t.IsInternal {
+			names = append(names, *t.Topic)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+func askMetadata(c *call, topics []kmsg.MetadataRequestTopic) (resp *kmsg.MetadataResponse, err error) {
+	if err := c.checkQuota(anyRequest); err != nil {
+		return nil, err
+	}
+	err = c.retry(func() (err error) {
+		resp, err = ask[*kmsg.MetadataResponse](c, c.s.o.ID, &kmsg.MetadataRequest{Version: 12, Topics: topics})
+		return err
+	})
+	return resp, err
+}
+
+func describeTopic(c *call) error {
+	t, err := c.topic(c.r.PathValue("topic"), acl.Describe)
+	if err != nil {
+		return err
+	}
+	committed, err := isCommitted(c)
+	if err != nil {
+		return err
+	}
+	if err := c.checkQuota(anyRequest); err != nil {
+		return err
+	}
+	logs, err := logsOf(c, t, partitionsOf(t), committed)
+	if err != nil {
+		return err
+	}
+	type partition struct {
+		Partition int32 `json:"partition"`
+		Start     int64 `json:"start"`
+		End       int64 `json:"end"`
+	}
+	answer := struct {
+		Topic      string      `json:"topic"`
+		ID         string      `json:"id"`
+		Partitions []partition `json:"partitions"`
+	}{Topic: t.Name, ID: t.ID.String()}
+	for _, g := range logs {
+		answer.Partitions = append(answer.Partitions, partition{g.Partition, g.Start, g.End})
+	}
+	return c.replyJSON(answer)
+}
+
+func isCommitted(c *call) (bool, error) {
+	switch level := c.query.Get("isolation"); level {
+	case "", "read_committed":
+		return true, nil
+	case "read_uncommitted":
+		return false, nil
+	default:
+		return false, invalid("isolation must be read_committed or read_uncommitted, not %q", level)
+	}
+}
+
+func partitionsOf(t *metadata.Topic) []int32 {
+	all := make([]int32, len(t.Partitions))
+	for i := range all {
+		all[i] = int32(i)
+	}
+	return all
+}
+
+// The special timestamps of ListOffsets.
+const logEnd, logStart = -1, -2
+
+// logsOf returns the starts and ends of partitions. It waits for a change of leaders.
+func logsOf(c *call, t *metadata.Topic, partitions []int32, committed bool) (logs []ops.PartitionLog, err error) {
+	var starts, ends map[int32]int64
+	err = c.retry(func() (err error) {
+		if starts, err = listOffsets(c, t, partitions, logStart, committed); err == nil {
+			ends, err = listOffsets(c, t, partitions, logEnd, committed)
+		}
+		return err
+	})
+	for _, p := range partitions {
+		logs = append(logs, ops.PartitionLog{
+			TopicPartition: ops.TopicPartition{Topic: t.Name, Partition: p}, Start: starts[p], End: ends[p],
+		})
+	}
+	return logs, err
+}
+
+// listOffsets asks each leader once. With an error, some partitions are missing.
+func listOffsets(c *call, t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
+) (offsets map[int32]int64, failure error) {
+	if t, failure = c.current(t); failure != nil {
+		return nil, failure
+	}
+	byLeader := map[metadata.BrokerID][]kmsg.ListOffsetsRequestTopicPartition{}
+	for _, p := range partitions {
+		if state := &t.Partitions[p]; state.Leader == metadata.NoBroker {
+			failure = noLeader(p)
+		} else {
+			byLeader[state.Leader] = append(byLeader[state.Leader], kmsg.ListOffsetsRequestTopicPartition{
+				Partition: p, CurrentLeaderEpoch: int32(state.LeaderEpoch), Timestamp: timestamp,
+			})
+		}
+	}
+	offsets = map[int32]int64{}
+	for leader, asked := range byLeader {
+		resp, err := ask[*kmsg.ListOffsetsResponse](c, leader, &kmsg.ListOffsetsRequest{
+			Version: 7, ReplicaID: -1, IsolationLevel: isolationLevel(committed),
+			Topics: []kmsg.ListOffsetsRequestTopic{{Topic: t.Name, Partitions: asked}},
+		})
+		if err != nil {
+			failure = err
+			continue
+		}
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				if err := partitionError(p.Partition, p.ErrorCode, nil); err != nil {
+					failure = err
+				} else {
+					offsets[p.Partition] = p.Offset
+				}
+			}
+		}
+	}
+	return offsets, failure
+}
+
+// partitionError is for a partition that exists, so a broker that does not know it is behind.
+func partitionError(partition int32, code int16, message *string) error {
+	if code == kerr.UnknownTopicOrPartition.Code {
+		return noLeader(partition)
+	}
+	return fault.Kafka(code, message)
+}
+
+func isolationLevel(committed bool) int8 {
+	if committed {
+		return 1
+	}
+	return 0
+}

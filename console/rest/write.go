@@ -1,0 +1,344 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+const (
+	writeTimeout  = 30 * time.Second
+	commitWait    = 5 * time.Second // of one attempt
+	maxRecords    = 200_000
+	maxChunkBytes = 1 << 20
+	// recordOverhead and headerOverhead bound the lengths and deltas in a batch.
+	recordOverhead, headerOverhead = 36, 10
+	maxSequences                   = 1024
+)
+
+// producer makes retries idempotent. One write at a time uses it.
+type producer struct {
+	id    int64
+	epoch int16
+	next  map[sequenceKey]int32
+	sent  int // records in this epoch
+}
+
+type sequenceKey struct {
+	topic     [16]byte
+	partition int32
+}
+
+func takeProducer(c *call) (p *producer, err error) {
+	if p, ok := c.s.producers.take(struct{}{}); ok {
+		return p, nil
+	}
+	req := kmsg.NewPtrInitProducerIDRequest()
+	req.Version = 4
+	err = c.retry(func() error {
+		resp, err := ask[*kmsg.InitProducerIDResponse](c, c.s.o.ID, req)
+		if err != nil {
+			return err
+		}
+		p = &producer{id: resp.ProducerID, epoch: resp.ProducerEpoch, next: map[sequenceKey]int32{}}
+		return kerr.ErrorForCode(resp.ErrorCode)
+	})
+	return p, err
+}
+
+// write is the records of one request. They become batches as they are added, and none is sent
+// before all are added.
+type write struct {
+	c        *call
+	topic    *metadata.Topic
+	producer *producer
+	maxBytes int // of a batch with several records
+	keyless  int32
+	keyed    kgo.TopicPartitioner
+
+	records []slot             // in the order of the input
+	chunks  map[int32][]*chunk // of each partition, those without an outcome
+	bytes   int
+	failed  bool
+}
+
+// chunk is one batch.
+type chunk struct {
+	builder *batch.Builder
+	batch   batch.Batch
+	bytes   int
+
+	unsure     bool  // an attempt may have written it
+	err        error // of the last attempt
+	offset     int64
+	appendTime int64 // -1: the records keep their timestamps
+	culprits   map[int32]string
+}
+
+// slot is the place of a record.
+type slot struct {
+	chunk            *chunk
+	partition, index int32
+}
+
+// newWrite needs a call of close.
+func newWrite(c *call, t *metadata.Topic) (*write, error) {
+	settings, err := config.ParseTopic(c.s.o.Layers(c.s.o.Image(), t.Name))
+	if err != nil {
+		return nil, err
+	}
+	p, err := takeProducer(c)
+	if err != nil {
+		return nil, err
+	}
+	w := &write{
+		c: c, topic: t, producer: p, chunks: map[int32][]*chunk{},
+		maxBytes: int(min(maxChunkBytes, settings.Records.MaxBatchBytes, settings.Segment.Bytes)),
+		keyed:    kgo.StickyKeyPartitioner(nil).ForTopic(t.Name), // Java's murmur2
+	}
+	for range t.Partitions {
+		w.keyless = int32(c.s.keyless.Add(1) % uint32(len(t.Partitions)))
+		if t.Partitions[w.keyless].Leader != metadata.NoBroker {
+			break
+		}
+	}
+	return w, nil
+}
+
+// close hands the producer on. After a failure its sequences have gaps, so it begins a new epoch
+// (KIP-360), in which they start at 0.
+func (w *write) close() {
+	p := w.producer
+	if w.failed || len(w.chunks) > 0 || len(p.next) > maxSequences || p.sent > math.MaxInt32/2 {
+		p.epoch, p.sent = p.epoch+1, 0
+		clear(p.next)
+	}
+	if p.epoch < math.MaxInt16-1 {
+		w.c.s.producers.put(struct{}{}, p)
+	}
+}
+
+// add copies a record. Its partition may be -1, and its timestamp zero.
+func (w *write) add(r *kgo.Record) error {
+	partition := r.Partition
+	switch {
+	case partition == -1 && r.Key == nil:
+		partition = w.keyless
+	case partition == -1:
+		partition = int32(w.keyed.Partition(r, len(w.topic.Partitions)))
+	case partition < 0 || int(partition) >= len(w.topic.Partitions):
+		return noPartition(w.topic, partition)
+	}
+	if r.Timestamp.IsZero() {
+		r.Timestamp = time.Now()
+	}
+	record := batch.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value}
+	size := recordOverhead + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		record.Headers = append(record.Headers, batch.Header{Key: []byte(h.Key), Value: h.Value})
+		size += headerOverhead + len(h.Key) + len(h.Value)
+	}
+	if w.bytes += size; len(w.records) == maxRecords || w.bytes > 2*maxBodyBytes {
+		return refuse(http.StatusRequestEntityTooLarge,
+			"a request may have %d records, which may take 16 MiB when they are encoded", maxRecords)
+	}
+	ch := w.chunkFor(partition, size)
+	w.records = append(w.records, slot{ch, partition, int32(ch.builder.Len())})
+	w.producer.next[sequenceKey{w.topic.ID, partition}]++
+	w.producer.sent++
+	ch.bytes += size
+	return ch.builder.Append(record)
+}
+
+func noPartition(t *metadata.Topic, partition int32) error {
+	e := refuse(http.StatusNotFound, "topic %s has the partitions 0 to %d, not %d",
+		t.Name, len(t.Partitions)-1, partition)
+	e.kafka, e.code = kerr.UnknownTopicOrPartition, codeNoPartition
+	return e
+}
+
+func (w *write) chunkFor(partition int32, size int) *chunk {
+	if all := w.chunks[partition]; len(all) > 0 && all[len(all)-1].bytes+size <= w.maxBytes {
+		return all[len(all)-1]
+	}
+	ch := &chunk{bytes: batch.HeaderSize, builder: batch.NewBuilder(batch.BuilderOptions{
+		LeaderEpoch: -1, HasProducer: true, ProducerID: w.producer.id, ProducerEpoch: w.producer.epoch,
+		BaseSequence: w.producer.next[sequenceKey{w.topic.ID, partition}],
+	})}
+	w.chunks[partition] = append(w.chunks[partition], ch)
+	return ch
+}
+
+// send gives every record an outcome. Each round sends the next batch of every partition.
+func (w *write) send() (err error) {
+	for _, all := range w.chunks {
+		for _, ch := range all {
+			if ch.batch, err = ch.builder.Build(); err != nil {
+				return err
+			}
+			ch.builder = nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(w.c.ctx, writeTimeout)
+	defer cancel()
+	for begun := time.Now(); len(w.chunks) > 0; {
+		w.round(ctx)
+		retries := false
+		for partition, all := range w.chunks {
+			ch := all[0]
+			patient := ctx.Err() == nil && (ch.unsure || time.Since(begun) < ops.FailoverTimeout)
+			switch {
+			case ch.err == nil && len(all) > 1:
+				w.chunks[partition] = all[1:]
+			case ch.err == nil:
+				delete(w.chunks, partition)
+			case passing(ch.err) && patient:
+				retries = true
+			default:
+				w.giveUp(partition)
+			}
+		}
+		if retries {
+			tick.Sleep(ctx.Done(), retryPause)
+		}
+	}
+	return nil
+}
+
+// giveUp also fails the partition's later batches, so that its records keep their order.
+func (w *write) giveUp(partition int32) {
+	all := w.chunks[partition]
+	first := classify(all[0].err)
+	if all[0].unsure {
+		all[0].err = refuse(http.StatusGatewayTimeout, "not acknowledged, but it may still be written: %v", first)
+	}
+	for _, ch := range all[1:] {
+		ch.err = &refusal{
+			status: first.status, kafka: first.kafka,
+			text: "not written, because an earlier record of its partition failed",
+		}
+	}
+	delete(w.chunks, partition)
+	w.failed = true
+}
+
+func (w *write) round(ctx context.Context) {
+	byLeader := map[metadata.BrokerID][]kmsg.ProduceRequestTopicPartition{}
+	t, gone := w.c.current(w.topic)
+	for partition, all := range w.chunks {
+		switch {
+		case gone != nil:
+			all[0].err = gone
+		case t.Partitions[partition].Leader == metadata.NoBroker:
+			all[0].err = noLeader(partition)
+		default:
+			leader := t.Partitions[partition].Leader
+			byLeader[leader] = append(byLeader[leader],
+				kmsg.ProduceRequestTopicPartition{Partition: partition, Records: all[0].batch})
+		}
+	}
+	links := map[metadata.BrokerID]*link{}
+	for leader, partitions := range byLeader {
+		l, err := w.c.request(ctx, leader, &kmsg.ProduceRequest{
+			Version: 13, Acks: -1, TimeoutMillis: int32(commitWait.Milliseconds()),
+			Topics: []kmsg.ProduceRequestTopic{{TopicID: t.ID, Partitions: partitions}},
+		}, commitWait)
+		if err == nil {
+			links[leader] = l
+			continue
+		}
+		for _, p := range partitions {
+			w.chunks[p.Partition][0].err = err
+		}
+	}
+	for leader, l := range links {
+		w.settle(l, byLeader[leader])
+	}
+}
+
+func noLeader(partition int32) error {
+	return fault.WithMessage(kerr.LeaderNotAvailable, fmt.Sprintf("partition %d has no leader", partition))
+}
+
+// settle reads a leader's response.
+func (w *write) settle(l *link, sent []kmsg.ProduceRequestTopicPartition) {
+	resp := &kmsg.ProduceResponse{Version: 13}
+	err := w.c.await(l)
+	if err == nil {
+		err = w.c.receive(l, resp)
+	}
+	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(sent)) {
+		err = fault.ErrNoAnswer
+	}
+	for i, p := range sent {
+		ch := w.chunks[p.Partition][0]
+		if err != nil {
+			ch.err, ch.unsure = err, true
+			continue
+		}
+		got := resp.Topics[0].Partitions[i]
+		ch.err = partitionError(p.Partition, got.ErrorCode, got.ErrorMessage)
+		ch.offset, ch.appendTime = got.BaseOffset, got.LogAppendTime
+		if passing(ch.err) && !errors.Is(ch.err, kerr.NotEnoughReplicas) {
+			ch.unsure = true // a leader can lose its role, or its followers, after the append
+		}
+		ch.culprits = map[int32]string{}
+		for _, r := range got.ErrorRecords {
+			if r.ErrorMessage != nil {
+				ch.culprits[r.RelativeOffset] = *r.ErrorMessage
+			}
+		}
+	}
+}
+
+// outcome returns a record's offset, or why it has none.
+func (s slot) outcome() (int64, *refusal) {
+	if s.chunk.err == nil {
+		return s.chunk.offset + int64(s.index), nil
+	}
+	e := *classify(s.chunk.err)
+	if text, ok := s.chunk.culprits[s.index]; ok {
+		e.text = text
+	} else if len(s.chunk.culprits) > 0 {
+		e.text = "not written, because another record of its batch was refused"
+	}
+	return -1, &e
+}
+
+// answer sends head, an entry for each record, and tail. It holds only a piece of that at a time.
+func (w *write) answer(status int, head, tail string, entry func([]byte, slot) []byte) error {
+	text := []byte(head)
+	for i, s := range w.records {
+		if i > 0 {
+			text = append(text, ',')
+		}
+		if text = entry(text, s); len(text) < pieceBytes {
+			continue
+		}
+		if !w.c.answered {
+			w.c.begin(status)
+		}
+		if err := w.c.send(text); err != nil {
+			return err
+		}
+		text = text[:0]
+	}
+	if text = append(text, tail+"\n"...); w.c.answered {
+		return w.c.send(text)
+	}
+	return w.c.reply(status, text)
+}

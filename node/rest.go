@@ -1,0 +1,164 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/console"
+	"github.com/karstlog/karst/console/rest"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/routes"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const restOption, registryOption = "karst.rest.addr", "karst.registry.addr"
+
+// httpAPI is what serves programs over HTTP.
+type httpAPI struct {
+	records *rest.Service
+	addrs   map[string]net.Addr // of the ports of their own, by option
+}
+
+// APIAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not open.
+func (n *Node) APIAddrs() (rest, registry net.Addr) {
+	return n.api.addrs[restOption], n.api.addrs[registryOption]
+}
+
+// openAPIPorts answers 503 until the broker is ready.
+func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
+	if n.api.addrs != nil {
+		return nil
+	}
+	n.api.addrs = map[string]net.Addr{}
+	logins := &httpLogins{n: n, ownPort: true}
+	for _, p := range apiPorts(n.o.Config) {
+		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", p.Addr)
+		if err != nil {
+			return fmt.Errorf("%s: %w", p.option, err)
+		}
+		n.api.addrs[p.option] = l.Addr()
+		switch {
+		case !exposed(p.Addr):
+		case !httpNeedsLogin(n):
+			n.log.Warn(p.option+" accepts clients from other machines without authentication; see docs/security.md",
+				"addr", l.Addr().String())
+		case !p.TLS:
+			n.log.Warn("passwords cross the network in clear text; set "+p.option+"=https://"+p.Addr,
+				"addr", l.Addr().String())
+		}
+		server := newHTTPServer(n, p.handler(n, newAPIGate(logins, p.Addr, "")))
+		if l = n.lobby.Guard(server, l, p.TLS); p.TLS {
+			l = n.https.Listen(l)
+		}
+		serveHTTP(parts, p.option, server, l)
+	}
+	return nil
+}
+
+type apiPort struct {
+	config.HTTPPort
+	option  string
+	handler func(*Node, console.Gate) http.Handler
+}
+
+// apiPorts lists those that are to be opened.
+func apiPorts(c *config.Broker) []apiPort {
+	all := []apiPort{{c.RESTPort, restOption, recordsHandler}, {c.RegistryPort, registryOption, registryHandler}}
+	return slices.DeleteFunc(all, func(p apiPort) bool { return p.Addr == "" })
+}
+
+// withAPIs adds /v1 and /registry to the HTTP port. They come before its ServeMux, which would
+// redirect paths with such names as "..".
+func withAPIs(n *Node, logins *httpLogins, next http.Handler) http.Handler {
+	c := n.o.Config
+	records := recordsHandler(n, newAPIGate(logins, c.HTTPAddr, restOption))
+	registry := http.StripPrefix("/registry", registryHandler(n, newAPIGate(logins, c.HTTPAddr, registryOption)))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case c.Console && rest.IsV1(r):
+			records.ServeHTTP(w, r)
+		case r.URL.Path == "/registry" || strings.HasPrefix(r.URL.Path, "/registry/"):
+			registry.ServeHTTP(w, r)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+func newAPIGate(logins *httpLogins, addr, ownPort string) console.Gate {
+	n, c := logins.n, logins.n.o.Config
+	g := console.Gate{Loopback: !exposed(addr), OwnPort: ownPort, Origins: c.HTTPOrigins}
+	g.Ready = func() bool {
+		select {
+		case <-n.Ready():
+			return true
+		default:
+			return false
+		}
+	}
+	g.Hosts = func() []string {
+		names := append([]string{addr}, c.HTTPHosts...)
+		for _, b := range n.set.Image().Brokers() {
+			for _, e := range b.Endpoints {
+				names = append(names, e.Host)
+			}
+		}
+		return names
+	}
+	if httpNeedsLogin(n) {
+		g.Logins = logins
+	}
+	return g
+}
+
+func recordsHandler(n *Node, gate console.Gate) http.Handler {
+	gate.Refuse = rest.Refuse
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if login, ok := gate.Admit(w, r); ok {
+			n.api.records.Serve(w, r, rest.User{Principal: login.Principal, Host: remoteHost(r), Holds: login.Holds})
+		}
+	})
+}
+
+func registryHandler(n *Node, gate console.Gate) http.Handler {
+	gate.Refuse = func(w http.ResponseWriter, r *http.Request, status int, message string) {
+		code := status*100 + 1
+		if status == http.StatusServiceUnavailable {
+			code = status
+		}
+		routes.Refusal(state.Errorf(code, "%s", message)).Send(w, r)
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if login, ok := gate.Admit(w, r); ok {
+			n.schemas.ServeHTTP(w, r, httpIdentity(login.Principal, remoteHost(r)))
+		}
+	})
+}
+
+func httpIdentity(principal string, host netip.Addr) protocol.Identity {
+	return protocol.Identity{Principal: principal, Host: host, Listener: config.HTTPListener}
+}
+
+// startRecordsAPI follows the relay, so that its requests end while they can still be answered.
+func startRecordsAPI(n *Node, parts *stages) {
+	n.api.records = rest.New(rest.Options{
+		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
+		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),
+		Schemas: func(ctx context.Context, u rest.User, q private.SchemaCall) private.SchemaAnswer {
+			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Host), q)
+		},
+	})
+	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "karst_http_readers", Help: "Reads and streams of the HTTP API that are in progress.",
+	}, func() float64 { return float64(n.api.records.Readers()) }))
+	parts.start("HTTP API", n.api.records.Run, nil)
+}

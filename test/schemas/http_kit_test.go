@@ -1,0 +1,282 @@
+package schemas_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+
+	"github.com/google/jsonschema-go/jsonschema"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+const ndjson = "application/x-ndjson"
+
+// withREST opens the port of the HTTP API, and sets "name=value".
+func withREST(pairs ...string) []karsttest.Option {
+	return options(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
+}
+
+// caller is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
+type caller struct {
+	*site
+	base    string
+	headers []string // names and values, for each request
+	agent   *http.Client
+}
+
+func (s *site) caller() caller {
+	addr, _ := s.brokers[s.via].Broker().APIAddrs()
+	c := caller{site: s, base: "http://" + addr, agent: &http.Client{Transport: &http.Transport{}}}
+	s.t.Cleanup(c.agent.CloseIdleConnections)
+	return c
+}
+
+func (c caller) sending(headers ...string) caller {
+	c.headers = append(c.headers[:len(c.headers):len(c.headers)], headers...)
+	return c
+}
+
+func (c caller) typed(contentType string) caller { return c.sending("Content-Type", contentType) }
+
+func (c caller) loggedIn(user string) caller {
+	r := http.Request{Header: http.Header{}}
+	r.SetBasicAuth(user, user)
+	return c.sending("Authorization", r.Header.Get("Authorization"))
+}
+
+type httpAnswer struct {
+	status int
+	header http.Header
+	body   string
+}
+
+// open returns when the header has arrived. call is "METHOD URI".
+func (c caller) open(ctx context.Context, call string, body io.Reader) *http.Response {
+	c.t.Helper()
+	method, uri, _ := strings.Cut(call, " ")
+	r, err := http.NewRequestWithContext(ctx, method, c.base+uri, body)
+	c.must(err)
+	for i := 0; i < len(c.headers); i += 2 {
+		r.Header.Set(c.headers[i], c.headers[i+1])
+	}
+	r.Host = r.Header.Get("Host")
+	resp, err := c.agent.Do(r)
+	c.must(err)
+	return resp
+}
+
+func (c caller) do(call, body string) httpAnswer {
+	c.t.Helper()
+	resp := c.open(c.ctx(), call, strings.NewReader(body))
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	c.must(err)
+	a := httpAnswer{resp.StatusCode, resp.Header, strings.TrimSpace(string(text))}
+	if err := conforms(resp.Request, a); err != nil {
+		c.t.Errorf("%s: %d %.200s is not in openapi.json: %v", call, a.status, a.body, err)
+	}
+	return a
+}
+
+// expect returns the body of an answer that has a status and all the words.
+func (c caller) expect(call, body string, status int, words ...string) string {
+	c.t.Helper()
+	a := c.do(call, body)
+	if err := a.has(status, words...); err != nil {
+		c.t.Fatalf("%s: %v", call, err)
+	}
+	return a.body
+}
+
+// expectSoon is expect for a change that a broker may not know yet.
+func (c caller) expectSoon(call, body string, status int, words ...string) {
+	c.t.Helper()
+	c.eventually(func() error { return c.do(call, body).has(status, words...) })
+}
+
+func (a httpAnswer) has(status int, words ...string) error {
+	ok := a.status == status
+	for _, word := range words {
+		ok = ok && strings.Contains(a.body, word)
+	}
+	return unless(ok, "%d %.600s\nwant %d with %q", a.status, a.body, status, words)
+}
+
+// newTopic returns the path of a new topic's records, once every broker can read them.
+func (c caller) newTopic(name string, partitions int32, pairs ...string) string {
+	c.t.Helper()
+	c.createTopic(name, partitions, pairs...)
+	for i := range c.brokers {
+		other := c.at(i).caller().sending(c.headers...)
+		other.expectSoon("GET /v1/topics/"+name, "", http.StatusOK)
+	}
+	return "/v1/topics/" + name + "/records"
+}
+
+type httpRecord struct {
+	Partition  int32
+	Offset     int64
+	Key, Value json.RawMessage
+}
+
+type httpPage struct {
+	Records []httpRecord
+	Cursor  string
+	More    bool
+}
+
+func (c caller) page(uri string) (p httpPage) {
+	c.t.Helper()
+	c.must(json.Unmarshal([]byte(c.expect("GET "+uri, "", http.StatusOK)), &p))
+	return p
+}
+
+// drain follows the cursor to the end, and joins the pages.
+func (c caller) drain(path, query string) httpPage {
+	c.t.Helper()
+	values, err := url.ParseQuery(query)
+	c.must(err)
+	all := c.page(path + "?" + query)
+	for all.More {
+		values.Set("cursor", all.Cursor)
+		next := c.page(path + "?" + values.Encode())
+		next.Records = append(all.Records, next.Records...)
+		all = next
+	}
+	return all
+}
+
+// values lists the values, without quotes.
+func (p httpPage) values() string {
+	var all []string
+	for _, r := range p.Records {
+		all = append(all, strings.Trim(string(r.Value), `"`))
+	}
+	return strings.Join(all, " ")
+}
+
+func (c caller) wantValues(p httpPage, want string) httpPage {
+	c.t.Helper()
+	if p.values() != want {
+		c.t.Fatalf("read %.300q, want %.300q", p.values(), want)
+	}
+	return p
+}
+
+// eventReader reads server-sent events as a browser does.
+type eventReader struct {
+	c     caller
+	lines *bufio.Reader
+	close func()
+	id    string
+}
+
+func (c caller) events(uri string) *eventReader {
+	c.t.Helper()
+	ctx, cancel := context.WithCancel(c.ctx())
+	resp := c.sending("Accept", "text/event-stream").open(ctx, "GET "+uri, nil)
+	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Accel-Buffering") != "no" {
+		c.t.Fatalf("%s: %s %v", uri, resp.Status, resp.Header)
+	}
+	e := &eventReader{c: c, lines: bufio.NewReader(resp.Body), close: cancel}
+	e.block()
+	return e
+}
+
+// block reads up to an empty line. At the end of the stream, the name is "closed".
+func (e *eventReader) block() (name, data string) {
+	for {
+		line, err := e.lines.ReadString('\n')
+		switch field, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": "); {
+		case err != nil:
+			return "closed", err.Error()
+		case line == "\n":
+			return name, data
+		case field == "id":
+			e.id = value
+		case field == "event":
+			name = value
+		case field == "data":
+			data = value
+		}
+	}
+}
+
+// expect fails unless the next event has a name, "" for a record, and the words.
+func (e *eventReader) expect(wantName, words string) {
+	e.c.t.Helper()
+	name, data := e.block()
+	for data == "" {
+		name, data = e.block()
+	}
+	if name != wantName || !strings.Contains(data, words) {
+		e.c.t.Fatalf("event %q with %s, want %q with %s", name, data, wantName, words)
+	}
+}
+
+// openAPI has the schema of each status, by a pattern for "METHOD PATH".
+var openAPI = sync.OnceValue(func() map[*regexp.Regexp]map[string]*jsonschema.Resolved {
+	type response struct {
+		Ref     string `json:"$ref"`
+		Content map[string]struct{ Schema *jsonschema.Schema }
+	}
+	var doc struct {
+		Paths      map[string]map[string]struct{ Responses map[string]response }
+		Components struct {
+			Responses map[string]response
+			Schemas   map[string]*jsonschema.Schema
+		}
+	}
+	text, err := os.ReadFile("../../console/rest/openapi.json")
+	if err == nil {
+		err = json.Unmarshal([]byte(strings.ReplaceAll(string(text), "#/components/schemas/", "#/$defs/")), &doc)
+	}
+	all := map[*regexp.Regexp]map[string]*jsonschema.Resolved{}
+	for path, operations := range doc.Paths {
+		for method, operation := range operations {
+			statuses := map[string]*jsonschema.Resolved{}
+			for status, r := range operation.Responses {
+				if r.Ref != "" {
+					r = doc.Components.Responses[strings.TrimPrefix(r.Ref, "#/components/responses/")]
+				}
+				root := jsonschema.Schema{Defs: doc.Components.Schemas}
+				if root.AllOf = append(root.AllOf, r.Content["application/json"].Schema); err == nil {
+					statuses[status], err = root.Resolve(nil)
+				}
+			}
+			pattern := regexp.MustCompile("{.*?}").ReplaceAllString(path, "[^/]+")
+			all[regexp.MustCompile("^"+strings.ToUpper(method)+" "+pattern+"$")] = statuses
+		}
+	}
+	if err != nil {
+		panic(err)
+	}
+	return all
+})
+
+func conforms(r *http.Request, a httpAnswer) error {
+	for route, statuses := range openAPI() {
+		if !route.MatchString(r.Method+" "+r.URL.EscapedPath()) || a.header.Get("Content-Type") == "text/event-stream" {
+			continue
+		}
+		schema := statuses[fmt.Sprint(a.status)]
+		if schema == nil {
+			return fmt.Errorf("%s has no such status", route)
+		}
+		var body any
+		if err := json.Unmarshal([]byte(a.body), &body); err != nil {
+			return err
+		}
+		return schema.Validate(body)
+	}
+	return nil
+}
