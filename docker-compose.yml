@@ -1,7 +1,9 @@
 # Three brokers for development, without logins. Only this machine can reach them.
 #   console            http://localhost:9644
 #   clients            localhost:9092,localhost:9093,localhost:9094
-#   other containers   k1:19092,k2:19092,k3:19092
+#   schema registry    http://localhost:8081
+#   records over HTTP  http://localhost:8082/v1/topics
+#   other containers   k1:19092,k2:19092,k3:19092; 8081 and 8082 on each
 # Any one broker may go: `docker compose kill k2`, then `docker compose exec k1 /kctl cluster status`.
 # The first `docker compose up` builds the image, which takes some minutes; `--build` builds it again.
 x-broker: &broker
@@ -20,6 +22,8 @@ x-common: &common
   # Remove these two before you publish port 9644 beyond 127.0.0.1.
   KARST_CONSOLE_RECORDS: "true"
   KARST_CONSOLE_WRITE: "true"
+  KARST_REGISTRY_ADDR: "0.0.0.0:8081"
+  KARST_REST_ADDR: "0.0.0.0:8082"
   KARST_CLUSTER_ADDR: "0.0.0.0:9093"
   KARST_GOSSIP_ADDR: "0.0.0.0:7946"
   KAFKA_LISTENERS: "PLAINTEXT://0.0.0.0:9092,INTERNAL://0.0.0.0:19092"
@@ -32,7 +36,7 @@ services:
     build: {context: ., target: plain} # here only: builds of one image at once collide
     hostname: k1
     command: ["serve", "--data", "/data", "--id", "1"]
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644", "127.0.0.1:8081:8081", "127.0.0.1:8082:8082"]
     environment:
       <<: *common
       KARST_CLUSTER_ADVERTISE: "k1:9093"

@@ -109,16 +109,17 @@ func (p *project) runJob(r *release) {
 
 func TestChartGivesEachListenerItsProtocol(t *testing.T) {
 	t.Parallel()
-	r := renderSecured(t, "--set-json", `extraListeners=[
+	r := renderSecured(t, "--set-json", `api={"rest":true},extraListeners=[
 		{"name":"SSL","port":9094,"advertised":"k{index}.example.org:1","clientAuth":"required","service":{"type":"LoadBalancer"}},
 		{"name":"IN_HOUSE","port":9095,"advertised":"192.0.2.1{index}:1","service":{"type":"ClusterIP"},"from":[]},
 		{"name":"OLD","port":9096,"advertised":"old{index}:1","protocol":"PLAINTEXT"}]`)
 	contains(t, r.config.Data["server.properties"], "listener.name.ssl.ssl.client.auth=required",
-		"listener.security.protocol.map=SASL_SSL:SASL_SSL,SSL:SSL,IN_HOUSE:SASL_SSL,OLD:PLAINTEXT\n")
+		"listener.security.protocol.map=SASL_SSL:SASL_SSL,SSL:SSL,IN_HOUSE:SASL_SSL,OLD:PLAINTEXT\n",
+		"karst.registry.addr=https://0.0.0.0:8081\n", "karst.rest.addr=https://0.0.0.0:8082\n")
 	if r.services["events-karst-0-in-house"] == nil {
 		t.Errorf("services: %v", slices.Sorted(maps.Keys(r.services)))
 	}
-	for _, host := range []string{r.host(1), "events-karst", "k1.example.org", "192.0.2.11"} {
+	for _, host := range []string{r.host(1), "events-karst", "events-karst-api", "k1.example.org", "192.0.2.11"} {
 		check(t, r.certificates["events-karst-1-tls"].template().VerifyHostname(host))
 	}
 	admitted := map[string]int{} // by port: 1 is the brokers, 2 also the namespace, 0 anybody
@@ -127,7 +128,9 @@ func TestChartGivesEachListenerItsProtocol(t *testing.T) {
 			admitted[port.Port.String()] = len(rule.From)
 		}
 	}
-	want := map[string]int{"9093": 1, "7946": 1, "9644": 1, "9092": 2, "9094": 0, "9095": 1, "9096": 2}
+	want := map[string]int{
+		"9093": 1, "7946": 1, "9644": 1, "9092": 2, "9094": 0, "9095": 1, "9096": 2, "8081": 2, "8082": 2,
+	}
 	if !maps.Equal(admitted, want) {
 		t.Errorf("peers by port: %v, want %v", admitted, want)
 	}

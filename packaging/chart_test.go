@@ -169,6 +169,22 @@ func TestChartObjectsFitTogether(t *testing.T) {
 	}
 }
 
+func TestChartServesTheRegistryUnlessAListenerHasItsPort(t *testing.T) {
+	t.Parallel()
+	api := render(t, "chart").services["events-karst-api"].Spec
+	if len(api.Ports) != 1 || api.Ports[0].Port != 8081 || api.PublishNotReadyAddresses {
+		t.Errorf("the service: %v", &api)
+	}
+	for _, value := range []string{
+		`api={"registry":false}`, `extraListeners=[{"name":"A","port":8081,"advertised":"k{index}:1"}]`,
+	} {
+		r := render(t, "chart", "--set-json", value)
+		if r.services["events-karst-api"] != nil || strings.Contains(r.config.Data["server.properties"], "registry") {
+			t.Errorf("%s leaves the registry's port", value)
+		}
+	}
+}
+
 func TestChartRefusesWrongValues(t *testing.T) {
 	t.Parallel()
 	for value, cause := range map[string]string{
@@ -222,6 +238,11 @@ func TestChartRunsAndRestartsPodByPod(t *testing.T) {
 			})
 		}
 	}
+	subjects := fmt.Sprintf("curl -fs --noproxy '*' %s:8081/subjects", p.containers[r.host(0)].ip)
+	p.containers[r.host(0)].until(func() error {
+		_, err := try(p.host.shell(subjects)...)
+		return err
+	})
 	p.host.reads(outside, "outside", "inside", "without-0", "without-1", "without-2")
 }
 

@@ -98,6 +98,14 @@ func TestProjectComposeFile(t *testing.T) {
 	p := newProject(t, readCompose(t, "../docker-compose.yml")).up()
 	p.serves(outside, "k1:19092,k2:19092,k3:19092")
 	p.consoleWorks("localhost:9644")
+	eventually(t, func() error {
+		const urls = "localhost:8081/subjects localhost:8082/v1/topics/orders/records"
+		out, err := try(p.host.shell("curl -fsS --noproxy '*' " + urls)...)
+		if err == nil && !strings.Contains(out, "inside") {
+			err = fmt.Errorf("the HTTP API shows no records:\n%s", out)
+		}
+		return err
+	})
 	p.keepsData(outside)
 	run(t, p.containers["k1"].exec("/kctl", "cluster", "health", "--wait", "--timeout", patience.String())...)
 	p.containers["k2"].signalAll(syscall.SIGKILL)

@@ -32,7 +32,12 @@ extraListeners: []
 #      nodePort: "3009{index}"
 #      annotations: {}
 
-# Certificates of the listeners and of the HTTP port. Set existingSecret or certManager.
+# Ports of the Service NAME-api. They have the logins and the rights of the listeners.
+api:
+  registry: true # the schema registry, on 8081
+  rest: false # records over HTTP, on 8082
+
+# Certificates of the listeners and of the HTTP ports. Set existingSecret or certManager.
 tls:
   existingSecret: "" # with {index} in the name, one Secret for each pod
   # The Secret's keys. For a PKCS12 or JKS store, name it as cert and set key to "".
@@ -40,7 +45,7 @@ tls:
   certManager: false # true: a Certificate for each pod
   issuerRef: {} # default: an authority that the chart creates
   extraNames: [] # more host names or addresses in these Certificates; {index} is replaced
-  https: true # false: port 9644 stays plain HTTP
+  https: true # false: the ports 9644, 8081 and 8082 stay plain HTTP
 
 # Certificates of the cluster port, in PEM. Whoever has a server certificate of their authority has the
 # rights of a broker, so use that authority for nothing else.
@@ -85,7 +90,7 @@ kctl: {existingSecret: ""}
 # The cluster and gossip ports admit only brokers. The lists hold peers of a NetworkPolicy.
 networkPolicy:
   enabled: false
-  clients: [{podSelector: {}}] # who reaches the listeners; default: the namespace
+  clients: [{podSelector: {}}] # who reaches the listeners and api; default: the namespace
   http: [] # who reaches the console and /metrics
 
 # With args, all brokers stop, and a Job runs that kctl command on the volume of one of them.

@@ -19,7 +19,7 @@ lack these values. Every template that reads them begins with this.
 {{- $none := dict "existingSecret" "" "certManager" false "issuerRef" dict "extraNames" list }}
 {{- range $name, $off := dict "listener" (dict "protocol" "PLAINTEXT") "tls" $none "clusterTLS" $none "secretConfig" dict
   "gossipKey" dict "mirrorKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict
-  "store" dict "backup" dict }}
+  "store" dict "backup" dict "api" dict }}
   {{- if not (hasKey $.Values $name) }}{{ $_ := set $.Values $name $off }}{{ end }}
 {{- end }}
 {{- $v := .Values }}
@@ -84,6 +84,20 @@ protocol decides the protocol, as in Kafka, so that a listener named SSL is neve
 {{- toJson $all }}
 {{- end }}
 
+{{/* The ports of api by name, as JSON. A listener that has had such a port before keeps it. */}}
+{{- define "karst.apiPorts" -}}
+{{- $ports := dict }}
+{{- if dig "registry" true .Values.api }}{{ $_ := set $ports "registry" 8081 }}{{ end }}
+{{- if .Values.api.rest }}{{ $_ := set $ports "rest" 8082 }}{{ end }}
+{{- range .Values.extraListeners }}
+  {{- if eq (int .port) 8081 }}{{ $_ := unset $ports "registry" }}{{ end }}
+  {{- if and (eq (int .port) 8082) $ports.rest }}
+    {{- fail (printf "extraListeners: port 8082 of %s is taken by api.rest" .name) }}
+  {{- end }}
+{{- end }}
+{{- toJson $ports }}
+{{- end }}
+
 {{/* The settings that all brokers share. toJson keeps large numbers out of exponent form. */}}
 {{- define "karst.properties" -}}
 {{- $listeners := list }}
@@ -110,10 +124,13 @@ protocol decides the protocol, as in Kafka, so that a listener named SSL is neve
   "karst.gossip.addr" "0.0.0.0:7946"
   "karst.bootstrap.expect" .Values.replicas
   "karst.join" (join "," $join)) }}
+{{- range $name, $port := include "karst.apiPorts" . | fromJson }}
+  {{- $_ := set $own (printf "karst.%s.addr" $name) (include "karst.httpAddr" $ | replace "9644" (toString (int $port))) }}
+{{- end }}
 {{- $mounted := (include "karst.secrets" . | fromJson).settings }}
 {{- range $name, $value := .Values.config }}
   {{- if or (hasKey $own $name) (hasKey $mounted $name) (has $name (list "node.id" "broker.id" "advertised.listeners" "karst.cluster.advertise")) }}
-    {{- fail (printf "config: the chart sets %s itself; see replicas, listener, extraListeners, tls, storage, store and backup" $name) }}
+    {{- fail (printf "config: the chart sets %s itself; see replicas, listener, extraListeners, api, tls, storage, store and backup" $name) }}
   {{- end }}
   {{- $_ := set $own $name $value }}
 {{- end }}

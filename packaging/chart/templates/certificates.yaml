@@ -1,9 +1,12 @@
 {{- include "karst.completeValues" . }}
 {{- $name := include "karst.name" . }}
-{{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
 {{- /* The names under which clients reach a broker, besides the pod's own. */}}
-{{- $public := concat (list $name (print $name "." .Release.Namespace) $service (print $service "." .Values.clusterDomain)
-  (include "karst.domain" .)) .Values.tls.extraNames }}
+{{- $public := list }}
+{{- range list $name (print $name "-api") }}
+  {{- $service := printf "%s.%s.svc" . $.Release.Namespace }}
+  {{- $public = concat $public (list . (print . "." $.Release.Namespace) $service (print $service "." $.Values.clusterDomain)) }}
+{{- end }}
+{{- $public = concat $public (list (include "karst.domain" .)) .Values.tls.extraNames }}
 {{- range rest (include "karst.listeners" . | fromJsonArray) }}
   {{- if not (hasSuffix "SSL" .protocol) }}
   {{- else if not (contains "{hostIP}" .advertised) }}

@@ -16,6 +16,10 @@ spec:
       from: {{ toJson $brokers }}
     - ports: [{port: 9644}]
       from: {{ concat $brokers .Values.networkPolicy.http | toJson }}
+    {{- range include "karst.apiPorts" . | fromJson }}
+    - ports: [{port: {{ int . }}}]
+      from: {{ concat $brokers $.Values.networkPolicy.clients | toJson }}
+    {{- end }}
     {{- range include "karst.listeners" . | fromJsonArray }}
     - ports: [{port: {{ int .port }}}]
       {{- if hasKey . "from" }}

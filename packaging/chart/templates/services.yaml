@@ -1,3 +1,4 @@
+{{- include "karst.completeValues" . }}
 {{- $name := include "karst.name" . -}}
 apiVersion: v1
 kind: Service
@@ -26,6 +27,21 @@ spec:
     - {name: cluster, port: 9093}
     - {name: gossip, port: 7946}
     - {name: http, port: 9644}
+{{- with include "karst.apiPorts" . | fromJson }}
+---
+# Any broker answers any call, so this one leaves out those that are not ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-api
+  labels: {{ include "karst.labels" $ }}
+spec:
+  selector: {{ include "karst.labels" $ }}
+  ports:
+    {{- range $api, $port := . }}
+    - {name: {{ $api }}, port: {{ int $port }}}
+    {{- end }}
+{{- end }}
 {{- range $listener := .Values.extraListeners }}
 {{- with $service := $listener.service }}
 {{- range $index := until (int $.Values.replicas) }}

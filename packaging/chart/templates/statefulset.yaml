@@ -66,6 +66,9 @@ spec:
             - {name: gossip, containerPort: 7946}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             - {name: http, containerPort: 9644}
+            {{- range $api, $port := include "karst.apiPorts" . | fromJson }}
+            - {name: {{ $api }}, containerPort: {{ int $port }}}
+            {{- end }}
             {{- range .Values.extraListeners }}
             - {containerPort: {{ .port }}}
             {{- end }}
