@@ -29,7 +29,8 @@ const (
 
 // testCodec has the schemas as ids, and as versions of t-key and t-value.
 func testCodec() (c *Codec, calls *int) {
-	all := append(recordtest.Examples(), recordtest.Example{Schema: `"string"`}, recordtest.Example{Schema: `["null","long"]`})
+	all := append(recordtest.Examples(),
+		recordtest.Example{Schema: `"string"`}, recordtest.Example{Schema: `["null","long"]`})
 	calls = new(int)
 	return NewCodec(schemaops.Over(func(_ context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
 		*calls++
@@ -95,13 +96,15 @@ func TestDecodedLinesReadBackExactly(t *testing.T) {
 		prefix := 5 + 2*min(1, len(x.Message)) // with Protobuf's path
 		byGUID := append(append([]byte{1, byte(i + 1)}, make([]byte, 15)...), r.Value[5:prefix]...)
 		for _, header := range [][]byte{r.Value[:prefix], byGUID} {
-			check(&kgo.Record{Value: r.Value[prefix:], Headers: []kgo.RecordHeader{{Key: schema.ValueHeader, Value: header}}}, want)
+			headers := []kgo.RecordHeader{{Key: schema.ValueHeader, Value: header}}
+			check(&kgo.Record{Value: r.Value[prefix:], Headers: headers}, want)
 		}
 	}
 	check(encoded(t, c, Choice{Value: "5"}, "k", "null"), `"value":null,"value_schema_id":5`)
 	check(&kgo.Record{}, `"value":null}`)
 	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x63abcd")}, `"value_error":"schema id 99: not found`)
-	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\xff")}, `"value":{"b64":"AAAAAAH/"},"value_error":"schema id 1: `)
+	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\xff")},
+		`"value":{"b64":"AAAAAAH/"},"value_error":"schema id 1: `)
 	for _, data := range recordtest.Samples {
 		check(&kgo.Record{Key: data, Value: data}, "")
 	}
@@ -114,7 +117,8 @@ func TestANewSchemaReplacesTheHeaderThatWouldHideIt(t *testing.T) {
 	if err != nil || len(r.Headers) != 1 || string(c.View(t.Context(), r).Value().JSON) != "7" {
 		t.Errorf("%+v, %v", r, err)
 	}
-	if r, err = encoder(t, c, Choice{Value: "5"}).ParseJSON(t.Context(), []byte(`{"value":null}`)); err != nil || r.Value != nil {
+	r, err = encoder(t, c, Choice{Value: "5"}).ParseJSON(t.Context(), []byte(`{"value":null}`))
+	if err != nil || r.Value != nil {
 		t.Errorf("a tombstone became %+v, %v", r, err)
 	}
 }
@@ -166,7 +170,8 @@ func TestNumbersAreNotTakenForSchemaIDs(t *testing.T) {
 		t.Errorf("%d questions to the registry", *calls)
 	}
 	c, _ = testCodec()
-	if r := encoded(t, c, Choice{Key: "4"}, "ab", ""); len(r.Key) != 8 || string(c.View(t.Context(), r).Key().Shown()) != `"ab"` {
+	r := encoded(t, c, Choice{Key: "4"}, "ab", "")
+	if len(r.Key) != 8 || string(c.View(t.Context(), r).Key().Shown()) != `"ab"` {
 		t.Errorf("the Avro key % x is not decoded", r.Key)
 	}
 	if _, ok := c.View(t.Context(), &kgo.Record{Key: []byte("order-17")}).Key().Number(); ok {

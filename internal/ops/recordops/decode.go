@@ -215,7 +215,8 @@ func (v *View) decode(f *Field, p part) {
 
 // isAbsent reports whether the user can know of no such schema, as opposed to a passing failure.
 func isAbsent(err error) bool {
-	return schemaops.Code(err) != 0 && schemaops.Code(err) != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
+	code := schemaops.Code(err)
+	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
 }
 
 func (c *Codec) named(ctx context.Context, f schema.Frame, p part, topic string) (target, error) {

@@ -15,19 +15,24 @@ import (
 	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
 )
 
-const order = ` {"id": 9007199254740993, "status":"paid", "total":"10.50", "zip":"007", "note":null, "ok":true, "key":"inner",
-	"name":"M\u00fcller \"jr\"", "a.b":{"c":[1,2]}, "items":[{"sku":"A-1","qty":2},{"sku":"B-2","qty":30}], "huge":1e999999999} `
+const order = ` {"id": 9007199254740993, "status":"paid", "total":"10.50", "zip":"007", "note":null, "ok":true,
+	"key":"inner", "name":"M\u00fcller \"jr\"", "a.b":{"c":[1,2]},
+	"items":[{"sku":"A-1","qty":2},{"sku":"B-2","qty":30}], "huge":1e999999999} `
 
 func TestConditionsCompareFields(t *testing.T) {
-	r := &kgo.Record{Key: []byte(`{"id":7}`), Value: []byte(order), Headers: []kgo.RecordHeader{{Key: "x.y", Value: []byte("12")}}}
+	r := &kgo.Record{
+		Key: []byte(`{"id":7}`), Value: []byte(order), Headers: []kgo.RecordHeader{{Key: "x.y", Value: []byte("12")}},
+	}
 	for want, texts := range map[bool][]string{
 		true: {
 			`status=paid`, `status == "paid" AND total > 9`, `total = 10.5`, `id = 9007199254740993`, `id > 9007199254740992`,
 			`items.sku = B-2`, `items[0].qty <= 2`, `items.1.qty >= 3e1`, `"a.b".c = 2`, `name ~ "MÜLLER \""`, `note = null`,
-			`ok = true`, `status != open`, `status < q`, `@key.id = 7`, `@header.x.y > 9`, `key = inner`, `zip = 007`, `huge > 1`,
+			`ok = true`, `status != open`, `status < q`, `@key.id = 7`, `@header.x.y > 9`, `key = inner`,
+			`zip = 007`, `huge > 1`,
 		},
 		false: {
-			`status = Paid`, `status = pai`, `status = paid and total > 11`, `id = 9007199254740992`, `total = "10.5"`, `zip = 7`,
+			`status = Paid`, `status = pai`, `status = paid and total > 11`, `id = 9007199254740992`, `total = "10.5"`,
+			`zip = 7`,
 			`items.0.sku = B-2`, `items.sku != B-2`, `missing != 1`, `note > 1`, `note > a`, `status > 1`, `@header.x = 12`,
 			`status.paid = 1`,
 		},
@@ -99,6 +104,7 @@ func TestTheSampleDecidesWhereAKeyIsSought(t *testing.T) {
 	c, _ := testCodec()
 	const count = 12
 	text := func(i int) []byte { return fmt.Append(nil, i) }
+	avro := func(i int) []byte { return encoded(t, c, Choice{Key: "4"}, fmt.Sprint(i), "").Key }
 	java := partitioners()[0]
 	librdkafka := func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) }
 	for name, x := range map[string]struct {
@@ -110,7 +116,7 @@ func TestTheSampleDecidesWhereAKeyIsSought(t *testing.T) {
 		"librdkafka":  {text, librdkafka, true},
 		"Sarama":      {text, partitioners()[2], true},
 		"numbers":     {func(i int) []byte { return long(int64(i)) }, java, true},
-		"Avro":        {func(i int) []byte { return encoded(t, c, Choice{Key: "4"}, fmt.Sprint(i), "").Key }, librdkafka, true},
+		"Avro":        {avro, librdkafka, true},
 		"no schema":   {func(i int) []byte { return fmt.Append([]byte{0, 0, 0, 0, 99}, "key", i) }, java, false},
 		"spaced JSON": {func(i int) []byte { return fmt.Appendf([]byte{0, 0, 0, 0, 3}, `{"id": %d}`, i) }, java, false},
 		"grown":       {text, func(key []byte, _ int) int { return java(key, count/2) }, false},

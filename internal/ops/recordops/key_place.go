@@ -125,7 +125,9 @@ func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int6
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = g.Partition, from, sampleBytes
 	req := kmsg.NewPtrFetchRequest()
 	req.MinBytes, req.MaxWaitMillis = 1, 1000 // for archived records
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: g.Topic, TopicID: g.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+	req.Topics = []kmsg.FetchRequestTopic{
+		{Topic: g.Topic, TopicID: g.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+	}
 	resp, err := req.RequestWith(ctx, cl.Broker(int(g.Leader)))
 	if err != nil {
 		return nil, err
