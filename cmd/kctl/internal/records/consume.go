@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -22,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
 )
 
 func ConsumeCommand(s *ui.Session) *cli.Command {
@@ -29,12 +29,16 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 		Name:      "consume",
 		Usage:     "read records and write them to stdout",
 		ArgsUsage: "TOPIC... | --regex REGEX",
-		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, otherwise everything that is "+
+		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, "+
+			"otherwise, or with --key, --text or --where, everything that is "+
 			"there now. It ends at the end, but "+
 			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
 			"Positions (-s, -e): "+ops.PositionGrammar+
 			". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
+			"--key reads the partition where the topic's producers put that key, and the others only if it is not there. "+
+			"It takes the key's text, the number in 8 bytes, or the JSON of a key with a schema. "+
+			"--where takes "+recordops.ConditionGrammar+". Fields: "+recordops.PathGrammar+".\n\n"+
 			"What -o jsonl writes, produce --input jsonl reads back byte for byte. On a terminal, control characters in records are shown escaped.",
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
 			"kctl consume orders --follow --grep refund -o jsonl",
@@ -45,11 +49,10 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "end", Aliases: []string{"e"}, Usage: "`POS` to stop before"},
 			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` records"},
 			&cli.IntFlag{Name: "tail", Usage: "begin with the last `N` records of all partitions together, in the order of their timestamps"},
-			&cli.StringFlag{Name: "partitions", Aliases: []string{"p"}, Usage: "only `PARTITIONS`: 0,2-4"},
+			&cli.StringFlag{Name: "partitions", Aliases: []string{"p"}, Usage: "only `PARTITIONS`: 0,2-4, or all"},
 			&cli.StringFlag{Name: "regex", Usage: "topics with a match of `REGEX` in their name"},
 			&cli.BoolFlag{Name: "follow", Usage: "keep reading new records (without -s: only those)"},
 			&cli.BoolFlag{Name: "exit", Usage: "stop at the end offsets seen at the start, even with -n"},
-			&cli.StringFlag{Name: "grep", Usage: "only records with a match of `REGEX` in key or value"},
 			&cli.StringFlag{
 				Name: "group", Aliases: []string{"g"},
 				Usage: "as a member of `GROUP`, from its committed offsets; -s start or end applies to partitions without one",
@@ -62,7 +65,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Usage: "`FORMAT` of each record, see above"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: value (default), json, jsonl, hex", Category: "Output"},
 			output.ColorFlag(),
-		}, admin.Flags()),
+		}, choiceFlags(), admin.Flags()),
 		Action: s.Action(consume),
 	}
 }
@@ -84,11 +87,13 @@ type consumption struct {
 	partitions []int32
 	follow     bool // no end
 	implied    bool // tail was set by default because stdout is a terminal
-	grep       *regexp.Regexp
-	isolation  kgo.IsolationLevel
-	write      recordWriter
-	group      string
-	hinted     bool
+	choice
+	isolation kgo.IsolationLevel
+	write     recordWriter
+	writeJSON func([]byte, *recordops.View) []byte // for decoded records; nil: write serves
+	metaOnly  bool
+	group     string
+	hinted    bool
 }
 
 func parseConsumption(s *ui.Session, c *cli.Context) (q consumption, err error) {
@@ -114,15 +119,16 @@ func parseConsumption(s *ui.Session, c *cli.Context) (q consumption, err error) 
 		}
 	}
 	q.num, q.tail = c.Int("num"), c.Int("tail")
-	if q.partitions, err = admin.ParsePartitions(c.String("partitions")); err != nil {
-		return q, err
-	}
-	if g := c.String("grep"); g != "" {
-		if q.grep, err = regexp.Compile(g); err != nil {
-			return q, exit.Usagef("--grep: %s", err)
+	if list := c.String("partitions"); list != "all" {
+		if q.partitions, err = admin.ParsePartitions(list); err != nil {
+			return q, err
 		}
 	}
-	if q.write, err = newRecordWriter(c.String("format"), c.String("output"), c.Bool("meta-only")); err != nil {
+	if q.choice, err = parseChoice(c, s.OutTTY); err != nil {
+		return q, err
+	}
+	q.metaOnly, q.writeJSON = c.Bool("meta-only"), decodedWriter(c.String("output"))
+	if q.write, err = newRecordWriter(c.String("format"), c.String("output"), q.metaOnly); err != nil {
 		return q, err
 	}
 	if q.group = c.String("group"); q.group != "" {
@@ -151,7 +157,7 @@ func (q *consumption) decideEnds(c *cli.Context, terminal bool) error {
 		switch {
 		case follow:
 			q.start = &ops.Position{Kind: ops.AtEnd}
-		case terminal && q.num == 0 && q.end == nil:
+		case terminal && q.num == 0 && q.end == nil && !q.filter.IsSet():
 			q.tail, q.implied = 10, true
 		default:
 			q.start = &ops.Position{Kind: ops.AtStart}
@@ -183,12 +189,29 @@ func consume(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	out, err := newRecordOutput(l, c, q)
+	if err != nil {
+		return err
+	}
+	defer out.noteDoubt()
+	var others []recordio.Span
+	if q.placing {
+		spans, others = keySpans(c.Context, l, out, spans)
+	}
 	if q.implied {
 		noteMoreRecords(s, spans, q.tail)
 	}
-	out := &recordOutput{s: s, q: q}
+	if err := read(c.Context, l, spans, out); err != nil || out.written > 0 || others == nil {
+		return err
+	}
+	s.Say("no record was found there; reading the other partitions, where another producer may have put the key")
+	return read(c.Context, l, others, out)
+}
+
+func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {
+	q := out.q
 	if q.tail > 0 {
-		if err := tail(c.Context, l, q, spans, out); err != nil || !q.follow {
+		if err := tail(ctx, l, q, spans, out); err != nil || !q.follow {
 			return err
 		}
 		for i := range spans {
@@ -198,9 +221,9 @@ func consume(s *ui.Session, c *cli.Context) error {
 	if out.full() {
 		return nil
 	}
-	hint := func() { s.Say("%s", out.waiting(spans)) }
-	return recordio.Read(c.Context, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
-		out.take, s.Flush)
+	hint := func() { l.Session.Say("%s", out.waiting(spans)) }
+	return recordio.Read(ctx, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
+		out.take, l.Session.Flush)
 }
 
 // noteMoreRecords says that a terminal sees the last records only.
@@ -317,6 +340,15 @@ type recordOutput struct {
 	q       consumption
 	written int
 	buf     []byte
+
+	ctx    context.Context // of the command, for questions to the registry
+	codec  *recordops.Codec
+	causes []string // of failed decodings, as far as they were printed
+}
+
+func newRecordOutput(l *admin.Client, c *cli.Context, q consumption) (*recordOutput, error) {
+	registry, err := l.Registry(c)
+	return &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}, err
 }
 
 func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
@@ -339,19 +371,23 @@ func (o *recordOutput) waiting(spans []recordio.Span) string {
 
 // take writes a record and says whether more are wanted.
 func (o *recordOutput) take(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
-	if !o.wants(r) {
+	view, wanted := o.choose(r)
+	switch {
+	case !wanted:
 		return true, nil
+	case view == nil || o.q.metaOnly:
+		o.buf = o.q.write(o.buf[:0], p, r)
+	case o.q.writeJSON != nil:
+		o.buf = o.q.writeJSON(o.buf[:0], view)
+	default:
+		r = view.Decoded()
+		o.buf = o.q.write(o.buf[:0], p, r)
 	}
-	o.buf = o.q.write(o.buf[:0], p, r)
 	if err := o.s.WriteRecord(r, o.buf); err != nil {
 		return false, err
 	}
 	o.written++
 	return !o.full(), nil
-}
-
-func (o *recordOutput) wants(r *kgo.Record) bool {
-	return o.q.grep == nil || o.q.grep.Match(r.Key) || o.q.grep.Match(r.Value)
 }
 
 type taken struct {
@@ -374,7 +410,7 @@ func tail(ctx context.Context, l *admin.Client, q consumption, spans []recordio.
 		found = found[:0]
 		reading := recordio.Reading{Spans: part, Isolation: q.isolation}
 		err := recordio.Read(ctx, l, reading, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
-			if out.wants(r) {
+			if _, wanted := out.choose(r); wanted {
 				found = append(found, taken{p, r})
 			}
 			if len(found) > 4*q.tail+1024 {

@@ -48,6 +48,19 @@ func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error)
 		strings.Join(known, ", "))
 }
 
+// decodedWriter returns nil for the formats that need only the decoded key and value.
+func decodedWriter(output string) func([]byte, *recordops.View) []byte {
+	switch output {
+	case "jsonl":
+		return func(b []byte, v *recordops.View) []byte { return append(recordops.AppendDecodedJSON(b, v), '\n') }
+	case "json":
+		return func(b []byte, v *recordops.View) []byte {
+			return appendIndented(b, recordops.AppendDecodedJSON(nil, v))
+		}
+	}
+	return nil
+}
+
 func appendIndented(b, compact []byte) []byte {
 	return append(append(b, indentJSON(compact)...), '\n')
 }

@@ -72,8 +72,13 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
 		return err
 	}
+	out, err := newRecordOutput(l, c, q)
+	if err != nil {
+		return err
+	}
+	defer out.noteDoubt()
 	r := &groupReading{
-		s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"),
+		s: s, q: q, out: out, commit: cmp.Or(c.String("commit"), "every"),
 		next:  map[ops.TopicPartition]int64{},
 		quiet: s.Now(),
 	}

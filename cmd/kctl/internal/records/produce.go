@@ -59,6 +59,8 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"headers, header.NAME), nul (values ended by a zero byte), fixed:N, len32 (four bytes of length before each value). "+
 			"lines, jsonl and csv are text: CRLF, a byte order mark and UTF-16 are converted. The other inputs and --parse keep every byte.\n\n"+
 			"--parse reads by a format instead: '%k:%v\\n' is a key, a colon and a value on a line; verbs as for consume -f.\n\n"+
+			"With --value-schema each value is JSON, and is written by a schema of the subject TOPIC-value. "+
+			"Lines of consume --decode -o jsonl name their schemas themselves.\n\n"+
 			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the "+
 			"first error stops it.",
 			"echo hello | kctl produce greetings",
@@ -88,7 +90,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 				Usage: "let the broker create a missing topic, if its auto.create.topics.enable says so; --auto-create=false does not",
 			},
 			&cli.BoolFlag{Name: "print", Usage: "a line of json on stdout for each record written: topic, partition, offset, timestamp"},
-		}, output.Flags(), admin.Flags()),
+		}, schemaFlags(), output.Flags(), admin.Flags()),
 		Action: s.Action(produce),
 	}
 }
@@ -98,6 +100,8 @@ type production struct {
 	topic      string
 	src        source
 	fill       func(*kgo.Record) error
+	defaults   *kgo.Record // has the key of records that bring none
+	schemas    recordops.Choice
 	limit      units.Rate
 	opts       []kgo.Opt
 	print      bool
@@ -138,6 +142,10 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer l.Close()
+	if err := q.useSchemas(l, c); err != nil {
+		return err
+	}
+	q.src = repeated(q.src, c.Int("repeat"))
 	if err := checkTarget(l, c, q); err != nil {
 		return err
 	}
@@ -178,7 +186,13 @@ func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 	if c.Int("repeat") < 0 {
 		return q, exit.Usagef("--repeat is not negative")
 	}
-	if q.fill, err = recordFiller(c, s.Now(), s.Warn); err != nil {
+	if q.schemas, err = schemaChoice(c); err != nil {
+		return q, err
+	}
+	if q.defaults = new(kgo.Record); c.IsSet("key") {
+		q.defaults.Key = []byte(c.String("key"))
+	}
+	if q.fill, err = recordFiller(c, q.defaults, s.Now(), s.Warn); err != nil {
 		return q, err
 	}
 	if c.IsSet("partition") && q.keep {
@@ -187,14 +201,13 @@ func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 	if c.IsSet("partition") || q.keep {
 		q.opts = append(q.opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
-	src, err := openSource(s, c, &q)
-	if err != nil {
+	if q.src, err = openSource(s, c, &q); err != nil {
 		_ = q.closeInput()
-		return q, err
 	}
-	q.src = repeated(src, c.Int("repeat"))
-	return q, nil
+	return q, err
 }
+
+func inputName(c *cli.Context) string { return cmp.Or(c.String("file"), "-") }
 
 func openSource(s *ui.Session, c *cli.Context, q *production) (source, error) {
 	ways := 0
@@ -226,7 +239,7 @@ func openSource(s *ui.Session, c *cli.Context, q *production) (source, error) {
 		}
 		in, q.closeInput = f, f.Close
 	}
-	warn := s.WarnAbout(cmp.Or(c.String("file"), "-"))
+	warn := s.WarnAbout(inputName(c))
 	if c.IsSet("parse") {
 		return parseSource(c.String("parse"), in, warn)
 	}
@@ -245,7 +258,8 @@ func (o *onlyOne) Next() (*kgo.Record, error) {
 }
 
 // recordFiller returns a function that applies the flags to an input record.
-func recordFiller(c *cli.Context, now time.Time, warn textfile.Warn) (func(*kgo.Record) error, error) {
+func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn textfile.Warn,
+) (func(*kgo.Record) error, error) {
 	decodeKey, err := decoder("key-enc", c.String("key-enc"))
 	if err != nil {
 		return nil, err
@@ -272,12 +286,11 @@ func recordFiller(c *cli.Context, now time.Time, warn textfile.Warn) (func(*kgo.
 		}
 		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
-	hasKey, key := c.IsSet("key"), []byte(c.String("key"))
 	hasPartition, partition := c.IsSet("partition"), int32(c.Int("partition"))
 	tombstone := c.Bool("tombstone")
 	return func(r *kgo.Record) (err error) { // hot path: no flag lookups here
-		if r.Key == nil && hasKey {
-			r.Key = key
+		if r.Key == nil {
+			r.Key = defaults.Key
 		}
 		if r.Key != nil {
 			if r.Key, err = decodeKey(r.Key); err != nil {

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 
@@ -35,13 +36,14 @@ func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
 	name, arg, _ := strings.Cut(form, ":")
 	switch name {
 	case "", "lines":
-		return lineSource(textfile.NewReader(br), warn), nil
+		return &lineSource{in: bufio.NewReaderSize(textfile.NewReader(br), 64<<10), warn: warn}, nil
 	case "nul":
 		return valuesOf(func() ([]byte, error) { return readDelimited(br, 0) }), nil
 	case "raw":
 		return rawSource(br), nil
 	case "jsonl":
-		return jsonSource(textfile.NewReader(br), warn), nil
+		objects := textfile.NewObjects(textfile.NewReader(br), recordio.MaxInputRecord)
+		return &jsonSource{objects, warn, recordops.ParseJSON}, nil
 	case "csv":
 		return &tableSource{in: textfile.NewReader(br), warn: warn}, nil
 	case "len32":
@@ -141,33 +143,44 @@ func cutShort(err error) error {
 }
 
 // lineSource reads a value from each line. Lines end with LF or CRLF.
-func lineSource(r io.Reader, warn textfile.Warn) source {
-	br, isFirst := bufio.NewReaderSize(r, 64<<10), true
-	return valuesOf(func() ([]byte, error) {
-		line, err := readDelimited(br, '\n')
-		line = bytes.TrimSuffix(line, []byte("\r"))
-		if isFirst && bytes.ContainsRune(line, '\r') {
-			warn(`the first line contains carriage returns; if they end lines, use --parse '%%v\r'`)
-		}
-		isFirst = false
-		return line, err
-	})
+type lineSource struct {
+	in   *bufio.Reader
+	warn textfile.Warn
+	line int
 }
 
-func jsonSource(r io.Reader, warn textfile.Warn) source {
-	objects := textfile.NewObjects(r, recordio.MaxInputRecord)
-	return sourceFunc(func() (*kgo.Record, error) {
-		text, err := objects.Next()
-		if err != nil {
-			return nil, endOrUsage(err)
-		}
-		r, err := recordops.ParseJSON(text)
-		if err != nil {
-			return nil, exit.Usagef("line %d of the input: %s", objects.Line(), err)
-		}
-		checkTimestamp(r, warn)
-		return r, nil
-	})
+func (s *lineSource) Line() int { return s.line }
+
+func (s *lineSource) Next() (*kgo.Record, error) {
+	line, err := readDelimited(s.in, '\n')
+	if err != nil {
+		return nil, err
+	}
+	line = bytes.TrimSuffix(line, []byte("\r"))
+	if s.line++; s.line == 1 && bytes.ContainsRune(line, '\r') {
+		s.warn(`the first line contains carriage returns; if they end lines, use --parse '%%v\r'`)
+	}
+	return &kgo.Record{Value: line, Partition: -1}, nil
+}
+
+// jsonSource reads records as consume -o jsonl writes them.
+type jsonSource struct {
+	objects *textfile.Objects
+	warn    textfile.Warn
+	parse   func([]byte) (*kgo.Record, error)
+}
+
+func (s *jsonSource) Next() (*kgo.Record, error) {
+	text, err := s.objects.Next()
+	if err != nil {
+		return nil, endOrUsage(err)
+	}
+	r, err := s.parse(text)
+	if err != nil {
+		return nil, exit.About(fmt.Sprintf("line %d of the input", s.objects.Line()), err)
+	}
+	checkTimestamp(r, s.warn)
+	return r, nil
 }
 
 // checkTimestamp warns of seconds, or a spreadsheet's day number, where milliseconds belong.

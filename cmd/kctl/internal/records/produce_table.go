@@ -26,7 +26,10 @@ type tableSource struct {
 	in    io.Reader
 	warn  textfile.Warn
 	table *textfile.Table // nil before the first record
+	line  int
 }
+
+func (s *tableSource) Line() int { return s.line }
 
 func recordColumn(heading string) string {
 	if n := len(headerColumn); len(heading) >= n && strings.EqualFold(heading[:n], headerColumn) {
@@ -73,6 +76,7 @@ func (s *tableSource) Next() (*kgo.Record, error) {
 		s.warn("line %d looks like a total or like headings, and is sent as a record", row.Line)
 	}
 	r := &kgo.Record{Partition: -1}
+	s.line = row.Line
 	for i, cell := range row.Cells {
 		if !utf8.ValidString(cell) {
 			s.warn("line %d is not UTF-8; its bytes are sent as they are", row.Line)

@@ -1,0 +1,130 @@
+package records
+
+import (
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
+)
+
+func choiceFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "key", Usage: "only records with exactly this `KEY`, from its partition; -p all reads all"},
+		&cli.StringFlag{Name: "text", Usage: "only records with `TEXT`, in any case, in key, value or a header"},
+		&cli.StringFlag{Name: "where", Usage: "only records that meet `CONDITIONS`: 'status = paid and total > 100'"},
+		&cli.StringFlag{Name: "grep", Usage: "only records with a match of `REGEX` in key or value, as they are printed"},
+		&cli.BoolFlag{
+			Name: "decode", DefaultText: "on a terminal, or with --registry",
+			Usage: "print keys and values that have a schema as JSON; --decode=false does not",
+		},
+		admin.RegistryFlag(),
+	}
+}
+
+// choice says which records are written, and whether they are decoded.
+type choice struct {
+	filter  recordops.Filter // always looks at decoded records
+	grep    *regexp.Regexp
+	decode  bool
+	placing bool // the key decides which partitions are read
+}
+
+func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
+	if g := c.String("grep"); g != "" {
+		if ch.grep, err = regexp.Compile(g); err != nil {
+			return ch, exit.Usagef("--grep: %s", err)
+		}
+	}
+	if ch.filter.Where, err = recordops.ParseConditions(c.String("where")); err != nil {
+		return ch, exit.About("--where", err)
+	}
+	if ch.filter.Text = recordops.NewText(c.String("text")); c.IsSet("key") {
+		ch.filter.Key, ch.placing = recordops.NewKey(c.String("key")), !c.IsSet("partitions")
+	}
+	if ch.decode = (terminal || c.IsSet("registry")) && c.String("output") != "hex"; c.IsSet("decode") {
+		ch.decode = c.Bool("decode")
+	}
+	if ch.decode && c.String("output") == "hex" {
+		return ch, exit.Usagef("-o hex shows the stored bytes, and does not decode")
+	}
+	return ch, nil
+}
+
+// choose says whether a record is wanted. view is nil unless it is to be decoded.
+func (o *recordOutput) choose(r *kgo.Record) (view *recordops.View, wanted bool) {
+	q := &o.q.choice
+	if q.decode || q.filter.IsSet() {
+		if view = o.codec.View(o.ctx, r); !q.filter.Match(view) {
+			return nil, false
+		}
+	}
+	if !q.decode {
+		return nil, q.grep == nil || q.grep.Match(r.Key) || q.grep.Match(r.Value)
+	}
+	o.noteRaw(view)
+	shown := view.Decoded()
+	return view, q.grep == nil || q.grep.Match(shown.Key) || q.grep.Match(shown.Value)
+}
+
+// maxRawNotes is the number of causes that are printed. Many causes hold an offset or a length.
+const maxRawNotes = 10
+
+// noteRaw says why a record is not decoded, once for each cause.
+func (o *recordOutput) noteRaw(view *recordops.View) {
+	for i, f := range []*recordops.Field{view.Key(), view.Value()} {
+		if f.Err == nil || len(o.causes) == maxRawNotes || slices.Contains(o.causes, f.Err.Error()) {
+			continue
+		}
+		o.causes = append(o.causes, f.Err.Error())
+		r := view.Record()
+		o.s.Warn("%s-%d@%d: the %s stays raw: %s",
+			r.Topic, r.Partition, r.Offset, []string{"key", "value"}[i], exit.Text(f.Err))
+		if len(o.causes) == maxRawNotes {
+			o.s.Warn("further causes are not listed; -o jsonl has each")
+		}
+	}
+}
+
+// noteDoubt ends a search.
+func (o *recordOutput) noteDoubt() {
+	if doubt := o.q.filter.Doubt(); doubt != "" {
+		o.s.Warn("%s", doubt)
+	}
+}
+
+// keySpans splits spans into those where the key belongs and the others.
+func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []recordio.Span,
+) (own, others []recordio.Span) {
+	for len(spans) > 0 {
+		var logs []ops.PartitionLog
+		for _, sp := range spans {
+			if sp.Log.Topic == spans[0].Log.Topic {
+				logs = append(logs, sp.Log)
+			}
+		}
+		place := out.q.filter.Key.Place(ctx, l.Ops(), out.codec, logs)
+		if place.Partitions != nil {
+			place.Why += "; -p all reads all"
+		}
+		if place.Why != "" {
+			l.Session.Say("%s: reading %s", logs[0].Topic, place.Why)
+		}
+		for _, sp := range spans[:len(logs)] {
+			if place.Partitions == nil || slices.Contains(place.Partitions, sp.Log.Partition) {
+				own = append(own, sp)
+			} else {
+				others = append(others, sp)
+			}
+		}
+		spans = spans[len(logs):]
+	}
+	return own, others
+}

@@ -1,0 +1,90 @@
+package records
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+func schemaFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "value-schema", Usage: "encode JSON values by `SCHEMA`: " + recordops.ChoiceGrammar},
+		&cli.StringFlag{Name: "key-schema", Usage: "encode JSON keys by `SCHEMA`; a string needs no quotes"},
+		&cli.StringFlag{Name: "message", Usage: "`NAME` of the values' Protobuf message (default: the first)"},
+		&cli.StringFlag{Name: "key-message", Usage: "`NAME` of the keys' Protobuf message (default: the first)"},
+		admin.RegistryFlag(),
+	}
+}
+
+func schemaChoice(c *cli.Context) (recordops.Choice, error) {
+	for _, part := range []string{"key", "value"} {
+		for _, other := range []string{part + "-enc", "gen"} {
+			if c.IsSet(part+"-schema") && c.IsSet(other) {
+				return recordops.Choice{}, exit.Usagef("give --%s-schema or --%s, not both", part, other)
+			}
+		}
+		// An unset variable in a script must not send plain JSON to a topic with a schema.
+		if c.IsSet(part+"-schema") && c.String(part+"-schema") == "" {
+			return recordops.Choice{}, exit.Usagef("--%s-schema is empty: want %s", part, recordops.ChoiceGrammar)
+		}
+	}
+	return recordops.Choice{
+		Key: c.String("key-schema"), KeyMessage: c.String("key-message"),
+		Value: c.String("value-schema"), Message: c.String("message"),
+	}, nil
+}
+
+// useSchemas looks up the chosen schemas, and makes the source and -k encode by them.
+func (q *production) useSchemas(l *admin.Client, c *cli.Context) error {
+	registry, err := l.Registry(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	e, err := recordops.NewCodec(registry).Encoder(ctx, q.topic, q.schemas)
+	if err != nil {
+		return err
+	}
+	if err := e.Encode(q.defaults); err != nil {
+		return exit.About("-k", err)
+	}
+	if src, ok := q.src.(*jsonSource); ok { // its lines may name their schemas
+		src.parse = func(line []byte) (*kgo.Record, error) { return e.ParseJSON(c.Context, line) }
+	} else if q.schemas != (recordops.Choice{}) {
+		q.src = encoded(q.src, e, c.Bool("tombstone"), l.Session.WarnAbout(inputName(c)))
+	}
+	return nil
+}
+
+// lined is a source that knows the line of its last record.
+type lined interface{ Line() int }
+
+func encoded(src source, e *recordops.Encoder, tombstones bool, warn textfile.Warn) source {
+	_, isLines := src.(*lineSource)
+	return sourceFunc(func() (*kgo.Record, error) {
+		r, err := src.Next()
+		for err == nil && isLines && e.EncodesValues() && len(bytes.TrimSpace(r.Value)) == 0 {
+			warn("line %d is empty and is skipped, like all empty lines; --input jsonl keeps tombstones", src.(lined).Line())
+			r, err = src.Next()
+		}
+		if err != nil {
+			return nil, err
+		}
+		if tombstones {
+			r.Value = nil
+		}
+		err = e.Encode(r)
+		if at, ok := src.(lined); ok {
+			err = exit.About(fmt.Sprint("line ", at.Line()), err)
+		}
+		return r, err
+	})
+}
