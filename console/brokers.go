@@ -72,7 +72,8 @@ func brokersPage(v *visit) error {
 		}
 		rows = append(rows, []any{
 			name, brokerState(v, b.ID, b.State), addressesOf(v, b.ID), b.Rack, b.Leaders, b.Replicas,
-			page.Bar{Value: page.Bytes(b.Size), Of: largest}, page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
+			page.Bar{Value: page.Bytes(b.Size), Of: largest},
+			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
 		})
 	}
 	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections", rows)

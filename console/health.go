@@ -39,7 +39,9 @@ func showSomeFindings(v *visit, found []health.Finding) {
 
 func findingRow(f health.Finding, exportedAs string) []any {
 	return []any{
-		badge(tones[f.Severity], string(f.Severity)), page.Shown{As: f.ID, Export: exportedAs}, subjectLink(f),
+		badge(tones[f.Severity], string(f.Severity)),
+		page.Shown{As: f.ID, Export: exportedAs},
+		subjectLink(f),
 		page.Prose(f.Evidence), page.Prose(f.Fix),
 	}
 }

@@ -1,100 +1,180 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
-	"regexp"
-	"strings"
+	"slices"
 	"time"
-	"unicode"
-	"unicode/utf8"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/security/acl"
 )
 
-const (
-	messageColumns = "Partition, Offset, Time, Key, Value"
-
-	scanBytes       = 64 << 20
-	usualBatchBytes = 16 << 20
-	scanTime        = 5 * time.Second
-	maxFilter       = 1000
-	previewBytes    = 400 // of a key or value in a list
-	detailBytes     = 256 << 10
-	tailInterval    = 200 * time.Millisecond
+var (
+	nameField      = page.Field{Name: "name", Type: "hidden"}
+	partitionField = page.Field{Name: "partition", Label: "Partition", Hint: "all"}
 )
 
-// errStreamed means that the response has been written.
-var errStreamed = errors.New("streamed")
-
-// browser reads a topic as the parameters of a page say.
-type browser struct {
-	records.Topic
-	v      *visit
-	filter *regexp.Regexp
+func messagesPage(v *visit, t *metadata.Topic) error {
+	if produceForm(v, t); v.redirect != "" {
+		return nil
+	}
+	if err := mayBrowse(v, t); err != nil {
+		return err
+	}
+	if err := recordview.Search(v.Page); err != nil {
+		return err
+	}
+	b, err := newBrowser(v, t)
+	if err != nil {
+		return err
+	}
+	s, err := b.plan()
+	if err != nil {
+		return err
+	}
+	if err = s.run(); len(s.found) > 0 {
+		v.partial(err)
+		err = nil
+	}
+	if doubt := b.filter.Doubt(); doubt != "" {
+		v.partial(errors.New(doubt))
+	}
+	return cmp.Or(err, s.show(err != nil))
 }
 
-func partitionOf(t *metadata.Topic, text string) (int32, error) {
-	p, err := number[int32]("Partition", text)
-	if int(p) >= len(t.Partitions) {
-		return 0, invalid("%s has the partitions 0 to %d.", t.Name, len(t.Partitions)-1)
-	}
-	return p, err
+// search is one page of records.
+type search struct {
+	browser
+	backward bool
+	start    string         // as kctl's flags
+	cursor   records.Cursor // what is to be read
+	others   records.Cursor // what is left out, because the key belongs elsewhere
+	where    string         // which partitions are read, if a key decides that
+	narrow   bool           // partitions are left out that may have the key
+	found    []*records.Record
+	rest     records.Cursor
 }
 
-func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
-	if !v.open(v.site.Records) {
-		v.Query = nil
-		return b, refuse(http.StatusForbidden, "Records are hidden here. To show them, turn on security or set karst.console.records=true")
+func (b browser) plan() (s *search, err error) {
+	v := b.v
+	from := cmp.Or(v.param("from"), "newest")
+	if v.param("at") != "" && (from == "newest" || from == "oldest") {
+		v.Note(page.Warn, "The offset or time is ignored: choose one of them under From.")
 	}
-	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
-		return b, err
+	bounds, missing := b.Bounds(v.ctx)
+	s = &search{
+		browser: b, backward: from == "newest", start: fmt.Sprint("--tail ", page.Size), cursor: maps.Clone(bounds),
+		narrow: b.filter.Key != nil && v.param("partition") == "",
 	}
-	v.record(acl.Read, acl.Topic, t.Name, true) // the brokers audit only refused fetches
-	b = browser{v: v, Topic: records.Topic{Topic: t, Client: v.client, Committed: v.param("isolation") == "committed"}}
-	if filter := v.param("filter"); len(filter) > maxFilter {
-		return b, invalid("The filter is longer than %d bytes.", maxFilter)
-	} else if filter != "" {
-		if b.filter, err = pattern.Compile(filter); err != nil {
-			return b, invalid("Filter: %v", err)
+	if !s.backward {
+		if s.start, err = seek(v, b.Topic, s.cursor, from, v.param("at")); errors.As(err, new(refusal)) {
+			return nil, err
+		}
+		s.start, missing = "--start "+s.start, cmp.Or(missing, err)
+	}
+	v.partial(missing)
+	if text := v.param("cursor"); text != "" {
+		floor := s.cursor
+		if s.cursor, err = records.ParseCursor(text, len(b.Partitions)); err != nil {
+			return nil, invalid("%v", err)
+		}
+		for p, r := range s.cursor { // retention may have moved on
+			s.cursor[p] = records.Range{From: max(r.From, floor[p].From), To: r.To}
+		}
+		if s.narrow {
+			s.where = "only the key's partition"
+		}
+	} else if s.narrow {
+		place := b.place(bounds)
+		s.where, s.narrow, s.others = place.Why, place.Partitions != nil, records.Cursor{}
+		for p, r := range s.cursor {
+			if s.narrow && !slices.Contains(place.Partitions, p) {
+				s.others[p] = r
+				delete(s.cursor, p)
+			}
 		}
 	}
-	b.Only, err = partitionOf(t, v.param("partition"))
-	return b, err
+	return s, nil
 }
 
-var errBusy = errors.New("too many searches are running: try again")
+// run goes on in the other partitions if a key is not in its own.
+func (s *search) run() (err error) {
+	s.found, s.rest, err = s.scan(s.cursor, s.backward, scanBytes)
+	if len(s.found)+len(s.rest) == 0 && len(s.others) > 0 {
+		s.where, s.narrow = "all partitions, because the key is not where this topic's producers put it", false
+		maps.Copy(s.cursor, s.others)
+		s.found, s.rest, err = s.scan(s.others, s.backward, scanBytes)
+	}
+	return err
+}
 
-func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*kgo.Record, records.Cursor, error) {
-	select {
-	case b.v.site.scans <- struct{}{}:
-		defer func() { <-b.v.site.scans }()
-	case <-b.v.ctx.Done():
-		return nil, c, errBusy
+func (s *search) summary() string {
+	if !s.filter.IsSet() {
+		return ""
 	}
-	if pool := b.v.Memory; pool != nil { // half of it for the page, half for the batch that is being read
-		b.MaxBatchBytes = int(pool.Size() / 2)
-		bytes = min(bytes, b.MaxBatchBytes)
-		claim, err := pool.WaitToWork(b.v.ctx, bytes+min(b.MaxBatchBytes, usualBatchBytes), bytes)
-		if err != nil {
-			return nil, c, errBusy
+	all := s.cursor.Offsets()
+	count := page.Count
+	if s.v.Format() != "" {
+		count = func(n int64) string { return fmt.Sprint(n) }
+	}
+	text := fmt.Sprintf("Searched %s of %s offsets and found %d.", count(all-s.rest.Offsets()), count(all), len(s.found))
+	if s.where != "" {
+		text += " Read " + s.where + "."
+	}
+	return text
+}
+
+func (s *search) show(failed bool) error {
+	v := s.v
+	if v.Command = s.command(s.start); len(s.rest) > 0 {
+		v.More = v.With("cursor", s.rest.String())
+		if s.filter.Key != nil && s.Only < 0 && !s.narrow {
+			v.More = v.With("cursor", s.rest.String(), "partition", allPartitions)
 		}
-		defer claim.Release()
 	}
-	s := records.Scan{Fetch: b.Fetch, Backward: backward, Filter: b.filter, Limit: page.Size, Bytes: bytes, Until: time.Now().Add(scanTime)}
-	return s.Run(b.v.ctx, c)
+	if v.Format() != "" {
+		if s.filter.IsSet() {
+			v.Note(page.Info, s.summary())
+		}
+		s.exportMessages(s.found)
+		return nil
+	}
+	l := recordview.List{
+		Records: s.lines(s.found), Summary: s.summary(), Tail: "/topic/tail?" + v.Without("cursor").Encode(),
+		JSON: v.With("format", "json"), CSV: v.With("format", "csv"), Empty: s.whyEmpty(failed),
+	}
+	if s.narrow {
+		l.Wider = v.With("partition", allPartitions, "cursor", "")
+	}
+	var newest []byte
+	if i := slices.IndexFunc(s.found, func(r *records.Record) bool { return r.Value != nil }); i >= 0 {
+		view := s.codec.View(v.ctx, &s.found[i].Record)
+		newest = view.Value().Shown()
+		suggestSchemas(v, view)
+	}
+	l.OfferColumns(v.Page, s.style.Columns, newest)
+	return l.Add(v.Page)
+}
+
+func (s *search) whyEmpty(failed bool) string {
+	switch {
+	case failed:
+		return "The records could not be read."
+	case len(s.rest) > 0:
+		return "Nothing so far. Continue searches the rest."
+	case s.narrow:
+		return "No more in the key's partition. The others were not read."
+	case s.filter.IsSet():
+		return "Nothing matches in what was searched."
+	}
+	return "No records."
 }
 
 // seek moves the start of each range to a position, and returns the position as kctl writes it. It removes the
@@ -131,175 +211,13 @@ func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (positio
 	return position, err
 }
 
-var (
-	nameField      = page.Field{Name: "name", Type: "hidden"}
-	partitionField = page.Field{Name: "partition", Label: "Partition", Hint: "all"}
-	showField      = page.Field{Name: "as", Label: "Show as", Options: []string{"text", "json", "hex"}}
-)
-
-func messagesPage(v *visit, t *metadata.Topic) error {
-	if produceForm(v, t); v.redirect != "" {
-		return nil
+func recordPage(v *visit, t *metadata.Topic) error {
+	if err := mayBrowse(v, t); err != nil {
+		return err
 	}
 	v.query("Show", nameField,
-		page.Field{Name: "from", Label: "From", Options: []string{"newest", "oldest", "offset", "time"}},
-		page.Field{Name: "at", Label: "Offset or time", Hint: "42, -2h, 2026-01-31"}, partitionField,
-		page.Field{Name: "filter", Label: "Filter", Type: "search", Hint: "regular expression"},
-		page.Field{Name: "isolation", Label: "Isolation", Options: []string{"uncommitted", "committed"}}, showField)
-	b, err := newBrowser(v, t)
-	if err != nil {
-		return err
-	}
-	c, missing := b.Bounds(v.ctx)
-	from, start := cmp.Or(v.param("from"), "newest"), fmt.Sprint("--tail ", page.Size)
-	if v.param("at") != "" && (from == "newest" || from == "oldest") {
-		v.Note(page.Warn, "The offset or time is ignored: choose one of them under From.")
-	}
-	if from != "newest" {
-		if start, err = seek(v, b.Topic, c, from, v.param("at")); errors.As(err, new(refusal)) {
-			return err
-		}
-		start, missing = "--start "+start, cmp.Or(missing, err)
-	}
-	v.partial(missing)
-	if text := v.param("cursor"); text != "" {
-		bounds := c
-		if c, err = records.ParseCursor(text, len(t.Partitions)); err != nil {
-			return invalid("%v", err)
-		}
-		for p, r := range c { // retention may have moved on
-			c[p] = records.Range{From: max(r.From, bounds[p].From), To: r.To}
-		}
-	}
-	found, rest, err := b.scan(c, from == "newest", scanBytes)
-	if len(rest) > 0 {
-		v.More = v.With("cursor", rest.String())
-	}
-	if b.filter != nil {
-		v.Note(page.Info, fmt.Sprintf("Searched %d of %d offsets and found %d.", c.Offsets()-rest.Offsets(), c.Offsets(), len(found)))
-	}
-	v.Tail, v.Command = "/topic/tail?"+v.Without("cursor").Encode(), b.command(start)
-	columns := messageColumns
-	if v.Format() != "" {
-		columns += ", Headers, Encoding"
-	}
-	v.Table("Messages", columns, b.rows(found))
-	if len(found) == 0 {
-		return err
-	}
-	v.partial(err)
-	return nil
-}
-
-func (b browser) command(start string) string {
-	words := []string{"kctl consume", start}
-	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
-		words = append(words, "-b", shellWord(address(self.Endpoints[0])))
-	}
-	if b.Only >= 0 {
-		words = append(words, fmt.Sprint("--partitions ", b.Only))
-	}
-	if b.filter != nil {
-		words = append(words, "--grep", shellWord(printablePattern(b.filter.String())))
-	}
-	if b.Committed {
-		words = append(words, "--isolation read_committed")
-	}
-	if strings.HasPrefix(b.Name, "-") {
-		words = append(words, "--")
-	}
-	return strings.Join(append(words, shellWord(b.Name)), " ")
-}
-
-// printablePattern escapes the characters of a regular expression that a terminal would act on.
-func printablePattern(pattern string) string {
-	var b strings.Builder
-	for _, r := range pattern {
-		if unicode.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			fmt.Fprintf(&b, `\x{%x}`, r)
-		}
-	}
-	return b.String()
-}
-
-var plainWord = pattern.Lazy(`^[\w.:-]+$`)
-
-func shellWord(s string) string {
-	if plainWord().MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
-
-func (b browser) rows(found []*kgo.Record) (rows [][]any) {
-	as := b.v.param("as")
-	for _, r := range found {
-		row := []any{page.ID(r.Partition), link(page.ID(r.Offset), recordAddress(r)), r.Timestamp}
-		if b.v.Format() == "" {
-			rows = append(rows, append(row, render(r.Key, as, previewBytes), render(r.Value, as, previewBytes)))
-		} else {
-			rows = append(rows, append(row, export(r, as == "hex")...))
-		}
-	}
-	return rows
-}
-
-func recordAddress(r *kgo.Record) string {
-	return fmt.Sprintf("%s&partition=%d&offset=%d&as=json", named("/topic/record", r.Topic), r.Partition, r.Offset)
-}
-
-// export returns a record's whole key, value and headers, and their encoding: hex if any of them is not UTF-8.
-func export(r *kgo.Record, binary bool) []any {
-	binary = binary || !utf8.Valid(r.Key) || !utf8.Valid(r.Value)
-	for _, h := range r.Headers {
-		binary = binary || !utf8.Valid(h.Value)
-	}
-	headers := [][2]any{}
-	for _, h := range r.Headers {
-		headers = append(headers, [2]any{h.Key, encode(h.Value, binary)})
-	}
-	return []any{encode(r.Key, binary), encode(r.Value, binary), page.Code{Export: headers}, encodingName(binary)}
-}
-
-func encodingName(binary bool) string {
-	if binary {
-		return "hex"
-	}
-	return "utf-8"
-}
-
-func encode(data []byte, binary bool) any {
-	switch {
-	case data == nil:
-		return nil
-	case binary:
-		return hex.EncodeToString(data)
-	}
-	return string(data)
-}
-
-// render shows up to limit bytes. Data that is not UTF-8 is shown as hex, and data that is not JSON as text.
-func render(data []byte, as string, limit int) any {
-	if data == nil {
-		return badge(page.Info, "null")
-	}
-	head := data[:min(len(data), limit+1)]
-	if as == "hex" || !utf8.Valid(data) {
-		return page.Code{Text: page.Clip(fmt.Sprintf("% x", head), limit)}
-	}
-	// Indentation grows with the product of length and depth.
-	var pretty bytes.Buffer
-	if as == "json" && len(data)*(bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{"))+1) < 16<<20 &&
-		json.Indent(&pretty, data, "", "  ") == nil {
-		head = pretty.Bytes()
-	}
-	return page.Code{Text: page.Clip(string(head), limit)}
-}
-
-func recordPage(v *visit, t *metadata.Topic) error {
-	v.query("Show", nameField, page.Field{Name: "partition", Label: "Partition"}, page.Field{Name: "offset", Label: "Offset"}, showField)
+		page.Field{Name: "partition", Label: "Partition"}, page.Field{Name: "offset", Label: "Offset"},
+		page.Field{Name: "as", Label: "Show as", Options: []string{"json", "text", "hex"}})
 	b, err := newBrowser(v, t)
 	_, badPartition := requiredNumber[int32]("Partition", v.param("partition"))
 	offset, badOffset := requiredNumber[int64]("Offset", v.param("offset"))
@@ -310,27 +228,22 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if len(found) == 0 {
 		return cmp.Or(err, refuse(http.StatusNotFound, "There is no record at offset %d.", offset))
 	}
-	r, as := found[0], v.param("as")
+	r := found[0]
+	resendForm(v, t, &r.Record)
 	v.Tile("Time", r.Timestamp)
 	v.Tile("Compression", batch.Codec(r.Attrs.CompressionType()))
 	v.Tile("Producer", optional(r.ProducerID))
 	v.Tile("Leader epoch", optional(int64(r.LeaderEpoch)))
 	v.Tile("Transactional", r.Attrs.IsTransactional())
-	var rows [][]any
-	add := func(part string, data []byte, limit int) {
-		binary := as == "hex" || !utf8.Valid(data)
-		content := encode(data, binary)
-		if v.Format() == "" {
-			content = render(data, as, limit)
-		}
-		rows = append(rows, []any{part, page.Bytes(len(data)), encodingName(binary), content})
+	if r.State != "" {
+		v.Tile("State", badge(page.Warn, string(r.State)))
 	}
-	add("Key", r.Key, detailBytes)
-	add("Value", r.Value, detailBytes)
-	for _, h := range r.Headers {
-		add("Header "+h.Key, h.Value, detailBytes/page.Size)
-	}
-	v.Table("Record", "Part, Size, Encoding, Content", rows)
 	v.Command = b.command(fmt.Sprintf("--start %d --num 1", offset))
-	return nil
+	view := b.codec.View(v.ctx, &r.Record)
+	if v.Format() != "" {
+		b.exportRecord(view)
+		return nil
+	}
+	b.style.Whole = true
+	return b.style.Record(r, view).Add(v.Page)
 }

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"encoding/hex"
 	"errors"
+	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/security/acl"
 )
 
 func produceForm(v *visit, t *metadata.Topic) {
@@ -19,7 +23,32 @@ func produceForm(v *visit, t *metadata.Topic) {
 		{Name: "kind", Label: "Value is", Options: []string{"text", "hex", "null (tombstone)"}},
 		{Name: "value", Label: "Value", Type: "textarea"},
 		{Name: "headers", Label: "Headers, one per line", Type: "textarea", Hint: "name=value"},
+		{Name: "value_schema", Label: "Value schema", Hint: "none", Help: "Encodes JSON: " + recordops.ChoiceGrammar},
+		{Name: "message", Label: "Protobuf message", Hint: "the first"},
+		{Name: "key_schema", Label: "Key schema", Hint: "none"},
+		{Name: "key_message", Label: "Protobuf message of the key", Hint: "the first"},
 	}}, func() error { return produce(v, t) })
+}
+
+// suggestSchemas fills the form with the schemas of a record, so that nobody sends plain text by
+// mistake to consumers who expect Avro.
+func suggestSchemas(v *visit, like *recordops.View) {
+	values := map[string]string{}
+	if f := like.Value(); f.JSON != nil {
+		id, _, message := f.Schema()
+		values["value_schema"], values["message"] = fmt.Sprint("id:", id), message
+	}
+	if f := like.Key(); f.JSON != nil {
+		id, _, message := f.Schema()
+		values["key_schema"], values["key_message"] = fmt.Sprint("id:", id), message
+	}
+	for _, form := range v.Forms {
+		for i, f := range form.Fields {
+			if value, ok := values[f.Name]; ok && !v.posted() {
+				form.Fields[i].Value = value
+			}
+		}
+	}
 }
 
 func produce(v *visit, t *metadata.Topic) error {
@@ -44,8 +73,59 @@ func produce(v *visit, t *metadata.Topic) error {
 	for _, h := range headers {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
 	}
+	if err := encodeBySchemas(v, r); err != nil {
+		return refused(err)
+	}
+	return sendRecord(v, r)
+}
+
+func encodeBySchemas(v *visit, r *kgo.Record) error {
+	input := func(name string) string { return strings.TrimSpace(v.input(name)) }
+	choice := recordops.Choice{
+		Key: input("key_schema"), KeyMessage: input("key_message"), Value: input("value_schema"), Message: input("message"),
+	}
+	if input("kind") == "hex" && choice.Value != "" {
+		return invalid("A schema encodes JSON. Choose text, or clear the value schema to send these bytes.")
+	}
+	e, err := newCodec(v).Encoder(v.ctx, r.Topic, choice)
+	if err != nil {
+		return err
+	}
+	return e.Encode(r)
+}
+
+// resendForm offers to write a record's key, value and headers again, byte for byte.
+func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
+	v.action(page.Form{
+		Title: "Resend", Open: v.param("resend") != "",
+		Help: "Writes a new record with exactly this key, value and headers. Consumers process it as a new one.",
+		Fields: []page.Field{
+			{Name: "topic", Label: "To topic", Value: t.Name},
+			{Name: "partition", Label: "Partition", Hint: "the same; by key in another topic"},
+		},
+	}, func() (err error) {
+		r := &kgo.Record{Topic: strings.TrimSpace(v.input("topic")), Key: old.Key, Value: old.Value, Headers: old.Headers}
+		if err := v.require(acl.Write, acl.Topic, r.Topic); err != nil {
+			return err
+		}
+		target, ok := v.Image().Topic(r.Topic)
+		if !ok {
+			return refuse(http.StatusNotFound, "There is no topic %q.", r.Topic)
+		}
+		if r.Partition, err = partitionOf(target, v.input("partition")); err != nil {
+			return err
+		}
+		if r.Partition < 0 && r.Topic == t.Name { // whatever partitioner its producer used
+			r.Partition = old.Partition
+		}
+		return sendRecord(v, r)
+	})
+}
+
+// sendRecord writes a record, by its key if its partition is negative, and leads to its topic.
+func sendRecord(v *visit, r *kgo.Record) error {
 	opts := []kgo.Opt{kgo.ProducerBatchMaxBytes(2 * maxFormBytes), kgo.ProducerBatchCompression(kgo.NoCompression())}
-	if partition >= 0 {
+	if r.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	producer, err := v.Relay.Client(v.principal, v.host, opts...)
@@ -57,7 +137,8 @@ func produce(v *visit, t *metadata.Topic) error {
 	producer.Produce(v.ctx, r, func(_ *kgo.Record, err error) { result <- err })
 	select {
 	case err := <-result:
-		v.redirect = named("/topic/messages", t.Name) + "&done=1"
+		v.redirect = named("/topic/messages", r.Topic)
+		v.done("Wrote offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
 		return err
 	case <-v.ctx.Done():
 		return errors.New("the record was not acknowledged in time; it may still be written")

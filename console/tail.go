@@ -3,23 +3,30 @@ package console
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/security/acl"
 )
+
+const tailInterval = 200 * time.Millisecond
+
+// errStreamed means that the response has been written.
+var errStreamed = errors.New("streamed")
 
 // tailStream sends the newest records of each interval as server-sent events. It skips the others instead of falling behind.
 func tailStream(v *visit, t *metadata.Topic) error {
 	if v.Format() != "" {
 		return invalid("A live tail cannot be exported.")
+	}
+	if err := mayBrowse(v, t); err != nil {
+		return err
 	}
 	b, err := newBrowser(v, t)
 	if err != nil {
@@ -42,7 +49,7 @@ func tailStream(v *visit, t *metadata.Topic) error {
 		}
 		b.Topic.Topic = current
 		found, status := state.poll(b)
-		if !v.loggedIn() || sendEvent(v.w, b.rows(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
+		if !v.loggedIn() || sendEvent(v.w, b.lines(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
 			break
 		}
 	}
@@ -54,7 +61,7 @@ type tail struct {
 	skipped int64
 }
 
-func (t *tail) poll(b browser) (found []*kgo.Record, status string) {
+func (t *tail) poll(b browser) (found []*records.Record, status string) {
 	ends, failure := b.Offsets(b.v.ctx, records.End)
 	c := records.Cursor{}
 	for p, end := range ends {
@@ -68,14 +75,17 @@ func (t *tail) poll(b browser) (found []*kgo.Record, status string) {
 	if err := cmp.Or(failure, err); err != nil {
 		return found, err.Error()
 	}
+	if doubt := b.filter.Doubt(); doubt != "" {
+		return found, "Live, but " + doubt
+	}
 	if t.skipped > 0 {
 		return found, fmt.Sprintf("Live, %d offsets skipped", t.skipped)
 	}
 	return found, "Live"
 }
 
-func sendEvent(w http.ResponseWriter, rows [][]any, status string) error {
-	html, err := page.RowsHTML(messageColumns, rows)
+func sendEvent(w http.ResponseWriter, lines []recordview.Record, status string) error {
+	html, err := recordview.Lines(lines)
 	if err != nil {
 		return err
 	}

@@ -186,7 +186,8 @@ func partitionsTable(v *visit, topic string) {
 		rows = append(rows, []any{
 			link(page.ID(p.Index), fmt.Sprint(named("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
 			replicasOf(v, p), p.ISR, p.ELR, page.ID(p.Start), toneIf(p.Stable < p.HighWatermark, page.Warn, page.ID(p.Stable)),
-			page.ID(p.HighWatermark), page.Bar{Value: page.Bytes(p.Size), Of: largest},
+			page.ID(p.HighWatermark),
+			page.Bar{Value: page.Bytes(p.Size), Of: largest},
 		})
 	}
 	t := v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)

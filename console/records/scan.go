@@ -4,12 +4,9 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // Range is the offsets from From up to, but not including, To.
@@ -51,12 +48,12 @@ func (c Cursor) Offsets() (n int64) {
 
 // Scan describes how to read one page.
 type Scan struct {
-	Fetch    func(ctx context.Context, partition int32, offset int64) (Chunk, error)
+	Fetch    func(ctx context.Context, partition int32, r Range) (Chunk, error)
 	Backward bool
-	Filter   *regexp.Regexp // for the key, the value or a header; nil: every record
-	Limit    int            // of records
-	Bytes    int            // to read
+	Limit    int // of records
+	Bytes    int // of the records that are found
 	Until    time.Time
+	Enough   time.Time // takes the place of Until once a record is found; zero: never
 }
 
 // firstWindow is the number of offsets in a partition's first step backward. That step is finished whatever it costs, so that
@@ -67,13 +64,13 @@ type partition struct {
 	index  int32
 	unread Range
 	window int64
-	found  []*kgo.Record // in the order of the scan
+	found  []*Record // in the order of the scan
 	failed bool
 }
 
 // Run returns the next records, merged by timestamp, and what remains. If the limit of bytes or time ends the page, order
 // across partitions is approximate, but no record is skipped or repeated. Partitions that fail stay in the cursor.
-func (s Scan) Run(ctx context.Context, c Cursor) (found []*kgo.Record, rest Cursor, failure error) {
+func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, failure error) {
 	var all []*partition
 	for _, p := range slices.Sorted(maps.Keys(c)) {
 		all = append(all, &partition{index: p, unread: c[p], window: firstWindow})
@@ -85,6 +82,9 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*kgo.Record, rest Curs
 			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !spent {
 				if err := s.load(ctx, p); err != nil {
 					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
+				}
+				if len(p.found) > 0 && !s.Enough.IsZero() {
+					s.Until = s.Enough
 				}
 				loaded, spent = true, s.spent()
 			}
@@ -132,7 +132,7 @@ func (s *Scan) load(ctx context.Context, p *partition) (err error) {
 		return err
 	}
 	from, fetches := max(p.unread.From, p.unread.To-p.window), 0
-	var found, more []*kgo.Record
+	var found, more []*Record
 	for at := from; at < p.unread.To; fetches++ {
 		if p.window > firstWindow && s.spent() {
 			return nil
@@ -145,14 +145,14 @@ func (s *Scan) load(ctx context.Context, p *partition) (err error) {
 	}
 	slices.Reverse(found)
 	p.found, p.unread.To = found, from
-	if fetches == 1 {
+	if fetches == 1 || fetches <= 4 && len(found) == 0 { // the last fetch of a window is partly wasted
 		p.window = min(4*p.window, 1<<40)
 	}
 	return nil
 }
 
-func (s *Scan) read(ctx context.Context, p *partition, at int64) (found []*kgo.Record, next int64, err error) {
-	chunk, err := s.Fetch(ctx, p.index, at)
+func (s *Scan) read(ctx context.Context, p *partition, at int64) (found []*Record, next int64, err error) {
+	chunk, err := s.Fetch(ctx, p.index, Range{at, p.unread.To})
 	if err != nil {
 		return nil, at, err
 	}
@@ -160,15 +160,5 @@ func (s *Scan) read(ctx context.Context, p *partition, at int64) (found []*kgo.R
 		return nil, p.unread.To, nil
 	}
 	s.Bytes -= chunk.Bytes
-	for _, r := range chunk.Records {
-		if r.Offset < p.unread.To && s.matches(r) {
-			found = append(found, new(*r)) // the copy does not keep the batch's other records alive
-		}
-	}
-	return found, chunk.Next, nil
-}
-
-func (s *Scan) matches(r *kgo.Record) bool {
-	return s.Filter == nil || s.Filter.Match(r.Key) || s.Filter.Match(r.Value) ||
-		slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return s.Filter.MatchString(h.Key) || s.Filter.Match(h.Value) })
+	return chunk.Records, chunk.Next, nil
 }

@@ -2,7 +2,6 @@ package records
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -13,11 +12,12 @@ import (
 
 func TestPagesHaveEveryMatchOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		logs, c := map[int32][]*kgo.Record{}, Cursor{}
+		logs, c := map[int32][]*Record{}, Cursor{}
 		var want, got []int64
 		for i := range rapid.Int64Range(1, 200).Draw(t, "records") {
 			p := rapid.Int32Range(0, 3).Draw(t, "partition")
-			r := &kgo.Record{Offset: c[p].To + rapid.SampledFrom([]int64{0, 0, 0, 1, 500}).Draw(t, "gap"), Timestamp: time.Unix(i, 0)}
+			gap := rapid.SampledFrom([]int64{0, 0, 0, 1, 500}).Draw(t, "gap")
+			r := &Record{Record: kgo.Record{Offset: c[p].To + gap, Timestamp: time.Unix(i, 0)}}
 			if rapid.Bool().Draw(t, "match") {
 				r.Value, want = []byte("x"), append(want, i)
 			}
@@ -25,13 +25,17 @@ func TestPagesHaveEveryMatchOnce(t *testing.T) {
 		}
 		size := rapid.IntRange(1, 30).Draw(t, "records per fetch")
 		s := Scan{
-			Backward: rapid.Bool().Draw(t, "backward"), Filter: regexp.MustCompile("x"), Limit: rapid.IntRange(1, 20).Draw(t, "limit"),
+			Backward: rapid.Bool().Draw(t, "backward"), Limit: rapid.IntRange(1, 20).Draw(t, "limit"),
 			Bytes: rapid.SampledFrom([]int{1, 7, 1e9}).Draw(t, "bytes"), Until: time.Now().Add(time.Hour),
-			Fetch: func(_ context.Context, p int32, offset int64) (Chunk, error) {
-				rs := logs[p][slices.IndexFunc(logs[p], func(r *kgo.Record) bool { return r.Offset >= offset }):]
+			Fetch: func(_ context.Context, p int32, in Range) (Chunk, error) {
+				rs := logs[p][slices.IndexFunc(logs[p], func(r *Record) bool { return r.Offset >= in.From }):]
 				rs = rs[:min(size, len(rs))]
-				return Chunk{rs, rs[len(rs)-1].Offset + 1, 1}, nil
+				unwanted := func(r *Record) bool { return r.Value == nil || r.Offset >= in.To }
+				return Chunk{slices.DeleteFunc(slices.Clone(rs), unwanted), rs[len(rs)-1].Offset + 1, 1}, nil
 			},
+		}
+		if rapid.Bool().Draw(t, "impatient") {
+			s.Enough = time.Unix(1, 0)
 		}
 		for len(c) > 0 {
 			found, rest, err := s.Run(t.Context(), c)
@@ -43,7 +47,7 @@ func TestPagesHaveEveryMatchOnce(t *testing.T) {
 			}
 			c = rest
 		}
-		if s.Bytes < 1e9 {
+		if s.Bytes < 1e9 || !s.Enough.IsZero() {
 			slices.Sort(got)
 		} else if s.Backward {
 			slices.Reverse(got)

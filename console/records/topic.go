@@ -2,7 +2,6 @@
 package records
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/protocol/batch"
 )
 
 // The special timestamps of Topic.Offsets.
@@ -25,10 +23,8 @@ const (
 )
 
 const (
-	fetchBytes    = 512 << 10
-	expandedBytes = 4 << 20 // a fetch is not decompressed beyond the batch that reaches this
+	fetchBytes    = 1 << 20
 	maxBatchBytes = 128 << 20
-	recordBytes   = 128 // about what a decoded record costs beside its key and value
 	brokerTimeout = 5 * time.Second
 	archiveWait   = 4 * time.Second
 )
@@ -41,6 +37,8 @@ type Topic struct {
 	Committed bool  // read_committed
 	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
 	MaxBatchBytes int
+	// Wants chooses records by key, value and headers, which it must not keep; nil: all records.
+	Wants func(*kgo.Record) bool
 }
 
 func (t Topic) ask(ctx context.Context, leader metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
@@ -103,35 +101,29 @@ func (t Topic) Bounds(ctx context.Context) (Cursor, error) {
 	return c, failure
 }
 
-// Chunk is the result of one fetch.
-type Chunk struct {
-	Records []*kgo.Record
-	Next    int64 // the offset to fetch next
-	Bytes   int   // transferred and decompressed
-}
-
-// Fetch reads from an offset. It waits only for archived records.
-func (t Topic) Fetch(ctx context.Context, partition int32, offset int64) (Chunk, error) {
-	raw, err := t.fetch(ctx, partition, offset, 0)
-	if err == nil && isEmpty(raw) && offset < raw.HighWatermark {
-		raw, err = t.fetchArchived(ctx, raw, offset)
+// Fetch reads from the start of a range. It waits only for archived records.
+func (t Topic) Fetch(ctx context.Context, partition int32, r Range) (Chunk, error) {
+	// Only an answer to read_committed lists the aborted transactions.
+	from := t
+	from.Committed = true
+	raw, err := from.fetch(ctx, partition, r.From, 0)
+	if err == nil && isEmpty(raw) && r.From >= raw.LastStableOffset && !t.Committed {
+		stable := raw.LastStableOffset
+		from.Committed = false
+		if raw, err = from.fetch(ctx, partition, r.From, 0); err == nil {
+			raw.LastStableOffset = stable // a transaction that ended meanwhile may have been aborted
+		}
+	}
+	if err == nil && isEmpty(raw) && r.From < raw.HighWatermark {
+		raw, err = from.fetchArchived(ctx, raw, r.From)
+	}
+	if err == nil {
+		err = kerr.ErrorForCode(raw.ErrorCode)
 	}
 	if err != nil {
-		return Chunk{}, err
+		return Chunk{Next: r.From}, err
 	}
-	o := kgo.ProcessFetchPartitionOpts{Topic: t.Name, Partition: partition, Offset: offset}
-	if t.Committed {
-		o.IsolationLevel = kgo.ReadCommitted()
-	}
-	d := decompressor{limit: min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)}
-	if raw.RecordBatches, err = limitRecords(raw.RecordBatches, d.limit/recordBytes); err != nil {
-		return Chunk{Next: offset}, err
-	}
-	got, next := kgo.ProcessFetchPartition(o, raw, &d, nil)
-	if next <= offset {
-		return Chunk{Next: offset}, errors.Join(got.Err, d.err)
-	}
-	return Chunk{got.Records, next, len(raw.RecordBatches) + d.bytes}, nil
+	return t.sift(raw, r)
 }
 
 type fetched = kmsg.FetchResponseTopicPartition
@@ -170,35 +162,4 @@ func (t Topic) fetch(ctx context.Context, partition int32, offset int64, wait ti
 		return nil, errors.Join(errors.New("the broker sent no records; a quota may be exceeded"), kerr.ErrorForCode(resp.ErrorCode))
 	}
 	return &resp.Topics[0].Partitions[0], nil
-}
-
-// limitRecords leaves the batches beyond a number of records for the next fetch. A few compressed kilobytes can hold millions.
-func limitRecords(batches []byte, most int) ([]byte, error) {
-	n, left := 0, most
-	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
-		if left -= max(0, int(b.RecordCount())); left >= 0 {
-			n += len(b)
-		} else if n > 0 {
-			return batches[:n], nil
-		} else {
-			return nil, fmt.Errorf("the batch at offset %d has %d records, more than the %d that fit in the console's memory",
-				b.BaseOffset(), b.RecordCount(), most)
-		}
-	}
-	return batches, nil
-}
-
-type decompressor struct {
-	limit int
-	bytes int
-	err   error
-}
-
-func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (out []byte, _ error) {
-	if d.bytes > expandedBytes {
-		return nil, errors.New("the batch is left for the next fetch")
-	}
-	out, d.err = batch.Decompress(nil, batch.Codec(codec), src, d.limit)
-	d.bytes += len(out)
-	return out, d.err
 }

@@ -2,7 +2,6 @@
 import "./charts.js";
 import "./jump.js";
 import "./live.js";
-import "./tail.js";
 import { $, on, remember } from "./dom.js";
 import "./times.js";
 

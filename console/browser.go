@@ -1,0 +1,169 @@
+package console
+
+import (
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/console/recordview"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	scanBytes       = 64 << 20
+	usualBatchBytes = 16 << 20
+	schemaBytes     = 8 << 20 // of parsed schemas, for one page or tail
+	scanTime        = 5 * time.Second
+	enoughTime      = time.Second // for a search that has something to show
+	maxFilter       = 1000
+	maxColumns      = 8
+	allPartitions   = "all"
+)
+
+// browser reads a topic as the parameters of a page say.
+type browser struct {
+	records.Topic
+	v      *visit
+	codec  *recordops.Codec
+	filter *recordops.Filter
+	style  recordview.Style
+}
+
+func partitionOf(t *metadata.Topic, text string) (int32, error) {
+	p, err := number[int32]("Partition", text)
+	if int(p) >= len(t.Partitions) {
+		return 0, invalid("%s has the partitions 0 to %d.", t.Name, len(t.Partitions)-1)
+	}
+	return p, err
+}
+
+func newCodec(v *visit) *recordops.Codec {
+	return recordops.NewCodec(schemaops.New(v.ops()).LimitCache(schemaBytes))
+}
+
+// mayBrowse checks the right to see a topic's records.
+func mayBrowse(v *visit, t *metadata.Topic) error {
+	if !v.open(v.site.Records) {
+		return refuse(http.StatusForbidden,
+			"Records are hidden here. To show them, turn on security or set karst.console.records=true")
+	}
+	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
+		return err
+	}
+	v.record(acl.Read, acl.Topic, t.Name, true) // the brokers audit only refused fetches
+	return nil
+}
+
+// newBrowser is for a user who has passed mayBrowse.
+func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
+	b = browser{
+		v: v, codec: newCodec(v), style: recordview.Style{As: v.param("as")},
+		Topic: records.Topic{Topic: t, Client: v.client, Only: -1, Committed: v.param("isolation") == "committed"},
+	}
+	if b.filter, err = parseFilter(v); err != nil {
+		return b, err
+	}
+	if b.style.Mark = b.filter.Regex; b.filter.Text != nil {
+		b.style.Mark = b.filter.Text.Regex
+	}
+	if b.style.Columns, err = recordops.ParsePaths(v.param("columns")); err != nil {
+		return b, invalid("Columns: %v", err)
+	} else if len(b.style.Columns) > maxColumns {
+		return b, invalid("Columns: there is room for %d.", maxColumns)
+	}
+	if text := v.param("partition"); text != allPartitions {
+		b.Only, err = partitionOf(t, text)
+	}
+	return b, err
+}
+
+func parseFilter(v *visit) (f *recordops.Filter, err error) {
+	for _, name := range []string{"filter", "text", "where", "columns"} {
+		if len(v.param(name)) > maxFilter {
+			return nil, invalid("The parameter %s is longer than %d bytes.", name, maxFilter)
+		}
+	}
+	f = &recordops.Filter{Text: recordops.NewText(v.param("text"))}
+	if key := v.param("key"); key != "" {
+		f.Key = recordops.NewKey(key)
+	}
+	if expr := v.param("filter"); expr != "" {
+		if f.Regex, err = pattern.Compile(expr); err != nil {
+			return nil, invalid("Regular expression: %v", err)
+		}
+	}
+	if f.Where, err = recordops.ParseConditions(v.param("where")); err != nil {
+		return nil, invalid("Fields: %v", err)
+	}
+	return f, nil
+}
+
+var errBusy = errors.New("too many searches are running: try again")
+
+// reserve waits for a turn to read, and for the memory. It returns the bytes that may be kept.
+func (b *browser) reserve(bytes int) (granted int, release func(), _ error) {
+	scans := b.v.site.scans
+	select {
+	case scans <- struct{}{}:
+	case <-b.v.ctx.Done():
+		return 0, nil, errBusy
+	}
+	pool := b.v.Memory
+	if pool == nil {
+		return bytes, func() { <-scans }, nil
+	}
+	b.MaxBatchBytes = int(pool.Size() / 2) // half of it for the page, half for the batch that is being read
+	bytes = min(bytes, b.MaxBatchBytes)
+	claim, err := pool.WaitToWork(b.v.ctx, bytes+min(b.MaxBatchBytes, usualBatchBytes), bytes)
+	if err != nil {
+		<-scans
+		return 0, nil, errBusy
+	}
+	return bytes, func() { claim.Release(); <-scans }, nil
+}
+
+func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Record, records.Cursor, error) {
+	bytes, release, err := b.reserve(bytes)
+	if err != nil {
+		return nil, c, err
+	}
+	defer release()
+	s := records.Scan{Backward: backward, Limit: page.Size, Bytes: bytes, Until: time.Now().Add(scanTime)}
+	if b.filter.IsSet() {
+		b.Wants, s.Enough = b.filter.Wants(b.v.ctx, b.codec), time.Now().Add(enoughTime)
+	}
+	s.Fetch = b.Fetch
+	return s.Run(b.v.ctx, c)
+}
+
+// place finds the partitions of the key that is sought. bounds are those of whole logs.
+func (b browser) place(bounds records.Cursor) recordops.Place {
+	_, release, err := b.reserve(0)
+	if err != nil {
+		return recordops.Place{}
+	}
+	defer release()
+	var logs []ops.PartitionLog
+	for i, p := range b.Partitions {
+		r := bounds[int32(i)]
+		logs = append(logs, ops.PartitionLog{
+			TopicPartition: ops.TopicPartition{Topic: b.Name, Partition: int32(i)},
+			Leader:         int32(p.Leader), Start: r.From, End: r.To,
+		})
+	}
+	return b.filter.Key.Place(b.v.ctx, b.v.ops(), b.codec, logs)
+}
+
+func (b browser) lines(found []*records.Record) (lines []recordview.Record) {
+	for _, r := range found {
+		lines = append(lines, b.style.Record(r, b.codec.View(b.v.ctx, &r.Record)))
+	}
+	return lines
+}

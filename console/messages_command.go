@@ -1,0 +1,69 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/pattern"
+)
+
+// command is the kctl line that reads what the page shows.
+func (b browser) command(start string) string {
+	words := []string{"kctl consume", start}
+	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
+		words = append(words, "-b", shellWord(address(self.Endpoints[0])))
+	}
+	if b.Only >= 0 {
+		words = append(words, fmt.Sprint("--partitions ", b.Only))
+	}
+	if b.Only < 0 && b.filter.Key != nil && b.v.param("partition") == allPartitions {
+		words = append(words, "--partitions all")
+	}
+	for _, name := range []string{"key", "text", "where"} {
+		if text := b.v.param(name); text != "" && b.filter.IsSet() {
+			words = append(words, "--"+name, shellWord(text))
+		}
+	}
+	if b.filter.Regex != nil {
+		words = append(words, "--grep", shellWord(printablePattern(b.filter.Regex.String())))
+	}
+	if b.Committed {
+		words = append(words, "--isolation read_committed")
+	}
+	if strings.HasPrefix(b.Name, "-") {
+		words = append(words, "--")
+	}
+	return strings.Join(append(words, shellWord(b.Name)), " ")
+}
+
+// printablePattern escapes the characters of a regular expression that a terminal would act on.
+func printablePattern(pattern string) string {
+	var b strings.Builder
+	for _, r := range pattern {
+		if unicode.IsPrint(r) {
+			b.WriteRune(r)
+		} else {
+			fmt.Fprintf(&b, `\x{%x}`, r)
+		}
+	}
+	return b.String()
+}
+
+var plainWord = pattern.Lazy(`^[\w.:-]+$`)
+
+func shellWord(s string) string {
+	if plainWord().MatchString(s) {
+		return s
+	}
+	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }) {
+		var b strings.Builder // a terminal would act on such characters, and the page spells them out
+		for _, c := range []byte(s) {
+			fmt.Fprintf(&b, `\x%02x`, c)
+		}
+		return "$'" + b.String() + "'"
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}

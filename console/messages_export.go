@@ -1,0 +1,90 @@
+package console
+
+import (
+	"encoding/hex"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/internal/ops/recordops"
+)
+
+// exportMessages adds the table that JSON and CSV have. Key and Value are always the stored bytes.
+func (b browser) exportMessages(found []*records.Record) {
+	var rows [][]any
+	for _, r := range found {
+		view := b.codec.View(b.v.ctx, &r.Record)
+		rows = append(rows, slices.Concat(
+			[]any{page.ID(r.Partition), page.ID(r.Offset), r.Timestamp}, export(&r.Record, b.style.As == "hex"),
+			[]any{absentIfEmpty(string(r.State))}, exportDecoded(view.Key()), exportDecoded(view.Value())))
+	}
+	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, "+
+		"Key schema id, Key decoded, Key error, Value schema id, Value decoded, Value error", rows)
+}
+
+func (b browser) exportRecord(view *recordops.View) {
+	var rows [][]any
+	add := func(part string, f *recordops.Field) {
+		binary := b.style.As == "hex" || !utf8.Valid(f.Raw)
+		row := []any{part, page.Bytes(len(f.Raw)), encodingName(binary), encode(f.Raw, binary)}
+		rows = append(rows, append(row, exportDecoded(f)...))
+	}
+	add("Key", view.Key())
+	add("Value", view.Value())
+	for _, h := range view.Record().Headers {
+		add("Header "+h.Key, &recordops.Field{Raw: h.Value})
+	}
+	b.v.Table("Record", "Part, Size, Encoding, Content, Schema id, Decoded, Error", rows)
+}
+
+func exportDecoded(f *recordops.Field) []any {
+	switch {
+	case f.Err != nil:
+		return []any{nil, nil, f.Err.Error()}
+	case f.JSON == nil:
+		return []any{nil, nil, nil}
+	}
+	id, _, _ := f.Schema()
+	return []any{page.ID(id), string(f.JSON), nil}
+}
+
+func absentIfEmpty(text string) any {
+	if text == "" {
+		return nil
+	}
+	return text
+}
+
+// export returns a record's whole key, value and headers, and their encoding: hex if any of them
+// is not UTF-8.
+func export(r *kgo.Record, binary bool) []any {
+	binary = binary || !utf8.Valid(r.Key) || !utf8.Valid(r.Value)
+	for _, h := range r.Headers {
+		binary = binary || !utf8.Valid(h.Value)
+	}
+	headers := [][2]any{}
+	for _, h := range r.Headers {
+		headers = append(headers, [2]any{h.Key, encode(h.Value, binary)})
+	}
+	return []any{encode(r.Key, binary), encode(r.Value, binary), page.Code{Export: headers}, encodingName(binary)}
+}
+
+func encodingName(binary bool) string {
+	if binary {
+		return "hex"
+	}
+	return "utf-8"
+}
+
+func encode(data []byte, binary bool) any {
+	switch {
+	case data == nil:
+		return nil
+	case binary:
+		return hex.EncodeToString(data)
+	}
+	return string(data)
+}

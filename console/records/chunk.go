@@ -1,0 +1,160 @@
+package records
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// State is why a consumer with read_committed does not get a record.
+type State string
+
+// The states. Most records have none.
+const (
+	Aborted State = "aborted"
+	// Pending is a transactional record from the last stable offset on. Its transaction, or one
+	// that began earlier, is open.
+	Pending State = "pending"
+)
+
+// Record owns its bytes.
+type Record struct {
+	kgo.Record
+	State State
+}
+
+// Chunk is the result of one fetch.
+type Chunk struct {
+	Records []*Record
+	Next    int64 // the offset to fetch next
+	Bytes   int   // that the records take
+}
+
+const (
+	chunkBytes  = 4 << 20  // a chunk ends with the record that reaches this
+	chunkWork   = 64 << 20 // or with the batch that unpacks this
+	recordBytes = 256      // about what a record or a header costs beside its bytes
+)
+
+// sieve copies the wanted records out of a response. It allocates nothing for the others, which
+// makes a search several times faster than a client's decoding.
+type sieve struct {
+	Topic
+	Chunk
+	to      int64
+	work    int
+	reader  *batch.Reader
+	scratch kgo.Record
+}
+
+func (t Topic) sift(f *fetched, r Range) (Chunk, error) {
+	s := sieve{
+		Topic: t, Chunk: Chunk{Next: r.From}, to: r.To, scratch: kgo.Record{Topic: t.Name, Partition: f.Partition},
+		reader: batch.NewReader(min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)),
+	}
+	defer s.reader.Close()
+	txns := newTransactions(f)
+	b, rest, err := batch.Next(f.RecordBatches)
+	for ; err == nil && s.Next < s.to && s.Bytes < chunkBytes && s.work < chunkWork; b, rest, err = batch.Next(rest) {
+		if err = b.Check(); err == nil {
+			err = s.take(b, txns.stateOf(b))
+		}
+		if err != nil {
+			break
+		}
+	}
+	if s.Next > r.From || len(f.RecordBatches) == 0 { // the next fetch meets an error again
+		return s.Chunk, nil
+	}
+	return Chunk{Next: r.From}, err
+}
+
+func (s *sieve) take(b batch.Batch, state State) error {
+	if b.Control() || state == Aborted && s.Committed {
+		s.Next = max(s.Next, b.NextOffset())
+		return nil
+	}
+	for _ = s.reader.Reset(b); s.reader.Next(); {
+		r := s.reader.Record()
+		s.work += len(r.Key) + len(r.Value) + 8
+		if r.Offset < s.Next {
+			continue
+		}
+		if r.Offset >= s.to || s.Bytes >= chunkBytes {
+			s.Next = r.Offset
+			return nil
+		}
+		if s.Next = r.Offset + 1; s.wants(r) {
+			s.keep(b, r, state)
+		}
+	}
+	if s.reader.Err() == nil {
+		s.Next = max(s.Next, b.NextOffset())
+	}
+	return s.reader.Err()
+}
+
+func (s *sieve) wants(r *batch.Record) bool {
+	k := &s.scratch
+	k.Key, k.Value, k.Headers = r.Key, r.Value, slices.Grow(k.Headers[:0], len(r.Headers))[:len(r.Headers)]
+	for i, h := range r.Headers {
+		if k.Headers[i].Value = h.Value; k.Headers[i].Key != string(h.Key) { // most records repeat the names
+			k.Headers[i].Key = string(h.Key)
+		}
+	}
+	return s.Wants == nil || s.Wants(k)
+}
+
+func (s *sieve) keep(b batch.Batch, r *batch.Record, state State) {
+	k := &Record{s.scratch, state}
+	k.Key, k.Value, k.Headers = slices.Clone(k.Key), slices.Clone(k.Value), slices.Clone(k.Headers)
+	s.Bytes += recordBytes + len(k.Key) + len(k.Value)
+	for i, h := range k.Headers {
+		k.Headers[i].Value = slices.Clone(h.Value)
+		s.Bytes += recordBytes + len(h.Key) + len(h.Value)
+	}
+	k.Offset, k.Timestamp, k.LeaderEpoch = r.Offset, time.UnixMilli(r.Timestamp), b.LeaderEpoch()
+	k.ProducerID, k.ProducerEpoch = b.ProducerID(), b.ProducerEpoch()
+	k.Attrs = kgo.NewRecordAttrs(kgo.RecordAttrsOpts{
+		Codec: kgo.CompressionCodecType(b.Codec()), Transactional: b.Transactional(),
+	})
+	s.Records = append(s.Records, k)
+}
+
+// transactions follows the aborted transactions of one response, as a consumer does (KIP-98).
+type transactions struct {
+	stable   int64
+	coming   []kmsg.FetchResponseTopicPartitionAbortedTransaction // by their first offsets
+	aborting map[int64]bool                                       // by producer id
+}
+
+func newTransactions(f *fetched) *transactions {
+	slices.SortFunc(f.AbortedTransactions, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
+		return cmp.Compare(a.FirstOffset, b.FirstOffset)
+	})
+	return &transactions{f.LastStableOffset, f.AbortedTransactions, map[int64]bool{}}
+}
+
+// stateOf must see each batch, in order.
+func (t *transactions) stateOf(b batch.Batch) State {
+	for ; len(t.coming) > 0 && t.coming[0].FirstOffset <= b.LastOffset(); t.coming = t.coming[1:] {
+		t.aborting[t.coming[0].ProducerID] = true
+	}
+	switch {
+	case b.Control():
+		if kind, _, err := batch.ParseControl(b); err == nil && kind == batch.ControlAbort {
+			delete(t.aborting, b.ProducerID())
+		}
+	case !b.Transactional():
+	case t.aborting[b.ProducerID()]:
+		return Aborted
+	case b.BaseOffset() >= t.stable:
+		return Pending
+	}
+	return ""
+}

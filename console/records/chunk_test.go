@@ -1,0 +1,100 @@
+package records
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+func build(t *testing.T, o batch.BuilderOptions, n int, value []byte) batch.Batch {
+	w := batch.NewBuilder(o)
+	for i := range n {
+		_ = w.Append(batch.Record{Offset: int64(i), Value: value}) // Build repeats the error
+	}
+	b, err := w.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
+	of := func(producer int64) batch.Batch {
+		return build(t, batch.BuilderOptions{HasProducer: true, ProducerID: producer, Transactional: true}, 1, nil)
+	}
+	end := func(producer int64, commit bool) batch.Batch {
+		return batch.EndTxnMarker(batch.Marker{ProducerID: producer, Commit: commit})
+	}
+	f := &fetched{LastStableOffset: 10, AbortedTransactions: []kmsg.FetchResponseTopicPartitionAbortedTransaction{
+		{ProducerID: 1, FirstOffset: 8}, {ProducerID: 1, FirstOffset: 0},
+	}}
+	plain := func() batch.Batch { return build(t, batch.BuilderOptions{}, 1, nil) }
+	for i, b := range []batch.Batch{
+		of(1), of(2), plain(), of(1), end(1, false), of(1), end(1, true), end(2, true), of(1), end(1, false), of(2), plain(),
+	} {
+		b.SetBaseOffset(int64(i))
+		f.RecordBatches = append(f.RecordBatches, b...)
+	}
+	for _, x := range []struct {
+		committed bool
+		r         Range
+		want      string
+	}{
+		{false, Range{0, 12}, "[0aborted 1 2 3aborted 5 8aborted 10pending 11]"},
+		{false, Range{3, 6}, "[3aborted 5]"},
+		{true, Range{0, 10}, "[1 2 5]"},
+	} {
+		chunk, err := Topic{Topic: &metadata.Topic{}, Committed: x.committed}.sift(f, x.r)
+		var got []string
+		for _, r := range chunk.Records {
+			got = append(got, fmt.Sprint(r.Offset, r.State))
+		}
+		if err != nil || fmt.Sprint(got) != x.want || chunk.Next != x.r.To {
+			t.Errorf("%+v: %v up to %d, %v", x, got, chunk.Next, err)
+		}
+	}
+}
+
+// A few compressed kilobytes can hold millions of records.
+func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
+	const count = 40_000
+	topic := Topic{Topic: &metadata.Topic{}}
+	f := &fetched{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
+	for next := int64(0); next < count; {
+		chunk, err := topic.sift(f, Range{next, count})
+		if n := len(chunk.Records); err != nil || n == 0 || n > chunkBytes/recordBytes || chunk.Records[0].Offset != next {
+			t.Fatalf("from %d: %d records, %v", next, n, err)
+		}
+		if next += int64(len(chunk.Records)); chunk.Next != next {
+			t.Fatalf("it goes on at %d, want %d", chunk.Next, next)
+		}
+	}
+	topic.Wants = func(*kgo.Record) bool { return false }
+	if allocs := testing.AllocsPerRun(1, func() { _, _ = topic.sift(f, Range{0, count}) }); allocs > count/100 {
+		t.Errorf("%v allocations for records that are passed", allocs)
+	}
+}
+
+func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
+	damaged := build(t, batch.BuilderOptions{}, 1, []byte("value"))
+	damaged[len(damaged)-2]++
+	large := build(t, batch.BuilderOptions{Codec: batch.Gzip}, 1, make([]byte, 2<<20))
+	for i, bad := range []batch.Batch{damaged, large} {
+		bad.SetBaseOffset(1)
+		topic := Topic{Topic: &metadata.Topic{}, MaxBatchBytes: 1 << 20}
+		good := build(t, batch.BuilderOptions{}, 1, nil)
+		chunk, err := topic.sift(&fetched{RecordBatches: slices.Concat(good, bad)}, Range{0, 2})
+		if err != nil || chunk.Next != 1 {
+			t.Errorf("case %d: the record before it: %+v, %v", i, chunk, err)
+		}
+		if _, err := topic.sift(&fetched{RecordBatches: bad}, Range{1, 2}); err == nil {
+			t.Errorf("case %d is read", i)
+		}
+	}
+}

@@ -1,0 +1,143 @@
+// Package recordview draws records for the console: one line each, which opens into a JSON tree.
+// All of it can be read without scripts, and its template escapes all text.
+package recordview
+
+import (
+	_ "embed"
+	"slices"
+	"strings"
+	"sync"
+
+	template "github.com/DataDog/datadog-agent/pkg/template/html"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/recordops"
+)
+
+//go:embed records.html
+var source string
+
+var templates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("records").Parse(source))
+})
+
+func render[T any](name string, data T) (string, error) {
+	var b strings.Builder
+	err := templates().ExecuteTemplate(&b, name, data)
+	return b.String(), err
+}
+
+func include[T any](p *page.Page, name string, data T) error {
+	if p.Format() != "" {
+		return nil
+	}
+	html, err := render(name, data)
+	p.Uses = []string{"records"}
+	p.Include(template.HTML(html)) // escaped by its template
+	return err
+}
+
+// Search adds the form that chooses records, filled in from the page's address.
+func Search(p *page.Page) error {
+	q := p.URL.Query()
+	field := func(name, label, hint string, options ...string) page.Field {
+		return page.Field{Name: name, Label: label, Hint: hint, Value: q.Get(name), Options: options}
+	}
+	more := []page.Field{
+		field("from", "From", "", "newest", "oldest", "offset", "time"),
+		field("at", "Offset or time", "42, -2h, 2026-01-31"),
+		field("partition", "Partition", "0, or all"),
+		field("columns", "Columns", "status, customer.id"),
+		field("filter", "Regular expression", ""),
+		field("isolation", "Isolation", "", "uncommitted", "committed"),
+		field("as", "Show as", "", "json", "text", "hex"),
+	}
+	return include(p, "search", struct {
+		Name       string
+		Main, More []page.Field
+		Open       bool
+	}{
+		q.Get("name"),
+		[]page.Field{
+			field("text", "Text", "anywhere, in any case"), field("key", "Key", "exact"),
+			field("where", "Fields", "status = paid and total > 100"),
+		},
+		more,
+		slices.ContainsFunc(more, func(f page.Field) bool {
+			return f.Name != "columns" && f.Value != "" && (f.Options == nil || f.Value != f.Options[0])
+		}),
+	})
+}
+
+// List is a page of records.
+type List struct {
+	Records []Record
+	Columns []string
+	Choices []Choice
+	Summary string // what was read
+	Wider   string // the address of the same search in all partitions
+	Empty   string
+	Tail    string // the address of a stream of Lines
+	JSON    string
+	CSV     string
+}
+
+// Choice is a link that adds or removes a column.
+type Choice struct {
+	Field, Address string
+	Chosen         bool
+}
+
+// Add puts the list on a page.
+func (l List) Add(p *page.Page) error { return include(p, "list", l) }
+
+// Add puts the opened record on a page.
+func (r Record) Add(p *page.Page) error { return include(p, "alone", r) }
+
+// Lines renders records for a list that the browser already shows.
+func Lines(records []Record) (string, error) { return render("lines", records) }
+
+// maxChoices bounds the fields that are offered as columns. Others can be typed.
+const maxChoices = 12
+
+// OfferColumns heads the chosen columns, and offers the first fields of a value as further ones.
+func (l *List) OfferColumns(p *page.Page, paths []recordops.Path, value []byte) {
+	var chosen []string
+	for _, path := range paths {
+		chosen, l.Columns = append(chosen, path.String()), append(l.Columns, page.Visible(path.String()))
+	}
+	fields := slices.Clone(chosen)
+	for _, f := range scalarFields(nil, "", recordops.Document(value)) {
+		if !slices.Contains(fields, f) {
+			fields = append(fields, f)
+		}
+	}
+	for i, f := range fields {
+		columns := append(slices.Clone(chosen), f)
+		if i < len(chosen) {
+			columns = slices.Delete(slices.Clone(chosen), i, i+1)
+		}
+		address := p.With("columns", strings.Join(columns, ", "))
+		l.Choices = append(l.Choices, Choice{page.Visible(f), address, i < len(chosen)})
+	}
+}
+
+// scalarFields descends into objects, until the path is longer than a button should be.
+func scalarFields(paths []string, prefix string, doc []byte) []string {
+	if doc == nil || doc[0] != '{' {
+		return paths
+	}
+	for name, value := range recordops.Members(doc) {
+		path := prefix + recordops.Step(string(recordops.Unquoted(name)))
+		switch {
+		case len(paths) == maxChoices:
+			return paths
+		case len(path) > 40:
+		case value[0] == '{':
+			paths = scalarFields(paths, path+".", value)
+		case value[0] != '[':
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}

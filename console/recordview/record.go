@@ -1,0 +1,178 @@
+package recordview
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"regexp"
+	"time"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/schema"
+)
+
+// Style says how records are shown.
+type Style struct {
+	As      string         // "text" or "hex"; otherwise each key and value in the form that fits it
+	Mark    *regexp.Regexp // may be nil
+	Columns []recordops.Path
+	Whole   bool // the record has a page of its own
+}
+
+// Record is a line, and what it opens into.
+type Record struct {
+	Partition    int32
+	Offset       int64
+	Instant, UTC string // empty without a timestamp
+	State        records.State
+	Undecoded    bool
+	Key, Value   content
+	Columns      []column
+	Headers      []header
+	MoreHeaders  int
+	Address      string
+	Whole        bool
+}
+
+type column struct {
+	Title string
+	Line  []run
+}
+
+type header struct{ Name, Value []run }
+
+// content is a key or a value. It has a Tree or Text, unless it is null or empty.
+type content struct {
+	Title, Kind, Size string
+	Schema, Failure   string
+	SchemaAddress     string
+	Line, Text        []run
+	Tree              *node
+	Copy              string // a JSON string, because an attribute loses carriage returns
+	Clipped           bool
+}
+
+// room bounds what is shown of a key or a value, and of all headers.
+type room struct{ bytes, nodes int }
+
+func (s Style) room() room {
+	if s.Whole {
+		return room{256 << 10, 20_000}
+	}
+	return room{8 << 10, 200}
+}
+
+// Address is the page of a record.
+func Address(r *records.Record) string {
+	return fmt.Sprintf("/topic/record?name=%s&partition=%d&offset=%d", r.Topic, r.Partition, r.Offset)
+}
+
+// Record prepares a record for its template. view is of the same record.
+func (s Style) Record(r *records.Record, view *recordops.View) Record {
+	shown := Record{
+		Partition: r.Partition, Offset: r.Offset, State: r.State, Address: Address(r), Whole: s.Whole,
+		Key: s.content("Key", r.Topic, view.Key()), Value: s.content("Value", r.Topic, view.Value()),
+		Undecoded: view.Key().Err != nil || view.Value().Err != nil,
+	}
+	if ms := r.Timestamp.UnixMilli(); ms != -1 {
+		shown.Instant, shown.UTC = humanize.Timestamp(ms), r.Timestamp.UTC().Format(time.DateTime)
+	}
+	for _, p := range s.Columns {
+		shown.Columns = append(shown.Columns, column{page.Visible(p.String()), s.cell(p.In(view))})
+	}
+	t := tree{mark: s.Mark, bytes: s.room().bytes}
+	for _, h := range r.Headers {
+		if t.bytes <= 0 || len(shown.Headers) == s.room().nodes {
+			shown.MoreHeaders++
+			continue
+		}
+		name, _ := t.runs([]byte(h.Key))
+		value := []run{{Text: "null", Class: "literal"}}
+		if h.Value != nil {
+			value, _ = t.runs(s.textOrHex(h.Value, s.room().bytes))
+		}
+		shown.Headers = append(shown.Headers, header{name, value})
+	}
+	return shown
+}
+
+// cell shows the values of a chosen field, and strings without their quotes.
+func (s Style) cell(values [][]byte) []run {
+	if len(values) == 1 && values[0][0] != '"' {
+		return line(values[0], true, s.Mark)
+	}
+	for i, v := range values {
+		values[i] = recordops.Unquoted(v)
+	}
+	return line(bytes.Join(values, []byte(", ")), false, s.Mark)
+}
+
+func (s Style) isText(data []byte) bool {
+	return s.As != "hex" && recordops.IsText(data) || s.As == "text" && utf8.Valid(data)
+}
+
+func (s Style) textOrHex(data []byte, most int) []byte {
+	if s.isText(data) {
+		return data
+	}
+	return fmt.Appendf(nil, "% x", data[:min(len(data), most)])
+}
+
+func (s Style) content(title, topic string, f *recordops.Field) content {
+	c := content{Title: title, Size: humanize.Size(int64(len(f.Raw)))}
+	if f.Err != nil {
+		c.Failure = page.Visible(page.Clip(f.Err.Error(), 1000))
+	}
+	data := f.Shown()
+	_, isNumber := f.Number()
+	if s.As == "hex" || isNumber && s.As == "text" {
+		data, isNumber = f.Raw, false
+	}
+	switch {
+	case data == nil:
+		c.Kind, c.Size, c.Line = "null", "", []run{{Text: "null", Class: "literal"}}
+	case len(data) == 0:
+		c.Kind, c.Line = "empty", []run{{Text: "empty", Class: "literal"}}
+	case s.isText(data):
+		s.fillText(&c, data, f.JSON != nil || isNumber)
+	default:
+		s.fillHex(&c, data)
+	}
+	if isNumber {
+		c.Kind = fmt.Sprintf("64-bit number (% x)", f.Raw)
+	}
+	if f.JSON != nil && s.As != "hex" {
+		id, t, message := f.Schema()
+		c.Kind = map[schema.Type]string{schema.Avro: "Avro", schema.Protobuf: "Protobuf " + message, schema.JSON: "JSON"}[t]
+		c.Schema, c.SchemaAddress = fmt.Sprint("schema id ", id), fmt.Sprint("/schemas?id=", id, "&topic=", topic)
+	}
+	return c
+}
+
+// fillText makes a tree of objects and arrays, and of whatever is known to be JSON.
+func (s Style) fillText(c *content, text []byte, typed bool) {
+	t := tree{mark: s.Mark, nodes: s.room().nodes, bytes: s.room().bytes}
+	if doc := recordops.Document(text); doc != nil && s.As != "text" && (typed || classOf(doc[0]) == "") {
+		root, _ := t.node(nil, doc, 0)
+		c.Kind, c.Tree, c.Line = "JSON", &root, line(doc, true, s.Mark)
+	} else {
+		c.Text, _ = t.runs(text)
+		c.Kind, c.Line = "text", line(text, false, s.Mark)
+	}
+	if c.Clipped = t.clipped; len(text) <= s.room().bytes {
+		c.Copy = string(recordops.AppendString(nil, text))
+	}
+}
+
+func (s Style) fillHex(c *content, data []byte) {
+	head := data[:min(len(data), s.room().bytes/4)]
+	c.Kind, c.Line = "hex", line(fmt.Appendf(nil, "% x", head[:min(len(head), lineBytes)]), false, nil)
+	c.Text = split([]byte(hex.Dump(head)), nil, nil)
+	if c.Clipped = len(head) < len(data); !c.Clipped {
+		c.Copy = `"` + hex.EncodeToString(data) + `"`
+	}
+}

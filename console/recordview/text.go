@@ -1,0 +1,174 @@
+package recordview
+
+import (
+	"bytes"
+	"regexp"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/recordops"
+)
+
+// run is a piece of text of one colour.
+type run struct {
+	Text, Class string
+	Marked      bool
+}
+
+const (
+	lineBytes   = 240      // of a key or value in a record's line
+	leadBytes   = 24       // before a match that would be out of sight
+	searchBytes = 64 << 10 // in which a line looks for its match
+	maxMarks    = 100
+)
+
+// line returns the start of text, or else the place of the first match.
+func line(text []byte, isJSON bool, mark *regexp.Regexp) (runs []run) {
+	from := 0
+	if mark != nil {
+		if at := mark.FindIndex(text[:min(len(text), searchBytes)]); at != nil && at[0] > 2*leadBytes {
+			from, runs = runeStart(text, at[0]-leadBytes), []run{{Text: "…"}}
+		}
+	}
+	to := runeStart(text, from+lineBytes)
+	classes := make([]string, to-from)
+	if isJSON {
+		colour(text, from, classes)
+	}
+	if runs = append(runs, split(text[from:to], classes, mark)...); to < len(text) {
+		runs = append(runs, run{Text: "…"})
+	}
+	return runs
+}
+
+func runeStart(text []byte, at int) int {
+	for at = min(at, len(text)); at > 0 && at < len(text) && !utf8.RuneStart(text[at]); {
+		at--
+	}
+	return at
+}
+
+// colour sets the class of each byte of a JSON document from an index on.
+func colour(doc []byte, from int, classes []string) {
+	for at := 0; at < from+len(classes); {
+		end, class := at+1, classOf(doc[at])
+		switch class {
+		case "string":
+			for ; doc[end] != '"'; end++ {
+				if doc[end] == '\\' {
+					end++
+				}
+			}
+			if end++; bytes.HasPrefix(bytes.TrimLeft(doc[end:], " \t\r\n"), []byte(":")) {
+				class = "name"
+			}
+		case "number", "literal":
+			for end < len(doc) && classOf(doc[end]) != "" {
+				end++
+			}
+		}
+		for i := max(at, from); i < min(end, from+len(classes)); i++ {
+			classes[i-from] = class
+		}
+		at = end
+	}
+}
+
+// classOf is the class of a token that begins with c.
+func classOf(c byte) string {
+	switch c {
+	case '{', '}', '[', ']', ',', ':', ' ', '\t', '\r', '\n':
+		return ""
+	case '"':
+		return "string"
+	case 't', 'f', 'n':
+		return "literal"
+	}
+	return "number"
+}
+
+// split cuts text where its class changes and where a match begins or ends. classes may be nil.
+func split(text []byte, classes []string, mark *regexp.Regexp) (runs []run) {
+	marked := make([]bool, len(text))
+	if mark != nil {
+		for _, at := range mark.FindAllIndex(text, maxMarks) {
+			for i := at[0]; i < at[1]; i++ {
+				marked[i] = true
+			}
+		}
+	}
+	for from, to := 0, 1; from < len(text); to++ {
+		if to == len(text) || marked[to] != marked[from] || classes != nil && classes[to] != classes[from] {
+			r := run{Text: page.Visible(string(text[from:to])), Marked: marked[from]}
+			if classes != nil {
+				r.Class = classes[from]
+			}
+			runs, from = append(runs, r), to
+		}
+	}
+	return runs
+}
+
+// node is a value in a JSON tree. It has Children and Brackets, or Value.
+type node struct {
+	Name, Value []run
+	Class       string
+	Brackets    []string
+	Children    []node
+	Count       string
+	Open        bool
+}
+
+// tree turns JSON into at most a number of nodes.
+type tree struct {
+	mark    *regexp.Regexp
+	nodes   int
+	bytes   int
+	clipped bool
+}
+
+const (
+	openDepth = 3
+	maxDepth  = 24
+)
+
+// node also reports whether anything in it is marked, because such a node starts open.
+func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
+	if t.nodes--; name != nil {
+		n.Name, marked = t.runs(recordops.Unquoted(name))
+	}
+	if n.Class = classOf(doc[0]); n.Class != "" || len(doc) == 2 || depth == maxDepth {
+		if n.Class == "string" { // without escapes such as \u00fc
+			doc = recordops.AppendString(nil, recordops.Unquoted(doc))
+		}
+		value, found := t.runs(doc)
+		n.Value = value
+		return n, marked || found
+	}
+	n.Brackets = []string{string(doc[0]), string(doc[len(doc)-1])}
+	count, inside := 0, false
+	for name, value := range recordops.Members(doc) {
+		if count++; t.nodes > 0 && t.bytes > 0 {
+			child, found := t.node(name, value, depth+1)
+			n.Children, inside = append(n.Children, child), inside || found
+		}
+	}
+	if left := count - len(n.Children); left > 0 {
+		n.Children, t.clipped = append(n.Children, node{Value: []run{{Text: "… " + strconv.Itoa(left) + " more"}}}), true
+	}
+	n.Count, n.Open = strconv.Itoa(count), inside || depth == 0 || depth < openDepth && count <= 20
+	return n, marked || inside
+}
+
+func (t *tree) runs(text []byte) (runs []run, marked bool) {
+	to := runeStart(text, max(t.bytes, lineBytes))
+	if runs = split(text[:to], nil, t.mark); to < len(text) {
+		runs, t.clipped = append(runs, run{Text: "…"}), true
+	}
+	t.bytes -= to
+	for _, r := range runs {
+		marked = marked || r.Marked
+	}
+	return runs, marked
+}
