@@ -236,8 +236,9 @@ func (w *attempt) build(records []state.Record, now time.Time) (batch.Batch, err
 	}
 	b, err := builder.Build()
 	if err == nil && limit > 0 && len(b) > limit {
-		return nil, state.Errorf(state.CodeNotPermitted, "The change takes %d bytes, and the topic %s has max.message.bytes=%d. "+
-			"Raise that, unless a mirror's cut-over has frozen the topic with it.", len(b), w.o.Topic, limit)
+		return nil, state.Errorf(state.CodeNotPermitted, "The change takes %d bytes, and the topic %s has "+
+			"max.message.bytes=%d. Raise that, unless a mirror's cut-over has frozen the topic with it.",
+			len(b), w.o.Topic, limit)
 	}
 	return b, err
 }

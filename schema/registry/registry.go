@@ -126,8 +126,8 @@ func (s *Service) catchUp(ctx context.Context, strict bool) (now *snapshot, err 
 	return now, err
 }
 
-// retry repeats f until it returns nil or a *state.Error. If ctx ends first, the error is 50003 with
-// the last cause that was not ctx's doing. It is never 404, which clients would take for an answer.
+// retry repeats f until it returns nil or a *state.Error. If ctx ends first, the error is 50003
+// with the last cause that was not ctx's doing. It is never 404, which clients take for an answer.
 func retry(ctx context.Context, f func() error) error {
 	var cause error
 	for pause := time.Millisecond; ; pause = min(2*pause, maxPause) {

@@ -1,0 +1,207 @@
+package schemas_test
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// history registers schemas in two contexts, and returns those of the default one. The highest id
+// is deleted for good.
+func (s *site) history() (texts map[int32]string, highest int32) {
+	texts = map[int32]string{}
+	for _, name := range []string{"t", "soft", "hard"} {
+		highest = s.register(name+"-value", "", avroRecord(name))
+		texts[highest] = avroRecord(name)
+	}
+	s.register(":.test:t-value", "", avroRecord("in_context"))
+	s.ok("DELETE", "/subjects/soft-value", "")
+	s.ok("DELETE", "/subjects/hard-value", "")
+	s.ok("DELETE", "/subjects/hard-value?permanent=true", "")
+	delete(texts, highest)
+	return texts, highest
+}
+
+// goOn checks the old ids, and that new schemas get none up to highest.
+func (s *site) goOn(texts map[int32]string, highest int32) {
+	s.t.Helper()
+	s.wantSchemas(texts)
+	if got := s.ok("GET", "/contexts/.test"+byID(1), ""); got != avroRecord("in_context") {
+		s.t.Errorf("id 1 of the context is %s", got)
+	}
+	first, second := s.register("new", "", avroRecord("new")), s.register("newer", "", avroRecord("newer"))
+	if first <= highest || second != first+1 || s.register("again", "", avroRecord("t")) != 1 {
+		s.t.Errorf("new schemas get the ids %d and %d, and the old cluster gave out %d", first, second, highest)
+	}
+	s.wantProduce(s.newClient(), &kgo.Record{Topic: "t", Value: framed(1)}, nil)
+	s.wantProduce(s.newClient(), &kgo.Record{Topic: "t", Value: framed(first)}, kerr.InvalidRecord)
+}
+
+// ask repeats a private request of a site with one broker until it is not refused.
+func ask[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q) (a A) {
+	s.t.Helper()
+	s.eventually(func() (err error) {
+		a, err = m.Call(s.ctx(), s.client.SeedBrokers()[0], q)
+		return errors.Join(err, a.Refusal().Err())
+	})
+	return a
+}
+
+func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
+	t.Parallel()
+	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
+		t.Run(string(action), func(t *testing.T) {
+			t.Parallel()
+			old, here := startSite(t, 1), startSite(t, 1, options("mirror.metadata.refresh.interval.ms=200")...)
+			texts, highest := old.history()
+			old.createTopic("t", 1, "confluent.value.schema.validation=true")
+			ask(here, private.CreateMirror, private.CreateMirrorRequest{
+				Name: "old", Settings: map[string]string{"bootstrap.servers": old.addresses()[0]},
+			})
+			here.eventually(func() error {
+				const all = "/schemas?deleted=true&subjectPrefix=:*:"
+				return unless(here.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
+			})
+			body := registration("", avroRecord("late"))
+			here.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
+			here.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, `mirror "old"`)
+
+			freeze := action == private.MirrorCutover
+			ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
+			here.eventually(func() error {
+				status, answer := here.call("POST", private.RegistryTopicPath, "")
+				return unless(status == 200, "adopt: %s", answer)
+			})
+			if freeze {
+				old.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "frozen")
+			} else { // the copy never sees it
+				highest = old.register("late", "", avroRecord("late"))
+			}
+			here.eventually(func() error { // t may be the last whose copy ends
+				return here.newClient().ProduceSync(here.ctx(), &kgo.Record{Topic: "t"}).FirstErr()
+			})
+			here.goOn(texts, highest)
+		})
+	}
+}
+
+func startWithStore(t *testing.T, dir string, pairs ...string) *site {
+	return startSite(t, 1, options(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
+		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...)...)
+}
+
+// backUp makes a complete point.
+func (s *site) backUp() {
+	s.t.Helper()
+	ticket := rand.Text()
+	s.eventually(func() error {
+		p := ask(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket}).Point
+		if p != nil && p.Partial {
+			ticket = rand.Text()
+		}
+		return unless(p != nil && !p.Partial, "the point is %+v", p)
+	})
+}
+
+// restore returns the notes of a restore that is done.
+func (s *site) restore(q private.RestoreRequest) string {
+	s.t.Helper()
+	q.ID = rand.Text()
+	plan := ask(s, private.StartRestore, q)
+	s.eventually(func() error {
+		a, err := private.DescribeArchive.Call(s.ctx(), s.client.SeedBrokers()[0], private.ArchiveRequest{})
+		done := err == nil && a.Restore != nil && a.Restore.ID == plan.ID && a.Restore.State == private.RestoreDone
+		return unless(done, "the restore is %+v (%v)", a.Restore, err)
+	})
+	return fmt.Sprint(plan.Notes)
+}
+
+// Only t asks for backups. While the point is made, each new record has a new schema.
+func TestIDsOutliveARestore(t *testing.T) {
+	t.Parallel()
+	store := t.TempDir()
+	old := startWithStore(t, store)
+	texts, highest := old.history()
+	old.createTopic("t", 1, "karst.backup=true", "confluent.value.schema.validation=true")
+	old.createTopic("busy", 1, "karst.backup=true")
+	old.eventually(func() error {
+		return unless(old.ownSettings(schemasTopic)["karst.backup"] == "true", "the schemas are not backed up")
+	})
+	write := func() {
+		highest = old.register(fmt.Sprint("busy", highest), "", avroRecord(fmt.Sprint("busy", highest)))
+		old.wantProduce(old.client, &kgo.Record{Topic: "busy", Value: framed(highest)}, nil)
+	}
+	write()
+	other := old.at(0)
+	other.connect()
+	var backup sync.WaitGroup
+	done := make(chan struct{})
+	backup.Go(func() {
+		defer close(done)
+		t.Run("point", func(t *testing.T) { other.with(t).backUp() })
+	})
+	for running := true; running; write() { // the last one comes after the point
+		select {
+		case <-done:
+			running = false
+		default:
+		}
+	}
+	backup.Wait()
+
+	old.restore(private.RestoreRequest{Topic: schemasTopic, As: "old-schemas"})
+	if own := old.ownSettings("old-schemas"); own["karst.registry.owner"] != "" {
+		t.Errorf("a copy under another name has %v", own)
+	}
+	old.brokers[0].Stop()
+
+	here := startWithStore(t, store)
+	here.restore(private.RestoreRequest{TakeOver: true})
+	here.wantProduce(here.client, &kgo.Record{Topic: "busy", Key: []byte("end")}, nil)
+	c := here.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"busy": {0: kgo.NewOffset().AtStart()}}))
+	var records []*kgo.Record
+	for ctx := here.ctx(); len(records) == 0 || records[len(records)-1].Key == nil; here.must(ctx.Err()) {
+		records = append(records, c.PollFetches(ctx).Records()...)
+	}
+	for _, r := range slices.DeleteFunc(records, func(r *kgo.Record) bool { return r.Key != nil }) {
+		f, err := schema.Split(nil, r.Value)
+		here.must(err)
+		if text := here.ok("GET", byID(f.ID), ""); text != avroRecord(fmt.Sprint("busy", f.ID-1)) {
+			t.Errorf("the schema of offset %d is %s", r.Offset, text)
+		}
+	}
+	here.goOn(texts, highest)
+}
+
+func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
+	t.Parallel()
+	store := t.TempDir()
+	old := startWithStore(t, store, "karst.backup=true")
+	old.history()
+	old.must(old.alter(schemasTopic, "karst.backup=false"))
+	old.createTopic("t", 1)
+	old.wantProduce(old.client, &kgo.Record{Topic: "t", Value: framed(1)}, nil)
+	old.backUp()
+	old.brokers[0].Stop()
+
+	here := startWithStore(t, store)
+	plan := ask(here, private.StartRestore, private.RestoreRequest{ID: "one", Topic: "t", DryRun: true})
+	if notes := fmt.Sprint(plan.Notes); !strings.Contains(notes, "old cluster's registry") {
+		t.Errorf("the restore of one topic says %s", notes)
+	}
+	if notes := here.restore(private.RestoreRequest{}); !strings.Contains(notes, "schemas are not in the backup") {
+		t.Errorf("the restore says %s", notes)
+	}
+	here.refused("POST", "/subjects/new/versions", registration("", avroRecord("new")), state.CodeNotPermitted, "adopt")
+}

@@ -1,0 +1,377 @@
+package schemas_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const schemasTopic = "_schemas"
+
+func byID(id int32) string { return fmt.Sprintf("/schemas/ids/%d/schema", id) }
+
+// wantSchemas checks that every broker gives each id its text.
+func (s *site) wantSchemas(texts map[int32]string) {
+	s.t.Helper()
+	for place := range s.brokers {
+		for id, text := range texts {
+			if got := s.at(place).ok("GET", byID(id), ""); got != text {
+				s.t.Errorf("broker %d has %s for id %d, want %s", place+1, got, id, text)
+			}
+		}
+	}
+}
+
+// ownSettings returns those of a topic, once the broker that is asked knows the topic.
+func (s *site) ownSettings(topic string) map[string]string {
+	s.t.Helper()
+	own := map[string]string{}
+	s.eventually(func() error {
+		described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
+		if err != nil {
+			return err
+		}
+		for _, c := range described[0].Configs {
+			if c.Source.String() == "DYNAMIC_TOPIC_CONFIG" {
+				own[c.Key] = c.MaybeValue()
+			}
+		}
+		return described[0].Err
+	})
+	return own
+}
+
+// leaderOf returns the place of the broker that leads the registry's topic.
+func (s *site) leaderOf() (place int) {
+	s.t.Helper()
+	s.eventually(func() error {
+		topics, err := s.admin.ListTopics(s.ctx(), schemasTopic)
+		place = int(topics[schemasTopic].Partitions[0].Leader) - 1
+		return errors.Join(err, unless(place >= 0, "no leader"))
+	})
+	return place
+}
+
+func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 3)
+	s.refused("GET", byID(1), "", state.CodeNoSchema, "not found")
+	s.refused("POST", "/subjects/s/versions", registration("", "{"), state.CodeInvalidSchema, "")
+	s.refused("DELETE", "/subjects/s", "", state.CodeNoSubject, "")
+	if answer := s.ok("GET", private.RegistryTopicPath, ""); !strings.Contains(answer, `"exists":false`) {
+		t.Fatalf("reads and refusals have created the topic: %s", answer)
+	}
+
+	var mu sync.Mutex
+	texts := map[int32]string{}
+	var writers sync.WaitGroup
+	for w := range 6 { // they all find no topic
+		writers.Go(func() {
+			t.Run(fmt.Sprint(w), func(t *testing.T) {
+				s := s.with(t)
+				for i := range 5 {
+					name := fmt.Sprintf("w%d_%d", w, i)
+					id := s.at(w%3).register(name, "", avroRecord(name))
+					if got := s.at((w+1)%3).ok("GET", "/subjects/"+name+"/versions", ""); got != "[1]" {
+						t.Errorf("another broker lists %s", got)
+					}
+					mu.Lock()
+					texts[id] = avroRecord(name)
+					mu.Unlock()
+				}
+			})
+		})
+	}
+	if writers.Wait(); len(texts) != 30 {
+		t.Fatalf("30 schemas have %d ids", len(texts))
+	}
+	s.wantSchemas(texts)
+	own := s.ownSettings(schemasTopic)
+	if own["karst.registry.owner"] != "true" || own["karst.durability"] != "fsync" || own["min.insync.replicas"] != "2" {
+		t.Errorf("the topic has %v", own)
+	}
+
+	// The largest schema crosses to the leader, and several pages come back.
+	for i := range 3 {
+		large := `{"type":"string","doc":"` + strings.Repeat("x", 900<<10) + fmt.Sprint(i) + `"}`
+		texts[s.at(i).register(fmt.Sprint("large", i), "JSON", large)] = large
+	}
+	s.at(0).ok("DELETE", "/subjects/w0_0", "")
+	s.at(1).ok("DELETE", "/subjects/w0_0?permanent=true", "")
+	for id, text := range texts {
+		if text == avroRecord("w0_0") {
+			s.at(2).refused("GET", byID(id), "", state.CodeNoSchema, "")
+			delete(texts, id)
+		}
+	}
+	s.wantSchemas(texts)
+}
+
+func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 3)
+	known := s.register("t-value", "", avroRecord("a"))
+	s = s.at((s.leaderOf() + 1) % 3)
+	s.ok("GET", byID(known), "")
+	unseen := s.at((s.via+1)%3).register("other", "", avroRecord("b"))
+	for place, b := range s.brokers {
+		if place != s.via {
+			b.Stop()
+		}
+	}
+	// The broker may lead by now, and then has both. It cannot know that there is no third.
+	var calls sync.WaitGroup
+	for _, uri := range []string{byID(unseen + 1), "/subjects/none/versions", "/subjects"} {
+		calls.Go(func() {
+			own := s.newClient() // a connection serves one call at a time
+			defer own.Close()
+			var a private.SchemaAnswer
+			s.eventually(func() (err error) {
+				a, err = private.Schemas.Call(s.ctx(), own.SeedBrokers()[s.via], private.SchemaCall{Method: "GET", URI: uri})
+				return err
+			})
+			if !strings.Contains(string(a.Body), "50003") {
+				t.Errorf("GET %s: %s", uri, a.Body)
+			}
+		})
+	}
+	if got := s.ok("GET", byID(known), ""); got != avroRecord("a") {
+		t.Errorf("the known id has %s", got)
+	}
+	calls.Wait()
+}
+
+func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, options("karst.registry.topic=ids")...)
+	id := s.register("s", "", avroRecord("a"))
+	want := func(what string, err, code error) {
+		t.Helper()
+		if !errors.Is(err, code) {
+			t.Errorf("%s: %v, want %v", what, err, code)
+		}
+	}
+	record := func() *kgo.Record { return &kgo.Record{Topic: "ids", Key: []byte("k")} }
+	want("produce", s.client.ProduceSync(s.ctx(), record()).FirstErr(), kerr.PolicyViolation)
+	txn := s.newClient(kgo.TransactionalID("t"))
+	s.must(txn.BeginTransaction())
+	want("produce in a transaction", txn.ProduceSync(s.ctx(), record()).FirstErr(), kerr.PolicyViolation)
+	s.must(txn.EndTransaction(s.ctx(), kgo.TryAbort))
+	_, err := s.admin.DeleteTopic(s.ctx(), "ids")
+	want("delete", err, kerr.PolicyViolation)
+	grown, err := s.admin.CreatePartitions(s.ctx(), 1, "ids")
+	want("add partitions", errors.Join(err, grown.Error()), kerr.PolicyViolation)
+	trimmed, err := s.admin.DeleteRecords(s.ctx(), kadm.Offsets{"ids": {0: {Topic: "ids", At: -1}}})
+	want("trim", errors.Join(err, trimmed.Error()), kerr.PolicyViolation)
+	want("retention", s.alter("ids", "cleanup.policy=compact,delete"), kerr.PolicyViolation)
+	want("the default policy", s.alter("ids", "cleanup.policy"), kerr.PolicyViolation)
+
+	// Tools that set all settings at once do not know the mark.
+	replaced, err := s.admin.AlterTopicConfigsState(s.ctx(),
+		[]kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, "ids")
+	s.must(errors.Join(err, replaced[0].Err))
+	s.wantSchemas(map[int32]string{id: avroRecord("a"), s.register("other", "", avroRecord("b")): avroRecord("b")})
+
+	s.createTopic("plain", 1, "cleanup.policy=compact")
+	want("the mark by hand", s.alter("plain", "karst.registry.owner=true"), kerr.InvalidConfig)
+	_, err = s.admin.CreateTopic(s.ctx(), 1, 1, map[string]*string{"karst.registry.owner": new("true")}, "marked")
+	want("a new topic with the mark", err, kerr.InvalidConfig)
+
+	// A released topic can go, and its copy goes with it.
+	s.ok("DELETE", private.RegistryTopicPath, "")
+	_, err = s.admin.DeleteTopic(s.ctx(), "ids")
+	s.must(err)
+	s.refused("GET", byID(id), "", state.CodeNoSchema, "")
+}
+
+// writeForeign writes a version as Confluent's registry does.
+func (s *site) writeForeign(subject string, id int32, text string) error {
+	return s.client.ProduceSync(s.ctx(), &kgo.Record{
+		Topic: schemasTopic, Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":%q,"version":1,"magic":1}`, subject),
+		Value: fmt.Appendf(nil, `{"subject":%q,"version":1,"id":%d,"schema":%q,"deleted":false}`, subject, id, text),
+	}).FirstErr()
+}
+
+// joinAsRegistry makes a member of the group in which other registries elect their writer.
+func (s *site) joinAsRegistry() (leave func()) {
+	c := s.newClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
+		kgo.DisableAutoCommit())
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	s.must(c.PollFetches(ctx).Err())
+	return c.Close
+}
+
+func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 3)
+	s.refused("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "no topic _schemas")
+	s.createTopic(schemasTopic, 1, "cleanup.policy=delete")
+	s.must(s.writeForeign("a-value", 7, avroRecord("a")))
+	s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: schemasTopic, Key: []byte("junk")}).FirstErr())
+	texts := map[int32]string{7: avroRecord("a")}
+	s.wantSchemas(texts)
+	if id := s.register("a-value", "", avroRecord("a")); id != 7 || s.metric("karst_registry_skipped_records") != 1 {
+		t.Errorf("a known schema has id %d, and %v records are skipped", id, s.metric("karst_registry_skipped_records"))
+	}
+	writeIsRefused := func() {
+		t.Helper()
+		for place := range s.brokers {
+			body := registration("", avroRecord("new"))
+			s.at(place).refused("POST", "/subjects/new/versions", body, state.CodeNotPermitted, "kctl schema adopt")
+		}
+	}
+	writeIsRefused()
+
+	s.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "cleanup.policy=compact")
+	s.must(s.alter(schemasTopic, "cleanup.policy=compact"))
+	leave := s.joinAsRegistry()
+	for place := range s.brokers {
+		s.at(place).refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "group schema-registry")
+	}
+	leave()
+	s.refused("POST", private.RegistryTopicPath+"?dry_run=true", "", state.CodeBadRequest, "dryRun")
+	s.eventually(func() error { // the member has left
+		_, answer := s.call("POST", private.RegistryTopicPath+"?dryRun=true", "")
+		return unless(strings.Contains(answer, `"owned":true,"changed":true`), "the dry run says %s", answer)
+	})
+	texts[8] = avroRecord("b")
+	s.must(s.writeForeign("b-value", 8, texts[8]))
+
+	s.ok("POST", private.RegistryTopicPath, "")
+	if err := s.writeForeign("late", 9, avroRecord("late")); !errors.Is(err, kerr.PolicyViolation) {
+		t.Errorf("a write after the adoption: %v", err)
+	}
+	if id := s.at(1).register("c-value", "", avroRecord("c")); id != 9 {
+		t.Errorf("the next id is %d", id)
+	}
+	texts[9], texts[10] = avroRecord("c"), avroRecord("d")
+	s.at(2).ok("DELETE", private.RegistryTopicPath, "")
+	writeIsRefused()
+	s.connect()
+	s.must(s.writeForeign("d-value", 10, texts[10]))
+	s.wantSchemas(texts)
+}
+
+// answers returns all that a broker says about the subjects s0 to s5.
+func (s *site) answers(ids int32) (all []string) {
+	uris := []string{"/schemas?deleted=true", "/subjects", "/subjects?deletedOnly=true", "/config"}
+	for i := range 6 {
+		uris = append(uris, fmt.Sprint("/config/s", i), fmt.Sprintf("/subjects/s%d/versions", i))
+	}
+	for id := range ids {
+		uris = append(uris, byID(id+1))
+	}
+	for _, uri := range uris {
+		_, answer := s.call("GET", uri, "")
+		all = append(all, uri+": "+answer)
+	}
+	return all
+}
+
+// tombstones counts those that the registry's topic still has.
+func (s *site) tombstones(last string) (n int) {
+	c := s.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{schemasTopic: {0: kgo.NewOffset().AtStart()}}))
+	defer c.Close()
+	for ctx := s.ctx(); ; s.must(ctx.Err()) {
+		for _, r := range c.PollFetches(ctx).Records() {
+			if strings.Contains(string(r.Key), last) {
+				return n
+			} else if r.Value == nil {
+				n++
+			}
+		}
+	}
+}
+
+// One broker follows the history, one sleeps through its second half, and one reads only the
+// compacted log. Then all restart.
+func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 3, append(options("log.cleaner.backoff.ms=20", "auto.leader.rebalance.enable=false"),
+		karsttest.OnDisk(t.TempDir()))...)
+	s.ok("PUT", "/config", `{"compatibility":"NONE"}`)
+	s = s.at(s.leaderOf())
+	sleeper := s.at((s.via + 1) % 3)
+	r, highest := rand.New(rand.NewPCG(27, 3)), int32(0)
+	for step := range 120 {
+		subject := fmt.Sprint("/subjects/s", r.IntN(6))
+		switch version := fmt.Sprint(subject, "/versions/", 1+r.IntN(3)); r.IntN(8) {
+		case 0:
+			s.call("DELETE", version, "")
+		case 1:
+			s.call("DELETE", version+"?permanent=true", "")
+		case 2:
+			s.call("DELETE", subject, "")
+			s.call("DELETE", fmt.Sprint(subject, "?permanent=", r.IntN(2) == 0), "")
+		case 3:
+			s.ok("PUT", "/config/"+subject[10:], fmt.Sprintf(`{"normalize":%v}`, r.IntN(2) == 0))
+		default:
+			highest = max(highest, s.register(subject[10:], "", avroRecord(fmt.Sprint("r", r.IntN(15)))))
+		}
+		if step == 60 {
+			s.register("doomed", "", avroRecord("seen"))
+			sleeper.answers(0)
+		}
+	}
+	highest = s.register("doomed", "", avroRecord("highest"))
+	s.ok("DELETE", "/subjects/doomed", "")
+	s.ok("DELETE", "/subjects/doomed?permanent=true", "")
+
+	s.must(s.alter(schemasTopic, "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0"))
+	round := 0
+	s.eventually(func() error {
+		round++
+		last := fmt.Sprint("roll", round) // a write ends the segment
+		s.ok("PUT", "/config/"+last, `{"normalize":true}`)
+		n := s.tombstones(last)
+		return unless(n == 0, "%d tombstones are left", n)
+	})
+	want := s.answers(highest)
+	same := func(when string) {
+		t.Helper()
+		for place := range s.brokers {
+			if got := s.at(place).answers(highest); !slices.Equal(got, want) {
+				t.Fatalf("%s, broker %d says\n%s\nwant\n%s", when, place+1, strings.Join(got, "\n"), strings.Join(want, "\n"))
+			}
+		}
+	}
+	same("after compaction")
+	for place, b := range s.brokers {
+		b.Restart()
+		s.at(place).awaitRegistry()
+	}
+	same("after a restart")
+	s.eventually(func() error { // the replicas may be catching up
+		_, answer := s.call("POST", "/subjects/next/versions", registration("", avroRecord("next")))
+		return unless(strings.Contains(answer, fmt.Sprintf(`"id":%d,`, highest+1)), "after id %d comes %s", highest, answer)
+	})
+}
+
+func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 1, options("karst.memory.limit=128MiB")...)
+	large := func(i int) string { return fmt.Sprintf(`{"title":"%s%d"}`, strings.Repeat("x", 1_000_000), i) }
+	for i := range 17 {
+		s.register(fmt.Sprint("s", i), "JSON", large(i))
+	}
+	s.refused("POST", "/subjects/more/versions", registration("JSON", "{}"), state.CodeTooLarge, "karst.memory.limit")
+	s.register("s0", "JSON", large(0))
+	s.ok("DELETE", "/subjects/s0", "")
+	s.ok("DELETE", "/subjects/s0?permanent=true", "")
+	s.register("more", "JSON", "{}")
+	s.eventually(func() error { return unless(s.metric("karst_memory_used_bytes") < 1<<20, "memory stays claimed") })
+}
