@@ -101,7 +101,7 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 		return
 	}
 	t.raisedAt = im.Index()
-	tendRegistryTopic(ctx, t, now)
+	raiseRegistryTopic(ctx, t, now)
 	offsets, share := t.offsetsSize.shrank(im, metadata.OffsetsTopic, now), t.shareSize.shrank(im, metadata.ShareStateTopic, now)
 	if offsets || share {
 		t.raisedAt = 0

@@ -15,8 +15,8 @@ type RegistryTopic struct {
 	config *config.Broker
 }
 
-// RegistryTopicOf returns the topic that a broker's settings name.
-func RegistryTopicOf(a *Admin, c *config.Broker) RegistryTopic { return RegistryTopic{a, c} }
+// RegistryTopicOf returns the topic that the broker's settings name.
+func RegistryTopicOf(a *Admin) RegistryTopic { return RegistryTopic{a, a.loop.config} }
 
 // Create creates the topic with its mark, unless one of its name exists.
 func (r RegistryTopic) Create(ctx context.Context) error {
@@ -24,6 +24,7 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer backUpRegistryTopic(ctx, r.admin)
 	return r.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		if _, exists := v.Image.Topic(r.config.RegistryTopic); exists {
 			return nil, nil
@@ -38,6 +39,9 @@ func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 	if err := r.admin.log.catchUp(ctx); err != nil {
 		return err
 	}
+	if !dryRun {
+		defer backUpRegistryTopic(ctx, r.admin)
+	}
 	return r.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := controller.MarkRegistryTopic(v, r.config.RegistryTopic, owned)
 		if err != nil || dryRun || len(cmd.Set)+len(cmd.Delete) == 0 {
@@ -47,15 +51,24 @@ func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 	})
 }
 
-// tendRegistryTopic gives a marked topic the replicas of __consumer_offsets, and has it backed up.
-func tendRegistryTopic(ctx context.Context, t *controllerTerm, now time.Time) {
+// backUpRegistryTopic follows a change that has succeeded, and so reports no error of its own.
+func backUpRegistryTopic(ctx context.Context, a *Admin) {
+	name := a.loop.config.RegistryTopic
+	if err := a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+		if cmd, ok := controller.BackUpRegistryTopic(v, name); ok {
+			return cmd, nil
+		}
+		return nil, nil
+	}); err != nil {
+		a.logger.Warn("the schemas are not backed up: set karst.backup=true on their topic", "topic", name, "err", err)
+	}
+}
+
+// raiseRegistryTopic gives a marked topic the replicas of __consumer_offsets.
+func raiseRegistryTopic(ctx context.Context, t *controllerTerm, now time.Time) {
 	v, name := t.log.view(), t.config.RegistryTopic
 	if !controller.OwnedByRegistry(v.Image, name) {
 		return
-	}
-	if cmd, ok := controller.BackUpRegistryTopic(v, name); ok {
-		t.raisedAt = 0
-		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
 	if t.registrySize.shrank(v.Image, name, now) {
 		t.raisedAt = 0

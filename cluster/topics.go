@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -56,6 +57,9 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 				r.Err = &metadata.UnknownTopicError{Name: topics[at[n]].Name}
 			}
 		}
+	}
+	if slices.ContainsFunc(results, func(r CreateResult) bool { return controller.AsksForBackups(r.Configs) }) {
+		backUpRegistryTopic(ctx, a)
 	}
 	return results
 }
@@ -192,6 +196,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 	for _, ch := range changes {
 		times[ch.Resource]++
 	}
+	backups := false
 	for i, ch := range changes {
 		if times[ch.Resource] > 1 {
 			errs[i] = &controller.RequestError{Reason: fmt.Sprintf("Each resource must appear at most once; %q appears more often.", ch.Resource.Name)}
@@ -206,8 +211,12 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 			if err != nil || len(cmd.Set)+len(cmd.Delete) == 0 {
 				return nil, err
 			}
+			backups = backups || controller.AsksForBackups(cmd.Set)
 			return cmd, nil
 		})
+	}
+	if backups {
+		backUpRegistryTopic(ctx, a)
 	}
 	return errs
 }

@@ -17,7 +17,7 @@ func newSchemas(n *Node) *registry.Service {
 	}
 	return registry.New(registry.Options{
 		Self: n.id, Topic: n.o.Config.RegistryTopic, ClusterID: n.ClusterID, Replicas: n.set, Peers: peers,
-		Topics: cluster.RegistryTopicOf(n.cluster.Admin, n.o.Config), Support: n.cluster.Support, Groups: n.groups.Each,
+		Topics: cluster.RegistryTopicOf(n.cluster.Admin), Support: n.cluster.Support, Groups: n.groups.Each,
 		Decide: n.guard.Decide, Audit: n.audit, Memory: n.budget, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
 		Barrier: func(ctx context.Context) error {
 			if err := n.quorum.Barrier(ctx); err != nil {

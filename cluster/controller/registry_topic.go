@@ -116,16 +116,18 @@ func GuardRegistryTopic(v View, c metadata.SetConfigs, replace bool) (metadata.S
 	return c, nil
 }
 
+// AsksForBackups reports whether a topic's own settings turn its backups on.
+func AsksForBackups(configs map[string]string) bool { return isTrue(configs[backupSetting]) }
+
 // BackUpRegistryTopic makes the command that adds the marked topic to the backups, once any topic
 // is in them: restored records are of no use without their schemas. A value of its own stays.
 func BackUpRegistryTopic(v View, name string) (metadata.SetConfigs, bool) {
 	r := topicResource(name)
-	_, own := v.Image.Configs(r)[backupSetting]
-	if own || metadata.ArchivesOf(v.Image).Claim().State != metadata.ClaimHeld {
+	if _, own := v.Image.Configs(r)[backupSetting]; own || !OwnedByRegistry(v.Image, name) {
 		return metadata.SetConfigs{}, false
 	}
 	for other := range v.Image.ConfigResources() {
-		if other.Type == metadata.ResourceTopic && isTrue(v.Image.Configs(other)[backupSetting]) {
+		if other.Type == metadata.ResourceTopic && AsksForBackups(v.Image.Configs(other)) {
 			set := map[string]string{backupSetting: "true"}
 			return metadata.SetConfigs{Resource: r, Set: set, CheckVersion: true, Version: v.Image.ConfigVersion(r)}, true
 		}

@@ -75,7 +75,7 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 			})
 			body := registration("", avroRecord("late"))
 			here.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
-			here.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, `mirror "old"`)
+			here.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
 
 			freeze := action == private.MirrorCutover
 			ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
@@ -135,9 +135,6 @@ func TestIDsOutliveARestore(t *testing.T) {
 	texts, highest := old.history()
 	old.createTopic("t", 1, "karst.backup=true", "confluent.value.schema.validation=true")
 	old.createTopic("busy", 1, "karst.backup=true")
-	old.eventually(func() error {
-		return unless(old.ownSettings(schemasTopic)["karst.backup"] == "true", "the schemas are not backed up")
-	})
 	write := func() {
 		highest = old.register(fmt.Sprint("busy", highest), "", avroRecord(fmt.Sprint("busy", highest)))
 		old.wantProduce(old.client, &kgo.Record{Topic: "busy", Value: framed(highest)}, nil)

@@ -79,7 +79,7 @@ func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
 	}
 
 	old := s.newClient(kgo.MaxVersions(kversion.V0_10_2()), kgo.DisableIdempotentWrite())
-	s.wantProduce(old, &kgo.Record{Topic: "t", Value: framed(other)}, kerr.CorruptMessage)
+	s.wantProduce(old, &kgo.Record{Topic: "t", Value: framed(other)}, kerr.InvalidRecord)
 	s.wantProduce(old, &kgo.Record{Topic: "t", Value: framed(id)}, nil)
 	txn := s.newClient(kgo.TransactionalID("t"))
 	s.must(txn.BeginTransaction())

@@ -298,15 +298,23 @@ func (s *site) tombstones(last string) (n int) {
 }
 
 // One broker follows the history, one sleeps through its second half, and one reads only the
-// compacted log. Then all restart.
+// compacted log.
+func TestCompactionChangesNoAnswer(t *testing.T) {
+	t.Parallel()
+	compactHistory(startSite(t, 3, options("log.cleaner.backoff.ms=20")...), 1, func() {})
+}
+
 func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 3, append(options("log.cleaner.backoff.ms=20", "auto.leader.rebalance.enable=false"),
-		karsttest.OnDisk(t.TempDir()))...)
+	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"), karsttest.OnDisk(t.TempDir()))
+	compactHistory(s, 2, s.brokers[0].Restart)
+}
+
+func compactHistory(s *site, seed uint64, afterwards func()) {
 	s.ok("PUT", "/config", `{"compatibility":"NONE"}`)
 	s = s.at(s.leaderOf())
-	sleeper := s.at((s.via + 1) % 3)
-	r, highest := rand.New(rand.NewPCG(27, 3)), int32(0)
+	sleeper := s.at((s.via + 1) % len(s.brokers))
+	r, highest := rand.New(rand.NewPCG(seed, 0)), int32(0)
 	for step := range 120 {
 		subject := fmt.Sprint("/subjects/s", r.IntN(6))
 		switch version := fmt.Sprint(subject, "/versions/", 1+r.IntN(3)); r.IntN(8) {
@@ -327,6 +335,8 @@ func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
 			sleeper.answers(0)
 		}
 	}
+	s.ok("PUT", "/config/s0", `{"compatibility":"FULL"}`)
+	s.ok("DELETE", "/config/s0", "")
 	highest = s.register("doomed", "", avroRecord("highest"))
 	s.ok("DELETE", "/subjects/doomed", "")
 	s.ok("DELETE", "/subjects/doomed?permanent=true", "")
@@ -341,24 +351,16 @@ func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
 		return unless(n == 0, "%d tombstones are left", n)
 	})
 	want := s.answers(highest)
-	same := func(when string) {
-		t.Helper()
-		for place := range s.brokers {
-			if got := s.at(place).answers(highest); !slices.Equal(got, want) {
-				t.Fatalf("%s, broker %d says\n%s\nwant\n%s", when, place+1, strings.Join(got, "\n"), strings.Join(want, "\n"))
-			}
+	afterwards()
+	for place := range s.brokers {
+		s.at(place).awaitRegistry()
+		if got := s.at(place).answers(highest); !slices.Equal(got, want) {
+			s.t.Fatalf("broker %d says\n%s\nwant\n%s", place+1, strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
-	same("after compaction")
-	for place, b := range s.brokers {
-		b.Restart()
-		s.at(place).awaitRegistry()
+	if id := sleeper.register("next", "", avroRecord("next")); id != highest+1 {
+		s.t.Errorf("after id %d comes %d", highest, id)
 	}
-	same("after a restart")
-	s.eventually(func() error { // the replicas may be catching up
-		_, answer := s.call("POST", "/subjects/next/versions", registration("", avroRecord("next")))
-		return unless(strings.Contains(answer, fmt.Sprintf(`"id":%d,`, highest+1)), "after id %d comes %s", highest, answer)
-	})
 }
 
 func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {

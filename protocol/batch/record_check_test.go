@@ -1,0 +1,95 @@
+package batch
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+)
+
+// witness keeps what it is shown, and answers for the value "bad".
+type witness struct {
+	seen []Record
+	bad  error
+}
+
+func (w *witness) Ratio() int { return 0 }
+
+func (w *witness) Check(key, value []byte, headers []Header) error {
+	w.seen = append(w.seen, (&Record{Key: key, Value: value, Headers: headers}).Clone())
+	if string(value) == "bad" {
+		return w.bad
+	}
+	return nil
+}
+
+func checkedBatch(t testing.TB, c Codec, records []Record) Batch {
+	w := NewBuilder(BuilderOptions{Codec: c})
+	for _, r := range records {
+		if err := w.Append(r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b, err := w.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
+	records := []Record{
+		{Value: []byte("v")}, {Key: []byte{}, Value: []byte{}}, {Key: []byte("tombstone")},
+		{Value: []byte("h"), Headers: []Header{{[]byte("a"), nil}, {[]byte("b"), []byte("c")}}},
+		{Key: []byte("spans chunks"), Value: bytes.Repeat([]byte("x"), 300<<10)}, {Value: []byte("bad")},
+	}
+	same := cmpopts.AcyclicTransformer("headers", func(h []Header) []Header { return append([]Header{}, h...) })
+	for _, c := range allCodecs {
+		r, w := open(), &witness{}
+		r.Check, r.HeaderOnly = w, true
+		b := checkedBatch(t, c, records)
+		if _, err := Admit(slices.Clone(b), r); err != nil || !cmp.Equal(w.seen, records, same) {
+			t.Errorf("%s: %v, and the check saw %d records", c, err, len(w.seen))
+		}
+		w.bad = errors.New("no")
+		_, err := Admit(slices.Clone(b), r)
+		if invalid, ok := errors.AsType[*InvalidError](err); !ok || !slices.Equal(invalid.Records, []RecordError{{5, "no"}}) {
+			t.Errorf("%s: a refusal gives %v", c, err)
+		}
+		w.bad = ErrUndecided
+		again := slices.Clone(b)
+		if _, err := Admit(again, r); err != ErrUndecided || !bytes.Equal(again, b) {
+			t.Errorf("%s: no verdict gives %v, or changes the batch", c, err)
+		}
+	}
+}
+
+func TestRecordCheckGetsNoRecordAboveItsClaim(t *testing.T) {
+	b, r := checkedBatch(t, LZ4, []Record{{Value: make([]byte, checkedRecordBytes+1<<20)}}), open()
+	r.Check = &witness{}
+	if _, err := Admit(b, r); !errors.As(err, new(*TooLargeError)) || AdmitBytes(b, r) < checkedRecordBytes {
+		t.Errorf("%v, with a claim of %d bytes", err, AdmitBytes(b, r))
+	}
+}
+
+// A check that refuses nothing changes no verdict.
+func FuzzRecordCheck(f *testing.F) {
+	f.Add(checkedBatch(f, None, []Record{{Key: []byte("k"), Value: []byte("v")}, {}}).Payload(), uint8(2))
+	f.Add(checkedBatch(f, None, []Record{{Headers: []Header{{[]byte("a"), nil}}}}).Payload(), uint8(1))
+	f.Fuzz(func(t *testing.T, payload []byte, count uint8) {
+		verdict := func(check RecordCheck) (bool, int64) {
+			r := open()
+			r.Check = check
+			c, s := newChecker(make(Batch, HeaderSize), r), stream{buf: payload}
+			ok := c.walk(&s, int32(count)) == nil && c.verdict() == nil && len(s.buf) == 0
+			return ok, c.maxTimestamp
+		}
+		plain, newest := verdict(nil)
+		if checked, got := verdict(&witness{}); len(payload) < 2*maxCheckedHeaders && (checked != plain || plain && got != newest) {
+			t.Errorf("admitted without a check: %v, with one: %v", plain, checked)
+		}
+	})
+}

@@ -1,0 +1,138 @@
+package validation
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// lagging is a copy that gets the leader's state only by a catch-up.
+type lagging struct {
+	copy, leader *state.State
+	due          bool
+	down         error
+	catchUps     int
+}
+
+func (l *lagging) Current() (*state.State, bool) { return l.copy, l.due }
+
+func (l *lagging) CatchUp(context.Context, bool) error {
+	if l.catchUps++; l.down == nil {
+		l.copy = l.leader
+	}
+	return l.down
+}
+
+const protoText = `syntax = "proto3"; package p; message A { int32 n = 1; } message B { int32 n = 1; }`
+
+// registry has the ids 1 to 3. The GUID is that of id 1.
+func registry(t *testing.T) (s *state.State, guid []byte) {
+	s = state.New(1 << 20)
+	for _, c := range []state.Change{
+		{Subject: "t-value", Schema: state.Schema{Type: schema.Avro, Text: `"int"`}},
+		{Subject: "p.B", Schema: state.Schema{Type: schema.Protobuf, Text: protoText}},
+		{Subject: "t-J", Schema: state.Schema{Type: schema.JSON, Text: `{"title":"J","type":"integer"}`}},
+	} {
+		c.Kind = state.Register
+		c, _, err := state.View{State: s}.Authorize(c)
+		d, refusal := s.Decide(c)
+		if err != nil || refusal != nil {
+			t.Fatal(err, refusal)
+		}
+		if s.Apply(d.Records...); guid == nil {
+			guid, _ = hex.DecodeString("01" + strings.ReplaceAll(d.Result.Version.GUID, "-", ""))
+		}
+	}
+	return s, guid
+}
+
+// verdict does what the broker does with a batch, and returns the error of its last value.
+func verdict(r Registry, rules config.TopicSchemas, headers []batch.Header, values ...string) (err error) {
+	rules.Value.Validate = true
+	c := New(r, "t", &rules)
+	for {
+		for _, v := range values {
+			if err = c.Check([]byte("key"), []byte(v), headers); errors.Is(err, batch.ErrUndecided) {
+				break
+			}
+		}
+		if !errors.Is(err, batch.ErrUndecided) || !c.CatchUp(context.Background()) {
+			return err
+		}
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	s, guid := registry(t)
+	const one, two, three = "\x00\x00\x00\x00\x01", "\x00\x00\x00\x00\x02", "\x00\x00\x00\x00\x03"
+	const messageA, messageB = "\x00", "\x02\x02"
+	byName, byBoth := config.RecordNameStrategy, config.TopicRecordNameStrategy
+	for _, c := range []struct {
+		name     string
+		strategy config.SubjectStrategy
+		payload  bool
+		header   string
+		values   []string
+		refusal  string
+	}{
+		{name: "the subject's id", values: []string{one, one + "anything"}},
+		{name: "another id after it", values: []string{one, two}, refusal: "schema 2 is no version of the subject t-value"},
+		{name: "empty", values: []string{one, ""}, refusal: "does not begin with a schema id"},
+		{name: "a GUID", header: string(guid), values: []string{"\x02", "\x04"}, payload: true},
+		{name: "the header wins", header: two, values: []string{one}, refusal: "schema 2"},
+		{name: "an unknown GUID", header: "\x01" + strings.Repeat("g", 16), values: []string{one}, refusal: "no version"},
+		{name: "bytes left over", payload: true, values: []string{one + "\x02", one + "\x02\x02"}, refusal: "not match"},
+		{name: "a message by name", strategy: byName, values: []string{two + messageB, two + messageB}},
+		{name: "its sibling", strategy: byName, values: []string{two + messageB, two + messageA}, refusal: "record name"},
+		{name: "its sibling twice", strategy: byName, values: []string{two + messageA, two + messageA}, refusal: "record"},
+		{name: "no name", strategy: byName, values: []string{one}, refusal: "has no record name"},
+		{name: "topic and title", strategy: byBoth, payload: true, values: []string{three + "1"}},
+		{name: "other JSON", strategy: byBoth, payload: true, values: []string{three + "[]"}, refusal: "not match"},
+		{name: "a name without the topic", strategy: byBoth, values: []string{two + messageB}, refusal: "record name"},
+	} {
+		var headers []batch.Header
+		if c.header != "" {
+			headers = []batch.Header{{Key: []byte(schema.ValueHeader), Value: []byte(c.header)}}
+		}
+		rules := config.TopicSchemas{Payload: c.payload, Value: config.SchemaRule{Strategy: c.strategy}}
+		err := verdict(&lagging{leader: s}, rules, headers, c.values...)
+		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.refusal)
+		}
+	}
+}
+
+func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
+	full, _ := registry(t)
+	empty, down := state.New(0), errors.New("no leader")
+	for _, c := range []struct {
+		name string
+		lagging
+		want     string
+		catchUps int
+	}{
+		{"known", lagging{copy: full, down: down}, "passes", 0},
+		{"new", lagging{copy: empty, leader: full}, "passes", 1},
+		{"unknown", lagging{copy: empty, leader: empty}, "refused", 1},
+		{"unknown without a leader", lagging{copy: empty, down: down}, "retried", 1},
+		{"deleted", lagging{copy: full, leader: empty, due: true}, "refused", 2},
+		{"known, and the refresh fails", lagging{copy: full, down: down, due: true}, "passes", 1},
+	} {
+		got := "passes"
+		if err := verdict(&c.lagging, config.TopicSchemas{}, nil, "\x00\x00\x00\x00\x01"); errors.Is(err, batch.ErrUndecided) {
+			got = "retried"
+		} else if err != nil {
+			got = "refused"
+		}
+		if got != c.want || c.lagging.catchUps != c.catchUps {
+			t.Errorf("%s: %s after %d catch-ups, want %s after %d", c.name, got, c.lagging.catchUps, c.want, c.catchUps)
+		}
+	}
+}

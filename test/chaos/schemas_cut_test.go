@@ -1,0 +1,19 @@
+//go:build ostest
+
+package chaos
+
+import (
+	"slices"
+	"testing"
+)
+
+// The clients still reach the leader that is cut off, and ask it for what its successor has written.
+func TestOSSchemasUnderCutsOfTheirLeader(t *testing.T) {
+	r := startRegistrars(t, networked(t, 3))
+	for range *rounds {
+		r.strike("cut", func(id int) {
+			apart(t, []int{id}, slices.DeleteFunc([]int{1, 2, 3}, func(other int) bool { return other == id }))
+		}, func(int) { healNetwork(t) })
+	}
+	r.judge()
+}

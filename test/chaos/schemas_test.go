@@ -1,0 +1,183 @@
+package chaos
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// registrars are eight writers of the schema registry, and a reader for each broker.
+type registrars struct {
+	t       *testing.T
+	c       *proc.Cluster
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	mu    sync.Mutex
+	acked []state.Version
+	times []time.Time // of acked
+}
+
+func startRegistrars(t *testing.T, c *proc.Cluster) *registrars {
+	ctx, stop := context.WithCancel(t.Context())
+	r := &registrars{t: t, c: c, stop: stop}
+	t.Cleanup(func() { stop(); r.running.Wait() })
+	for w := range 8 {
+		r.running.Go(func() { r.write(ctx, w) })
+	}
+	for _, b := range c.Brokers {
+		r.running.Go(func() { r.read(ctx, b) })
+	}
+	r.awaitWrites()
+	return r
+}
+
+func (r *registrars) connect(b *proc.Broker) *kgo.Client {
+	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Addr), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"),
+		kgo.RequestTimeoutOverhead(time.Minute))
+	if err != nil {
+		panic(err) // the options are constant
+	}
+	return cl
+}
+
+// callRegistry returns status 0 if the broker does not answer.
+func callRegistry(ctx context.Context, cl *kgo.Client, method, uri string, body []byte) (status int, answer []byte) {
+	a, _ := private.Schemas.Call(ctx, cl.SeedBrokers()[0], private.SchemaCall{Method: method, URI: uri, Body: body})
+	return a.Status, a.Body
+}
+
+// write moves on to another schema after a failure, whose outcome so stays unknown. Writers share
+// subjects, so they compete for versions too.
+func (r *registrars) write(ctx context.Context, w int) {
+	cl := r.connect(r.c.Brokers[w%3])
+	defer cl.Close()
+	for i := 0; ctx.Err() == nil; i++ {
+		text := fmt.Sprintf(`{"type":"record","name":"r","doc":"%d of %d","fields":[]}`, i, w)
+		uri := fmt.Sprintf("/subjects/s%d/versions", i/4)
+		status, answer := callRegistry(ctx, cl, "POST", uri, state.JSON(state.Schema{Text: text}))
+		var v state.Version
+		if status == http.StatusOK && json.Unmarshal(answer, &v) == nil && v.Text == text {
+			r.mu.Lock()
+			r.acked, r.times = append(r.acked, v), append(r.times, time.Now())
+			r.mu.Unlock()
+		} else if status != 0 && status < 500 {
+			r.t.Errorf("POST %s: %s", uri, answer)
+		}
+		time.Sleep(30 * time.Millisecond) // paces the load
+	}
+}
+
+// read asks for the newest acknowledged id, which a stale broker is most likely to lack.
+func (r *registrars) read(ctx context.Context, b *proc.Broker) {
+	cl := r.connect(b)
+	defer cl.Close()
+	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+		if acked := r.snapshot(); len(acked) > 0 {
+			v := acked[len(acked)-1]
+			uri := fmt.Sprintf("/schemas/ids/%d/schema", v.ID)
+			if rand.N(2) == 0 {
+				uri = fmt.Sprintf("/subjects/%s/versions/%d/schema", v.Subject, v.Version)
+			}
+			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond) // asks again during a fault
+			status, answer := callRegistry(short, cl, "GET", uri, nil)
+			if cancel(); status != 0 && status < 500 && string(answer) != v.Text {
+				r.t.Errorf("GET %s at %s: %s, and %s was acknowledged", uri, b.Addr, answer, v.Text)
+			}
+		}
+	}
+}
+
+func (r *registrars) snapshot() []state.Version {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clip(r.acked)
+}
+
+func (r *registrars) awaitWrites() {
+	n := len(r.snapshot())
+	testkit.Eventually(r.t, "schemas are registered", func() bool { return len(r.snapshot()) >= n+24 })
+}
+
+// strike lets a fault hit the leader of the registry's topic until the others have gone on.
+func (r *registrars) strike(what string, begin, end func(id int)) {
+	r.c.AwaitHealth()
+	cl := r.connect(r.c.Brokers[0])
+	defer cl.Close()
+	var leader int
+	testkit.Eventually(r.t, "the topic has a leader and three replicas in sync", func() bool {
+		topics, err := kadm.NewClient(cl).ListTopics(kadm.WithAuthorizedOps(r.t.Context()), "_schemas")
+		p := topics["_schemas"].Partitions[0]
+		leader = int(p.Leader)
+		return err == nil && leader > 0 && len(p.ISR) == 3
+	})
+	from := len(r.snapshot())
+	begin(leader)
+	r.awaitWrites()
+	r.mu.Lock()
+	var pause time.Duration
+	for i := from; i < len(r.times); i++ {
+		pause = max(pause, r.times[i].Sub(r.times[i-1]))
+	}
+	r.mu.Unlock()
+	r.t.Logf("%s of the leader, broker %d: no write for %v", what, leader, short(pause))
+	end(leader)
+}
+
+// judge compares what each broker has with what was acknowledged.
+func (r *registrars) judge() {
+	r.c.AwaitHealth()
+	r.awaitWrites()
+	r.stop()
+	r.running.Wait()
+	for _, b := range r.c.Brokers {
+		cl := r.connect(b)
+		var stored []state.Version
+		testkit.Eventually(r.t, "the registry lists its schemas", func() bool {
+			status, answer := callRegistry(r.t.Context(), cl, "GET", "/schemas", nil)
+			return status == http.StatusOK && json.Unmarshal(answer, &stored) == nil
+		})
+		cl.Close()
+		byID := map[int32]state.Version{}
+		for _, v := range stored {
+			if other, twice := byID[v.ID]; twice {
+				r.t.Errorf("id %d has %s and %s", v.ID, other.Text, v.Text)
+			}
+			byID[v.ID] = v
+		}
+		for _, v := range r.acked {
+			if got := byID[v.ID]; got.Text != v.Text || got.Subject != v.Subject || got.Version != v.Version {
+				r.t.Errorf("%s has %+v, and %+v was acknowledged", b.Addr, got, v)
+			}
+		}
+	}
+	r.t.Logf("%d schemas were acknowledged", len(r.acked))
+}
+
+func TestSchemasUnderKillsAndPausesOfTheirLeader(t *testing.T) {
+	c := proc.NewCluster(t, 3)
+	c.Start()
+	c.AwaitHealth()
+	r := startRegistrars(t, c)
+	signal := func(s syscall.Signal) func(int) { return func(id int) { c.Broker(id).Signal(s) } }
+	for range *rounds {
+		r.strike("kill -9", func(id int) { c.Broker(id).Kill() }, func(id int) { c.Broker(id).Start() })
+		r.strike("SIGSTOP", signal(syscall.SIGSTOP), signal(syscall.SIGCONT))
+	}
+	r.judge()
+}

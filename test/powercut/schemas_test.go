@@ -1,0 +1,42 @@
+package powercut
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// registry returns the first answer to a call that is no failure of the registry.
+func (s *site) registry(method, uri, body string) (answer string) {
+	cl := s.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))
+	defer cl.Close()
+	testkit.Eventually(s, "the registry answers", func() bool {
+		a, err := private.Schemas.Call(s.patience(), cl, private.SchemaCall{Method: method, URI: uri, Body: []byte(body)})
+		answer = string(a.Body)
+		return err == nil && a.Status < 500
+	})
+	return answer
+}
+
+// Clients cache an id as soon as they have it, so it must not go to another schema after a power
+// cut, whatever the brokers' default is.
+func TestAcknowledgedSchemasOutliveAPowerCut(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		register := func(avro string, id int) {
+			answer := s.registry("POST", "/subjects/"+avro+"/versions", fmt.Sprintf(`{"schema":"\"%s\""}`, avro))
+			if !strings.Contains(answer, fmt.Sprintf(`"id":%d,`, id)) {
+				s.Fatalf("%s gets %s, want id %d", avro, answer, id)
+			}
+		}
+		register("int", 1)
+		register("long", 2)
+		s.cycle()
+		s.want(s.registry("GET", "/schemas/ids/2/schema", ""), `"long"`)
+		register("string", 3)
+	}, "karst.durability="+unsynced)
+}
