@@ -59,10 +59,10 @@ func refusal(a private.SchemaAnswer) error {
 	if json.Unmarshal(a.Body, e) != nil || e.Code == 0 || e.Message == "" {
 		e.Code, e.Message = a.Status, fmt.Sprintf("the registry answers %d %s", a.Status, http.StatusText(a.Status))
 	}
-	f := &fault.Error{Text: e.Message, Err: e}
+	f := &fault.Error{Err: e}
 	switch {
 	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
-		f.Err = errors.Join(e, fault.ErrDenied)
+		f.Err = denied{e}
 	case e.Code == state.CodeSubjectNotDeleted || e.Code == state.CodeVersionNotDeleted ||
 		e.Code == state.CodeNotPermitted || e.Code == state.CodeReferenced || e.Code == state.CodeIncompatible:
 		f.Kind = fault.Precondition
@@ -75,6 +75,12 @@ func refusal(a private.SchemaAnswer) error {
 	}
 	return f
 }
+
+// denied is a refusal that matches fault.ErrDenied.
+type denied struct{ refusal *state.Error }
+
+func (d denied) Error() string   { return d.refusal.Message }
+func (d denied) Unwrap() []error { return []error{d.refusal, fault.ErrDenied} }
 
 // escape keeps proxies from taking a subject of dots for a step in the path.
 func escape(subject string) string {
