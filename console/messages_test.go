@@ -1,0 +1,190 @@
+package console_test
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// showsRecords checks one answer. A text that begins with ! must be absent.
+func (u user) showsRecords(path string, texts ...string) {
+	u.t.Helper()
+	status, body := u.send(path, "")
+	for _, text := range texts {
+		if text, absent := strings.CutPrefix(text, "!"); status != http.StatusOK || strings.Contains(body, text) == absent {
+			_, body, _ = strings.Cut(body, "<main")
+			u.t.Fatalf("%s: status %d; %q absent: %v\n%s", path, status, text, !absent, body)
+		}
+	}
+}
+
+// values follows "continue" to the end.
+func (u user) values(path string) (values []string) {
+	u.t.Helper()
+	for next := path + "&format=json"; next != ""; {
+		var page struct {
+			Messages []struct{ Value string }
+			Continue string
+		}
+		if err := json.Unmarshal([]byte(u.await(200, next, "")), &page); err != nil {
+			u.t.Fatal(err)
+		}
+		for _, m := range page.Messages {
+			values = append(values, m.Value)
+		}
+		next = page.Continue
+	}
+	return values
+}
+
+func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 6), karsttest.Topic("copy", 1))...)
+	u, java := newUser(t, b), kgo.StickyKeyPartitioner(nil).ForTopic("t")
+	var records []*kgo.Record
+	add := func(key, value string, shift int) *kgo.Record {
+		r := &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(value)}
+		r.Partition = int32(java.Partition(r, 6)+shift) % 6
+		records = append(records, r)
+		return r
+	}
+	var lost *kgo.Record
+	for i := range 1200 {
+		add(fmt.Sprint("customer-", i%400), fmt.Sprintf(`{"n":%d,"status":"PAID","items":[{"sku":"s%d"}]}`, i, i), 0)
+		if i == 600 { // where no sample sees them
+			add("customer-17", "stray", 1)
+			lost = add("lost", "\xff\x00", 1)
+			lost.Headers = []kgo.RecordHeader{{Key: "h", Value: []byte{0xfe}}, {Key: "h"}}
+		}
+		if i%10 == 0 {
+			add("busy", "b", 0)
+		}
+	}
+	if err := connect(t, b.Bootstrap()).ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	for query, want := range map[string]int{
+		"key=customer-17": 3, "key=customer-17&partition=all": 4, "key=customer-17&from=oldest": 3, "key=customer": 0,
+		"key=lost": 1, "key=busy": 120, "text=paid": 1200, `text=[{"sku":"S17"`: 1, "filter=customer-17$": 4,
+		"where=n>=1190+and+status=PAID": 10, "where=items.sku=s417&key=customer-17": 1,
+	} {
+		if got := u.values(messages + "&" + query); len(got) != want {
+			t.Errorf("%s finds %d records, want %d", query, len(got), want)
+		}
+	}
+	u.showsRecords(messages+"&key=customer-17&columns=n", "Read only partition", "Search all partitions", `data-label="n"`,
+		"--key customer-17 t")
+	u.showsRecords(messages+"&key=nobody", "Searched 1,322 of 1,322 offsets and found 0. Read all partitions")
+	u.showsRecords(messages+"&text=paid", "<mark>PAID</mark>")
+	for _, bad := range []string{"where=n", "columns=a..b", "text=" + strings.Repeat("a", 1001)} {
+		u.await(400, messages+"&"+bad, `name="where"`)
+	}
+
+	record := fmt.Sprintf("/topic/record?name=t&partition=%d&offset=%d", lost.Partition, lost.Offset)
+	u.post(404, record, "do=Resend&topic=none")
+	u.post(200, record, "do=Resend&topic=t")
+	u.post(200, record, "do=Resend&topic=copy")
+	const exact = `,6c6f7374,ff00,[[h fe] [h <nil>]],hex`
+	u.showsRecords("/topic/messages?name=copy&format=csv", exact)
+	body := u.await(200, fmt.Sprint(messages, "&format=csv&partition=", lost.Partition, "&key=lost"), "")
+	if strings.Count(body, exact) != 2 {
+		t.Errorf("not twice in its partition:\n%s", body)
+	}
+}
+
+func TestAbortedRecordsAreMarked(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u, client := newUser(t, b), connect(t, b.Bootstrap(), kgo.TransactionalID("x"))
+	for _, value := range []string{"abort", "commit", "open"} {
+		err := client.BeginTransaction()
+		if err == nil {
+			err = client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(value)}).FirstErr()
+		}
+		if err == nil && value != "open" {
+			err = client.EndTransaction(t.Context(), value == "commit")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	u.showsRecords(messages+"&format=csv", ",abort,[],utf-8,aborted,", ",commit,[],utf-8,,", ",open,[],utf-8,pending,")
+	u.showsRecords(messages+"&isolation=committed&format=csv", ",commit,", "!,abort,", "!,open,")
+	u.showsRecords(messages, `class="pill bad">aborted<`)
+	u.showsRecords("/topic/record?name=t&partition=0&offset=0", "Its transaction was aborted")
+}
+
+func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) (id int32) {
+	v := state.Version{Subject: subject, Schema: state.Schema{Type: schema.Type(x.Type), Text: x.Schema}}
+	retry(t, func() error {
+		registered, err := schemaops.AtURL(u.base+"/registry", http.DefaultClient).Register(t.Context(), v, false)
+		id = registered.ID
+		return err
+	})
+	return id
+}
+
+func TestTheConsoleEncodesAndDecodesBySchemas(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u := newUser(t, b)
+	registerSchema(t, u, "t-key", recordtest.Example{Schema: `"string"`})
+	tail, err := u.client.Get(u.base + "/topic/tail?name=t&where=status=REFUNDED")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tail.Body.Close()
+	events := bufio.NewScanner(tail.Body)
+	events.Scan() // from now on it sees new records
+	for i, x := range recordtest.Examples() {
+		id := registerSchema(t, u, x.Type, x)
+		form := fmt.Sprintf("do=Produce&key=%s&key_schema=latest&value_schema=id:%d&message=%s&value=", x.Type, id, x.Message)
+		status, body := u.send(messages, u.signed(form+`{"id":true}`))
+		if status != 400 || !strings.Contains(body, "value: ") {
+			t.Errorf("%s: a wrong id gets %d %s", x.Type, status, body)
+		}
+		u.post(200, messages, form+url.QueryEscape(x.JSON))
+		named := fmt.Sprintf(">schema id %d<", id)
+		u.showsRecords(messages+"&where=id=9007199254740993&key="+x.Type, "found 1.", named, "9007199254740993",
+			fmt.Sprintf(`name="value_schema" value="id:%d"`, id))
+		u.showsRecords(fmt.Sprint("/topic/record?name=t&partition=0&offset=", i), named)
+		u.showsRecords(fmt.Sprint("/topic/record?name=t&partition=0&as=hex&offset=", i), "00000000  00 00 00 00", "!"+named)
+		for events.Scan() && !strings.Contains(events.Text(), fmt.Sprint("schema id ", id)) {
+		}
+		if !strings.Contains(events.Text(), "9007199254740993") {
+			t.Fatalf("%s: the tail ended with %s", x.Type, events.Text())
+		}
+	}
+	u.showsRecords(messages+"&format=json", `"value_decoded":"{\"id\":9007199254740993,`, `"value":"0000000002`)
+	u.post(200, messages, "do=Produce&kind=hex&value=00000000630102030405")
+	u.showsRecords(messages, "Not decoded: schema id 99", "00 00 00 00 63")
+	u.showsRecords(messages+"&where=a=1&format=json", `"incomplete":true`, "could not be decoded (1)")
+}
+
+func TestResendingNeedsTheRightsToReadAndToWrite(t *testing.T) {
+	c := startCompany(t)
+	ops, reader, writer := c.browser(c.ca.Issue("ops")), c.browser(c.ca.Issue("reader")), c.browser(c.ca.Issue("writer"))
+	ops.post(200, messages, "do=Produce&value=secret")
+	ops.post(200, "/acls", "do=Add ACL&type=TOPIC&resource=t&principal=User:reader&operation=READ")
+	ops.post(200, "/acls", "do=Add ACL&type=TOPIC&resource=t&principal=User:writer&operation=WRITE")
+	const record = "/topic/record?name=t&partition=0&offset=0"
+	reader.await(200, record, "secret")
+	reader.post(403, record, "do=Resend&topic=t")
+	reader.post(403, record, "do=Resend&topic=hidden") // not 404
+	writer.post(403, record, "do=Resend&topic=t")
+	if got := ops.values(messages); len(got) != 1 {
+		t.Errorf("the topic has %q", got)
+	}
+}
