@@ -7,6 +7,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -27,6 +28,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/kafkatools"
 	"github.com/karstlog/karst/cmd/kctl/internal/metricscmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/mirrorcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
@@ -54,38 +56,29 @@ func runMain() int {
 // commands is the whole tree. A command is added here and nowhere else: help, completion, docs/kctl.md and the tests of
 // the conventions walk this list.
 func commands(s *ui.Session) []*cli.Command {
-	return append([]*cli.Command{
-		servecmd.Command(s),
-		clustercmd.Command(s),
-		clustercmd.BrokerCommand(s),
-		topiccmd.Command(s),
-		records.ProduceCommand(s),
-		records.ConsumeCommand(s),
-		groupcmd.Command(s),
-		groupcmd.ShareCommand(s),
-		txncmd.Command(s),
-		partitioncmd.Command(s),
-		mirrorcmd.Command(s),
-		backupcmd.Command(s),
-		backupcmd.StoreCommand(s),
-		configcmd.Command(s),
-		securitycmd.UserCommand(s),
-		securitycmd.ACLCommand(s),
-		securitycmd.QuotaCommand(s),
-		securitycmd.TokenCommand(s),
-		filecmd.LogCommand(s),
-		filecmd.StorageCommand(s),
-		checkcmd.Command(s),
-		doctor.Command(s),
-		metricscmd.Command(s),
-		applycmd.Command(s),
-		profilecmd.Command(s),
-		bench.Command(s),
-		helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)),
-		helpcmd.CompletionCommand(s),
-		helpcmd.ManCommand(s, commands),
-		versionCommand(s),
-	}, kafkatools.Commands(s)...)
+	return output.WithSorting(slices.Concat(
+		cmdline.Under("Records",
+			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), groupcmd.Command(s),
+			groupcmd.ShareCommand(s), txncmd.Command(s),
+		),
+		cmdline.Under("The cluster",
+			servecmd.Command(s), clustercmd.Command(s), clustercmd.BrokerCommand(s), partitioncmd.Command(s),
+			configcmd.Command(s), applycmd.Command(s),
+		),
+		cmdline.Under("Copies and backups", mirrorcmd.Command(s), backupcmd.Command(s), backupcmd.StoreCommand(s)),
+		cmdline.Under("Access",
+			securitycmd.UserCommand(s), securitycmd.ACLCommand(s), securitycmd.QuotaCommand(s), securitycmd.TokenCommand(s),
+		),
+		cmdline.Under("Checks and repairs",
+			doctor.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s), filecmd.LogCommand(s),
+			filecmd.StorageCommand(s),
+		),
+		cmdline.Under("kctl itself",
+			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),
+			helpcmd.ManCommand(s, commands), versionCommand(s),
+		),
+		kafkatools.Commands(s),
+	))
 }
 
 // run executes one command line (without the program's name).

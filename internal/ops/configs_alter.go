@@ -2,10 +2,12 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/config"
@@ -144,11 +146,25 @@ func FillPrevious(ctx context.Context, c Client, r Resource, changes []Alteratio
 // nameHint adds a spelling suggestion to the error.
 func nameHint(err error, scope config.Scope, keys []string) error {
 	for _, k := range keys {
-		if _, known := config.Lookup(scope, k); !known && scope != 0 {
+		o, known := config.Lookup(scope, k)
+		if known && o.Update == config.ReadOnly && errors.Is(err, kerr.InvalidRequest) {
+			return &fault.Error{Err: err, Advice: readOnlyAdvice(o)}
+		}
+		if !known && scope != 0 {
 			if near := config.Suggest(scope, k); near != "" {
 				return &fault.Error{Err: err, Advice: fmt.Sprintf("%s is not known; did you mean %s?", k, near)}
 			}
 		}
 	}
 	return err
+}
+
+// readOnlyAdvice names a setting of the same meaning that can change while brokers run, if any.
+func readOnlyAdvice(o config.Option) string {
+	for _, name := range o.Synonyms {
+		if other, _ := config.Lookup(o.Scope, name); other.Update != config.ReadOnly {
+			return fmt.Sprintf("set %s; it means the same, and changes at once", name)
+		}
+	}
+	return fmt.Sprintf("%s is read at the start; put it into the broker's file or environment, and restart", o.Name)
 }

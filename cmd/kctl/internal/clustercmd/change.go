@@ -281,17 +281,17 @@ func recoverQuorum(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Out, "broker %d becomes the only voter, with the metadata up to entry %d: %d brokers, %d topics\n", r.Server.Broker,
-		r.Index, r.Brokers, r.Topics)
+	ui.Prose(s, fmt.Sprintf("broker %d becomes the only voter, with the metadata up to entry %d: %d brokers, %d topics",
+		r.Server.Broker, r.Index, r.Brokers, r.Topics))
 	var losses []string
 	for _, g := range r.GivenUp {
 		losses = append(losses, fmt.Sprintf("the metadata of broker %d (%s), and what only it knew", g.Broker, g.ID))
 	}
 	for _, l := range losses {
-		fmt.Fprintf(s.Out, "  given up: %s\n", l)
+		ui.Prose(s, "  given up: "+l)
 	}
 	if r.ReleasesStore {
-		fmt.Fprintln(s.Out, "  run `kctl store claim` before clients return: until then, uploads and backups stop, "+
+		ui.Prose(s, "  run `kctl store claim` before clients return: until then, uploads and backups stop, "+
 			"and tiered partitions may not serve")
 	}
 	if c.Bool("dry-run") {

@@ -98,6 +98,7 @@ func attempt(tree []*cli.Command, argv []string, valued bool) (Invocation, error
 }
 
 type Normaliser struct {
+	tree   []*cli.Command
 	Rest   []string
 	Level  []*cli.Command   // what the next word may name; nil once the verb is known
 	known  func() flagNames // of all commands; needed only for a flag before the verb
@@ -108,7 +109,7 @@ type Normaliser struct {
 }
 
 func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
-	return &Normaliser{Rest: argv, Level: tree, known: sync.OnceValue(func() flagNames { return namesOf(tree) })}
+	return &Normaliser{tree: tree, Rest: argv, Level: tree, known: sync.OnceValue(func() flagNames { return namesOf(tree) })}
 }
 
 func (n *Normaliser) Take(word string) error {
@@ -144,17 +145,7 @@ func (n *Normaliser) word(word string) error {
 		}
 		return nil
 	}
-	var names []string
-	for _, c := range n.Level {
-		if !c.Hidden {
-			names = append(names, c.Name)
-		}
-	}
-	hint := exit.DidYouMean(word, names)
-	if hint == "" && len(n.Inv.Path) > 0 {
-		hint = "; there are " + strings.Join(names, ", ")
-	}
-	return exit.Usagef("unknown command %q%s", strings.Join(append(n.Inv.Names(), word), " "), hint)
+	return unknownCommand(n.tree, n.Inv, word)
 }
 
 func (inv Invocation) Names() []string {

@@ -45,17 +45,30 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 	return false, nil
 }
 
-func writeTree(w io.Writer, tree []*cli.Command, width int) {
-	fmt.Fprint(w, ui.Wrap("",
-		"kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\nUsage: kctl COMMAND [FLAGS] [ARGUMENTS], in any "+
-			"order\n\nCommands:\n", width))
-	var lines [][]string
-	for _, c := range tree {
-		if !c.Hidden {
-			lines = append(lines, []string{"  " + c.Name, c.Usage})
-		}
+// Under puts commands under a heading of the help. Those without a heading are not listed there.
+func Under(heading string, commands ...*cli.Command) []*cli.Command {
+	for _, c := range commands {
+		c.Category = heading
 	}
-	writeTerms(w, lines, width)
+	return commands
+}
+
+func writeTree(w io.Writer, tree []*cli.Command, width int) {
+	fmt.Fprintln(w, ui.Wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\n"+
+		"Usage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order", width))
+	heading := ""
+	for _, c := range tree {
+		if c.Hidden || c.Category == "" {
+			continue
+		}
+		if c.Category != heading {
+			heading = c.Category
+			fmt.Fprintf(w, "\n%s:\n", heading)
+		}
+		fmt.Fprintln(w, ui.Wrap(fmt.Sprintf("  %-13s", c.Name), c.Usage, width))
+	}
+	fmt.Fprintf(w, "\nKafka's tools:\n%s\n",
+		ui.Wrap("  ", "kafka-topics, kafka-configs and the others; `kctl kafka-tools` lists them", width))
 	fmt.Fprint(w, ui.Wrap("", "\nkctl help COMMAND shows flags and examples. `kctl explain error 3` explains what a broker answered.\n"+
 		"Where: -b HOST:PORT, else KCTL_BOOTSTRAP_SERVER, else localhost:9092.\n", width))
 }

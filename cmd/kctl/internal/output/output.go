@@ -53,16 +53,23 @@ type Printer struct {
 	Format    string
 	tmpl      *template.Template // with format "go"
 	noHeaders bool
-	Single    bool // one object, not a list
+	Single    bool   // one object, not a list
+	sort      string // the column of --sort
+	reverse   bool
+	width     int // of the terminal that tables must fit; 0: show every column
 }
 
 func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 	p := &Printer{W: s.Out, Format: c.String("output"), noHeaders: c.Bool("no-headers")}
+	p.sort, p.reverse = c.String("sort"), c.Bool("reverse")
 	if p.Format == "" {
 		p.Format = s.Getenv("KCTL_OUTPUT")
 	}
 	if p.Format == "" {
 		p.Format = "table"
+	}
+	if p.Format == "table" && s.OutTTY {
+		p.width = s.Width()
 	}
 	if text, ok := strings.CutPrefix(p.Format, "go="); ok {
 		if !strings.HasSuffix(text, "\n") {
@@ -94,6 +101,9 @@ func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli
 		if p.Format == "schema" {
 			return PrintSchema(p, cols)
 		}
+		if _, err := sorted(p, cols, nil); err != nil { // before any connection is made
+			return err
+		}
 		rows, err := find(s, c)
 		if len(rows) > 0 || err == nil {
 			if err := PrintRows(p, cols, rows); err != nil {
@@ -124,6 +134,10 @@ func Single[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.
 }
 
 func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
+	rows, err := sorted(p, cols, rows)
+	if err != nil {
+		return err
+	}
 	switch p.Format {
 	case "json", "yaml":
 		return p.document(objects(cols, rows))
@@ -347,27 +361,35 @@ func (c Column[T]) heading() string {
 }
 
 func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
-	var heads []string
+	var keys []string
 	var right []bool
-	var shown []Column[T]
+	lines := make([][]string, 1+len(rows))
 	for _, c := range cols {
 		if c.Head == "-" || c.Wide && p.Format != "wide" {
 			continue
 		}
-		shown, heads, right = append(shown, c), append(heads, c.heading()), append(right, c.Right)
-	}
-	var lines [][]string
-	if !p.noHeaders {
-		lines = append(lines, heads)
-	}
-	for _, r := range rows {
-		var line []string
-		for _, c := range shown {
-			line = append(line, tableCell(c, r))
+		keys, right, lines[0] = append(keys, c.Key), append(right, c.Right), append(lines[0], c.heading())
+		for i, r := range rows {
+			lines[1+i] = append(lines[1+i], tableCell(c, r))
 		}
-		lines = append(lines, line)
 	}
-	return WriteLines(p.W, lines, right)
+	return p.table(keys, right, lines)
+}
+
+// table writes lines, of which the first has the headings.
+func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
+	kept, note := p.fit(keys, lines)
+	for i := range lines {
+		lines[i] = pick(lines[i], kept)
+	}
+	if p.noHeaders {
+		lines, note = lines[1:], ""
+	}
+	if err := WriteLines(p.W, lines, pick(right, kept)); err != nil || note == "" {
+		return err
+	}
+	_, err := fmt.Fprintln(p.W, ui.Wrap("", "("+note+")", p.width))
+	return err
 }
 
 func printPairs[T any](p *Printer, cols []Column[T], row T) error {

@@ -120,7 +120,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 		if i > 0 {
 			fmt.Fprintln(s.Out)
 		}
-		fmt.Fprintln(s.Out, d.summary())
+		ui.Prose(s, d.summary())
 		printArchive(s, d.archive)
 		if c.Bool("configs") {
 			if err := d.printConfigs(p); err != nil {

@@ -118,3 +118,11 @@ func ReportWidth(s *Session) int {
 	}
 	return s.Width()
 }
+
+// Prose writes a line of text to standard output. On a terminal it is wrapped between words.
+func Prose(s *Session, text string) {
+	if s.OutTTY {
+		text = Wrap("", text, s.Width())
+	}
+	fmt.Fprintln(s.Out, text)
+}

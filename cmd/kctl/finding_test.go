@@ -1,0 +1,93 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestHelpHasHeadingsAndOneLineForKafkasTools(t *testing.T) {
+	help := must(t, "", "--help")
+	for _, c := range testTree() {
+		if listed := strings.Contains(help, "\n  "+c.Name+" "); listed == strings.HasPrefix(c.Name, "kafka-") {
+			t.Errorf("%s: listed is %t", c.Name, listed)
+		}
+	}
+	if !strings.Contains(help, "\nRecords:\n  topic ") || !strings.Contains(help, "`kctl kafka-tools` lists them\n") {
+		t.Error(help)
+	}
+}
+
+func TestGuessesLeadToRealCommands(t *testing.T) {
+	for guess, want := range map[string]string{
+		"status": "`kctl cluster status`", "lag": "`kctl group list --sort lag`", "nodes": "`kctl broker list`",
+		"broker decommission 4": "`kctl cluster decommission`", "broker remove 4": "`kctl cluster remove`",
+		"cluster rebalance": "`kctl partition rebalance`", "restore": "`kctl backup restore`",
+		"topic lst": "did you mean list?", "broker create": "there are list",
+	} {
+		_, stderr, status := execute(t, "", strings.Fields(guess)...)
+		if status != exit.Usage || !strings.Contains(stderr, want) {
+			t.Errorf("kctl %s: status %d, %s", guess, status, stderr)
+		}
+	}
+	for guess, commands := range cmdline.Guesses {
+		for _, command := range commands {
+			if _, err := cmdline.Normalise(testTree(), strings.Fields(command)); err != nil {
+				t.Errorf("%s leads to %q: %v", guess, command, err)
+			}
+		}
+	}
+}
+
+func TestListsAreSorted(t *testing.T) {
+	w := witnessOfOne(t)
+	for topic, records := range map[string]int{"a": 20, "b": 300, "c": 1} {
+		w.says("topic create -p 1 "+topic, 0)
+		w.fill(topic, "value", records)
+		w.commit("of-"+topic, topic, 0)
+	}
+	w.says("topic list --sort size -o name", 0, "^b\na\nc\n$")
+	w.says("topic list --sort size --reverse -o name", 0, "^c\na\nb\n$")
+	w.says("topic list --sort NAME --reverse -o name", 0, "^c\nb\na\n$")
+	w.says("group list --sort lag -o name", 0, "^of-b\nof-a\nof-c\n$")
+	w.says("config set broker default log.retention.hours=48", exit.Usage, `set log\.retention\.ms`)
+	for _, p := range leafPaths(testTree(), nil) {
+		if cmdline.FindFlag(p.leaf.Flags, "sort") != nil && p.names[0] != "profile" {
+			w.says(strings.Join(p.names, " ")+" --sort nothing", exit.Usage, `cannot sort by "nothing"; there are`)
+		}
+	}
+}
+
+func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
+	w := witnessOfOne(t, quickGroups()...)
+	w.says("topic create orders -p 3 -c min.insync.replicas=1 -c cleanup.policy=compact,delete", 0)
+	w.says("topic create payments -p 1", 0)
+	w.fill("payments", "value", 12345)
+	w.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"), kgo.DisableAutoCommit()).PollRecords(t.Context(), 1)
+	for _, line := range []string{
+		"cluster members", "cluster status", "broker list", "topic list", "topic describe orders payments --partitions",
+		"partition list", "group list", "group describe billing --members", "group members billing", "txn producers payments",
+	} {
+		s, out, errOut := testkit.Session("", nil)
+		s.OutTTY = true
+		if status := s.Exit(run(t.Context(), s, w.argv(line))); status != 0 {
+			t.Fatalf("kctl %s: status %d, %s", line, status, errOut)
+		}
+		for l := range strings.SplitSeq(out.String(), "\n") {
+			if utf8.RuneCountInString(l) > 80 {
+				t.Errorf("kctl %s is too wide:\n%s", line, out)
+				break
+			}
+		}
+		if line == "cluster members" && !strings.Contains(out.String(), "(-o wide also shows UPTIME, ") {
+			t.Errorf("the hidden columns are not named:\n%s", out)
+		}
+	}
+	w.says("cluster members", 0, "CLUSTER ADDRESS +RACK .* GOSSIP .* UPTIME +VERSION")
+}

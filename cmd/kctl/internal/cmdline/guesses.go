@@ -1,0 +1,66 @@
+package cmdline
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// Guesses are the words that people try, with the commands that do what they mean. A word that is a
+// command elsewhere in the tree needs an entry only if that is not the one to try first.
+var Guesses = map[string][]string{
+	"status": {"cluster status"}, "health": {"cluster health", "doctor"}, "members": {"cluster members", "group members"},
+	"lag": {"group list --sort lag", "group describe GROUP"}, "consumer": {"group list", "consume TOPIC"},
+	"consumer-group": {"group list"}, "offset": {"group describe GROUP", "topic describe TOPIC --partitions"},
+	"node": {"broker list"}, "balance": {"partition rebalance"}, "transaction": {"txn list"},
+	"start": {"serve"}, "run": {"serve"}, "server": {"serve"}, "producer": {"produce TOPIC"},
+	"send": {"produce TOPIC"}, "write": {"produce TOPIC"}, "read": {"consume TOPIC"}, "tail": {"consume TOPIC"},
+	"cat": {"consume TOPIC"}, "setting": {"config get"}, "subject": {"schema list"}, "registry": {"schema list"},
+	"login": {"profile"}, "context": {"profile"}, "purge": {"topic trim"}, "truncate": {"topic trim"},
+}
+
+// unknownCommand is the error for a word that is no command below inv. It leads to the real one.
+func unknownCommand(tree []*cli.Command, inv Invocation, word string) error {
+	level := tree
+	if leaf := inv.Leaf(); leaf != nil {
+		level = leaf.Subcommands
+	}
+	var names []string
+	for _, c := range level {
+		if !c.Hidden {
+			names = append(names, c.Name)
+		}
+	}
+	meant := Guesses[word]
+	if meant == nil {
+		meant = Guesses[strings.TrimSuffix(word, "s")]
+	}
+	if meant == nil {
+		meant = elsewhere(tree, word)
+	}
+	if len(meant) > 2 && inv.Leaf() != nil { // a common verb, which this noun does not have
+		meant = nil
+	}
+	hint, advice := exit.DidYouMean(word, names), ""
+	if len(meant) > 0 {
+		hint, advice = "", "`kctl "+strings.Join(meant, "` or `kctl ")+"`"
+	}
+	if hint == "" && inv.Leaf() != nil {
+		hint = "; there are " + strings.Join(names, ", ")
+	}
+	given := strings.Join(append(inv.Names(), word), " ")
+	return &exit.Error{Status: exit.Usage, Text: "unknown command " + strconv.Quote(given) + hint, Advice: advice}
+}
+
+// elsewhere lists the commands of that name under any noun.
+func elsewhere(tree []*cli.Command, word string) (commands []string) {
+	for _, noun := range tree {
+		if c := findCommand(noun.Subcommands, word); c != nil {
+			commands = append(commands, noun.Name+" "+c.Name)
+		}
+	}
+	return commands
+}

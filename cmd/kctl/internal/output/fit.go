@@ -1,0 +1,83 @@
+package output
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/internal/pattern"
+)
+
+// minorKeys are the columns that a table on a terminal does without when it is too wide, the least
+// useful first. Before these go the columns that are empty in every row.
+var minorKeys = []string{
+	"uptime_ms", "cluster_address", "gossip", "version", "leader_epoch", "producer_epoch", "coordinator", "host",
+	"client_id", "instance_id", "last_timestamp", "stable_end", "timeout_seconds", "type", "rack", "out_of_sync",
+	"end", "start", "replicas", "committed", "disk", "leaders", "voter",
+}
+
+// uuidTail is the end of a member's id after the eight digits that tell members apart.
+var uuidTail = pattern.Lazy(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+
+// measure returns the widths of a table and of its columns.
+func measure(lines [][]string) (total int, widths []int) {
+	total, widths = -2, make([]int, len(lines[0]))
+	for i := range widths {
+		for _, l := range lines {
+			widths[i] = max(widths[i], utf8.RuneCountInString(l[i]))
+		}
+		total += widths[i] + 2
+	}
+	return total, widths
+}
+
+// fit shortens the ids of members and takes columns out until a table fits the terminal. The note
+// names those that had content. No name is cut, so a table with long ones may stay too wide. lines
+// begin with the headings.
+func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string) {
+	total, widths := measure(lines)
+	if i := slices.IndexFunc(keys, isMember); i >= 0 && p.width > 0 && total > p.width {
+		for _, l := range lines {
+			l[i] = uuidTail().ReplaceAllString(l[i], "…")
+		}
+		total, widths = measure(lines)
+	}
+	var empty, minor []int
+	for i := range keys {
+		kept = append(kept, i)
+		if i > 0 && !slices.ContainsFunc(lines[1:], func(l []string) bool { return l[i] != "-" }) {
+			empty = slices.Insert(empty, 0, i)
+		}
+	}
+	for _, key := range minorKeys {
+		if i := slices.Index(keys, key); i > 0 && key != p.sort && !slices.Contains(empty, i) {
+			minor = append(minor, i)
+		}
+	}
+	var hidden []string
+	for _, i := range append(empty, minor...) {
+		if p.width == 0 || total <= p.width {
+			break
+		}
+		kept, total = slices.DeleteFunc(kept, func(k int) bool { return k == i }), total-widths[i]-2
+		if !slices.Contains(empty, i) {
+			hidden = append(hidden, lines[0][i])
+		}
+	}
+	if len(hidden) > 0 {
+		note = fmt.Sprintf("-o wide also shows %s", strings.Join(hidden, ", "))
+	}
+	return kept, note
+}
+
+func isMember(key string) bool { return key == "member" || key == "member_id" }
+
+// pick returns the elements at some indexes.
+func pick[T any](all []T, indexes []int) []T {
+	picked := make([]T, len(indexes))
+	for to, from := range indexes {
+		picked[to] = all[from]
+	}
+	return picked
+}
