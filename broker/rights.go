@@ -122,6 +122,8 @@ var rights = map[int16]apiRights{
 	10004: {"KarstRemove", rightSet{acl.Cluster: acl.Alter}},
 	10005: {"KarstTransferRaft", rightSet{acl.Cluster: acl.Alter}},
 	10006: {"KarstDescribeLogs", rightSet{acl.Cluster: acl.Describe}},
+	10010: {"KarstStartMoves", rightSet{acl.Cluster: acl.Alter}},
+	10011: {"KarstDescribeBalance", rightSet{acl.Cluster: acl.Describe}},
 	10020: {"KarstDescribeGroups", rightSet{acl.Cluster: acl.Describe}},
 	10030: {"KarstCheckAcl", rightSet{acl.Cluster: acl.Describe}},
 	10044: {"KarstGroupLags", rightSet{acl.Cluster: acl.Describe}},

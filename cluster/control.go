@@ -42,6 +42,7 @@ type controllerLoop struct {
 	mono     func() time.Time
 	logger   *slog.Logger
 	metrics  *metrics
+	balancer Balancer // may be nil
 }
 
 func newControllerLoop(o Options, m *Member, counts *metrics) *controllerLoop {
@@ -155,7 +156,8 @@ type controllerTerm struct {
 	registrySize             shrinkWatch
 	warned                   time.Time // last warning about metadata lag
 	unproven                 bool      // there may be partitions to recover
-	recovering               atomic.Bool
+	recovering, balancing    atomic.Bool
+	balanced                 bool // the balancer has taken a step since balancing was switched on
 
 	pings struct {
 		sync.Mutex

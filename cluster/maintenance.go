@@ -38,6 +38,7 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 	t.recover(ctx)
 	t.moveToWriters(ctx)
 	t.raiseReplication(ctx, now)
+	t.balance(ctx)
 	t.expel(ctx)
 	t.voters(ctx, now)
 	t.reportMetadataLag(now)

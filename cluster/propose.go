@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -169,6 +170,14 @@ func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.Vi
 func (l *metadataLog) decideEach(ctx context.Context, n int,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
+	return l.decidePaced(ctx, n, 0, decision)
+}
+
+// decidePaced is decideEach that throttles the moves which the decisions begin, unless the rate is
+// 0.
+func (l *metadataLog) decidePaced(ctx context.Context, n int, bytesPerSecond int64,
+	decision func(v controller.View, i int) (metadata.PartitionChange, error),
+) []error {
 	errs := make([]error, n)
 	if err := l.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
@@ -181,10 +190,20 @@ func (l *metadataLog) decideEach(ctx context.Context, n int,
 		v := l.view()
 		var cmds []metadata.Command
 		var at []int
+		var changes []metadata.PartitionChange
 		for _, i := range open {
 			ch, err := decision(v, i)
 			if errs[i] = err; err == nil {
 				cmds, at = append(cmds, alter([]metadata.PartitionChange{ch})...), append(at, i)
+				changes = append(changes, ch)
+			}
+		}
+		if bytesPerSecond > 0 {
+			if err := cmp.Or(l.propose(ctx, controller.SetPaces(changes, bytesPerSecond, false))...); err != nil {
+				for _, i := range at {
+					errs[i] = err
+				}
+				break
 			}
 		}
 		open = open[:0]

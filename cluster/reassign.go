@@ -1,21 +1,28 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
 // Reassign gives partitions other replicas, or cancels that; each succeeds or fails by itself. It returns when the
 // reassignments have begun. Errors: those of controller.View.Reassign and of quorum.
 func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []error {
-	return a.log.decideEach(ctx, len(rs), func(v controller.View, i int) (metadata.PartitionChange, error) {
-		return v.Reassign(rs[i])
-	})
+	return a.Move(ctx, rs, 0)
+}
+
+// Move is Reassign with a throttle that ends with the moves; 0 is none. See metadata.Pace.
+func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
+	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
+	return a.log.decidePaced(ctx, len(rs), bytesPerSecond, decision)
 }
 
 // Election is the result of ElectLeaders for one partition.
@@ -74,41 +81,88 @@ func (e *NotEmptyError) Error() string {
 // maxEvacuating is how many partitions are moved off a broker at a time.
 const maxEvacuating = 500
 
+// Evacuation describes a decommission.
+type Evacuation struct {
+	Broker   metadata.BrokerID
+	Throttle int64                      // bytes per second; 0: none
+	Measure  func() controller.Measures // called only to plan; nil: sizes are unknown
+}
+
+func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) {
+	var m controller.Measures
+	if e.Measure != nil {
+		m = e.Measure()
+	}
+	v := l.view()
+	plan, err := controller.PlanEvacuation(v, e.Broker, m)
+	return v, plan, err
+}
+
 // Decommission moves replicas off a broker: it is drained and its replicas are reassigned to others, some hundred at a
 // time. left is how many partitions still have a replica there; call it again until none has, then RemoveBroker.
 // A refusal by CheckDecommission changes nothing.
-func (a *Admin) Decommission(ctx context.Context, id metadata.BrokerID) (left int, err error) {
+func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
 	if err := a.log.catchUp(ctx); err != nil {
 		return 0, err
 	}
-	if _, moving := a.log.view().Leaving(id); moving == 0 {
-		if err := a.CheckDecommission(id); err != nil {
-			return 0, err
-		}
+	var plan planner.Plan
+	left, moving := a.log.view().Leaving(e.Broker)
+	if moving == 0 {
+		plan, err = a.CheckDecommission(e)
+	} else if left > moving && moving <= maxEvacuating/2 {
+		_, plan, err = e.plan(a.log)
 	}
-	if _, err := a.Drain(ctx, id, true); err != nil {
-		return 0, err
-	}
-	v := a.log.view()
-	_, under := v.Leaving(id)
-	rs, left, err := v.Evacuate(id, max(0, maxEvacuating-under))
 	if err != nil {
 		return left, err
 	}
-	for _, err := range a.Reassign(ctx, rs) {
-		if err != nil {
-			return left, err
-		}
+	if _, err := a.Drain(ctx, e.Broker, true); err != nil {
+		return left, err
 	}
-	return left, nil
+	var rs []controller.Reassignment
+	for _, m := range plan.Moves[:min(len(plan.Moves), max(0, maxEvacuating-moving))] {
+		rs = append(rs, controller.MoveTo(m.Topic, m.Index, m.To))
+	}
+	if e.Throttle > 0 { // the command may be run again with another rate
+		v := a.log.view()
+		paces := metadata.PacesOf(v.Image)
+		rs = append(rs, movesOff(v, e.Broker, func(of metadata.PartitionID, p *metadata.Partition) bool {
+			return len(p.Adding) > 0 && paces[of].BytesPerSecond != e.Throttle
+		})...)
+	}
+	return left, cmp.Or(a.Move(ctx, rs, e.Throttle)...)
 }
 
-// CheckDecommission returns the reason why a decommission could not be completed, if there is one.
-func (a *Admin) CheckDecommission(id metadata.BrokerID) error {
-	if err := a.log.view().CheckEvacuation(id); err != nil {
-		return err
+// movesOff returns the chosen ones of the running moves that take a replica off a broker.
+func movesOff(v controller.View, id metadata.BrokerID,
+	chosen func(metadata.PartitionID, *metadata.Partition) bool,
+) (rs []controller.Reassignment) {
+	for t := range v.Image.Topics() {
+		for i := range t.Partitions {
+			p, of := &t.Partitions[i], metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+			if slices.Contains(p.Removing, id) && chosen(of, p) {
+				rs = append(rs, controller.MoveTo(t.Name, int32(i), controller.Target(p)))
+			}
+		}
 	}
-	return a.checkOtherVoter(id)
+	return rs
+}
+
+// CancelDecommission keeps the replicas that are being moved off a broker, and lets it lead again.
+func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) error {
+	rs := movesOff(a.log.view(), id, func(metadata.PartitionID, *metadata.Partition) bool { return true })
+	for i := range rs {
+		rs[i].Replicas = nil
+	}
+	errs := a.Reassign(ctx, rs)
+	_, err := a.Drain(ctx, id, false)
+	return errors.Join(append(errs, err)...)
+}
+
+// CheckDecommission returns the plan for the replicas that are not moving yet, or the reason why a
+// decommission could not be completed.
+func (a *Admin) CheckDecommission(e Evacuation) (planner.Plan, error) {
+	v, plan, err := e.plan(a.log)
+	return plan, cmp.Or(err, controller.CheckMoves(v, plan.Moves), a.checkOtherVoter(e.Broker))
 }
 
 // CheckRemove returns the reason why a broker cannot be removed, if there is one.

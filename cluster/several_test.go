@@ -478,7 +478,7 @@ func TestDeadBrokerCanBeRemoved(t *testing.T) {
 func TestDecommissionMovesReplicasAway(t *testing.T) {
 	s := startSeveral(t, 3)
 	topic := s.topic(s.members[0], []metadata.BrokerID{1, 2})
-	left, err := s.leader().Decommission(s.within(), 2)
+	left, err := s.leader().Decommission(s.within(), Evacuation{Broker: 2})
 	if err != nil || left != 1 {
 		t.Fatalf("%d left, %v", left, err)
 	}
@@ -495,7 +495,7 @@ func TestDecommissionMovesReplicasAway(t *testing.T) {
 	s.until(lead, "the replica moved", func(im *metadata.Image) bool {
 		return slices.Equal(partition(im, 0).Replicas, []metadata.BrokerID{1, 3})
 	})
-	if left, err := s.leader().Decommission(s.within(), 2); err != nil || left != 0 {
+	if left, err := s.leader().Decommission(s.within(), Evacuation{Broker: 2}); err != nil || left != 0 {
 		t.Errorf("%d left, %v", left, err)
 	}
 }

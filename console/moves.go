@@ -18,6 +18,8 @@ import (
 )
 
 func movesPage(v *visit) error {
+	movesTabs(v, "Running")
+	noteBalance(v)
 	var rows [][]any
 	for topic, p := range visiblePartitions(v) {
 		if len(p.Adding)+len(p.Removing) > 0 {

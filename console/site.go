@@ -99,6 +99,7 @@ func routes() []route {
 		{"/storage", "Storage", true, storagePage},
 		{"/backups", "Backups", true, backupsPage},
 		{"/moves", "Moves", true, movesPage},
+		{"/moves/rebalance", "Moves", true, rebalancePage},
 		{"/mirrors", "Mirrors", true, mirrorsPage},
 		{"/config", "Config", true, configPage},
 		{"/doctor", "Doctor", true, doctorPage},

@@ -95,13 +95,16 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 	return m.Announce(ctx)
 }
 
+// IsRemoval reports whether a node has stopped because it was removed from its cluster.
+func IsRemoval(err error) bool { return errors.As(err, new(*quorum.RemovedError)) }
+
 // catchUp waits until this broker is a server of the metadata log and has applied all that was committed before.
 func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.member.JoinQuorum(ctx, n.quorum); err != nil {
 		return err
 	}
 	const reason = "waiting for a leader of the metadata log: a majority of its voters must run and reach each other"
-	if err := n.member.Await(ctx, reason, n.quorum.Barrier); err != nil {
+	if err := n.member.Await(ctx, reason, n.member.Barrier); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}
 	if err := n.form(ctx); err != nil {

@@ -282,7 +282,8 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	})
 	n.registry.MustRegister(archiveGauges(n, kctl))
 	n.model = newModel(n, kctl, pushes)
-	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), kctl.GroupLags(n.model.Lags))), n.schemas.API())
+	guarded := append(wireBalancer(n, kctl), kctl.GroupLags(n.model.Lags))
+	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), kctlAPIs...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: n.budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"math"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -86,54 +85,6 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 		v.updateELR(&c, &rest)
 	}
 	return c, true
-}
-
-// Evacuate plans up to limit reassignments that move replicas off a broker. It prefers unused racks, then brokers with few
-// replicas, and skips replicas that are already being removed. left counts the replicas still on the broker. Error:
-// *AssignmentError when there are too few brokers.
-func (v View) Evacuate(id metadata.BrokerID, limit int) (out []Reassignment, left int, err error) {
-	load := v.load()
-	for t := range v.Image.Topics() {
-		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if !slices.Contains(p.Replicas, id) {
-				continue
-			}
-			left++
-			if slices.Contains(p.Removing, id) || len(out) >= limit {
-				continue
-			}
-			target := minus(p.Replicas, p.Removing)
-			next, ok := v.spare(target, id, load)
-			if !ok {
-				return nil, left, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d.",
-					t.Name, i, len(target), id)
-			}
-			load[next]++
-			target[slices.Index(target, id)] = next
-			out = append(out, Reassignment{Partition: Partition{t.Name, int32(i)}, Replicas: target})
-		}
-	}
-	return out, left, nil
-}
-
-// CheckEvacuation returns an *AssignmentError unless every replica of a broker can be moved to another one.
-func (v View) CheckEvacuation(id metadata.BrokerID) error {
-	moves, _, err := v.Evacuate(id, math.MaxInt)
-	if err != nil {
-		return err
-	}
-	v.minimum = &minISRCache{}
-	for _, r := range moves {
-		c, err := v.Reassign(r)
-		switch {
-		case err != nil:
-			return badAssignment("Partition %s-%d cannot be moved: %v", r.Topic, r.Partition.Partition, err)
-		case c.Leader == metadata.NoBroker:
-			return badAssignment("Partition %s-%d has no leader to copy it from.", r.Topic, r.Partition.Partition)
-		}
-	}
-	return nil
 }
 
 // Leaving counts the replicas on a broker, and those of them that a reassignment is removing.

@@ -176,11 +176,11 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		}
 		c, err = v.ChangeISR(v.member(p.Leader), ch)
 	case "evacuate":
-		rs, left, err := v.Evacuate(metadata.BrokerID(number(bare[1])), 10)
+		plan, err := PlanEvacuation(v, metadata.BrokerID(number(bare[1])), Measures{})
 		if err != nil {
 			return refusal(err)
 		}
-		return fmt.Sprintf("%v, %d left", rs, left)
+		return fmt.Sprint(plan.Moves)
 	}
 	if err != nil {
 		return refusal(err)

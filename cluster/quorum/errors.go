@@ -139,7 +139,8 @@ func (e *MembershipError) Unwrap() error { return e.Err }
 type RemovedError struct{ Server string }
 
 func (e *RemovedError) Error() string {
-	return fmt.Sprintf("server %s was removed from its cluster; to join again, start with an empty --data", e.Server)
+	return fmt.Sprintf("this broker was removed from its cluster (server %s); to join again, start with an empty --data",
+		e.Server)
 }
 
 // FencedError means that the cluster was recovered from a lost quorum, and one of two nodes does not know of it.

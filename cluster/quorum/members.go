@@ -303,6 +303,16 @@ func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	}
 }
 
+// Excluded reports whether this server's log ends with a configuration that lacks it.
+func Excluded(q *Quorum) bool {
+	node := q.node.Load()
+	if node == nil {
+		return false
+	}
+	voters, self := q.voters(node)
+	return !self && len(voters) > 0
+}
+
 // wasMember reports whether the last committed configuration has this server.
 func (q *Quorum) wasMember() bool {
 	servers, _ := q.Servers()

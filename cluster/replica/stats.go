@@ -44,6 +44,18 @@ func Stats(s *Set, id uuid.UUID) (TopicStats, bool) {
 	return stats, true
 }
 
+// LogBytes is the size of all replicas on this broker's disks, without the offline ones.
+func LogBytes(s *Set) (bytes int64) {
+	for t := range s.byID.all() {
+		for _, slot := range *t.slots.Load() {
+			if p := slot.Load(); p != nil && p.log != nil && p.role.Load().err == nil {
+				bytes += p.log.Size()
+			}
+		}
+	}
+	return bytes
+}
+
 // LeaderStats is the part of Stats for the partitions whose metadata names this broker as the leader.
 func LeaderStats(s *Set, meta *metadata.Topic) (logs []LogStats) {
 	if t, ok := s.byID.get(meta.ID); ok {

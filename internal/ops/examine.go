@@ -23,7 +23,7 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 		needs |= k.Needs
 	}
 	s := &health.Snapshot{Cluster: cluster, Taken: time.Now()}
-	if needs&^(health.Mirrors|health.Store) != 0 {
+	if needs&^(health.Mirrors|health.Store|health.Balance) != 0 {
 		if err := c.gatherTopics(ctx, s); err != nil {
 			return nil, err
 		}
@@ -47,6 +47,10 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	if needs&health.Store != 0 {
 		reports, gaps := c.ArchiveOf(ctx, cluster)
 		s.Archive, s.Gaps = reports, append(s.Gaps, gaps...)
+	}
+	if needs&health.Balance != 0 {
+		balance, gaps := BalanceOf(ctx, c, cluster)
+		s.Balance, s.Gaps = balance, append(s.Gaps, gaps...)
 	}
 	return s, nil
 }

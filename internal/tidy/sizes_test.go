@@ -14,7 +14,7 @@ const (
 
 // largeTypes are the types above maxMethods. A number may only go down, and no type may be added.
 var largeTypes = map[string]int{
-	"cluster/controller.View":   71,
+	"cluster/controller.View":   69,
 	"cluster/metadata.Image":    73,
 	"cluster/quorum.Quorum":     89,
 	"cluster/replica.Partition": 89,

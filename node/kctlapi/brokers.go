@@ -2,13 +2,10 @@ package kctlapi
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster"
-	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/protocol/private"
@@ -36,40 +33,6 @@ func (h *Handlers) drain(ctx context.Context, q private.DrainRequest) (a private
 	}
 	a.Leaders, a.Replicas = h.countReplicas(id)
 	return a
-}
-
-func (h *Handlers) decommission(ctx context.Context, q private.DecommissionRequest) (a private.Progress) {
-	id := metadata.BrokerID(q.Broker)
-	if _, known := h.o.Quorum.Image().Broker(id); !known {
-		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
-		return a
-	}
-	switch {
-	case q.Cancel:
-		a.Failure = broker.PrivateFailure(h.cancelMoves(ctx, id))
-	case q.DryRun:
-		a.Failure = broker.PrivateFailure(h.o.Cluster.CheckDecommission(id))
-	case !q.Status:
-		_, err := h.o.Cluster.Decommission(ctx, id)
-		a.Failure = broker.PrivateFailure(err)
-	}
-	a.Left, a.Moving = h.o.Cluster.View().Leaving(id)
-	return a
-}
-
-// cancelMoves keeps the replicas that are being moved off a broker, and lets it lead again.
-func (h *Handlers) cancelMoves(ctx context.Context, id metadata.BrokerID) error {
-	var moves []controller.Reassignment
-	for t := range h.o.Quorum.Image().Topics() {
-		for i := range t.Partitions {
-			if slices.Contains(t.Partitions[i].Removing, id) {
-				moves = append(moves, controller.Reassignment{Partition: controller.Partition{Topic: t.Name, Partition: int32(i)}})
-			}
-		}
-	}
-	errs := h.o.Cluster.Reassign(ctx, moves)
-	_, err := h.o.Cluster.Drain(ctx, id, false)
-	return errors.Join(append(errs, err)...)
 }
 
 func (h *Handlers) remove(ctx context.Context, q private.RemoveRequest) (a private.Done) {

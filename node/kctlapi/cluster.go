@@ -157,6 +157,7 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.MetadataError = err.Error()
 	}
 	out.OfflineReplicas, _ = h.o.Set.Offline()
+	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
 		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}

@@ -70,7 +70,6 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
 		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.DescribeNode()) }),
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
-		private.Decommission.Queue(w, private.Progress{Failure: busy}, h.decommission),
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.remove),
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DescribeLogs.QueueCall(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),

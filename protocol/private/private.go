@@ -103,6 +103,8 @@ type Node struct {
 	Strangers     []Stranger `json:"strangers,omitempty"`
 	// OfflineReplicas counts the replicas that it cannot serve. The last one of a partition still leads in the metadata.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
+	// LogBytes is the size of its replicas. Releases up to level 2 send none.
+	LogBytes *int64 `json:"log_bytes,omitempty"`
 	// Certificates are those of its TLS listeners. Releases up to level 2 send none.
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// Keys is nil for a broker that runs alone. Releases up to level 2 send none.
@@ -150,12 +152,17 @@ type DecommissionRequest struct {
 	Cancel bool  `json:"cancel"`
 	Status bool  `json:"status"`
 	DryRun bool  `json:"dry_run"`
+	// Throttle is in bytes per second. A broker that sends no Plan ignores it.
+	Throttle int64 `json:"throttle,omitempty"`
 }
 
 // Progress of a decommission.
 type Progress struct {
 	Left   int `json:"replicas_left"`
 	Moving int `json:"replicas_moving"`
+	// Plan answers a dry run, for the replicas that are not moving yet. Releases up to level 2 send
+	// none.
+	Plan *Plan `json:"plan,omitempty"`
 	Failure
 }
 

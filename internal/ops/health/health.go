@@ -85,6 +85,8 @@ func Checks() []Check {
 		{"leaderless", "partitions without a leader", Topics, leaderless, nil},
 		{"under-min-isr", "partitions that refuse acks=all", Topics, underMinISR, nil},
 		{"under-replicated", "replicas that stay out of sync", Topics, underReplicated, underReplicatedPause},
+		{"unbalanced", "brokers that hold much less than their share", Balance, unbalanced, nil},
+		{"balance-paused", "karst.balance=auto has work and cannot do it", Balance, balancePaused, nil},
 		{"single-replica", "topics that one broken disk destroys", Topics, singleReplica, nil},
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
 		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},

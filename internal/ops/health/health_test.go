@@ -128,6 +128,13 @@ var faults = []example{
 	{"under-min-isr", "critical the cluster", true, func(s *Snapshot) { s.Partitions.UnderMinISR = 1 }},
 	{"under-replicated", "warning broker 3: 1 of its replicas", false, placed(1, all, all[:2])},
 	{"under-replicated", "warning the cluster", true, func(s *Snapshot) { s.Partitions.UnderReplicated = 1 }},
+	{"unbalanced", "broker 4 has 0 B in 0 replicas, and its share is 8.0 MiB in 9", false, func(s *Snapshot) {
+		share := private.Share{Broker: 4, After: private.Load{Replicas: 9, Bytes: 8 << 20}}
+		s.Balance.Plan = &private.Plan{Brokers: []private.Share{share}}
+	}},
+	{"balance-paused", "balancing (why) is paused: that", false, func(s *Snapshot) {
+		s.Balance = private.Balance{Auto: true, Cause: "why", Paused: "that"}
+	}},
 	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
 	{"too-few-brokers", "than the 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
 	{"no-slack", "min.insync.replicas=1", false, placed(1, all[:2], all[:2])},

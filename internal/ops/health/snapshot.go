@@ -18,8 +18,9 @@ const (
 	Transactions                   // Hanging
 	Mirrors                        // MirrorStatus
 	Store                          // Archive
+	Balance                        // Balance
 
-	Everything = Topics | Logs | Disks | Transactions | Mirrors | Store
+	Everything = Topics | Logs | Disks | Transactions | Mirrors | Store | Balance
 )
 
 // Snapshot is what was gathered about a cluster. A part that was not gathered causes no finding.
@@ -36,6 +37,7 @@ type Snapshot struct {
 
 	MirrorStatus []private.Mirror
 	Archive      Archive
+	Balance      private.Balance
 	// Later is a second look after a pause, or nil. It rules out what passes by itself.
 	Later *Snapshot
 }

@@ -65,7 +65,7 @@ func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, succe
 }
 
 // WaitForMoves waits until every move that has not failed has its new replicas, and updates the
-// statuses. It calls progress every ten seconds.
+// statuses. It calls progress at each look.
 func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progress func(left int)) error {
 	w := moveWatch{moves: moves, stopped: map[ops.TopicPartition]time.Time{}}
 	left, said := len(moves), time.Now()
@@ -79,13 +79,11 @@ func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progre
 		if left == 0 {
 			return fault.All(append(w.errs, waitForReplicas(ctx, c, moves, "done"))...)
 		}
-		if time.Since(said) > 10*time.Second {
+		if err != nil && time.Since(said) > 10*time.Second {
 			said = time.Now()
-			progress(left)
-			if err != nil {
-				c.Warn("%s", fault.Text(err))
-			}
+			c.Warn("%s", fault.Text(err))
 		}
+		progress(left)
 		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()

@@ -2,7 +2,6 @@
 package partitionops
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -159,26 +158,6 @@ func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32
 		wanted := only[p.Topic]
 		return len(wanted) > 0 && !slices.Contains(wanted, p.Partition)
 	}), nil
-}
-
-// BrokerPlaces returns the live brokers with their racks.
-func BrokerPlaces(ctx context.Context, c ops.Client) ([]BrokerPlace, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{}
-	resp, err := req.RequestWith(ctx, c.Kafka)
-	if err != nil {
-		return nil, err
-	}
-	var out []BrokerPlace
-	for _, b := range resp.Brokers {
-		p := BrokerPlace{ID: b.NodeID}
-		if b.Rack != nil {
-			p.Rack = *b.Rack
-		}
-		out = append(out, p)
-	}
-	slices.SortFunc(out, func(a, b BrokerPlace) int { return cmp.Compare(a.ID, b.ID) })
-	return out, nil
 }
 
 func Without(ids, not []int32) []int32 {

@@ -27,7 +27,8 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 				ArgsUsage:   "[ID...]",
 				Description: cmdline.Describe("", "kctl broker list", "kctl broker list -o json"),
 				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
-				Action: output.Listing(s, nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk"),
+				Action: output.Listing(s,
+					nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk", "bytes"),
 					func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 						return listMembers(s, c)
 					}),

@@ -1,8 +1,10 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/private"
@@ -43,13 +46,15 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 		Name:      "decommission",
 		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
-		Description: cmdline.Describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks that. Ctrl-C "+
+		Description: cmdline.Describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks "+
+			"that, and shows each broker before and after. Ctrl-C "+
 			"leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
 			"kctl cluster decommission 3",
+			"kctl cluster decommission 3 --dry-run --throttle 50MiB/s",
 			"kctl cluster decommission 3 --status",
 			"kctl cluster decommission 3 --cancel"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			ui.YesFlag(), cmdline.DryRunFlag(),
+			ui.YesFlag(), cmdline.DryRunFlag(), admin.ThrottleFlag(),
 			&cli.BoolFlag{Name: "status", Usage: "how far it is"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep the broker and the replicas that have not moved yet"},
 			&cli.BoolFlag{Name: "detach", Usage: "start the moves without waiting; run the command again to finish and remove the broker"},
@@ -60,7 +65,8 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 
 func decommission(s *ui.Session, c *cli.Context) error {
 	id, err := oneBroker(c)
-	if err != nil {
+	throttle, badRate := partitionops.ParseThrottle(c.String("throttle"))
+	if err := cmp.Or(err, badRate); err != nil {
 		return err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
@@ -74,7 +80,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	}
 	defer closeIt()
 	ask := func(q private.DecommissionRequest) (private.Progress, error) {
-		q.Broker = id
+		q.Broker, q.Throttle = id, throttle
 		ctx, cancel := context.WithTimeout(c.Context, l.Timeout)
 		defer cancel()
 		p, err := private.Decommission.Call(ctx, b, q)
@@ -88,25 +94,58 @@ func decommission(s *ui.Session, c *cli.Context) error {
 		}
 		_, err = fmt.Fprintf(s.Out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
 		return err
-	case c.Bool("status"), c.Bool("dry-run"):
-		p, err := ask(private.DecommissionRequest{Status: true, DryRun: c.Bool("dry-run")})
+	case c.Bool("status") && !c.Bool("dry-run"):
+		p, err := ask(private.DecommissionRequest{Status: true})
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(s.Out, "broker %d has %d replicas, %d of them are moving off\n", id, p.Left, p.Moving)
-		return err
+		return sayLeft(s, id, p)
 	}
 	p, err := ask(private.DecommissionRequest{DryRun: true})
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case p.Plan == nil && throttle > 0:
+		return partitionops.ErrNoThrottle
+	case p.Plan != nil && p.Plan.Partitions > 0:
+		admin.SayPlan(s, *p.Plan, throttle)
+	}
+	if c.Bool("dry-run") {
+		s.Say("dry run: nothing changed; broker %d can be decommissioned", id)
+		return sayLeft(s, id, p)
 	}
 	if err := s.Confirm(c, []string{fmt.Sprintf("broker %d: %d replicas move to others, then it is taken out", id, p.Left)},
 		strconv.Itoa(int(id))); err != nil {
 		return err
 	}
-	return evacuate(s, c, id, ask, func(ctx context.Context) error {
-		return removeBroker(ctx, l, private.RemoveRequest{Broker: id})
+	planned := *cmp.Or(p.Plan, &private.Plan{})
+	return evacuate(s, c, id, evacuation{
+		ask: ask, bytes: planned.Bytes,
+		remove: func(ctx context.Context) error { return removeBroker(ctx, l, private.RemoveRequest{Broker: id}) },
+		bytesLeft: func(now private.Progress) int64 {
+			ctx, cancel := l.WithTimeout(c)
+			defer cancel()
+			moves, _ := partitionops.RunningMoves(ctx, l.Ops(), nil) // without them the bar counts partitions
+			moves = slices.DeleteFunc(moves, func(m partitionops.ReplicaMove) bool {
+				return !slices.Contains(partitionops.Without(m.From, m.To), id)
+			})
+			waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(now.Left-now.Moving)
+			return waiting + partitionops.BytesLeft(ctx, l.Ops(), moves)
+		},
 	})
+}
+
+func sayLeft(s *ui.Session, id int32, p private.Progress) error {
+	_, err := fmt.Fprintf(s.Out, "broker %d has %d replicas, %d of them are moving off\n", id, p.Left, p.Moving)
+	return err
+}
+
+// evacuation is the requests of a decommission.
+type evacuation struct {
+	ask       func(private.DecommissionRequest) (private.Progress, error)
+	remove    func(context.Context) error
+	bytes     int64 // that the plan copies
+	bytesLeft func(private.Progress) int64
 }
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it hands over first.
@@ -128,15 +167,13 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 }
 
 // evacuate moves all replicas off a broker and removes it. Both steps are idempotent, so they are retried after a timeout or restart.
-func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.DecommissionRequest) (private.Progress, error),
-	remove func(context.Context) error,
-) error {
-	total := 0
-	var said time.Time
+func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
+	total, bar := 0, admin.NewMoveBar(s, e.bytes)
+	defer bar.End()
 	for {
 		var p private.Progress
 		err := retryUntilAnswered(c.Context, func() (err error) {
-			p, err = ask(private.DecommissionRequest{})
+			p, err = e.ask(private.DecommissionRequest{})
 			return err
 		})
 		if err != nil {
@@ -150,10 +187,7 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.Decommis
 			_, err := fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", p.Left, id)
 			return err
 		}
-		if time.Since(said) > 5*time.Second {
-			said = time.Now()
-			s.Say("moving replicas off broker %d: %d of %d done", id, total-p.Left, total)
-		}
+		bar.Show(total-p.Left, total, func() int64 { return e.bytesLeft(p) })
 		if !tick.Sleep(c.Context.Done(), 200*time.Millisecond) {
 			return c.Context.Err()
 		}
@@ -162,7 +196,7 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.Decommis
 	err := retryUntilAnswered(c.Context, func() error {
 		ctx, cancel := context.WithTimeout(c.Context, 30*time.Second)
 		defer cancel()
-		err := remove(ctx)
+		err := e.remove(ctx)
 		if status, _ := exit.Classify(err); asked && status == exit.NotFound { // the answer was lost, not the request
 			return nil
 		}

@@ -39,18 +39,19 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			}
 			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
-		if err := evacuate(s, c, 4, ask, remove); err != nil {
+		e := evacuation{ask: ask, remove: remove, bytesLeft: func(private.Progress) int64 { return 0 }}
+		if err := evacuate(s, c, 4, e); err != nil {
 			t.Fatal(err)
 		}
 		_ = s.Out.Flush()
 		if asked != 4 || removed != 2 || !strings.Contains(out.String(), "broker 4 is out of the cluster; 2 replicas were moved") {
 			t.Errorf("asked %d times, removed %d times: %s", asked, removed, out.String())
 		}
-		missing := func(context.Context) error {
+		e.remove = func(context.Context) error {
 			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
 		var f *exit.Error
-		if err := evacuate(s, c, 4, ask, missing); !errors.As(err, &f) || f.Status != exit.NotFound {
+		if err := evacuate(s, c, 4, e); !errors.As(err, &f) || f.Status != exit.NotFound {
 			t.Errorf("a broker that is not there: %v", err)
 		}
 	})

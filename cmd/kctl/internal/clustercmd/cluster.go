@@ -116,6 +116,21 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 			},
 		},
 		{Key: "cluster_level", Head: "-", Doc: "cluster level in force, the same in every row", Value: func(r health.Member) any { return r.ClusterLevel }},
+		{
+			Key: "bytes", Right: true, Doc: "size of its replicas; null if it does not tell",
+			Value: func(r health.Member) any {
+				if r.Node.LogBytes == nil {
+					return nil
+				}
+				return *r.Node.LogBytes
+			},
+			Text: func(r health.Member) string {
+				if r.Node.LogBytes == nil {
+					return "-"
+				}
+				return units.FormatSize(*r.Node.LogBytes)
+			},
+		},
 	}
 	if len(keys) == 0 {
 		return all

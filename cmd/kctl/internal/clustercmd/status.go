@@ -12,12 +12,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
 func clusterStatusCommand(s *ui.Session) *cli.Command {
-	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version", "supported_level",
-		"cluster_level")
+	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version",
+		"supported_level", "cluster_level", "bytes")
 	return &cli.Command{
 		Name:  "status",
 		Usage: "show the cluster: its controller, its brokers, its partitions",
@@ -34,14 +35,29 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 			if p.Format == "schema" {
 				return output.PrintSchema(p, cols)
 			}
-			sn, err := snapshotOnce(s, c)
+			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+				return err
+			}
+			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+			if err != nil {
+				return err
+			}
+			defer closeClient()
+			sn, err := admin.TakeSnapshot(ctx, l)
 			if err != nil {
 				return err
 			}
 			if p.Format != "table" && p.Format != "wide" {
 				return output.PrintRows(p, cols, sn.Members())
 			}
-			return printStatus(s, sn, p, cols)
+			if err := printStatus(s, sn, p, cols); err != nil {
+				return err
+			}
+			balance, _ := ops.BalanceOf(ctx, l.Ops(), sn) // only advice; doctor says why it is missing
+			if note := health.BalanceNote(balance); note != "" {
+				fmt.Fprintln(s.Out, ui.Wrap("", note, ui.ReportWidth(s)))
+			}
+			return nil
 		},
 	}
 }
@@ -55,7 +71,8 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	fmt.Fprintln(s.Out, flow(width, fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
 		fmt.Sprintf("brokers %d/%d alive", sn.Count("alive")+sn.Count("draining"), len(sn.Brokers)), "controller "+controller))
 	if p.Format == "table" {
-		cols = fitColumns(cols, sn.Members(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders", "voter")
+		cols = fitColumns(cols, sn.Members(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders",
+			"bytes", "voter")
 	}
 	if err := output.PrintRows(p, cols, sn.Members()); err != nil {
 		return err

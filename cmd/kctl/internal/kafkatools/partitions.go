@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
@@ -144,31 +145,34 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 	if err != nil {
 		return err
 	}
-	brokers, err := partitionops.BrokerPlaces(ctx, l.Ops())
+	brokers, err := partitionops.LiveBrokers(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(brokers, func(p partitionops.BrokerPlace) bool { return p.ID == id }) {
+		if !slices.ContainsFunc(brokers, func(p planner.Broker) bool { return p.ID == id }) {
 			return toolError("Unknown broker id %d", id)
 		}
 	}
-	brokers = slices.DeleteFunc(brokers, func(p partitionops.BrokerPlace) bool { return !slices.Contains(ids, p.ID) })
+	brokers = slices.DeleteFunc(brokers, func(p planner.Broker) bool { return !slices.Contains(ids, p.ID) })
 	if a.has("disable-rack-aware") {
 		for i := range brokers {
 			brokers[i].Rack = ""
 		}
 	}
 	current := describeReplicas(rows, replicaDirs(ctx, l))
-	rows = partitionops.AfterMoves(rows)
-	p := partitionops.NewPlanner(brokers, nil)
-	for i := range rows {
-		to := p.Place(partitionops.PartitionRow{Replicas: nil}, func(int32) bool { return true }, len(rows[i].Replicas))
-		if len(to) < len(rows[i].Replicas) {
-			return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d", len(rows[i].Replicas),
-				len(brokers))
-		}
-		rows[i].Replicas = to
+	anew := planner.Request{Brokers: brokers, Goal: planner.Spread} // as Kafka's tool, it ignores where they are
+	for _, r := range rows {
+		anew.Partitions = append(anew.Partitions,
+			planner.Partition{Topic: r.Topic, Index: r.Partition, Factor: len(r.Target())})
+	}
+	plan, err := planner.Make(anew)
+	if e, ok := errors.AsType[*planner.FitError](err); ok {
+		return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d",
+			e.Replicas, len(brokers))
+	}
+	for i, m := range plan.Moves {
+		rows[i] = partitionops.PartitionRow{TopicPartition: rows[i].TopicPartition, Replicas: m.To}
 	}
 	a.print("Current partition replica assignment")
 	a.print("%s\n", current)

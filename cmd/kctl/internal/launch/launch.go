@@ -53,6 +53,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	n := node.New(node.Options{
 		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
 		Fatal: func(err error) {
+			if node.IsRemoval(err) {
+				return // the node stops in order
+			}
 			log.Error("this broker cannot go on", "err", err)
 			os.Exit(1) // goroutines blocked in I/O would keep the sockets open
 		},
@@ -87,6 +90,10 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	case <-ctx.Done():
 		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
 		err = <-done
+	}
+	if node.IsRemoval(err) {
+		log.Info("stopped: this broker was removed from its cluster")
+		return nil
 	}
 	if err != nil {
 		log.Error("stopped", "err", err)

@@ -3,9 +3,7 @@ package partitioncmd
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
-	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
@@ -50,6 +49,7 @@ func moveFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "show the plan and change nothing (the default)"},
 		&cli.BoolFlag{Name: "wait", Usage: "wait until the replicas have moved, as long as --timeout"},
+		admin.ThrottleFlag(),
 		&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
 	}
 }
@@ -59,8 +59,8 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 		Name:      "reassign",
 		Usage:     "move partitions to other brokers, or change how many replicas they have; a dry run unless --yes is given",
 		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...]",
-		Description: cmdline.Describe("Replicas stay where they are if they may; missing ones go to the brokers with the fewest replicas, in "+
-			"different racks if there are any.",
+		Description: cmdline.Describe("With --to, each topic is spread evenly over those brokers. Otherwise replicas stay "+
+			"where they are if they may, and missing ones go to other racks first, then to the brokers with the least.",
 			"kctl partition reassign orders --to 2,3 -r 2",
 			"kctl partition reassign orders payments -r 3 --yes --wait",
 			"kctl partition reassign --all --away-from 3 --yes",
@@ -74,7 +74,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "status", Usage: "list the reassignments that run"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the running moves: replicas stay where they were"},
 		}, moveFlags()...), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, replicaMoveColumns(), partitionReassign),
+		Action: moving(s, partitionReassign, checkReassign),
 	}
 }
 
@@ -88,6 +88,7 @@ func checkReassign(c *cli.Context) error {
 			modes++
 		}
 	}
+	_, names := admin.ParseTopicPartitions(c.Args().Slice())
 	switch {
 	case modes > 1:
 		return exit.Usagef("--status, --cancel, --file and the target flags (--to, -r, --away-from) exclude each other")
@@ -97,37 +98,75 @@ func checkReassign(c *cli.Context) error {
 		return exit.Usagef("--replication-factor is at least 1")
 	case c.String("file") != "" && (c.Bool("all") || c.Args().Len() > 0):
 		return exit.Usagef("--file names the partitions: give no others")
+	case c.IsSet("throttle") && (c.Bool("status") || c.Bool("cancel")):
+		return exit.Usagef("--throttle belongs to the command that starts the moves; run that again to change it")
 	case c.Bool("status") || c.Bool("cancel") || c.String("file") != "":
-		return nil
+		return names
 	case c.Bool("all") == (c.Args().Len() > 0):
 		return exit.Usagef("give partitions as TOPIC or TOPIC:P,P, or --all, or --file")
 	case modes == 0:
 		return exit.Usagef("where to? give --to B,B or -r N or --away-from B")
 	}
-	return nil
+	return names
 }
 
-func partitionReassign(s *ui.Session, c *cli.Context) ([]partitionops.ReplicaMove, error) {
-	if err := cmp.Or(checkReassign(c), cmdline.CheckDryRun(c)); err != nil {
-		return nil, err
+// mover is one run of a command that plans moves and carries them out.
+type mover struct {
+	*admin.Client
+	c        *cli.Context
+	throttle int64
+	dryRun   *partitionops.Plan // the plan that was not carried out, if it has moves
+}
+
+// moving lists the moves that run returns. The sums of a dry run follow them, where they stay in
+// sight.
+func moving(s *ui.Session, run func(context.Context, *mover) ([]partitionops.ReplicaMove, error),
+	check func(*cli.Context) error,
+) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		m := &mover{c: c}
+		find := func(*ui.Session, *cli.Context) (_ []partitionops.ReplicaMove, err error) {
+			m.throttle, err = partitionops.ParseThrottle(c.String("throttle"))
+			if err := cmp.Or(check(c), cmdline.CheckDryRun(c), err); err != nil {
+				return nil, err
+			}
+			l, ctx, closeClient, err := admin.Open(s, c)
+			if err != nil {
+				return nil, err
+			}
+			defer closeClient()
+			m.Client = l
+			return run(ctx, m)
+		}
+		err := output.Listing(s, replicaMoveColumns(), find)(c)
+		if m.dryRun != nil {
+			err = cmp.Or(s.Flush(), err)
+			m.sayPlan(*m.dryRun)
+			s.Say("dry run: nothing changed; add --yes to move")
+		}
+		return err
 	}
-	only, err := admin.ParseTopicPartitions(c.Args().Slice())
+}
+
+func (m *mover) sayPlan(plan partitionops.Plan) {
+	if plan.Partitions > 0 {
+		admin.SayPlan(m.Session, plan.Plan, m.throttle)
+	}
+}
+
+func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {
+	only, err := admin.ParseTopicPartitions(m.c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	if m.c.Bool("status") || m.c.Bool("cancel") {
+		return showOrCancel(ctx, m.Client, m.c, only)
+	}
+	plan, err := planReassign(ctx, m.Client, m.c, only)
 	if err != nil {
 		return nil, err
 	}
-	defer closeClient()
-	if c.Bool("status") || c.Bool("cancel") {
-		return showOrCancel(ctx, l, c, only)
-	}
-	moves, err := planReassign(ctx, l, c, only)
-	if err != nil {
-		return nil, err
-	}
-	return carryOut(ctx, l, c, moves)
+	return plan.Moves, m.carryOut(ctx, plan, m.c.Bool("wait"))
 }
 
 func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
@@ -147,50 +186,26 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 	case c.Bool("cancel"):
 		l.Session.Say("dry run: nothing changed; add --yes to cancel these")
 	case c.Bool("wait"):
-		err = waitForMoves(ctx, l, moves)
+		err = waitForMoves(ctx, l, moves, 0)
 	}
 	return moves, err
 }
 
 func planReassign(ctx context.Context, l *admin.Client, c *cli.Context,
 	only map[string][]int32,
-) ([]partitionops.ReplicaMove, error) {
+) (plan partitionops.Plan, err error) {
 	if file := c.String("file"); file != "" {
-		return movesOfFile(ctx, l, file)
+		plan.Moves, err = movesOfFile(ctx, l, file)
+		return plan, err
 	}
-	to, err := admin.ParsePartitions(c.String("to"))
-	if err != nil {
-		return nil, exit.Usagef("--to %s: want broker ids such as 2,3,4", c.String("to"))
+	want := partitionops.Placement{Only: only, Factor: c.Int("replication-factor")}
+	if want.To, err = admin.ParsePartitions(c.String("to")); err != nil {
+		return plan, exit.Usagef("--to %s: want broker ids such as 2,3,4", c.String("to"))
 	}
-	brokers, err := partitionops.BrokerPlaces(ctx, l.Ops())
-	if err != nil {
-		return nil, err
+	if c.IsSet("away-from") {
+		want.AwayFrom = []int32{int32(c.Int("away-from"))}
 	}
-	allowed := func(b int32) bool {
-		return (len(to) == 0 || slices.Contains(to, b)) && (!c.IsSet("away-from") || b != int32(c.Int("away-from"))) &&
-			slices.ContainsFunc(brokers, func(p partitionops.BrokerPlace) bool { return p.ID == b })
-	}
-	for _, b := range to {
-		if !slices.ContainsFunc(brokers, func(p partitionops.BrokerPlace) bool { return p.ID == b }) {
-			return nil, &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("there is no live broker %d", b)}
-		}
-	}
-	all, err := partitionops.PartitionRows(ctx, l.Ops(), nil, true)
-	if err != nil {
-		return nil, err
-	}
-	chosen, err := partitionops.ChosenPartitions(ctx, l.Ops(), only)
-	if err != nil {
-		return nil, err
-	}
-	current := partitionops.RowsByPlace(all)
-	for i, r := range chosen {
-		if now, ok := current[r.TopicPartition]; ok {
-			chosen[i] = now
-		}
-	}
-	return partitionops.PlanMoves(partitionops.NewPlanner(brokers, partitionops.AfterMoves(all)),
-		chosen, allowed, c.Int("replication-factor"))
+	return partitionops.PlanReassign(ctx, l.Ops(), want)
 }
 
 func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partitionops.ReplicaMove, error) {
@@ -214,75 +229,64 @@ func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partition
 }
 
 // carryOut starts the moves with --yes, else says what they would be.
-func carryOut(ctx context.Context, l *admin.Client, c *cli.Context,
-	moves []partitionops.ReplicaMove,
-) ([]partitionops.ReplicaMove, error) {
-	if len(moves) == 0 {
-		l.Session.Say("nothing to move")
-		return nil, nil
-	}
-	if c.Bool("yes") {
-		err := partitionops.StartMoves(ctx, l.Ops(), moves)
-		if err == nil && c.Bool("wait") {
-			err = waitForMoves(ctx, l, moves)
+func (m *mover) carryOut(ctx context.Context, plan partitionops.Plan, wait bool) error {
+	switch {
+	case len(plan.Moves) == 0:
+		m.Session.Say("nothing to move")
+		return nil
+	case !m.c.Bool("yes"):
+		if m.dryRun = &plan; m.c.Bool("detailed-exitcode") {
+			return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}
 		}
-		return moves, err
+		return nil
 	}
-	l.Session.Say("dry run: nothing changed; add --yes to move")
-	if c.Bool("detailed-exitcode") {
-		return moves, &exit.Error{Status: exit.Changes, Text: fmt.Sprintf("%d partitions would move", len(moves))}
+	m.sayPlan(plan)
+	if err := partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle); err != nil || !wait {
+		return err
 	}
-	return moves, nil
+	return waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes)
 }
 
 func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "rebalance",
-		Usage: "spread replicas and leaders evenly over the brokers; a dry run unless --yes is given",
-		Description: cmdline.Describe("Moves as few replicas as it takes to have the brokers differ by one at most, keeps replicas in "+
-			"different racks, and then spreads the preferred leaders. "+
-			"Afterwards, `kctl partition elect --all` has them lead.",
+		Usage: "spread replicas, leaders and bytes evenly over the brokers; a dry run unless --yes is given",
+		Description: cmdline.Describe("Keeps replicas in different racks, spreads each topic's replicas and leaders, "+
+			"and then evens out bytes and traffic. It moves as little as it can, and shows each broker before and after. "+
+			"On a terminal it follows the moves to their end, unless --wait=false is given; Ctrl-C leaves them running.",
 			"kctl partition rebalance",
+			"kctl partition rebalance --throttle 50MiB/s",
 			"kctl partition rebalance --detailed-exitcode -o json",
 			"kctl partition rebalance --yes --wait --timeout 1h"),
 		Flags:  cmdline.FlagSet(moveFlags(), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, replicaMoveColumns(), partitionRebalance),
+		Action: moving(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") }),
 	}
 }
 
-func partitionRebalance(s *ui.Session, c *cli.Context) ([]partitionops.ReplicaMove, error) {
-	if err := cmp.Or(cmdline.NeedArgs(c, 0, 0, ""), cmdline.CheckDryRun(c)); err != nil {
-		return nil, err
-	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {
+	plan, err := partitionops.PlanRebalance(ctx, m.Ops())
 	if err != nil {
 		return nil, err
 	}
-	defer closeClient()
-	brokers, err := partitionops.BrokerPlaces(ctx, l.Ops())
-	if err != nil {
-		return nil, err
+	follow := m.Session.ErrTTY && m.Session.OutTTY && !m.c.IsSet("wait") && !m.c.IsSet("timeout")
+	if err = m.carryOut(ctx, plan, m.c.Bool("wait")); err != nil || !m.c.Bool("yes") || len(plan.Moves) == 0 {
+		return plan.Moves, err
 	}
-	before, err := partitionops.PartitionRows(ctx, l.Ops(), nil, true)
-	if err != nil {
-		return nil, err
+	if follow {
+		err = waitForMoves(m.c.Context, m.Client, plan.Moves, plan.Bytes)
 	}
-	after := partitionops.AfterMoves(before)
-	p := partitionops.NewPlanner(brokers, after)
-	was := p.Balance()
-	p.Even(after)
-	var moves []partitionops.ReplicaMove
-	for i := range after {
-		moves = partitionops.AppendMove(moves, before[i], after[i].Replicas)
+	if err == nil && (follow || m.c.Bool("wait")) {
+		ctx, cancel := m.WithTimeout(m.c)
+		defer cancel()
+		err = partitionops.LeadAfter(ctx, m.Ops(), plan.Moves)
 	}
-	if len(moves) > 0 {
-		s.Say("%s -> %s", was, p.Balance())
-	}
-	return carryOut(ctx, l, c, moves)
+	return plan.Moves, err
 }
 
-func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.ReplicaMove) error {
+func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.ReplicaMove, bytes int64) error {
+	bar := admin.NewMoveBar(l.Session, bytes)
+	defer bar.End()
 	return partitionops.WaitForMoves(ctx, l.Ops(), moves, func(left int) {
-		l.Session.Say("%d of %d partitions are still moving", left, len(moves))
+		bar.Show(len(moves)-left, len(moves), func() int64 { return partitionops.BytesLeft(ctx, l.Ops(), moves) })
 	})
 }

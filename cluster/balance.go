@@ -1,0 +1,37 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster/balance"
+	"github.com/karstlog/karst/cluster/controller"
+)
+
+// Balancer carries out karst.balance=auto. It needs sizes, which only the layers above know.
+type Balancer interface {
+	// Step is called by the controller once a second while balancing is on, one call at a time.
+	// first is set after a change of controller, and after it was off.
+	Step(ctx context.Context, first bool)
+}
+
+// UseBalancer must be called before Run.
+func (c *Cluster) UseBalancer(b Balancer) { c.loop.balancer = b }
+
+// balance takes the throttles of ended moves off, and lets the balancer take a step.
+func (t *controllerTerm) balance(ctx context.Context) {
+	v := t.log.view()
+	t.proposeInTerm(ctx, controller.EndedPaces(v))
+	if t.balancer == nil || !balance.IsOn(v.Layers()) {
+		t.balanced = false
+		return
+	}
+	if !t.balancing.CompareAndSwap(false, true) {
+		return
+	}
+	first := !t.balanced
+	t.balanced = true
+	t.work.Go(func() {
+		defer t.balancing.Store(false)
+		t.balancer.Step(ctx, first)
+	})
+}

@@ -1,0 +1,225 @@
+// Package balance decides what karst.balance=auto moves, and when. It is pure: the controller calls
+// Auto.Step once a second, and proposes the commands.
+//
+// Only three causes make a plan: a broker that has been dead for long, a broker that has not had
+// its share yet, and a disk that is nearly full. Sizes and traffic alone move nothing, so a cluster
+// at rest stays at rest, and so does what a user has placed. A plan is carried out a few moves at a
+// time.
+//
+// The image records which moves are automatic, and which brokers have had their share. Only the
+// rest of the plan is in memory. A new controller lets the running moves end, and plans anew.
+package balance
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
+)
+
+// noReturn is how long a partition gets no replica on a broker that balancing has taken it from.
+const noReturn = time.Hour
+
+// Facts is the input of a step. Measure and StoreAnswers may take long, and few steps call them.
+type Facts struct {
+	Now     time.Time
+	View    controller.View
+	Level   metadata.Level
+	DeadFor func(metadata.BrokerID) time.Duration // of a fenced broker
+	// Measure returns the sizes, and why they are incomplete or a disk is unfit; "" if all is well.
+	// Unless fresh is set they may be a few seconds old.
+	Measure      func(fresh bool) (m controller.Measures, trouble string)
+	StoreAnswers func() bool
+}
+
+// Decision is the outcome of a step.
+type Decision struct {
+	// Commands are proposed one after the other. After a failure the rest are dropped, and a later
+	// step decides again.
+	Commands []metadata.Command
+	// Planned is set by a step that has made a plan with moves, for the log.
+	Planned *planner.Summary
+}
+
+// Status says what the balancer does. Its texts name no topic.
+type Status struct {
+	Cause            string // of the plan that is carried out, or that waits
+	Paused           string // why no move begins
+	Running, Waiting int    // moves
+}
+
+// Auto is the balancer of one controller. The zero value is ready.
+type Auto struct {
+	Status
+	since map[metadata.BrokerID]standing
+	roles map[metadata.BrokerID]state // for which the plan was made
+	goal  planner.Goal
+	queue []planner.Move // moves of the plan that have not been seen to begin
+	// sharing is set while the plan gives all brokers their share. That is recorded when it ends.
+	sharing bool
+	next    time.Time // of the next look for a cause
+	left    []departure
+}
+
+// departure is a replica that balancing took from a broker.
+type departure struct {
+	controller.Partition
+	broker int32
+	at     time.Time
+}
+
+// step is one call of Step.
+type step struct {
+	*Auto
+	Facts
+	settings
+	Decision
+	image   *metadata.Image
+	brokers map[metadata.BrokerID]state
+	running []move
+	store   *bool // whether it answers; nil: not asked yet
+}
+
+// Step advances the balancer.
+func (a *Auto) Step(f Facts) Decision {
+	if f.Level < metadata.BalanceLevel {
+		a.Paused = fmt.Sprintf("it needs cluster level %d, and the cluster is at level %d", metadata.BalanceLevel, f.Level)
+		return Decision{}
+	}
+	s := &step{Auto: a, Facts: f, settings: settingsOf(f.View.Layers()), image: f.View.Image}
+	s.observe()
+	if !maps.Equal(s.brokers, a.roles) {
+		a.roles, a.queue, a.sharing, a.next = s.brokers, nil, false, f.Now
+	}
+	s.tendRunning()
+	s.dropBegun()
+	if len(a.queue)+len(s.running) == 0 && a.sharing {
+		s.record(func(id metadata.BrokerID, _ bool) bool { return s.brokers[id] == up })
+		a.sharing, a.Status, a.next = false, Status{}, f.Now.Add(s.interval)
+	}
+	if len(a.queue) == 0 && !a.sharing && !f.Now.Before(a.next) {
+		a.next = f.Now.Add(s.interval)
+		s.look()
+	}
+	if len(a.queue) > 0 {
+		s.begin()
+	}
+	a.Running, a.Waiting = len(s.running), len(a.queue)
+	return s.Decision
+}
+
+// look makes a plan if there is a cause.
+func (s *step) look() {
+	s.Status = Status{}
+	// A broker that loses its replicas needs its share again when it returns.
+	s.record(func(id metadata.BrokerID, had bool) bool { return had && s.brokers[id] != lost })
+	if id, ok := s.lostWithReplicas(); ok {
+		s.Cause = fmt.Sprintf("broker %d is dead", id)
+		if s.Paused = s.minority(); s.Paused != "" {
+			return
+		}
+		measures, _ := s.Measure(true)
+		if s.plan(measures, planner.Repair); len(s.queue)+len(s.running) > 0 {
+			return
+		}
+		s.Paused = "its replicas have no other broker in a fitting rack, too few in-sync replicas to copy from, " +
+			"or a store that does not answer"
+	}
+	if len(s.running) > 0 {
+		return
+	}
+	cause, goal := s.newcomer(), planner.Even
+	if cause == "" {
+		if cause, goal = s.fullDisk(), planner.Relieve; cause == "" {
+			return
+		}
+	}
+	if s.Cause, s.Paused = cause, s.unwell(); s.Paused != "" {
+		return
+	}
+	measures, trouble := s.Measure(true)
+	if s.Paused = trouble; trouble != "" {
+		return
+	}
+	s.plan(measures, goal)
+	if s.sharing = goal == planner.Even; !s.sharing && len(s.queue) == 0 {
+		s.Paused = "no other broker has room for its replicas"
+	}
+}
+
+func (s *step) newcomer() string {
+	had := s.image.Configs(metadata.Balanced)
+	for _, b := range s.image.Brokers() {
+		if _, ok := had[strconv.Itoa(int(b.ID))]; ok || b.Fenced || b.Draining {
+			continue
+		}
+		if len(had) == 0 {
+			return "the cluster has not been balanced yet"
+		}
+		return fmt.Sprintf("broker %d has joined", b.ID)
+	}
+	return ""
+}
+
+func (s *step) fullDisk() string {
+	measures, _ := s.Measure(false)
+	if id, ok := planner.FullDisk(controller.Places(s.View, measures)); ok {
+		return fmt.Sprintf("the disk of broker %d is nearly full", id)
+	}
+	return ""
+}
+
+// record stores which brokers have had their share, if that changes.
+func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
+	old := s.image.Configs(metadata.Balanced)
+	c := metadata.SetConfigs{Resource: metadata.Balanced, Set: map[string]string{}}
+	kept := map[string]bool{}
+	for _, b := range s.image.Brokers() {
+		key := strconv.Itoa(int(b.ID))
+		_, had := old[key]
+		if kept[key] = has(b.ID, had); kept[key] && !had {
+			c.Set[key] = ""
+		}
+	}
+	c.Delete = slices.DeleteFunc(slices.Sorted(maps.Keys(old)), func(key string) bool { return kept[key] })
+	if len(c.Set)+len(c.Delete) > 0 {
+		s.Commands = append(s.Commands, c)
+	}
+}
+
+// plan fills the queue.
+func (s *step) plan(measures controller.Measures, goal planner.Goal) {
+	r := controller.Layout(s.View, measures, goal)
+	r.KeepRacks = true
+	for i, b := range r.Brokers {
+		switch state := s.brokers[metadata.BrokerID(b.ID)]; {
+		case state == lost && goal == planner.Repair:
+			r.Brokers[i].Role = planner.Leaving
+		case state != up:
+			r.Brokers[i].Role = planner.Closed
+		}
+	}
+	avoid := map[controller.Partition][]int32{}
+	s.left = slices.DeleteFunc(s.left, func(d departure) bool { return s.Now.Sub(d.at) > noReturn })
+	for _, d := range s.left {
+		avoid[d.Partition] = append(avoid[d.Partition], d.broker)
+	}
+	for i := range r.Partitions {
+		p := &r.Partitions[i]
+		m, _ := s.find(p.Topic, p.Index)
+		if slices.ContainsFunc(m.Replicas, s.isLost) {
+			p.Fixed = s.unfit(m, measures) != ""
+		} else {
+			p.Avoid = avoid[m.name()] // not where a replica must be replaced: safety comes first
+		}
+	}
+	plan, _ := planner.Make(r) // with KeepRacks, and no Factor, everything fits
+	if s.goal, s.queue = goal, plan.Moves; len(plan.Moves) > 0 {
+		s.Planned = &plan.Summary
+	}
+}

@@ -1,0 +1,405 @@
+package balance
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+const (
+	mib      = 1 << 20
+	interval = 3 // seconds
+	deadFor  = 20
+)
+
+// world is a cluster whose replicas copy in a second. It runs the controller's own decisions, and
+// checks each command of the balancer.
+type world struct {
+	t      *testing.T
+	im     *metadata.Image
+	auto   *Auto
+	now    time.Time
+	died   map[metadata.BrokerID]time.Time
+	racks  map[metadata.BrokerID]string
+	other  map[metadata.BrokerID]int64 // foreign bytes on a disk of 10 GiB
+	copied []string                    // "topic-partition>broker" of each replica that a move has added
+
+	stalled, storeDown, unconfirmed bool
+	traffic                         int64
+	level                           metadata.Level
+}
+
+// newWorld has a broker for each letter, which is its rack or -, and topics with three replicas on
+// the first three. They have had their share.
+func newWorld(t *testing.T, racks string) *world {
+	w := &world{
+		t: t, im: metadata.Empty(), auto: &Auto{}, now: time.Unix(1e9, 0), level: metadata.BalanceLevel,
+		died: map[metadata.BrokerID]time.Time{}, racks: map[metadata.BrokerID]string{}, other: map[metadata.BrokerID]int64{},
+	}
+	for i, rack := range racks {
+		w.racks[metadata.BrokerID(i+1)] = strings.Trim(string(rack), "-")
+	}
+	w.start(1, 2, 3)
+	w.set("min.insync.replicas", "2")
+	w.set("karst.balance.interval.ms", fmt.Sprint(interval*1000))
+	w.set("karst.balance.dead.ms", fmt.Sprint(deadFor*1000))
+	w.set("karst.balance.throttle.bytes", fmt.Sprint(10*mib))
+	for i, name := range []string{"big", "small"} {
+		c := metadata.CreateTopic{ID: uuid.UUID{byte(i + 1)}, Name: name}
+		for p := range metadata.BrokerID(12) {
+			c.Partitions = append(c.Partitions, []metadata.BrokerID{p%3 + 1, (p+1)%3 + 1, (p+2)%3 + 1})
+		}
+		w.apply(c)
+	}
+	w.pass(2 * interval)
+	for id := 4; id <= len(racks); id++ {
+		w.start(metadata.BrokerID(id))
+	}
+	return w
+}
+
+func (w *world) view() controller.View { return controller.View{Image: w.im, Self: 1} }
+
+func (w *world) apply(cs ...metadata.Command) {
+	w.t.Helper()
+	for _, c := range cs {
+		im, _, err := w.im.Apply(w.im.Index()+1, c)
+		if err != nil {
+			w.t.Fatalf("%+v: %v", c, err)
+		}
+		w.im = im
+	}
+}
+
+func (w *world) set(name, value string) {
+	all := metadata.Resource{Type: metadata.ResourceBroker}
+	w.apply(metadata.SetConfigs{Resource: all, Set: map[string]string{name: value}})
+}
+
+func (w *world) start(ids ...metadata.BrokerID) {
+	for _, id := range ids {
+		w.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}, Rack: w.racks[id]}})
+		delete(w.died, id)
+	}
+}
+
+func (w *world) kill(ids ...metadata.BrokerID) {
+	for _, id := range ids {
+		c, _ := w.view().Fence(id)
+		w.apply(c)
+		w.died[id] = w.now
+	}
+}
+
+func (w *world) reassign(topic string, partition int32, to ...int32) {
+	c, err := w.view().Reassign(controller.MoveTo(topic, partition, to))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}})
+}
+
+func (w *world) each(f func(t *metadata.Topic, i int32, p *metadata.Partition)) {
+	for t := range w.im.Topics() {
+		for i := range t.Partitions {
+			f(t, int32(i), &t.Partitions[i])
+		}
+	}
+}
+
+func (w *world) measure(bool) (controller.Measures, string) {
+	m := controller.Measures{Topics: map[uuid.UUID]controller.TopicMeasures{}, Disks: map[metadata.BrokerID]controller.Disk{}}
+	used := maps.Clone(w.other)
+	w.each(func(t *metadata.Topic, _ int32, p *metadata.Partition) {
+		size := map[string]int64{"big": 100 * mib, "small": mib}[t.Name]
+		for _, id := range p.Replicas {
+			used[id] += size
+		}
+		if p.Leader == metadata.NoBroker || w.unconfirmed {
+			size = planner.Unknown
+		}
+		m.Topics[t.ID] = controller.TopicMeasures{Bytes: append(m.Topics[t.ID].Bytes, size), Traffic: w.traffic}
+	})
+	for id := range w.racks {
+		m.Disks[id] = controller.Disk{Capacity: 10 << 30, Used: used[id]}
+	}
+	return m, ""
+}
+
+// pass lets seconds pass.
+func (w *world) pass(seconds int) {
+	w.t.Helper()
+	for range seconds {
+		w.now = w.now.Add(time.Second)
+		w.replicate()
+		w.apply(controller.EndedPaces(w.view())...)
+		before := w.im
+		w.apply(w.auto.Step(Facts{
+			Now: w.now, View: w.view(), Level: w.level, Measure: w.measure, StoreAnswers: func() bool { return !w.storeDown },
+			DeadFor: func(id metadata.BrokerID) time.Duration { return w.now.Sub(w.died[id]) },
+		}).Commands...)
+		w.check(before)
+	}
+}
+
+// replicate brings the live replicas in sync, and lets the controller elect and complete moves.
+func (w *world) replicate() {
+	member := func(id metadata.BrokerID) metadata.Member {
+		return metadata.Member{Broker: id, Incarnation: uuid.UUID{byte(id)}}
+	}
+	w.each(func(t *metadata.Topic, i int32, p *metadata.Partition) {
+		ch := controller.ISRChange{TopicID: t.ID, Partition: i, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch}
+		for _, id := range p.Replicas {
+			if _, dead := w.died[id]; !dead {
+				ch.ISR = append(ch.ISR, member(id))
+			}
+		}
+		if w.stalled || p.Leader == metadata.NoBroker || len(ch.ISR) == len(p.ISR) {
+			return
+		}
+		c, err := w.view().ChangeISR(member(p.Leader), ch)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		w.apply(c)
+	})
+	for t := range w.im.Topics() {
+		w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: w.view().Repair(t)})
+	}
+}
+
+func (w *world) racksOf(p *metadata.Partition) int {
+	racks := map[string]bool{}
+	for _, id := range controller.Target(p) {
+		racks[cmp.Or(w.racks[metadata.BrokerID(id)], fmt.Sprint(id))] = true
+	}
+	return len(racks)
+}
+
+// check compares the image with that before the balancer's commands.
+func (w *world) check(before *metadata.Image) {
+	w.t.Helper()
+	paces := metadata.PacesOf(w.im)
+	w.each(func(t *metadata.Topic, i int32, p *metadata.Partition) {
+		old, _ := before.Topic(t.Name)
+		was := &old.Partitions[i]
+		if slices.Equal(was.Replicas, p.Replicas) {
+			return
+		}
+		factor := len(controller.Target(was))
+		if len(controller.Target(p)) != factor || w.racksOf(p) < w.racksOf(was) && len(p.Adding) > 0 ||
+			len(p.ISR) < min(len(was.ISR), factor) {
+			w.t.Fatalf("%s-%d loses a replica, a rack or an in-sync replica: %+v, then %+v", t.Name, i, *was, *p)
+		}
+		if len(p.Adding) > 0 && !paces[metadata.PartitionID{Topic: t.ID, Partition: i}].Governs(p) {
+			w.t.Fatalf("%s-%d moves without a throttle", t.Name, i)
+		}
+		for _, id := range p.Adding {
+			w.copied = append(w.copied, fmt.Sprintf("%s-%d>%d", t.Name, i, id))
+		}
+	})
+}
+
+// want checks how many replicas of big the brokers have, from broker 1 on.
+func (w *world) want(replicas ...int) {
+	w.t.Helper()
+	got := make([]int, len(w.racks))
+	w.each(func(t *metadata.Topic, _ int32, p *metadata.Partition) {
+		for _, id := range p.Replicas {
+			if t.Name == "big" {
+				got[id-1]++
+			}
+		}
+	})
+	if !slices.Equal(got, replicas) {
+		w.t.Fatalf("the brokers have %v replicas, want %v; %+v", got, replicas, w.auto.Status)
+	}
+}
+
+// wantPause lets a minute pass, in which no move may begin.
+func (w *world) wantPause(reason string) {
+	w.t.Helper()
+	copied := len(w.copied)
+	if w.pass(60); len(w.copied) > copied || !strings.Contains(w.auto.Paused, reason) {
+		w.t.Fatalf("copies %v with the status %+v, want a pause: %s", w.copied[copied:], w.auto.Status, reason)
+	}
+}
+
+func TestNewBrokersGetTheirShareOnceAndAFewReplicasAtATime(t *testing.T) {
+	w := newWorld(t, "----")
+	w.pass(interval)
+	w.want(12, 12, 12, 0)
+	w.stalled = true
+	w.pass(10)
+	w.want(12, 12, 12, 1) // ten seconds' worth
+	w.stalled = false
+	w.pass(60)
+	w.want(9, 9, 9, 9)
+	if len(w.copied) != 18 || w.auto.Status != (Status{}) || len(w.im.Configs(metadata.Paces)) > 0 {
+		t.Errorf("copied %v; status %+v; paces %v", w.copied, w.auto.Status, w.im.Configs(metadata.Paces))
+	}
+}
+
+func TestWhatAUserPlacesStaysAlsoUnderANewController(t *testing.T) {
+	w := newWorld(t, "----")
+	w.pass(60)
+	for p := range int32(12) {
+		w.reassign("big", p, 1, 2, 3)
+	}
+	w.auto = &Auto{}
+	w.pass(600)
+	w.want(12, 12, 12, 0)
+}
+
+func TestMovesOfAUserAreNeitherCancelledNorThrottled(t *testing.T) {
+	w := newWorld(t, "-----")
+	w.stalled = true
+	w.reassign("big", 0, 1, 2, 5)
+	w.wantPause("other reassignments are running")
+	w.kill(5)
+	w.pass(60)
+	big, _ := w.im.Topic("big")
+	if _, paced := metadata.PacesOf(w.im)[metadata.PartitionID{Topic: big.ID}]; paced || len(big.Partitions[0].Adding) != 1 {
+		t.Errorf("%+v", big.Partitions[0])
+	}
+}
+
+func TestANewControllerGoesOnWithoutMovingMore(t *testing.T) {
+	for after := range 12 {
+		w := newWorld(t, "-----")
+		w.pass(interval + after)
+		w.auto = &Auto{}
+		w.pass(90)
+		if big := slices.DeleteFunc(w.copied, func(s string) bool { return s[0] != 'b' }); len(big) != 14 {
+			t.Errorf("after %d s: copied %v", after, big)
+		}
+	}
+}
+
+func TestBalancingPausesAndSaysWhy(t *testing.T) {
+	for reason, cause := range map[string]func(*world){
+		"broker 2 is down":          func(w *world) { w.set("karst.balance.dead.ms", "-1"); w.kill(2) },
+		"that are not in sync":      func(w *world) { w.kill(2); w.start(2); w.stalled = true },
+		"needs cluster level 3":     func(w *world) { w.level = 2 },
+		"no confirmed leader":       func(w *world) { w.unconfirmed = true },
+		"written faster than":       func(w *world) { w.traffic = 10 * mib },
+		"the store does not answer": func(w *world) { w.tier("big", "small"); w.storeDown = true },
+	} {
+		w := newWorld(t, "----")
+		cause(w)
+		w.wantPause(reason)
+		w.stalled, w.storeDown, w.unconfirmed, w.traffic, w.level = false, false, false, 0, metadata.BalanceLevel
+		w.start(2)
+		w.pass(60)
+		w.want(9, 9, 9, 9)
+	}
+}
+
+func (w *world) tier(topics ...string) {
+	for _, name := range topics {
+		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: name}
+		w.apply(metadata.SetConfigs{Resource: topic, Set: map[string]string{"remote.storage.enable": "true"}})
+	}
+}
+
+func TestDeadBrokerIsReplacedAfterItsTimeAndGetsItsShareBack(t *testing.T) {
+	w := newWorld(t, "----")
+	w.pass(60)
+	w.kill(2)
+	w.pass(deadFor - 1)
+	w.want(9, 9, 9, 9)
+	w.pass(30)
+	w.want(12, 0, 12, 12)
+	w.start(2)
+	w.pass(60)
+	w.want(9, 9, 9, 9)
+}
+
+func TestDeadBrokerIsReplacedOnlyWhereThatIsSafe(t *testing.T) {
+	for name, c := range map[string]struct {
+		racks, reason string
+		cause         func(*world)
+	}{
+		"half of the brokers": {"------", "only 3 of 6 brokers", func(w *world) { w.kill(4, 5, 6) }},
+		"the last of a rack":  {"abca", "fitting rack", func(w *world) { w.kill(2) }},
+		"no minimum ISR":      {"----", "in-sync", func(w *world) { w.set("min.insync.replicas", "3"); w.kill(2) }},
+		"no confirmed leader": {"----", "in-sync", func(w *world) { w.unconfirmed = true; w.kill(2) }},
+		"no store":            {"----", "store", func(w *world) { w.tier("big", "small"); w.storeDown = true; w.kill(2) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, c.racks)
+			w.pass(90)
+			c.cause(w)
+			w.wantPause(c.reason)
+		})
+	}
+}
+
+func TestFullDiskIsRelievedAndNothingGoesBack(t *testing.T) {
+	w := newWorld(t, "----")
+	w.pass(60)
+	w.other[1] = 7900 * mib // 86 %
+	w.pass(60)
+	w.want(2, 11, 11, 12)
+	w.other[1], w.other[2], w.copied = 0, 7700*mib, nil
+	before := w.im
+	w.pass(600)
+	for _, name := range w.copied {
+		var index int
+		if _, err := fmt.Sscanf(name, "big-%d>1", &index); err == nil && slices.ContainsFunc(w.auto.left, func(d departure) bool {
+			return d.broker == 1 && d.Partition == controller.Partition{Topic: "big", Partition: int32(index)}
+		}) {
+			t.Errorf("%s goes back", name)
+		}
+	}
+	if w.im == before || len(w.copied) == 0 {
+		t.Error("the second disk was not relieved")
+	}
+}
+
+// Brokers die and return, copies stall and controllers change. check sees every command. When all is
+// well again, the balancer comes to rest with every replica in sync.
+func TestBalancerIsSafeAndComesToRestAfterAnyFaults(t *testing.T) {
+	for seed := range uint64(12) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		w := newWorld(t, []string{"-----", "abcabc", "abcab"}[seed%3])
+		for range 40 {
+			id := metadata.BrokerID(1 + random.IntN(len(w.racks)))
+			switch _, dead := w.died[id]; random.IntN(5) {
+			case 0:
+				if !dead {
+					w.kill(id)
+				}
+			case 1, 2:
+				w.start(id)
+			case 3:
+				w.stalled = !w.stalled
+			case 4:
+				w.auto = &Auto{}
+			}
+			w.pass(random.IntN(15))
+		}
+		w.stalled = false
+		w.start(slices.Sorted(maps.Keys(w.racks))...)
+		w.pass(90)
+		rested := w.im.Checksum()
+		if w.pass(30); w.im.Checksum() != rested || w.auto.Status != (Status{}) {
+			t.Errorf("seed %d: not at rest: %+v", seed, w.auto.Status)
+		}
+		w.each(func(topic *metadata.Topic, i int32, p *metadata.Partition) {
+			if len(p.ISR) != 3 || len(p.Replicas) != 3 || w.racksOf(p) != 3 {
+				t.Errorf("seed %d: %s-%d is %+v", seed, topic.Name, i, *p)
+			}
+		})
+	}
+}

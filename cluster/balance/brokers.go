@@ -1,0 +1,133 @@
+package balance
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// state is a broker's fitness for moves.
+type state int8
+
+const (
+	unregistered state = iota
+	up
+	starting // alive for less than the interval; so brokers that join together get one plan
+	draining
+	down
+	lost // dead for karst.balance.dead.ms
+)
+
+// standing is since when a run of a broker has been able, or unable, to get replicas.
+type standing struct {
+	incarnation uuid.UUID
+	able        bool
+	at          time.Time
+}
+
+// observe finds the states of the brokers.
+func (s *step) observe() {
+	s.brokers = map[metadata.BrokerID]state{}
+	since := map[metadata.BrokerID]standing{}
+	for _, b := range s.image.Brokers() {
+		now := standing{b.Incarnation, !b.Fenced && !b.Draining, s.Now}
+		if old, ok := s.since[b.ID]; ok && old.incarnation == now.incarnation && old.able == now.able {
+			now = old
+		}
+		switch since[b.ID] = now; {
+		case b.Fenced && s.dead >= 0 && s.DeadFor(b.ID) >= s.dead:
+			s.brokers[b.ID] = lost
+		case b.Fenced:
+			s.brokers[b.ID] = down
+		case b.Draining:
+			s.brokers[b.ID] = draining
+		case s.Now.Sub(now.at) < s.interval:
+			s.brokers[b.ID] = starting
+		default:
+			s.brokers[b.ID] = up
+		}
+	}
+	s.since = since
+}
+
+func (s *step) isLost(id metadata.BrokerID) bool { return s.brokers[id] == lost }
+
+// isAway reports whether a move to a broker should be given up.
+func (s *step) isAway(id metadata.BrokerID) bool {
+	since, registered := s.since[id]
+	return !registered || s.isLost(id) || !since.able && s.Now.Sub(since.at) >= s.interval
+}
+
+func (s *step) lostWithReplicas() (metadata.BrokerID, bool) {
+	for _, b := range s.image.Brokers() {
+		if s.isLost(b.ID) {
+			if replicas, _ := s.View.Leaving(b.ID); replicas > 0 {
+				return b.ID, true
+			}
+		}
+	}
+	return metadata.NoBroker, false
+}
+
+// minority says why no replica may be replaced. If half of the brokers are dead, the cause is
+// rather the network, and the rest may not hold their data.
+func (s *step) minority() string {
+	alive := 0
+	for _, b := range s.image.Brokers() {
+		if !b.Fenced {
+			alive++
+		}
+	}
+	if 2*alive <= len(s.brokers) {
+		return fmt.Sprintf("only %d of %d brokers are alive", alive, len(s.brokers))
+	}
+	return ""
+}
+
+// unwell says why the cluster should not be balanced now, or "". What lost brokers cause is no
+// reason.
+func (s *step) unwell() string {
+	if reason := s.minority(); reason != "" {
+		return reason
+	}
+	for _, b := range s.image.Brokers() {
+		switch s.brokers[b.ID] {
+		case starting:
+			return fmt.Sprintf("broker %d has not been seen up for karst.balance.interval.ms yet", b.ID)
+		case draining:
+			return fmt.Sprintf("broker %d is draining", b.ID)
+		case down:
+			return fmt.Sprintf("broker %d is down", b.ID)
+		}
+	}
+	if metadata.RestoreOf(s.image).UnderWay() {
+		return "a restore is running"
+	}
+	moving := -len(s.running)
+	for t := range s.image.Topics() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if s.lacksReplicas(p) && (p.Leader != metadata.NoBroker || !slices.ContainsFunc(p.Replicas, s.isLost)) {
+				return "partitions have replicas that are not in sync"
+			}
+			if controller.Reassigning(p) {
+				moving++
+			}
+		}
+	}
+	if moving > 0 {
+		return "other reassignments are running"
+	}
+	return ""
+}
+
+// lacksReplicas reports whether a replica is out of sync that is neither new nor on a lost broker.
+func (s *step) lacksReplicas(p *metadata.Partition) bool {
+	return slices.ContainsFunc(p.Replicas, func(id metadata.BrokerID) bool {
+		return !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) && !s.isLost(id)
+	})
+}

@@ -1,0 +1,181 @@
+package balance
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
+)
+
+const (
+	// maxRunning bounds the moves that run at a time.
+	maxRunning = 200
+	// batchSeconds is for how long a broker is given data to fetch. A pause takes effect after that.
+	batchSeconds = 10
+)
+
+// move is a partition that moves, or may.
+type move struct {
+	topic *metadata.Topic
+	index int32
+	*metadata.Partition
+}
+
+func (m move) name() controller.Partition {
+	return controller.Partition{Topic: m.topic.Name, Partition: m.index}
+}
+
+func (s *step) find(topic string, index int32) (move, bool) {
+	t, ok := s.image.Topic(topic)
+	if !ok || int(index) >= len(t.Partitions) {
+		return move{}, false
+	}
+	return move{t, index, &t.Partitions[index]}, true
+}
+
+// tendRunning finds the automatic moves that run. It cancels those that wait for a broker which is
+// away, and gives the others the current rate.
+func (s *step) tendRunning() {
+	var cancelled, slowed []metadata.PartitionChange
+	paces := metadata.PacesOf(s.image)
+	for _, of := range slices.SortedFunc(maps.Keys(paces), metadata.PartitionID.Compare) {
+		t, ok := s.image.TopicByID(of.Topic)
+		if !ok {
+			continue
+		}
+		m, ok := s.find(t.Name, of.Partition)
+		if !ok || !paces[of].Auto || !paces[of].Governs(m.Partition) {
+			continue
+		}
+		s.running = append(s.running, m)
+		if slices.ContainsFunc(m.Adding, s.isAway) && s.mayCancel(m) {
+			cancelled = s.appendChange(cancelled, controller.Reassignment{Partition: m.name()})
+		} else if paces[of].BytesPerSecond != s.rate {
+			slowed = s.appendChange(slowed, controller.Reassignment{Partition: m.name(), Replicas: paces[of].Target})
+		}
+	}
+	s.Commands = append(s.Commands, controller.SetPaces(slowed, s.rate, true)...)
+	s.alter(cancelled)
+}
+
+// mayCancel is false if a new replica is in sync and stands in for an old one that is not.
+func (s *step) mayCancel(m move) bool {
+	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.lacksReplicas(m.Partition) &&
+		!slices.ContainsFunc(m.Removing, s.isLost) ||
+		!slices.ContainsFunc(m.Adding, func(id metadata.BrokerID) bool { return slices.Contains(m.ISR, id) })
+}
+
+// appendChange leaves out a reassignment that the controller refuses: the image has changed, and
+// the next step sees that.
+func (s *step) appendChange(to []metadata.PartitionChange, r controller.Reassignment) []metadata.PartitionChange {
+	if c, err := s.View.Reassign(r); err == nil {
+		return append(to, c)
+	}
+	return to
+}
+
+func (s *step) alter(changes []metadata.PartitionChange) {
+	if len(changes) > 0 {
+		s.Commands = append(s.Commands, metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
+	}
+}
+
+// dropBegun takes the moves out of the queue that have begun, and those of partitions that somebody
+// else has changed.
+func (s *step) dropBegun() {
+	s.queue = slices.DeleteFunc(s.queue, func(planned planner.Move) bool {
+		m, ok := s.find(planned.Topic, planned.Index)
+		if !ok {
+			return true
+		}
+		target := controller.Target(m.Partition)
+		if s.goal != planner.Repair && slices.Equal(target, planned.To) {
+			for _, id := range planned.From {
+				if !slices.Contains(target, id) {
+					s.left = append(s.left, departure{m.name(), id, s.Now})
+				}
+			}
+		}
+		return controller.Reassigning(m.Partition) || !slices.Equal(target, planned.From)
+	})
+}
+
+// unfit says why a partition must not move now, or "".
+func (s *step) unfit(m move, measures controller.Measures) string {
+	switch {
+	case controller.Reassigning(m.Partition):
+		return "a partition is moving already"
+	case m.Leader == metadata.NoBroker || measures.Topics[m.topic.ID].Size(int(m.index)) < 0:
+		return "a partition has no confirmed leader"
+	case len(m.ISR) < controller.MinISR(s.View, m.topic.Name, len(m.Replicas)):
+		return "a partition has fewer than min.insync.replicas in sync"
+	case !controller.Tiered(s.View, m.topic.Name):
+		return ""
+	case s.store == nil:
+		s.store = new(s.StoreAnswers())
+	}
+	if !*s.store {
+		return "the store does not answer"
+	}
+	return ""
+}
+
+// intake is what a broker has to fetch for the running moves.
+type intake struct{ bytes, traffic int64 }
+
+// begin starts as many moves of the queue as their brokers can take.
+func (s *step) begin() {
+	measures, trouble := s.Measure(false)
+	if s.goal != planner.Repair {
+		if s.Paused = cmp.Or(s.unwell(), trouble); s.Paused != "" {
+			return
+		}
+	}
+	busy := map[int32]intake{}
+	take := func(m move, id int32) {
+		t := measures.Topics[m.topic.ID]
+		busy[id] = intake{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
+	}
+	for _, m := range s.running {
+		for _, id := range m.Adding {
+			take(m, int32(id))
+		}
+	}
+	var changes []metadata.PartitionChange
+	var obstacle string
+	for _, planned := range s.queue {
+		if len(s.running)+len(changes) >= maxRunning {
+			break
+		}
+		m, _ := s.find(planned.Topic, planned.Index)
+		traffic := measures.Topics[m.topic.ID].Traffic
+		added := slices.DeleteFunc(slices.Clone(planned.To), func(id int32) bool { return slices.Contains(planned.From, id) })
+		// A replica catches up only with what its producers leave of the rate.
+		if slices.ContainsFunc(added, func(id int32) bool {
+			in, works := busy[id]
+			return works && (in.bytes/batchSeconds >= s.rate || in.traffic+traffic > s.rate/2)
+		}) {
+			continue
+		}
+		reason := s.unfit(m, measures)
+		if reason == "" && len(added) > 0 && traffic >= s.rate {
+			reason = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
+		}
+		if obstacle = cmp.Or(obstacle, reason); reason != "" {
+			continue
+		}
+		changes = s.appendChange(changes, controller.MoveTo(planned.Topic, planned.Index, planned.To))
+		for _, id := range added {
+			take(m, id)
+		}
+	}
+	if s.Paused = ""; len(s.running)+len(changes) == 0 {
+		// What is left cannot begin. It must not keep a later cause from being seen.
+		s.Paused, s.queue, s.sharing, s.next = obstacle, nil, false, s.Now.Add(s.interval)
+	}
+	s.Commands = append(s.Commands, controller.SetPaces(changes, s.rate, true)...)
+	s.alter(changes)
+}

@@ -1,0 +1,165 @@
+package controller
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Measures is what the planner needs beside the image. What it lacks is unknown.
+type Measures struct {
+	Topics map[uuid.UUID]TopicMeasures
+	Disks  map[metadata.BrokerID]Disk
+}
+
+// TopicMeasures has a topic's sizes and traffic.
+type TopicMeasures struct {
+	Bytes   []int64 // by partition, on its leader's disk; planner.Unknown without a confirmed leader
+	Traffic int64   // bytes per second into each partition, on average
+}
+
+// Disk is the space of a broker's log directories, in bytes.
+type Disk struct{ Capacity, Used int64 }
+
+// Size returns a partition's size, or planner.Unknown.
+func (m TopicMeasures) Size(partition int) int64 {
+	if partition >= len(m.Bytes) {
+		return planner.Unknown
+	}
+	return m.Bytes[partition]
+}
+
+// Places describes the brokers to the planner. Those that may get replicas are open.
+func Places(v View, m Measures) (all []planner.Broker) {
+	for _, b := range v.Image.Brokers() {
+		place := planner.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
+		if v.eligible(b.ID) {
+			place.Role = planner.Open
+		}
+		all = append(all, place)
+	}
+	return all
+}
+
+// Layout describes the cluster to the planner, as it will be when the running moves have ended.
+func Layout(v View, m Measures, goal planner.Goal) planner.Request {
+	r := planner.Request{Goal: goal, Brokers: Places(v, m)}
+	r.Partitions = make([]planner.Partition, 0, v.Image.PartitionCount())
+	for t := range v.Image.Topics() {
+		measured := m.Topics[t.ID]
+		for i := range t.Partitions {
+			r.Partitions = append(r.Partitions, planner.Partition{
+				Topic: t.Name, Index: int32(i), Replicas: Target(&t.Partitions[i]),
+				Bytes: measured.Size(i), Traffic: measured.Traffic,
+			})
+		}
+	}
+	return r
+}
+
+// MinISR is min.insync.replicas as it applies to a partition with so many replicas.
+func MinISR(v View, topic string, replicas int) int { return int(v.minISR(topic, replicas)) }
+
+// Tiered reports whether new replicas of a topic need the store.
+func Tiered(v View, topic string) bool {
+	return v.topicValue(topic, "remote.storage.enable") == "true"
+}
+
+// Target returns the replicas that a partition has when its running move, if any, has ended.
+func Target(p *metadata.Partition) []int32 {
+	ids := make([]int32, 0, len(p.Replicas))
+	for _, id := range p.Replicas {
+		if !slices.Contains(p.Removing, id) {
+			ids = append(ids, int32(id))
+		}
+	}
+	return ids
+}
+
+// MoveTo is the reassignment of a partition to brokers.
+func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
+	r := Reassignment{Partition: Partition{topic, partition}, Replicas: make([]metadata.BrokerID, len(brokers))}
+	for i, id := range brokers {
+		r.Replicas[i] = metadata.BrokerID(id)
+	}
+	return r
+}
+
+// PlanEvacuation plans the moves of a broker's replicas that are not on their way yet. Error:
+// *AssignmentError unless every one of them can move.
+func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, error) {
+	r := Layout(v, m, planner.Repair)
+	for i := range r.Brokers {
+		if r.Brokers[i].ID == int32(id) {
+			r.Brokers[i].Role = planner.Leaving
+		}
+	}
+	plan, err := planner.Make(r)
+	if e, ok := errors.AsType[*planner.FitError](err); ok {
+		return plan, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d.",
+			e.Topic, e.Index, e.Replicas, id)
+	}
+	return plan, err
+}
+
+// CheckMoves returns an *AssignmentError unless every move can begin and has a leader to copy from.
+func CheckMoves(v View, moves []planner.Move) error {
+	v.minimum = &minISRCache{}
+	for _, m := range moves {
+		c, err := v.Reassign(MoveTo(m.Topic, m.Index, m.To))
+		switch {
+		case err != nil:
+			return badAssignment("Partition %s-%d cannot be moved: %v", m.Topic, m.Index, err)
+		case c.Leader == metadata.NoBroker:
+			return badAssignment("Partition %s-%d has no leader to copy it from.", m.Topic, m.Index)
+		}
+	}
+	return nil
+}
+
+// SetPaces returns the commands that throttle the moves which changes begin. They must be applied
+// first, or the moves begin at full speed.
+func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto bool) (cmds []metadata.Command) {
+	for part := range slices.Chunk(changes, maxPaces) {
+		set := map[string]string{}
+		for _, c := range part {
+			if len(c.Adding) > 0 {
+				set[metadata.PaceKey(metadata.PartitionID{Topic: c.TopicID, Partition: c.Partition})] = metadata.Pace{
+					BytesPerSecond: bytesPerSecond, Auto: auto, Epoch: c.PartitionEpoch, Target: minus(c.Replicas, c.Removing),
+				}.String()
+			}
+		}
+		if len(set) > 0 {
+			cmds = append(cmds, metadata.SetConfigs{Resource: metadata.Paces, Set: set})
+		}
+	}
+	return cmds
+}
+
+// maxPaces is how many paces one command sets or deletes.
+const maxPaces = 10_000
+
+// EndedPaces deletes the paces whose moves have ended, were replaced or can no longer begin.
+func EndedPaces(v View) []metadata.Command {
+	paces := metadata.PacesOf(v.Image)
+	c := metadata.SetConfigs{Resource: metadata.Paces, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.Paces)}
+	for _, of := range slices.SortedFunc(maps.Keys(paces), metadata.PartitionID.Compare) {
+		t, ok := v.Image.TopicByID(of.Topic)
+		if ok && int(of.Partition) < len(t.Partitions) {
+			if p := &t.Partitions[of.Partition]; p.PartitionEpoch <= paces[of].Epoch || paces[of].Governs(p) {
+				continue
+			}
+		}
+		if len(c.Delete) < maxPaces {
+			c.Delete = append(c.Delete, metadata.PaceKey(of))
+		}
+	}
+	if len(c.Delete) == 0 {
+		return nil
+	}
+	return []metadata.Command{c}
+}

@@ -1,0 +1,84 @@
+package planner
+
+import "slices"
+
+// busy is the traffic, in bytes per second, from which it counts for the choice of leaders.
+const busy = 256 << 10
+
+// spreadLeaders chooses the preferred leaders, which copies nothing.
+func (s *state) spreadLeaders() {
+	led := make([]int64, len(s.brokers))
+	for i := range s.parts {
+		for _, b := range leaderOf(&s.parts[i]) {
+			led[b]++
+		}
+	}
+	x := &spreader{
+		may: s.mayLead, choices: 4, load: led,
+		move: func(p *part, from, to int) {
+			p.lead(to)
+			led[from], led[to] = led[from]-1, led[to]+1
+		},
+		misfit: func(p *part, _, _ int) int64 { return int64(oneIf(slices.Equal(p.on, p.origin))) },
+	}
+	x.prepare(s.open)
+	for i := range s.topics {
+		if t := &s.topics[i]; len(t.parts) > 1 {
+			x.spread(t, leaderOf)
+		}
+	}
+	s.evenLeaders(led)
+}
+
+func leaderOf(p *part) []int { return p.on[:min(1, len(p.on))] }
+
+func (p *part) lead(b int) {
+	at := slices.Index(p.on, b)
+	p.on[0], p.on[at] = p.on[at], p.on[0]
+}
+
+// mayLead keeps a leader that stays unless the goal is to spread.
+func (s *state) mayLead(p *part, from, to int) bool {
+	keeps := s.Goal < Spread && len(p.origin) > 0 && from == p.origin[0]
+	return !p.Fixed && !keeps && from < s.open && to < s.open && p.isOn(to)
+}
+
+// evenLeaders evens out the leaderships over all topics: their traffic where that differs by a quarter,
+// and their number where that does the traffic no harm. It only hands on a leadership of a topic
+// that the broker has more of, so each topic stays as even as it is.
+func (s *state) evenLeaders(led []int64) {
+	weight := func(p *part) int64 { return int64(oneIf(p.Traffic >= busy)) * p.Traffic }
+	traffic, count := make([]int64, len(s.brokers)), make([]int, len(s.brokers))
+	for i := range s.parts {
+		for _, b := range leaderOf(&s.parts[i]) {
+			traffic[b] += weight(&s.parts[i])
+		}
+	}
+	helps := func(w int64, from, to int) bool {
+		after := traffic[to] + w
+		return w > 0 && traffic[from] > after+after/4 || led[from] > led[to]+1 && (w == 0 || traffic[from] >= after)
+	}
+	for again := true; again; {
+		again = false
+		for _, t := range s.topics {
+			clear(count)
+			for i := range t.parts {
+				for _, b := range leaderOf(&t.parts[i]) {
+					count[b]++
+				}
+			}
+			for i := range t.parts {
+				p := &t.parts[i]
+				for at := 1; at < len(p.on); at++ {
+					w, from, to := weight(p), p.on[0], p.on[at]
+					if count[from] > count[to] && helps(w, from, to) && s.mayLead(p, from, to) {
+						p.lead(to)
+						traffic[from], led[from], count[from] = traffic[from]-w, led[from]-1, count[from]-1
+						traffic[to], led[to], count[to] = traffic[to]+w, led[to]+1, count[to]+1
+						again = true
+					}
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,220 @@
+// Package planner decides where replicas go. It is the only planner of moves: kctl, the console,
+// decommissions and karst.balance=auto all call Make.
+//
+// Its rules, the most important first:
+//
+//  1. A partition's replicas are spread over the racks as evenly as the brokers allow.
+//  2. No replica goes to a disk that is nearly full, and such a disk is relieved.
+//  3. Each topic's replicas, and its preferred leaders, differ by at most one between brokers.
+//  4. Brokers hold about the same bytes, and then take about the same traffic.
+//
+// A plan is built in steps, and no step undoes what a more important rule has reached. A replica
+// that the plan moves already can go elsewhere at no cost, and such steps are tried first. Rule 4
+// begins at a larger difference than it ends at, so a second plan moves nothing although the logs
+// have grown meanwhile. The same input always gives the same plan.
+package planner
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Unknown is a size that no broker has reported.
+const Unknown = -1
+
+// Role says what a plan may do with a broker.
+type Role int8
+
+// The roles.
+const (
+	Closed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
+	Open                // gives and takes replicas
+	Leaving             // gives up all replicas
+)
+
+// Broker is a place for replicas.
+type Broker struct {
+	ID   int32
+	Rack string // empty: a rack of its own
+	Role Role
+	// Capacity and Used are the bytes of its disks, with foreign files. Capacity 0 is unknown.
+	Capacity, Used int64
+}
+
+// Partition is a partition as it will be when its running move, if any, has ended.
+type Partition struct {
+	Topic    string
+	Index    int32
+	Replicas []int32 // the preferred leader first
+	Factor   int     // how many replicas it should have; 0: as many as it has
+	Bytes    int64   // of one replica on a broker's disk, without what is only in the store; or Unknown
+	Traffic  int64   // bytes per second that producers write
+	Fixed    bool    // it counts, and must not change
+	Avoid    []int32 // brokers that get no new replica of it
+}
+
+// Goal says how much a plan may move.
+type Goal int8
+
+// The goals. Each includes those before it.
+const (
+	Repair  Goal = iota // empty the leaving brokers, and reach each partition's Factor
+	Relieve             // and relieve full disks
+	Spread              // and spread each topic over racks and brokers
+	Even                // and even out bytes and traffic
+)
+
+// Request is the input of a plan.
+type Request struct {
+	Brokers    []Broker
+	Partitions []Partition // those of a topic stand together
+	Goal       Goal
+	// KeepRacks leaves a replica on a leaving broker if no other can take it, or only one that would
+	// leave its partition in fewer racks.
+	KeepRacks bool
+}
+
+// Move gives a partition other replicas, or another preferred leader.
+type Move struct {
+	Topic    string
+	Index    int32
+	From, To []int32
+	Bytes    int64 // that are copied, for all new replicas together
+}
+
+// The sums of a plan are those that brokers send to kctl.
+type (
+	Summary = private.Plan
+	Share   = private.Share
+	Load    = private.Load
+)
+
+// Plan is the result of Make.
+type Plan struct {
+	Moves []Move // in the order of the request
+	Summary
+}
+
+// Duration is how long the copying takes if each broker sends, and fetches, at most rate bytes per
+// second. If producers write faster than that, ends is false and d holds for when they stop.
+func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
+	const longest = 100 * 365 * 24 * 3600 // seconds; more would overflow
+	ends = !slices.ContainsFunc(s.Brokers, func(b Share) bool { return b.Traffic >= rate })
+	for _, b := range s.Brokers {
+		// On average, half of the replicas are still catching up with their producers.
+		left := rate - int64(oneIf(ends))*b.Traffic/2
+		seconds := max(float64(b.In)/float64(left), float64(b.Out)/float64(rate))
+		d = max(d, time.Duration(min(seconds, longest)*float64(time.Second)))
+	}
+	return d, ends
+}
+
+// FullDisk returns the first broker that a plan would relieve.
+func FullDisk(brokers []Broker) (id int32, ok bool) {
+	for _, b := range newState(Request{Brokers: brokers}).brokers {
+		if b.full {
+			return b.ID, true
+		}
+	}
+	return 0, false
+}
+
+// FitError means that a partition has more replicas than there are brokers for it.
+type FitError struct {
+	Topic             string
+	Index             int32
+	Replicas, Brokers int
+}
+
+func (e *FitError) Error() string {
+	return fmt.Sprintf("%s-%d: %d replicas do not fit on %d brokers", e.Topic, e.Index, e.Replicas, e.Brokers)
+}
+
+// Make plans moves. It does not modify the request. Error: *FitError.
+func Make(r Request) (Plan, error) {
+	s := newState(r)
+	if err := s.repair(); err != nil {
+		return Plan{}, err
+	}
+	s.improve()
+	s.restoreOrder()
+	s.spreadLeaders()
+	return s.plan(), nil
+}
+
+// improve takes steps until no rule has one left, which is why a second plan is empty.
+func (s *state) improve() {
+	if s.Goal == Relieve {
+		s.relieve()
+	}
+	if s.Goal < Spread && s.steps == 0 {
+		return
+	}
+	for polished := false; ; {
+		before := s.steps
+		if s.Goal >= Relieve {
+			s.relieve()
+		}
+		s.spreadRacks()
+		s.pin()
+		s.spreadTopics()
+		if s.Goal == Even {
+			s.even(&s.bytes, bytesBegin, math.MaxInt)
+		}
+		if !polished && s.steps > 0 { // data moves anyway, so go well below the limit
+			polished = true
+			s.polish()
+			continue
+		}
+		if s.steps == before && s.Goal == Even {
+			s.even(&s.traffic, trafficBegin, math.MaxInt)
+		}
+		if s.steps == before {
+			return
+		}
+	}
+}
+
+func (s *state) plan() (plan Plan) {
+	shares := make([]Share, len(s.brokers))
+	count := func(p *part, on []int, load func(*Share) *Load) {
+		for i, b := range on {
+			l := load(&shares[b])
+			l.Replicas, l.Bytes = l.Replicas+1, l.Bytes+p.size
+			if i == 0 {
+				l.Leaders++
+			}
+		}
+	}
+	for i := range s.parts {
+		p := &s.parts[i]
+		count(p, p.origin, func(b *Share) *Load { return &b.Before })
+		count(p, p.on, func(b *Share) *Load { return &b.After })
+		if p.Bytes < 0 {
+			plan.Estimated++
+		}
+		if slices.Equal(p.origin, p.on) {
+			continue
+		}
+		m := Move{Topic: p.Topic, Index: p.Index, From: p.Replicas, To: make([]int32, len(p.on))}
+		for at, b := range p.on {
+			if m.To[at] = s.brokers[b].ID; p.isOrigin(b) || len(p.origin) == 0 {
+				continue
+			}
+			m.Bytes, plan.Replicas = m.Bytes+p.size, plan.Replicas+1
+			shares[b].In, shares[b].Traffic = shares[b].In+p.size, shares[b].Traffic+p.Traffic
+			shares[p.origin[0]].Out += p.size
+		}
+		plan.Moves, plan.Bytes = append(plan.Moves, m), plan.Bytes+m.Bytes
+	}
+	for i, b := range s.brokers {
+		shares[i].Broker = b.ID
+	}
+	slices.SortFunc(shares, func(a, b Share) int { return int(a.Broker) - int(b.Broker) })
+	plan.Brokers, plan.Partitions = shares, len(plan.Moves)
+	return plan
+}

@@ -1,0 +1,434 @@
+package planner
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+)
+
+const mib = 1 << 20
+
+// brokersIn numbers open brokers from 1; each letter is a rack, and - is none.
+func brokersIn(racks string) (all []Broker) {
+	for i, rack := range racks {
+		all = append(all, Broker{ID: int32(i + 1), Role: Open})
+		if rack != '-' {
+			all[i].Rack = string(rack)
+		}
+	}
+	return all
+}
+
+// topicOn places a topic round the brokers 1 to n, as its creation does.
+func topicOn(n int, name string, partitions, factor int, size func() int64) (all []Partition) {
+	for i := range partitions {
+		p := Partition{Topic: name, Index: int32(i), Bytes: size()}
+		for j := range factor {
+			step := 0
+			if j > 0 {
+				step = 1 + (i/n+j-1)%(n-1)
+			}
+			p.Replicas = append(p.Replicas, int32((i+step)%n+1))
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+func each(size int64) func() int64 { return func() int64 { return size } }
+
+type fataler interface {
+	Helper()
+	Fatalf(string, ...any)
+}
+
+// carriedOut returns the plan, and the request as it is afterwards.
+func carriedOut(t fataler, r Request) (Plan, Request) {
+	t.Helper()
+	plan, err := Make(r)
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+	r.Brokers, r.Partitions = slices.Clone(r.Brokers), slices.Clone(r.Partitions)
+	moves := plan.Moves
+	for i := range r.Partitions {
+		if p := &r.Partitions[i]; len(moves) > 0 && moves[0].Topic == p.Topic && moves[0].Index == p.Index {
+			p.Replicas, moves = moves[0].To, moves[1:]
+		}
+	}
+	for i, b := range r.Brokers {
+		share := plan.Brokers[slices.IndexFunc(plan.Brokers, func(s Share) bool { return s.Broker == b.ID })]
+		r.Brokers[i].Used += share.After.Bytes - share.Before.Bytes
+	}
+	return plan, r
+}
+
+// widest is the largest difference of a topic's replicas, or leaders, between two of the brokers.
+func widest(r Request, leaders bool, among func(Broker) bool) (diff int) {
+	counts := map[string]map[int32]int{}
+	for _, p := range r.Partitions {
+		if counts[p.Topic] == nil {
+			counts[p.Topic] = map[int32]int{}
+		}
+		for i, id := range p.Replicas {
+			counts[p.Topic][id] += oneIf(i == 0 || !leaders)
+		}
+	}
+	for _, count := range counts {
+		all := []int{}
+		for _, b := range r.Brokers {
+			if among(b) {
+				all = append(all, count[b.ID])
+			}
+		}
+		if len(all) > 0 {
+			diff = max(diff, slices.Max(all)-slices.Min(all))
+		}
+	}
+	return diff
+}
+
+func isOpen(b Broker) bool { return b.Role == Open }
+
+func racksOf(r Request, ids []int32) int {
+	racks := map[string]bool{}
+	for _, id := range ids {
+		if rack := r.Brokers[id-1].Rack; rack != "" {
+			racks[rack] = true
+		} else {
+			racks[fmt.Sprint(id)] = true
+		}
+	}
+	return len(racks)
+}
+
+// bytesApart is by how many percent the fullest broker exceeds the emptiest.
+func bytesApart(plan Plan) float64 {
+	var all []int64
+	for _, b := range plan.Brokers {
+		all = append(all, b.After.Bytes)
+	}
+	return 100 * float64(slices.Max(all)-slices.Min(all)) / float64(slices.Min(all))
+}
+
+// necessary is what the brokers below the average lack.
+func necessary(plan Plan) (bytes int64) {
+	var total int64
+	for _, b := range plan.Brokers {
+		total += b.Before.Bytes
+	}
+	for _, b := range plan.Brokers {
+		bytes += max(0, total/int64(len(plan.Brokers))-b.Before.Bytes)
+	}
+	return bytes
+}
+
+func TestNewBrokerGetsItsShareOfTheBusyTopic(t *testing.T) {
+	r := Request{Brokers: brokersIn("----"), Goal: Even, Partitions: slices.Concat(
+		topicOn(3, "__consumer_offsets", 50, 3, each(0)), topicOn(3, "orders", 12, 3, each(mib)))}
+	plan, after := carriedOut(t, r)
+	if got := plan.Brokers[3].After; got.Bytes != 9*mib || plan.Bytes != 9*mib || got.Replicas < 46 || got.Leaders < 15 {
+		t.Errorf("broker 4 gets %+v by copying %d bytes", got, plan.Bytes)
+	}
+	if widest(after, false, isOpen) > 1 || widest(after, true, isOpen) > 1 {
+		t.Errorf("not spread: %+v", after.Partitions)
+	}
+}
+
+// randomRequest has any placement, and any sizes.
+func randomRequest(t *rapid.T) Request {
+	racks := rapid.StringOfN(rapid.RuneFrom([]rune("abc-")), 1, 8, -1).Draw(t, "racks")
+	if rapid.Bool().Draw(t, "no racks") {
+		racks = "--------"[:len(racks)]
+	}
+	r, random := Request{Brokers: brokersIn(racks), Goal: Even}, rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+	for topic := range rapid.IntRange(1, 8).Draw(t, "topics") {
+		on := 1 + random.IntN(len(racks))
+		factor, scale := 1+random.IntN(min(on, 4)), int64(1)<<random.IntN(34)
+		traffic := random.Int64N(2) * random.Int64N(4*mib)
+		for i := range 1 + random.IntN(1<<random.IntN(6)) {
+			p := Partition{Topic: fmt.Sprint("t", topic), Index: int32(i), Bytes: random.Int64N(scale+1) - 1, Traffic: traffic}
+			for _, b := range random.Perm(on)[:factor] {
+				p.Replicas = append(p.Replicas, int32(b+1))
+			}
+			r.Partitions = append(r.Partitions, p)
+		}
+	}
+	return r
+}
+
+func TestAnyClusterIsSpreadOverRacksAndBrokers(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		r := randomRequest(t)
+		plan, after := carriedOut(t, r)
+		var all []int32
+		for _, b := range r.Brokers {
+			all = append(all, b.ID)
+		}
+		for i, p := range after.Partitions {
+			n := len(r.Partitions[i].Replicas)
+			if len(p.Replicas) != n || len(slices.Compact(slices.Sorted(slices.Values(p.Replicas)))) != n ||
+				racksOf(r, p.Replicas) != min(n, racksOf(r, all)) {
+				t.Fatalf("%v became %v", r.Partitions[i], p.Replicas)
+			}
+		}
+		for _, rack := range []string{"", "a", "b", "c"} {
+			if diff := widest(after, false, func(b Broker) bool { return b.Rack == rack }); diff > 1 {
+				t.Fatalf("replicas differ by %d in rack %q: %v", diff, rack, after.Partitions)
+			}
+		}
+		if widest(after, false, isOpen) <= 1 && widest(after, true, isOpen) > 1 {
+			t.Fatalf("replicas are even and leaders are not: %v", after.Partitions)
+		}
+		if again, _ := Make(r); !reflect.DeepEqual(plan, again) {
+			t.Fatalf("the same request gave another plan")
+		}
+		if second, _ := carriedOut(t, after); len(second.Moves) > 0 {
+			t.Fatalf("a second plan moves %v", second.Moves)
+		}
+	})
+}
+
+func TestPlansKeepToRolesDisksAndFixedPartitions(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		r := randomRequest(t)
+		r.Goal, r.KeepRacks = Goal(rapid.IntRange(0, int(Even)).Draw(t, "goal")), true
+		for i := range r.Brokers {
+			b := &r.Brokers[i]
+			b.Role = rapid.SampledFrom([]Role{Open, Open, Open, Closed, Leaving}).Draw(t, "role")
+			b.Capacity, b.Used = 100<<30, rapid.Int64Range(0, 100).Draw(t, "used")<<30
+		}
+		for i := range r.Partitions {
+			r.Partitions[i].Fixed, r.Partitions[i].Avoid = i%7 == 3, []int32{int32(i % 11)}
+		}
+		plan, after := carriedOut(t, r)
+		for i, p := range r.Partitions {
+			now := after.Partitions[i].Replicas
+			if len(now) != len(p.Replicas) || racksOf(r, now) < racksOf(r, p.Replicas) ||
+				p.Fixed && !slices.Equal(now, p.Replicas) {
+				t.Fatalf("%+v became %v", p, now)
+			}
+			for _, b := range r.Brokers {
+				had, has := slices.Contains(p.Replicas, b.ID), slices.Contains(now, b.ID)
+				if has && !had && (b.Role != Open || b.ID == p.Avoid[0]) || had && !has && b.Role == Closed ||
+					had && !has && b.Role == Open && r.Goal == Repair {
+					t.Fatalf("%+v became %v with broker %+v", p, now, b)
+				}
+			}
+		}
+		for i, b := range plan.Brokers {
+			if disk := after.Brokers[i]; b.After.Bytes > b.Before.Bytes && disk.Used > disk.Capacity {
+				t.Fatalf("broker %d overflows", b.Broker)
+			}
+		}
+	})
+}
+
+// grown has topics of very different sizes on the first brokers. No partition is so large that it
+// alone decides the balance.
+func grown(random *rand.Rand, racks string, old int) Request {
+	r := Request{Brokers: brokersIn(racks), Goal: Even, Partitions: topicOn(old, "__consumer_offsets", 50, 3, each(0))}
+	for topic := range 4 + random.IntN(12) {
+		partitions, scale := 1+random.IntN(24), int64(mib)<<random.IntN(10)
+		if topic == 0 {
+			partitions, scale = 4*len(racks)+random.IntN(20), 1024*mib
+		}
+		size := func() int64 { return scale/2 + random.Int64N(scale) }
+		r.Partitions = append(r.Partitions, topicOn(old, fmt.Sprint("t", topic), partitions, 3, size)...)
+	}
+	return r
+}
+
+func TestGrowingEvensOutBytesAndMovesLittle(t *testing.T) {
+	for seed := range uint64(200) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		racks := []string{"-----", "----", "abcabc", "---------"}[seed%4]
+		plan, after := carriedOut(t, grown(random, racks, 3))
+		replicas, leaders, apart := widest(after, false, isOpen), widest(after, true, isOpen), bytesApart(plan)
+		if moved := float64(plan.Bytes) / float64(necessary(plan)); replicas > 1 || leaders > 1 || apart > 15 || moved > 1.2 {
+			t.Errorf("seed %d: replicas differ by %d, leaders by %d, bytes by %.1f %%; %.2f times the necessary bytes move",
+				seed, replicas, leaders, apart, moved)
+		}
+		for i := range after.Partitions { // producers go on
+			after.Partitions[i].Bytes += random.Int64N(after.Partitions[i].Bytes/25 + 1)
+		}
+		if second, _ := carriedOut(t, after); len(second.Moves) > 0 {
+			t.Errorf("seed %d: a second plan moves %v", seed, second.Moves)
+		}
+	}
+}
+
+func TestLeavingBrokerGivesUpOnlyItsOwnReplicas(t *testing.T) {
+	for seed := range uint64(20) {
+		_, r := carriedOut(t, grown(rand.New(rand.NewPCG(seed, 0)), "-----", 3))
+		r.Goal, r.Brokers[1].Role = Repair, Leaving
+		plan, _ := carriedOut(t, r)
+		gone := plan.Brokers[1]
+		plan.Brokers = slices.Delete(plan.Brokers, 1, 2)
+		if gone.After != (Load{}) || plan.Bytes != gone.Before.Bytes || bytesApart(plan) > 15 {
+			t.Errorf("seed %d: %+v leaves bytes %.1f %% apart", seed, gone, bytesApart(plan))
+		}
+	}
+}
+
+func TestSmallPlans(t *testing.T) {
+	one := func(factor int, replicas ...int32) []Partition {
+		return []Partition{{Topic: "t", Replicas: replicas, Factor: factor}}
+	}
+	for _, c := range []struct {
+		name, racks string
+		leaving     int
+		keepRacks   bool
+		partitions  []Partition
+		want        []int32
+	}{
+		{"a new replica goes to another rack", "aab", 0, false, one(2, 1), []int32{1, 3}},
+		{"the leader stays when replicas go", "---", 0, false, one(1, 2, 1, 3), []int32{2}},
+		{"the rack's other broker takes over", "abab", 2, false, one(0, 1, 2), []int32{1, 4}},
+		{"a rack may be given up", "aba", 2, false, one(0, 1, 2), []int32{1, 3}},
+		{"unless racks are kept", "aba", 2, true, one(0, 1, 2), []int32{1, 2}},
+	} {
+		r := Request{Brokers: brokersIn(c.racks), Partitions: c.partitions, KeepRacks: c.keepRacks}
+		if c.leaving > 0 {
+			r.Brokers[c.leaving-1].Role = Leaving
+		}
+		if _, after := carriedOut(t, r); !slices.Equal(after.Partitions[0].Replicas, c.want) {
+			t.Errorf("%s: %v, want %v", c.name, after.Partitions[0].Replicas, c.want)
+		}
+	}
+	_, err := Make(Request{Brokers: brokersIn("--"), Partitions: one(3, 1)})
+	if !errors.As(err, new(*FitError)) || err.Error() != "t-0: 3 replicas do not fit on 2 brokers" {
+		t.Error(err)
+	}
+}
+
+// singles are topics of one partition with one replica on broker 1.
+func singles(n int, size int64) (all []Partition) {
+	for i := range n {
+		all = append(all, Partition{Topic: fmt.Sprint("t", i), Replicas: []int32{1}, Bytes: size})
+	}
+	return all
+}
+
+func TestEmptyTopicsAreEvenedByTheirNumber(t *testing.T) {
+	plan, _ := carriedOut(t, Request{Brokers: brokersIn("---"), Partitions: singles(100, 0), Goal: Even})
+	for _, b := range plan.Brokers {
+		if b.After.Replicas < 33 || b.After.Replicas > 34 {
+			t.Errorf("%+v", b)
+		}
+	}
+}
+
+func TestUnknownSizeIsNotZero(t *testing.T) {
+	r := Request{Brokers: brokersIn("--"), Partitions: topicOn(1, "t", 4, 1, each(Unknown)), Goal: Even}
+	r.Partitions[0].Bytes = mib
+	if plan, _ := carriedOut(t, r); plan.Bytes != 2*mib || plan.Estimated != 3 {
+		t.Errorf("%+v", plan.Summary)
+	}
+}
+
+func TestTrafficIsEvenedWhereBytesAre(t *testing.T) {
+	r := Request{Brokers: brokersIn("--"), Partitions: singles(8, 100*mib), Goal: Even}
+	for i := range 4 {
+		r.Partitions[i].Traffic, r.Partitions[4+i].Replicas = 10*mib, []int32{2}
+	}
+	plan, after := carriedOut(t, r)
+	var second int64
+	for _, p := range after.Partitions {
+		second += p.Traffic * int64(p.Replicas[0]-1)
+	}
+	if second != 20*mib || bytesApart(plan) != 0 {
+		t.Errorf("broker 2 takes %d bytes per second: %v", second, plan.Moves)
+	}
+}
+
+func TestBusyLeadersAreSpreadAndStayWhenTheyCalmDown(t *testing.T) {
+	r := Request{Brokers: brokersIn("--"), Partitions: singles(8, mib), Goal: Even}
+	for i := range 4 {
+		r.Partitions[i].Traffic, r.Partitions[i].Replicas, r.Partitions[4+i].Replicas = mib, []int32{1, 2}, []int32{2, 1}
+	}
+	_, after := carriedOut(t, r)
+	second := 0
+	for i := range 4 {
+		second += int(after.Partitions[i].Replicas[0] - 1)
+		after.Partitions[i].Traffic = 0
+	}
+	if calm, _ := carriedOut(t, after); second != 2 || len(calm.Moves) > 0 {
+		t.Errorf("broker 2 leads %d busy partitions; without traffic %v would move", second, calm.Moves)
+	}
+}
+
+func TestFullDiskIsRelievedAndNotFilledAgain(t *testing.T) {
+	r := Request{Brokers: brokersIn("---"), Partitions: topicOn(3, "t", 30, 2, each(mib)), Goal: Relieve}
+	for i, used := range []int64{84, 30, 30} {
+		r.Brokers[i].Capacity, r.Brokers[i].Used = 100*mib, used*mib
+	}
+	if plan, _ := carriedOut(t, r); len(plan.Moves) > 0 {
+		t.Errorf("at 84 %%: %v", plan.Moves)
+	}
+	r.Brokers[0].Used = 88 * mib
+	plan, after := carriedOut(t, r)
+	if plan.Bytes != 8*mib || after.Brokers[0].Used != 80*mib {
+		t.Errorf("at 88 %%: %+v", plan.Summary)
+	}
+	after.Goal = Even
+	if plan, _ = carriedOut(t, after); plan.Bytes > 0 {
+		t.Errorf("afterwards: %v", plan.Moves)
+	}
+}
+
+func TestDurationIsThatOfTheBusiestBroker(t *testing.T) {
+	s := Summary{Brokers: []Share{{Out: 300}, {In: 200}, {In: 100, Traffic: 10}}}
+	if d, ok := Duration(s, 100); d != 3*time.Second || !ok {
+		t.Error(d, ok)
+	}
+	if d, ok := Duration(s, 10); d != 30*time.Second || ok {
+		t.Error("producers that are as fast as the throttle:", d, ok)
+	}
+}
+
+// BenchmarkPlan plans 100,000 partitions with three replicas.
+func BenchmarkPlan(b *testing.B) {
+	const thirty = "abcabcabcabcabcabcabcabcabcabc"
+	for _, c := range []struct {
+		racks       string
+		old, topics int
+	}{
+		{"-----", 3, 1},
+		{"-----", 3, 1000},
+		{"-----", 3, 100_000},
+		{"abcab", 3, 1000},
+		{strings.Repeat("-", 50), 30, 1},
+		{strings.Repeat("-", 50), 30, 100_000},
+		{thirty + thirty[:20], 30, 1},
+		{thirty + thirty[:20], 30, 1000},
+		{thirty + thirty[:20], 30, 100_000},
+	} {
+		b.Run(fmt.Sprintf("%s_%d_to_%d_brokers_%d_topics", c.racks[:3], c.old, len(c.racks), c.topics), func(b *testing.B) {
+			r, random := Request{Brokers: brokersIn(c.racks), Goal: Even}, rand.New(rand.NewPCG(1, 0))
+			for topic := range c.topics {
+				scale := int64(mib) << random.IntN(12)
+				parts := topicOn(c.old, fmt.Sprint("t", topic), 100_000/c.topics, 3, func() int64 { return random.Int64N(scale) })
+				for _, p := range parts {
+					for i, id := range p.Replicas {
+						p.Replicas[i] = (id+int32(topic))%int32(c.old) + 1
+					}
+				}
+				r.Partitions = append(r.Partitions, parts...)
+			}
+			var plan Plan
+			for b.Loop() {
+				plan, _ = Make(r)
+			}
+			b.ReportMetric(bytesApart(plan), "%apart")
+			b.ReportMetric(float64(plan.Bytes)/float64(necessary(plan)), "moved/necessary")
+		})
+	}
+}

@@ -1,0 +1,149 @@
+package planner
+
+import (
+	"cmp"
+	"slices"
+)
+
+const nobody = -1
+
+// repair takes the steps that are forced: off leaving brokers, and to each partition's Factor.
+func (s *state) repair() error {
+	leaves := func(b int) bool { return s.brokers[b].Role == Leaving }
+	factor := func(p *part) int { return cmp.Or(p.Factor, len(p.origin)) }
+	broken := func(p *part) bool { return len(p.on) != factor(p) || slices.ContainsFunc(p.on, leaves) }
+	for _, p := range s.largestFirst(broken) {
+		for len(p.on) > factor(p) {
+			s.drop(p)
+		}
+		for _, from := range slices.Clone(p.on) {
+			if !leaves(from) {
+				continue
+			}
+			to := s.bestPlace(p, from)
+			if s.KeepRacks && (to == nobody || !s.fits(p, from, to)) {
+				continue
+			}
+			if to == nobody {
+				return s.fitError(p, factor(p))
+			}
+			s.move(p, from, to)
+		}
+		for len(p.on) < factor(p) {
+			to := s.bestPlace(p, nobody)
+			if to == nobody {
+				return s.fitError(p, factor(p))
+			}
+			p.on, s.steps = append(p.on, to), s.steps+1
+			s.count(p, to, 1)
+		}
+	}
+	return nil
+}
+
+func (s *state) fitError(p *part, factor int) error {
+	e := &FitError{Topic: p.Topic, Index: p.Index, Replicas: factor}
+	for _, b := range p.on {
+		e.Brokers += oneIf(s.brokers[b].Role != Leaving)
+	}
+	return e
+}
+
+func oneIf(yes bool) int {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+// bestPlace chooses the broker for a replica that leaves from, or is new; nobody if there is none.
+func (s *state) bestPlace(p *part, from int) int {
+	best, lowest := nobody, [5]int64{}
+	for to := range s.open {
+		if !s.accepts(p, to) {
+			continue
+		}
+		rank := [...]int64{
+			int64(s.neighbours(p, from, to)), int64(oneIf(p.size > s.brokers[to].room)),
+			int64(oneIf(!p.isOrigin(to))), int64(p.topic.count[to]), s.bytes.load[to],
+		}
+		if best == nobody || slices.Compare(rank[:], lowest[:]) < 0 {
+			best, lowest = to, rank
+		}
+	}
+	return best
+}
+
+// drop removes the replica that is missed least. The preferred leader goes only if its broker
+// leaves.
+func (s *state) drop(p *part) {
+	rank := func(b int) []int64 {
+		if b >= s.open {
+			return []int64{1 + int64(oneIf(s.brokers[b].Role == Leaving))}
+		}
+		return []int64{
+			0, int64(oneIf(b != p.origin[0])), int64(s.neighbours(p, b, b)), int64(p.topic.count[b]), s.bytes.load[b],
+		}
+	}
+	b := slices.MaxFunc(p.on, func(a, b int) int { return slices.Compare(rank(a), rank(b)) })
+	p.on, s.steps = slices.DeleteFunc(p.on, func(other int) bool { return other == b }), s.steps+1
+	s.count(p, b, -1)
+}
+
+// spreadRacks moves replicas out of racks that hold more of a partition than they must.
+func (s *state) spreadRacks() {
+	for i := range s.parts {
+		p := &s.parts[i]
+		for at := len(p.on) - 1; at >= 0; at-- { // the leader last
+			from := p.on[at]
+			if from >= s.open || s.neighbours(p, from, from) == 0 {
+				continue
+			}
+			if to := s.bestPlace(p, from); to != nobody && s.crowding(p, from, to) < 0 && s.mayMove(p, from, to) {
+				s.move(p, from, to)
+			}
+		}
+	}
+}
+
+// pin finds the partitions that cannot change their racks.
+func (s *state) pin() {
+	racks := map[int]bool{}
+	for _, b := range s.brokers[:s.open] {
+		racks[b.rack] = true
+	}
+	for i := range s.topics {
+		t := &s.topics[i]
+		t.pinned = true
+		for j := range t.parts {
+			p := &t.parts[j]
+			p.pinned = !slices.ContainsFunc(p.on, func(b int) bool {
+				return b >= s.open || s.neighbours(p, nobody, b)*len(racks) != len(p.on)
+			})
+			t.pinned = t.pinned && p.pinned
+		}
+	}
+}
+
+// relieve moves replicas off full disks, down to the ceiling. It takes the largest that are not
+// more than needed, and then the smallest of the rest.
+func (s *state) relieve() {
+	for from := range s.open {
+		b := &s.brokers[from]
+		if !b.full || b.room >= 0 {
+			continue
+		}
+		parts := s.largestFirst(func(p *part) bool { return p.size > minWeight && p.isOn(from) })
+		for _, exact := range []bool{true, false} {
+			for _, p := range parts {
+				if b.room >= 0 || !p.isOn(from) || exact && p.size > -b.room {
+					continue
+				}
+				if to := s.bestPlace(p, from); to != nobody && s.fits(p, from, to) {
+					s.move(p, from, to)
+				}
+			}
+			slices.Reverse(parts)
+		}
+	}
+}

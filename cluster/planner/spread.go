@@ -1,0 +1,192 @@
+package planner
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// spreader evens out how many replicas, or leaderships, of one topic each open broker has.
+//
+// It hands one at a time from the broker with the most to the one with the fewest, so nothing moves
+// twice. Where racks or replica lists allow no such step, a chain of steps over other brokers may.
+// When there is no chain either, no placement is more even.
+type spreader struct {
+	may  func(p *part, from, to int) bool
+	move func(p *part, from, to int)
+	// barred is true of two brokers between which nothing may move; it may be nil.
+	barred func(from, to int) bool
+	// misfit ranks the candidates for a step, of which choices are compared. The lowest is taken.
+	misfit  func(p *part, from, to int) int64
+	choices int
+	load    []int64 // decides between brokers with the same count
+
+	held    [][]*part // by broker
+	bytes   []int64   // the weights of held
+	cursor  []int     // where the next search in held begins
+	order   []int     // the brokers, the one with the fewest first
+	blocked []int     // by pair of brokers: the last turn in which it had no step
+	turn    int
+}
+
+func (x *spreader) prepare(brokers int) {
+	x.held, x.bytes, x.cursor = make([][]*part, brokers), make([]int64, brokers), make([]int, brokers)
+	x.blocked = make([]int, brokers*brokers)
+	for b := range brokers {
+		x.order = append(x.order, b)
+	}
+}
+
+// spread evens out a topic. holders returns the brokers that count for a partition.
+func (x *spreader) spread(t *topic, holders func(*part) []int) {
+	x.turn++
+	for b := range x.held {
+		x.held[b], x.bytes[b], x.cursor[b], x.order[b] = x.held[b][:0], 0, 0, b
+	}
+	for i := range t.parts {
+		p := &t.parts[i]
+		for _, b := range holders(p) {
+			if b < len(x.held) {
+				x.held[b], x.bytes[b] = append(x.held[b], p), x.bytes[b]+p.weight()
+			}
+		}
+	}
+	for more := true; more; {
+		slices.SortFunc(x.order, func(a, b int) int {
+			return cmp.Or(x.lead(a, b), cmp.Compare(x.load[a], x.load[b]), b-a)
+		})
+		more = x.step() || x.chain()
+	}
+}
+
+// lead is how many more a has than b.
+func (x *spreader) lead(a, b int) int { return len(x.held[a]) - len(x.held[b]) }
+
+func (x *spreader) step() bool {
+	for _, from := range slices.Backward(x.order) {
+		for _, to := range x.order {
+			if x.lead(from, to) < 2 {
+				break
+			}
+			pair := &x.blocked[from*len(x.held)+to]
+			if *pair == x.turn {
+				continue
+			}
+			if at := x.pick(from, to); at != nobody {
+				x.hand(at, from, to)
+				return true
+			}
+			*pair = x.turn
+		}
+	}
+	return false
+}
+
+// pick returns the place in held of a partition for a step, or nobody.
+func (x *spreader) pick(from, to int) int {
+	if x.barred != nil && x.barred(from, to) {
+		return nobody
+	}
+	list := x.held[from]
+	best, lowest, seen := nobody, int64(math.MaxInt64), 0
+	for n := 0; n < len(list) && seen < x.choices; n++ {
+		at := x.cursor[from] % len(list)
+		x.cursor[from] = at + 1
+		if !x.may(list[at], from, to) {
+			continue
+		}
+		seen++
+		if misfit := x.misfit(list[at], from, to); misfit < lowest {
+			best, lowest = at, misfit
+		}
+	}
+	return best
+}
+
+func (x *spreader) hand(at, from, to int) {
+	list := x.held[from]
+	p := list[at]
+	list[at] = list[len(list)-1]
+	x.held[from], x.held[to] = list[:len(list)-1], append(x.held[to], p)
+	x.bytes[from], x.bytes[to] = x.bytes[from]-p.weight(), x.bytes[to]+p.weight()
+	x.move(p, from, to)
+}
+
+// chain searches breadth first for brokers that can pass one along, from one with many to one with
+// at least two fewer.
+func (x *spreader) chain() bool {
+	previous := slices.Repeat([]int{nobody}, len(x.held))
+	for _, first := range slices.Backward(x.order) {
+		if x.lead(first, x.order[0]) < 2 {
+			break
+		}
+		if previous[first] != nobody {
+			continue
+		}
+		previous[first] = first
+		for queue := []int{first}; len(queue) > 0; queue = queue[1:] {
+			from := queue[0]
+			for _, to := range x.order {
+				if previous[to] != nobody || x.pick(from, to) == nobody {
+					continue
+				}
+				previous[to], queue = from, append(queue, to)
+				if x.lead(first, to) >= 2 && x.pass(previous, first, to) {
+					for n := x.lead(first, to) / 4; n > 0 && x.pass(previous, first, to); n-- {
+					}
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// pass takes the steps of a chain, the last one first, or none of them.
+func (x *spreader) pass(previous []int, first, to int) bool {
+	if to == first {
+		return true
+	}
+	from := previous[to]
+	at := x.pick(from, to)
+	if at == nobody {
+		return false
+	}
+	p := x.held[from][at]
+	x.hand(at, from, to)
+	if x.pass(previous, first, from) {
+		return true
+	}
+	x.hand(slices.Index(x.held[to], p), to, from)
+	return false
+}
+
+// spreadTopics spreads each topic's replicas, the topics with the largest partitions first.
+func (s *state) spreadTopics() {
+	var uneven []*topic
+	for i := range s.topics {
+		if t := &s.topics[i]; s.open > 0 && slices.Max(t.count)-slices.Min(t.count) > 1 {
+			uneven = append(uneven, t)
+		}
+	}
+	slices.SortStableFunc(uneven, func(a, b *topic) int { return cmp.Compare(b.parts[0].size, a.parts[0].size) })
+	x := &spreader{may: s.mayMove, move: s.move, choices: 16, load: s.bytes.load}
+	x.misfit = func(p *part, from, to int) int64 {
+		// Partitions of this size leave both brokers with the same bytes when their counts meet.
+		ideal := (x.bytes[from] - x.bytes[to]) / int64(max(x.lead(from, to), 1))
+		const costly = 1 << 56 // more than any difference of sizes
+		return int64(copies(p, from, to))*costly + max(p.weight()-ideal, ideal-p.weight())
+	}
+	x.prepare(s.open)
+	for _, t := range uneven {
+		steps, before := s.steps, slices.Clone(t.count)
+		x.barred = func(from, to int) bool { return t.pinned && s.brokers[from].rack != s.brokers[to].rack }
+		x.spread(t, func(p *part) []int { return p.on })
+		if slices.Equal(before, t.count) {
+			s.steps = steps // chains that were taken back are no progress
+		}
+	}
+}
+
+// copies is how many more replicas the plan copies after a step: 1, 0 or -1.
+func copies(p *part, from, to int) int { return oneIf(p.isOrigin(from)) - oneIf(p.isOrigin(to)) }

@@ -1,0 +1,88 @@
+package admin
+
+import (
+	"fmt"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ThrottleFlag is read with partitionops.ParseThrottle.
+func ThrottleFlag() cli.Flag {
+	return &cli.StringFlag{
+		Name: "throttle", Usage: "copy at most `RATE` from and to each broker, such as 50MiB/s; it ends with the moves",
+	}
+}
+
+// SayPlan writes each broker's load before and after a plan, and what is copied, to stderr.
+func SayPlan(s *ui.Session, p private.Plan, throttle int64) {
+	var table strings.Builder
+	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tFETCHES")
+	for _, b := range p.Brokers {
+		fmt.Fprintf(w, "%d\t%d -> %d\t%d -> %d\t%s -> %s\t%s\n", b.Broker, b.Before.Replicas, b.After.Replicas,
+			b.Before.Leaders, b.After.Leaders, humanize.Size(b.Before.Bytes), humanize.Size(b.After.Bytes), humanize.Size(b.In))
+	}
+	_ = w.Flush() // a Builder does not fail
+	fmt.Fprint(s.Stderr, table.String())
+	s.Say("%s", partitionops.Describe(p, throttle))
+}
+
+// MoveBar shows the progress of moves: in place on a terminal, elsewhere as a line every ten
+// seconds.
+type MoveBar struct {
+	s     *ui.Session
+	next  time.Time
+	total int64 // the most bytes that were left
+	shown bool
+}
+
+// NewMoveBar starts with the bytes that a plan copies; 0 if that is not known.
+func NewMoveBar(s *ui.Session, bytes int64) *MoveBar {
+	b := &MoveBar{s: s, total: bytes, next: s.Now()}
+	if !s.ErrTTY {
+		b.next = b.next.Add(2 * time.Second)
+	}
+	return b
+}
+
+// Show draws the bar if that is due. Only then does it call bytesLeft, which asks the brokers.
+func (b *MoveBar) Show(done, all int, bytesLeft func() int64) {
+	if b.s.Now().Before(b.next) {
+		return
+	}
+	left := bytesLeft()
+	b.total = max(b.total, left)
+	share := float64(done) / float64(max(all, 1))
+	if left > 0 {
+		share = float64(b.total-left) / float64(b.total)
+	}
+	const width = 20
+	filled := int(share * width)
+	line := fmt.Sprintf("[%s%s] %3.0f%%  %d of %d partitions", strings.Repeat("#", filled),
+		strings.Repeat("-", width-filled), 100*share, done, all)
+	if left > 0 {
+		line += ", " + humanize.Size(left) + " left"
+	}
+	if !b.s.ErrTTY {
+		b.s.Say("%s", line)
+		b.next = b.s.Now().Add(10 * time.Second)
+		return
+	}
+	fmt.Fprintf(b.s.Stderr, "\r%s\x1b[K", line[:min(len(line), max(b.s.Width()-1, width))])
+	b.next, b.shown = b.s.Now().Add(time.Second), true
+}
+
+// End clears the bar from a terminal.
+func (b *MoveBar) End() {
+	if b.shown {
+		fmt.Fprint(b.s.Stderr, "\r\x1b[K")
+	}
+}

@@ -1,0 +1,101 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+)
+
+// noteBalance says what the balancer does, or that a rebalance would help.
+func noteBalance(v *visit) {
+	for _, b := range v.view.Brokers {
+		if b.ID != v.view.Controller || b.Node == nil || len(v.view.Brokers) < 2 {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(v.ctx, adviceTimeout)
+		balance, _ := ops.BalanceAt(ctx, v.ops(), b.ID) // only advice; the doctor's page says why it is missing
+		cancel()
+		if note := health.BalanceNote(balance); note != "" {
+			v.Note(page.Info, note)
+		}
+	}
+}
+
+// adviceTimeout keeps the page of moves quick.
+const adviceTimeout = 500 * time.Millisecond
+
+// movesTabs links the two pages about moves.
+func movesTabs(v *visit, current string) {
+	v.Tab, v.Tabs = current, []page.Link{link("Running", "/moves"), link("Rebalance", "/moves/rebalance")}
+}
+
+// rebalancePage shows the plan of `kctl partition rebalance`, and starts it.
+func rebalancePage(v *visit) error {
+	v.Live, v.Command = false, "kctl partition rebalance"
+	movesTabs(v, "Rebalance")
+	rate := cmp.Or(v.param("throttle"), "50MiB/s")
+	throttle, err := partitionops.ParseThrottle(rate)
+	if err != nil {
+		return refused(err)
+	}
+	plan, err := partitionops.PlanRebalance(v.ctx, v.ops())
+	if err != nil {
+		return refused(err)
+	}
+	var brokers, moves [][]any
+	for _, b := range plan.Brokers {
+		brokers = append(brokers, []any{
+			page.ID(b.Broker), b.Before.Replicas, b.After.Replicas, b.Before.Leaders, b.After.Leaders,
+			page.Bytes(b.Before.Bytes), page.Bytes(b.After.Bytes), page.Bytes(b.In),
+		})
+	}
+	for _, m := range plan.Moves {
+		moves = append(moves, []any{topicLink(m.Topic), page.ID(m.Partition), m.From, m.To})
+	}
+	if len(moves) == 0 {
+		v.Lead(page.Good, "Nothing to move.")
+	} else {
+		v.Lead(page.Info, partitionops.Describe(plan.Plan, throttle)+".")
+	}
+	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
+	v.Table("Planned moves", "Topic, Partition, From, To", moves)
+	v.action(page.Form{
+		Title: "Start rebalance", Main: true, Help: "The throttle ends with the moves. Without one they run at full speed.",
+		Fields: []page.Field{
+			{Name: "throttle", Label: "Throttle per broker", Value: rate},
+			{Name: "copies", Type: "hidden", Value: fmt.Sprint(plan.Bytes)},
+		},
+	}, func() error { return startRebalance(v, plan) })
+	return nil
+}
+
+// startRebalance starts a plan that was made for this request. Logs grow, so it may differ a little
+// from the one that the user saw. It must not copy much more.
+func startRebalance(v *visit, plan partitionops.Plan) error {
+	throttle, err := partitionops.ParseThrottle(v.input("throttle"))
+	if err != nil {
+		return refused(err)
+	}
+	seen, err := requiredNumber[int64]("copies", v.input("copies"))
+	switch {
+	case err != nil:
+		return err
+	case len(plan.Moves) == 0:
+		return invalid("There is nothing to move.")
+	case plan.Bytes-seen > max(seen/5, 1<<20):
+		return refuse(http.StatusConflict, "The cluster has changed, and the plan with it. Check it, and start again.")
+	}
+	if err := partitionops.StartThrottled(v.ctx, v.ops(), plan.Moves, throttle); err != nil {
+		return refused(err)
+	}
+	v.done("Started: %s.", partitionops.Describe(plan.Plan, throttle))
+	v.redirect = "/moves"
+	return nil
+}

@@ -1,0 +1,74 @@
+package health
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const rebalanceFix = "`kctl partition rebalance` shows the plan"
+
+// BalanceNote says what karst.balance=auto does, or that a rebalance would help; "" if neither.
+func BalanceNote(b private.Balance) string {
+	switch {
+	case b.Paused != "":
+		return pausedText(b)
+	case b.Running+b.Waiting > 0:
+		return fmt.Sprintf("balancing: %s running, %d waiting", humanize.Count(b.Running, "move"), b.Waiting) + because(b)
+	case lacking(b.Plan) != "":
+		return lacking(b.Plan) + ": " + rebalanceFix
+	}
+	return ""
+}
+
+func because(b private.Balance) string {
+	if b.Cause == "" {
+		return ""
+	}
+	return " (" + b.Cause + ")"
+}
+
+func pausedText(b private.Balance) string {
+	return "balancing" + because(b) + " is paused: " + b.Paused
+}
+
+// lacking describes the broker that gains most by a plan, if it gains enough to matter: an eighth
+// of its bytes and a MiB, or a quarter of its replicas and more than two.
+func lacking(p *private.Plan) (text string) {
+	if p == nil {
+		return ""
+	}
+	most := 0.0
+	for _, b := range p.Brokers {
+		bytes, replicas := b.After.Bytes-b.Before.Bytes, b.After.Replicas-b.Before.Replicas
+		if bytes <= max(1<<20, b.After.Bytes/8) && replicas <= max(2, b.After.Replicas/4) {
+			continue
+		}
+		gain := max(float64(bytes)/float64(max(b.After.Bytes, 1)), float64(replicas)/float64(b.After.Replicas))
+		if gain > most {
+			most, text = gain, fmt.Sprintf("broker %d has %s in %s, and its share is %s in %d", b.Broker,
+				humanize.Size(b.Before.Bytes), humanize.Count(b.Before.Replicas, "replica"),
+				humanize.Size(b.After.Bytes), b.After.Replicas)
+		}
+	}
+	return text
+}
+
+func unbalanced(s *Snapshot) []Finding {
+	b := s.Balance
+	if text := lacking(b.Plan); text != "" && b.Cause == "" && b.Running+b.Waiting == 0 {
+		return []Finding{{Severity: Info, Subject: theCluster, Evidence: text, Fix: rebalanceFix}}
+	}
+	return nil
+}
+
+func balancePaused(s *Snapshot) []Finding {
+	if s.Balance.Paused == "" {
+		return nil
+	}
+	return []Finding{{
+		Severity: Info, Subject: theCluster, Evidence: pausedText(s.Balance),
+		Fix: "it goes on by itself when that has changed",
+	}}
+}

@@ -1,0 +1,116 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// LiveBrokers returns the live brokers with their racks, by id. All are open.
+func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var out []planner.Broker
+	for _, b := range resp.Brokers {
+		out = append(out, planner.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: planner.Open})
+	}
+	slices.SortFunc(out, func(a, b planner.Broker) int { return cmp.Compare(a.ID, b.ID) })
+	return out, nil
+}
+
+// readLayout describes the cluster to the planner, as it will be when the running moves have ended.
+// It uses Kafka's requests. Karst from level 3 on adds the traffic, and the brokers that are away.
+func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r planner.Request, err error) {
+	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
+		return nil, r, err
+	}
+	if rows, err = PartitionRows(ctx, c, nil, true); err != nil {
+		return nil, r, err
+	}
+	slices.SortFunc(rows, func(a, b PartitionRow) int { return a.Compare(b.TopicPartition) })
+	sizes, dirs, err := readSizes(ctx, c, nil)
+	if err != nil {
+		c.Warn("some sizes are unknown: %s", fault.Text(err))
+	}
+	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
+	if err != nil && !errors.Is(err, ops.ErrNoBalancer) {
+		c.Warn("the plan does not know the traffic: %s", fault.Text(err))
+	}
+	for _, away := range inputs.Away {
+		r.Brokers = slices.DeleteFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == away.ID })
+		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.Closed})
+	}
+	for i, b := range r.Brokers {
+		for _, d := range dirs[b.ID] {
+			if d.TotalBytes > 0 {
+				r.Brokers[i].Capacity += d.TotalBytes
+				r.Brokers[i].Used += d.TotalBytes - d.UsableBytes
+			}
+		}
+	}
+	for _, row := range rows {
+		size, ok := sizes[ReplicaPlace{row.TopicPartition, row.Leader}]
+		if !ok {
+			size = planner.Unknown
+		}
+		r.Partitions = append(r.Partitions, planner.Partition{
+			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: size, Traffic: inputs.Traffic[row.Topic],
+		})
+	}
+	return rows, r, nil
+}
+
+// readSizes returns the sizes of the replicas of some partitions, or all, as far as brokers answer.
+func readSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet,
+) (map[ReplicaPlace]int64, kadm.DescribedAllLogDirs, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	dirs, err := c.Admin.DescribeAllLogDirs(ctx, of)
+	sizes := map[ReplicaPlace]int64{}
+	dirs.Each(func(d kadm.DescribedLogDir) {
+		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			if !p.IsFuture {
+				sizes[ReplicaPlace{ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, d.Broker}] = p.Size
+			}
+		})
+	})
+	return sizes, dirs, err
+}
+
+// BytesLeft is what the new replicas of running moves still lack. A replica that cannot be measured
+// counts as empty, and the result is 0 if no source can.
+func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int64) {
+	running := kadm.TopicsSet{}
+	for _, m := range moves {
+		if m.Status == "running" {
+			running.Add(m.Topic, m.Partition)
+		}
+	}
+	if len(running) == 0 {
+		return 0
+	}
+	sizes, _, _ := readSizes(ctx, c, running)
+	for _, m := range moves {
+		var whole int64
+		for _, id := range m.From {
+			whole = max(whole, sizes[ReplicaPlace{m.TopicPartition, id}])
+		}
+		for _, id := range m.Moved() {
+			left += max(0, whole-sizes[ReplicaPlace{m.TopicPartition, id}])
+		}
+	}
+	return left
+}

@@ -1,0 +1,33 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/node/balancer"
+	"github.com/karstlog/karst/node/kctlapi"
+	"github.com/karstlog/karst/protocol"
+)
+
+// storeProbeTimeout is how long the store may take to answer before tiered partitions stay put.
+const storeProbeTimeout = 3 * time.Second
+
+// wireBalancer hands the balancer to the controller, and returns its rows for kctl. It needs the
+// read model, and the cluster must not run yet.
+func wireBalancer(n *Node, kctl *kctlapi.Handlers) []protocol.API {
+	b := balancer.New(balancer.Options{
+		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log,
+		StoreAnswers: func(ctx context.Context) bool {
+			if n.archive.store == nil {
+				return false
+			}
+			ctx, cancel := context.WithTimeout(ctx, storeProbeTimeout)
+			defer cancel()
+			_, err := n.archive.store.Get(ctx, archive.OwnerKey)
+			return err == nil
+		},
+	})
+	n.cluster.UseBalancer(b)
+	return b.APIs(kctl.Workers, n.guard)
+}

@@ -1,0 +1,135 @@
+// Package balancer connects the planner to a running broker. It measures the cluster, serves kctl's
+// requests about moves, and carries out the decisions of karst.balance=auto on the controller.
+package balancer
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/balance"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
+)
+
+// measureTimeout bounds the wait for the brokers' reports, and stepTimeout that for one proposal.
+const (
+	measureTimeout = 5 * time.Second
+	stepTimeout    = 5 * time.Second
+)
+
+// Options names the parts that a Balancer uses.
+type Options struct {
+	Quorum       *quorum.Quorum
+	Cluster      *cluster.Cluster
+	Model        *readmodel.Model
+	StoreAnswers func(context.Context) bool
+	Logger       *slog.Logger
+}
+
+// Balancer has no goroutine. The controller calls Step while karst.balance is auto.
+type Balancer struct {
+	o      Options
+	auto   balance.Auto
+	status atomic.Pointer[balance.Status]
+}
+
+// New starts nothing.
+func New(o Options) *Balancer { return &Balancer{o: o} }
+
+// Step implements cluster.Balancer.
+func (b *Balancer) Step(ctx context.Context, first bool) {
+	if first {
+		b.auto = balance.Auto{}
+	}
+	before := b.auto.Status
+	d := b.auto.Step(balance.Facts{
+		Now: time.Now(), View: b.o.Cluster.View(), Level: b.o.Cluster.Level(), DeadFor: b.o.Cluster.FencedFor,
+		Measure:      func(fresh bool) (controller.Measures, string) { return b.measure(ctx, fresh) },
+		StoreAnswers: func() bool { return b.o.StoreAnswers(ctx) },
+	})
+	now := b.auto.Status
+	switch {
+	case d.Planned != nil && now.Paused == "":
+		b.o.Logger.Info("balancing begins", "cause", now.Cause, "partitions", d.Planned.Partitions, "bytes", d.Planned.Bytes)
+	case now.Paused != "" && now.Paused != before.Paused:
+		b.o.Logger.Info("balancing is paused", "cause", now.Cause, "reason", now.Paused)
+	case now.Running+now.Waiting == 0 && before.Running+before.Waiting > 0:
+		b.o.Logger.Info("the moves of balancing have ended", "cause", before.Cause)
+	}
+	b.status.Store(&now)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	for _, c := range d.Commands {
+		// Measuring takes time, in which the term may have ended or balancing been switched off.
+		if ctx.Err() != nil || !balance.IsOn(b.o.Cluster.View().Layers()) {
+			return
+		}
+		if err := b.o.Quorum.ProposeEach(ctx, []metadata.Command{c})[0]; err != nil {
+			if !controller.IsConflict(err) {
+				b.o.Logger.Warn("a command of balancing failed", "err", err)
+			}
+			return
+		}
+	}
+}
+
+// measure implements balance.Facts.Measure.
+func (b *Balancer) measure(ctx context.Context, fresh bool) (m controller.Measures, trouble string) {
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	read := b.o.Model.View
+	if fresh {
+		read = b.o.Model.Fresh
+	}
+	v, err := read(ctx)
+	if err != nil {
+		return m, "the brokers have not reported their sizes in time"
+	}
+	m.Disks = map[metadata.BrokerID]controller.Disk{}
+	for _, broker := range v.Brokers {
+		switch {
+		case broker.State == "fenced":
+		case broker.Node == nil:
+			trouble = fmt.Sprintf("broker %d does not report its sizes", broker.ID)
+		default:
+			m.Disks[metadata.BrokerID(broker.ID)] = diskOf(broker.Node.Dirs)
+			// A full disk is what moves relieve.
+			if slices.ContainsFunc(broker.Node.DirProblems, func(d private.Dir) bool { return d.Kind != private.DirFull }) {
+				trouble = fmt.Sprintf("a log directory of broker %d is offline or stalled", broker.ID)
+			}
+		}
+	}
+	m.Topics = topicsOf(v)
+	return m, trouble
+}
+
+func diskOf(dirs []private.Directory) (sum controller.Disk) {
+	for _, d := range dirs {
+		if d.Total > 0 {
+			sum.Capacity, sum.Used = sum.Capacity+d.Total, sum.Used+d.Total-d.Usable
+		}
+	}
+	return sum
+}
+
+func topicsOf(v *readmodel.View) map[uuid.UUID]controller.TopicMeasures {
+	all := make(map[uuid.UUID]controller.TopicMeasures, len(v.Topics))
+	for _, t := range v.Topics {
+		meta, _ := v.Image.Topic(t.Name)
+		measured := controller.TopicMeasures{Traffic: max(0, int64(t.BytesIn)) / int64(len(meta.Partitions))}
+		for _, p := range v.Partitions(t.Name) {
+			measured.Bytes = append(measured.Bytes, int64(p.Size))
+		}
+		all[meta.ID] = measured
+	}
+	return all
+}

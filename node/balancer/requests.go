@@ -1,0 +1,139 @@
+package balancer
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/balance"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// APIs returns the rows for the client listeners.
+func (b *Balancer) APIs(w *private.Workers, guard *broker.Guard) []protocol.API {
+	busy := broker.PrivateFailure(private.ErrBusy)
+	describe := func(ctx context.Context, c *protocol.Call, q private.BalanceRequest) private.Balance {
+		if !q.Inputs {
+			return b.describe(ctx)
+		}
+		who := guard.Caller(c)
+		return b.inputs(ctx, func(topic string) bool { return who.Sees(acl.Topic, topic) })
+	}
+	return []protocol.API{
+		private.StartMoves.Queue(w, private.StartedMoves{Failure: busy}, b.startMoves),
+		private.DescribeBalance.QueueCall(w, private.Balance{Failure: busy}, describe),
+		private.Decommission.Queue(w, private.Progress{Failure: busy}, b.decommission),
+	}
+}
+
+func (b *Balancer) checkThrottle(rate int64) private.Failure {
+	if rate < private.MinThrottle {
+		return private.Failure{
+			Code:   kerr.InvalidRequest.Code,
+			Reason: fmt.Sprintf("a throttle must be at least %d bytes per second", private.MinThrottle),
+		}
+	}
+	probe := metadata.SetConfigs{Resource: metadata.Paces, Set: map[string]string{"": ""}}
+	return broker.PrivateFailure(b.o.Quorum.Image().CheckLevel(probe, b.o.Cluster.Support))
+}
+
+func (b *Balancer) startMoves(ctx context.Context, q private.MovesRequest) (a private.StartedMoves) {
+	if a.Failure = b.checkThrottle(q.Throttle); a.Err() != nil {
+		return a
+	}
+	moves := make([]controller.Reassignment, len(q.Moves))
+	for i, m := range q.Moves {
+		moves[i] = controller.MoveTo(m.Topic, m.Partition, m.To)
+	}
+	for _, err := range b.o.Cluster.Move(ctx, moves, q.Throttle) {
+		a.Moves = append(a.Moves, broker.PrivateFailure(err))
+	}
+	return a
+}
+
+func (b *Balancer) describe(ctx context.Context) (a private.Balance) {
+	v := b.o.Cluster.View()
+	a.Auto = balance.IsOn(v.Layers())
+	if s := b.status.Load(); s != nil && a.Auto && b.o.Quorum.IsLeader() {
+		a.Cause, a.Paused, a.Running, a.Waiting = s.Cause, s.Paused, s.Running, s.Waiting
+	}
+	if !atRest(v.Image) {
+		return a
+	}
+	if m, trouble := b.measure(ctx, false); trouble == "" {
+		plan, _ := planner.Make(controller.Layout(v, m, planner.Even)) // no broker leaves, so everything fits
+		a.Plan = &plan.Summary
+	}
+	return a
+}
+
+// atRest reports whether there are several brokers, all alive, and no replica moves.
+func atRest(im *metadata.Image) bool {
+	for _, b := range im.Brokers() {
+		if b.Fenced || b.Draining {
+			return false
+		}
+	}
+	for t := range im.Topics() {
+		for i := range t.Partitions {
+			if controller.Reassigning(&t.Partitions[i]) {
+				return false
+			}
+		}
+	}
+	return len(im.Brokers()) > 1
+}
+
+func (b *Balancer) inputs(ctx context.Context, sees func(topic string) bool) private.Balance {
+	im, a := b.o.Quorum.Image(), private.Balance{Traffic: map[string]int64{}}
+	m, _ := b.measure(ctx, false)
+	for t := range im.Topics() {
+		if traffic := m.Topics[t.ID].Traffic; traffic > 0 && sees(t.Name) {
+			a.Traffic[t.Name] = traffic
+		}
+	}
+	for _, broker := range im.Brokers() {
+		if broker.Fenced || broker.Draining {
+			a.Away = append(a.Away, private.RackedBroker{ID: int32(broker.ID), Rack: broker.Rack})
+		}
+	}
+	return a
+}
+
+func (b *Balancer) decommission(ctx context.Context, q private.DecommissionRequest) (a private.Progress) {
+	id := metadata.BrokerID(q.Broker)
+	if _, known := b.o.Quorum.Image().Broker(id); !known {
+		return private.Progress{Failure: broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})}
+	}
+	if q.Throttle != 0 {
+		if a.Failure = b.checkThrottle(q.Throttle); a.Err() != nil {
+			return a
+		}
+	}
+	e := cluster.Evacuation{Broker: id, Throttle: q.Throttle, Measure: func() controller.Measures {
+		m, _ := b.measure(ctx, true)
+		return m
+	}}
+	var err error
+	switch {
+	case q.Cancel:
+		err = b.o.Cluster.CancelDecommission(ctx, id)
+	case q.DryRun:
+		var plan planner.Plan
+		plan, err = b.o.Cluster.CheckDecommission(e)
+		a.Plan = &plan.Summary
+	case !q.Status:
+		_, err = b.o.Cluster.Decommission(ctx, e)
+	}
+	a.Failure = broker.PrivateFailure(err)
+	a.Left, a.Moving = b.o.Cluster.View().Leaving(id)
+	return a
+}

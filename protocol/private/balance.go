@@ -1,0 +1,92 @@
+package private
+
+// The requests about moves. Brokers up to level 2 lack them.
+var (
+	// StartMoves begins throttled reassignments. The throttle ends with them.
+	StartMoves = Method[MovesRequest, StartedMoves]{StartMovesKey}
+	// DescribeBalance asks the controller how even the cluster is, and what it does about that.
+	DescribeBalance = Method[BalanceRequest, Balance]{DescribeBalanceKey}
+)
+
+// Their keys, to look for in ApiVersions.
+const (
+	StartMovesKey      = 10010
+	DescribeBalanceKey = 10011
+)
+
+// MinThrottle is the lowest rate of a move, in bytes per second.
+const MinThrottle = 1024
+
+// MovesRequest gives partitions other replicas.
+type MovesRequest struct {
+	Throttle int64  `json:"throttle"` // bytes per second that a broker sends, and fetches
+	Moves    []Move `json:"moves"`
+}
+
+// Move is the target of a partition, the preferred leader first.
+type Move struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	To        []int32 `json:"to"`
+}
+
+// StartedMoves has an outcome for each move, unless the whole request is refused.
+type StartedMoves struct {
+	Moves []Failure `json:"moves"`
+	Failure
+}
+
+// BalanceRequest with Inputs asks for what kctl needs to plan, in place of the controller's plan.
+type BalanceRequest struct {
+	Inputs bool `json:"inputs"`
+}
+
+// Balance is the state of balancing.
+type Balance struct {
+	Auto    bool   `json:"auto"`
+	Cause   string `json:"cause,omitempty"`  // why auto moves replicas, or wants to
+	Paused  string `json:"paused,omitempty"` // why it begins no move
+	Running int    `json:"running_moves"`
+	Waiting int    `json:"waiting_moves"`
+	// Plan is what a rebalance would do. It is nil while a broker is away or replicas move.
+	Plan *Plan `json:"plan,omitempty"`
+
+	// The inputs. Traffic is the bytes per second into one partition of each topic.
+	Traffic map[string]int64 `json:"traffic,omitempty"`
+	Away    []RackedBroker   `json:"away,omitempty"` // the brokers that are fenced or draining
+	Failure
+}
+
+// RackedBroker is a broker with its rack.
+type RackedBroker struct {
+	ID   int32  `json:"id"`
+	Rack string `json:"rack"`
+}
+
+// Plan sums up moves. It names no topic.
+type Plan struct {
+	Brokers    []Share `json:"brokers"`       // by id
+	Partitions int     `json:"partitions"`    // that change
+	Replicas   int     `json:"replicas"`      // that are copied
+	Bytes      int64   `json:"bytes"`         // that are copied
+	Estimated  int     `json:"unknown_sizes"` // partitions whose size is taken from others
+}
+
+// Share is a broker's part in a plan.
+type Share struct {
+	Broker int32 `json:"broker"`
+	Before Load  `json:"before"`
+	After  Load  `json:"after"`
+	// In and Out are the bytes that it fetches and sends. Traffic is what producers write each second
+	// into the replicas that it fetches.
+	In      int64 `json:"in_bytes"`
+	Out     int64 `json:"out_bytes"`
+	Traffic int64 `json:"traffic"`
+}
+
+// Load is what a broker holds. Bytes includes estimates for unknown sizes.
+type Load struct {
+	Replicas int   `json:"replicas"`
+	Leaders  int   `json:"leaders"`
+	Bytes    int64 `json:"bytes"`
+}
