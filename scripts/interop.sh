@@ -43,7 +43,9 @@ export PROMETHEUS=$BUILD/prometheus/usr/bin/prometheus
 
 if [ scripts/interop.sh -nt "$BUILD/venv/.complete" ]; then
   python3 -m venv "$BUILD/venv"
-  "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.12 confluent-kafka==2.16.1 && touch "$BUILD/venv/.complete"
+  "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.12 \
+    'confluent-kafka[avro,json,protobuf]==2.16.1' fastavro==1.14.0 jsonschema==4.26.0 protobuf==7.37.1 \
+    grpcio-tools==1.86.0 && touch "$BUILD/venv/.complete"
 fi
 export PYTHON=$BUILD/venv/bin/python
 if [ ! -e "$BUILD/old-venv/.complete" ]; then
@@ -54,7 +56,8 @@ export OLD_PYTHON=$BUILD/old-venv/bin/python
 
 mkdir -p "$BUILD/node"
 cp test/interop/clients/*.js test/interop/clients/package.json "$BUILD/node/"
-[ -e "$BUILD/node/node_modules/playwright-core" ] || (cd "$BUILD/node" && npm install --silent --no-audit --no-fund)
+cmp -s "$BUILD/node/package.json" "$BUILD/node/.complete" ||
+  (cd "$BUILD/node" && npm install --silent --no-audit --no-fund && cp package.json .complete)
 export NODE_CLIENTS=$BUILD/node
 
 # jars DIR POM [RELEASE] downloads the libraries that a file in test/interop/clients names.
@@ -74,6 +77,8 @@ export CGO_CFLAGS='-O0 -g0'
 if [ "${1:-}" = --prepare ]; then
   CGO_ENABLED=1 go vet -C test/interop .
   CGO_ENABLED=1 go test -C test/interop -c -o /dev/null .
+  # Without a check to run, this suite only installs its clients, and fails.
+  [ ! -d "$SUITES" ] || "$SUITES/schema-registry.sh" '^$' >/dev/null || true
   exit 0
 fi
 
@@ -89,3 +94,5 @@ if [ ! -d "$SUITES" ]; then
   exit 0
 fi
 scripts/suites.sh "$SUITES"
+# The tests of schema/formats have the verdicts of the checks named grid, without the 5,650 calls.
+ONLY='^(?!grid)' SECURITY=off REPLICAS=3 scripts/suites.sh "$SUITES" schema-registry.sh

@@ -46,7 +46,8 @@ else
   done
 fi
 "$KCTL" cluster health --wait --brokers "$REPLICAS" --timeout 60s -b "$BOOTSTRAP" >"$DIR/health" 2>&1 || { cat "$DIR/health" "$DIR"/log*; exit 1; }
-export BOOTSTRAP SERVER_PID=${pids[0]}
+REGISTRY=$(for n in $(seq "$REPLICAS"); do echo "http://$(at "$n" 1)/registry"; done | paste -sd,)
+export BOOTSTRAP REGISTRY SERVER_PID=${pids[0]}
 if secured; then
   export SASL_BOOTSTRAP=$(at 1 4) OAUTH_BOOTSTRAP=$(at 1 5)
   for user in admin alice; do
@@ -59,6 +60,10 @@ passed=0 failed=0 open=0
 for suite in "$@"; do
   case $suite in *.py) run=(python3 "$SUITES/$suite") ;; *) run=("$SUITES/$suite") ;; esac
   echo "== $suite"
+  # This suite has a part that fills the topic _schemas as another registry would.
+  if [ "$suite" = schema-registry.sh ]; then
+    FRESH=1 "${run[@]}" && "$KCTL" topic delete _schemas --yes -b "$BOOTSTRAP" >/dev/null || failed=$((failed + 1))
+  fi
   "${run[@]}" ${ONLY:+"$ONLY"} >"$DIR/out" 2>&1
   closing=$(tail -n 1 "$DIR/out")
   [[ $closing =~ ([0-9]+)\ passed ]] || { tail -n 20 "$DIR/out"; echo "$suite did not end with its closing line"; failed=$((failed + 1)); continue; }
