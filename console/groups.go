@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -63,13 +64,18 @@ func groupsPage(v *visit) error {
 		if states[g.State] = true; state == "" || state == g.State {
 			g, whole := visiblePart(v, g)
 			partly[g.ID] = !whole
-			rows = append(rows, []any{groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, len(g.Topics), g.Lag, page.Millis(g.TimeLagMs)})
+			why := health.Explain(visibleProgress(v, g))[0]
+			rows = append(rows, []any{
+				groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, len(g.Topics), g.Lag, page.Millis(g.TimeLagMs),
+				badge(sentenceTone(why), string(why.Reason)), why.Text,
+			})
 		}
 	}
 	for _, s := range slices.Sorted(maps.Keys(states)) {
 		v.Tabs = append(v.Tabs, link(s, "/groups?state="+s))
 	}
-	t := v.Table("Groups", "Group, State, Type, Members, Topics, Lag, Time lag", rows)
+	t := v.Table("Groups", "Group, State, Type, Members, Topics, Lag, Time lag, Progress, Why", rows)
+	t.Hide("Why")
 	if v.Format() != "" {
 		return nil
 	}
@@ -107,23 +113,25 @@ func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(
 
 func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	g, whole := visiblePart(v, detail.Group)
-	v.Tile("State", stateBadge(g.State))
+	progress := visibleProgress(v, g)
+	why := health.Explain(progress)
+	leadWith(v, why)
+	state := stateBadge(g.State)
+	if why[0].Severity == health.Warning && state.Tone == page.Good {
+		state.Tone = page.Info // the members are stable, but that is no good news
+	}
+	v.Tile("State", state)
 	v.Tile("Type", g.Type)
 	v.Tile("Members", g.Members)
-	v.Tile("Lag", g.Lag)
+	v.Tile("Lag", toneIf(why[0].Severity == health.Warning, page.Warn, g.Lag))
 	v.Tile("Time lag", page.Millis(g.TimeLagMs))
+	rateTiles(v, progress)
 	v.Tile("Coordinator", brokerLink(g.Coordinator))
 	if whole {
 		v.charts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
 	}
-	var offsets, members, rebalances [][]any
-	for _, t := range g.Topics {
-		for i, p := range t.Positions {
-			offsets = append(offsets, []any{
-				topicLink(t.Topic), page.ID(i), optional(int64(p.Committed)), page.ID(p.End), p.Lag, page.Millis(p.TimeLagMs),
-			})
-		}
-	}
+	offsetsTable(v, g, detail.MemberList)
+	var members, rebalances [][]any
 	for _, m := range detail.MemberList {
 		var assigned []string
 		for _, topic := range slices.Sorted(maps.Keys(m.Assignment)) {
@@ -141,7 +149,6 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 			time.UnixMilli(r.Started), r.Generation, r.Cause, r.Reason, r.Members, page.Millis(r.Took.Milliseconds()),
 		})
 	}
-	v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag", offsets)
 	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
 	v.destructive(page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}, "delete", func() error {

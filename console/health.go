@@ -38,11 +38,16 @@ func showSomeFindings(v *visit, found []health.Finding) {
 }
 
 func findingRow(f health.Finding, exportedAs string) []any {
+	var severity any = badge(tones[f.Severity], string(f.Severity))
+	if f.Cause != "" { // it stands below its cause
+		severity = page.Shown{As: page.Toned{Tone: tones[f.Severity], Value: "↳ so"}, Export: string(f.Severity)}
+	}
 	return []any{
-		badge(tones[f.Severity], string(f.Severity)),
+		severity,
 		page.Shown{As: f.ID, Export: exportedAs},
 		subjectLink(f),
-		page.Prose(f.Evidence), page.Prose(f.Fix),
+		page.Prose(f.Evidence),
+		page.Shown{As: page.Prose(f.Advice()), Export: f.Fix},
 	}
 }
 
@@ -77,6 +82,7 @@ func censored(v *visit, f health.Finding) health.Finding {
 		kind, name = acl.Topic, f.Topic
 	}
 	hidden := health.Finding{ID: f.ID, Severity: f.Severity, Subject: "the cluster", Fix: "ask a user who has that right"}
+	hidden.Cause = f.Cause
 	switch {
 	case f.Topic != "" && !v.seesTopic(f.Topic):
 		hidden.Evidence = "in a topic that you may not describe"
@@ -93,6 +99,8 @@ func subjectLink(f health.Finding) any {
 	switch _, err := fmt.Sscanf(f.Subject, "broker %d", &id); {
 	case err == nil:
 		return link(f.Subject, brokerAddress(id))
+	case f.Group != "":
+		return link(f.Subject, byID("/group", f.Group))
 	case f.Mirror != "":
 		return mirrorLink(f.Subject, f.Mirror)
 	case f.Topic != "":

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"time"
 	"unicode/utf8"
 )
@@ -17,7 +18,8 @@ type round struct {
 	remaining time.Duration // by how much the delay can still be extended
 	assign    Write         // the leader's assignments are being written
 	started   Now
-	removed   int // members that did not make it
+	removed   int    // members that did not make it
+	late      string // the first of those
 	cause     cause
 }
 
@@ -57,6 +59,7 @@ type Rebalance struct {
 	Took       time.Duration // until all had joined
 	Members    int           // in the new generation
 	Removed    int           // members that did not join again in time
+	Late       string        // the first of those
 }
 
 // History is the last rebalances that this coordinator has seen, oldest first, at most 16.
@@ -136,7 +139,7 @@ func (g *Group) complete(s *step) {
 	for _, m := range c.inOrder() {
 		if m.join == 0 && m.instanceID == "" {
 			c.remove(m)
-			c.round.removed++
+			c.round.removed, c.round.late = c.round.removed+1, cmp.Or(c.round.late, m.id)
 		}
 	}
 	if len(c.members) > 0 && c.joining == 0 {
@@ -212,6 +215,7 @@ func (g *Group) remember(now Now) {
 	c.record(Rebalance{
 		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: truncateReason(c.round.cause.reason),
 		Started: c.round.started.Wall, Took: now.Mono - c.round.started.Mono, Members: len(c.members), Removed: c.round.removed,
+		Late: c.round.late,
 	})
 }
 

@@ -178,6 +178,9 @@ func (s *script) look(cmd string, a args) bool {
 	case "history":
 		for _, r := range s.g.History() {
 			s.say("generation %d: %s: %s %q, took %s, %d members, %d removed", r.Generation, r.Cause, r.Member, r.Reason, r.Took, r.Members, r.Removed)
+			if r.Late != "" {
+				s.say("late: %s", r.Late)
+			}
 		}
 	case "fetch":
 		for _, w := range a.words {

@@ -54,6 +54,7 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 // groupState is a group while it is measured.
 type groupState struct {
 	Group
+	subscribed []string
 	shared     []share.Position               // of a share group, whose offsets are stored elsewhere
 	complete   map[group.TopicPartition]Count // records beyond a share group's start offset that need no delivery
 	unreadable bool                           // the share state could not be read
@@ -75,7 +76,8 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		}
 		return topics[name]
 	}
-	for _, name := range g.Subscriptions() {
+	s.subscribed, s.Progress.Rebalances = g.Subscriptions(), departures(g, m.o.Wall())
+	for _, name := range s.subscribed {
 		topic(name)
 	}
 	for _, p := range s.shared {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/uuid"
@@ -53,8 +54,15 @@ type place struct {
 	offset    Count
 }
 
-// timestamps holds when records were written, in milliseconds since 1970.
-type timestamps map[place]int64
+// head is what its batch's header says of a record.
+type head struct {
+	written  int64 // in milliseconds since 1970
+	producer int64 // -1: none, or not known
+	marker   bool
+}
+
+// timestamps holds the heads of records.
+type timestamps map[place]head
 
 // probe is a question for a partition's leader, and the positions that wait for the answer.
 type probe struct {
@@ -71,6 +79,9 @@ type measurement struct {
 	failed      failures
 	known, used timestamps
 	probes      map[place]*probe
+	anyOpen     bool                        // a partition has an open transaction
+	limits      map[string]config.Retention // by topic, as they are needed
+	busy        map[int64]*metadata.Txn     // by producer id, once it is needed
 }
 
 // measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never too small. It returns the
@@ -84,11 +95,13 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 			topics[t.ID] = true
 		}
 	}
-	if len(topics) == 0 {
-		return nil
+	s := measurement{
+		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)),
+		probes: map[place]*probe{}, limits: map[string]config.Retention{},
 	}
-	s := measurement{im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)), probes: map[place]*probe{}}
-	s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
+	if len(topics) > 0 {
+		s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
+	}
 	for _, g := range groups {
 		for _, t := range g.Topics {
 			s.topic(g, t)
@@ -100,6 +113,7 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 	}
 	for _, g := range groups {
 		g.sum()
+		m.progress(&s, g)
 	}
 	return s.used
 }
@@ -142,11 +156,24 @@ func (s *measurement) topic(g *groupState, lag TopicLag) {
 		p.Lag = max(0, p.Lag-g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}])
 		if next.offset = max(next.offset, Count(log.Start)); p.Lag == 0 {
 			p.TimeLagMs = 0
-		} else if written, ok := s.known[next]; ok {
-			s.age(p, next, written)
 		} else {
-			s.ask(next, p)
+			s.look(next, p)
 		}
+		if log.Stable < log.HighWatermark {
+			if s.anyOpen = true; int64(next.offset) == log.Stable-1 { // perhaps only a marker lies between
+				next.offset++
+				s.look(next, &Position{End: p.End, Lag: 1})
+			}
+		}
+	}
+}
+
+// look finds the head of a record, and from it a position's time lag.
+func (s *measurement) look(at place, p *Position) {
+	if h, ok := s.known[at]; ok {
+		s.age(p, at, h)
+	} else {
+		s.ask(at, p)
 	}
 }
 
@@ -160,8 +187,8 @@ func (p *Position) reach(start, end Count) {
 	}
 }
 
-func (s *measurement) age(p *Position, of place, written int64) {
-	s.used[of], p.TimeLagMs = written, Count(max(0, s.now-written)) // a producer's clock may be ahead
+func (s *measurement) age(p *Position, of place, h head) {
+	s.used[of], p.TimeLagMs = h, Count(max(0, s.now-h.written)) // a producer's clock may be ahead
 }
 
 func (s *measurement) ask(at place, p *Position) {
@@ -182,7 +209,7 @@ func (s *measurement) answer(a *probe) {
 		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else if p.Lag.Known() && a.Timestamp >= 0 {
-			s.age(p, a.place, a.Timestamp)
+			s.age(p, a.place, head{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
 		}
 	}
 }

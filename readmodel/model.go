@@ -7,6 +7,7 @@ package readmodel
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,12 +56,13 @@ type Model struct {
 	view    *cached[View]
 	history recorder
 	events  events
+	tracks  tracks
 	running atomic.Bool
 }
 
 // New starts nothing.
 func New(o Options) *Model {
-	m := &Model{o: o, history: recorder{store: history.New(o.HistoryBytes)}}
+	m := &Model{o: o, history: recorder{store: history.New(o.HistoryBytes)}, tracks: tracks{of: map[trackKey]*track{}}}
 	m.report, m.view = newCached(newReporter(m).report), newCached(m.gather)
 	o.Registry.MustRegister(collector{m})
 	return m
@@ -110,23 +112,53 @@ func (m *Model) gather(ctx context.Context, since time.Time) (*View, time.Time) 
 	return v, at.Add(-age)
 }
 
-// Lags answers kctl from a fresh view.
-func (m *Model) Lags(ctx context.Context, seesGroup, seesTopic func(string) bool) private.Lags {
-	v, err := m.Fresh(ctx)
-	if err != nil {
-		return private.Lags{}
-	}
-	all := map[string]private.TotalLag{}
-	for _, g := range v.Groups {
+// Lags answers kctl from fresh measurements. The caller removes from Progress what ACLs hide within
+// a group.
+func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, seesTopic func(string) bool) private.Lags {
+	groups, complete := m.freshGroups(ctx, q.Groups, seesGroup)
+	a := private.Lags{Groups: map[string]private.TotalLag{}, Partial: !complete}
+	for _, g := range groups {
 		var total private.TotalLag
 		for _, t := range g.Topics {
 			if t.Offsets+t.Assigned > 0 && seesTopic(t.Topic) {
 				total.Topics, total.Lag, total.TimeLagMs = total.Topics+1, total.Lag+int64(t.Lag), max(total.TimeLagMs, int64(t.TimeLagMs))
 			}
 		}
-		if total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() && seesGroup(g.ID) {
-			all[g.ID] = total
+		if total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() {
+			a.Groups[g.ID] = total
+		}
+		if q.Progress && g.Progress.AtMs != 0 {
+			a.Progress = append(a.Progress, g.Progress)
 		}
 	}
-	return private.Lags{Groups: all}
+	return a
+}
+
+// fewGroups is the number of groups up to which asking for each is cheaper than a view.
+const fewGroups = 3
+
+// freshGroups measures the named groups, or all.
+func (m *Model) freshGroups(ctx context.Context, ids []string, sees func(string) bool) (all []Group, complete bool) {
+	if len(ids) > 0 && len(ids) <= fewGroups {
+		for _, id := range ids {
+			if !sees(id) {
+				continue
+			}
+			if d, err := m.Group(ctx, id); err == nil {
+				all = append(all, d.Group)
+			}
+		}
+		return all, len(all) == len(ids)
+	}
+	v, err := m.Fresh(ctx)
+	if err != nil {
+		return nil, false
+	}
+	slices.Sort(ids)
+	for _, g := range v.Groups {
+		if _, named := slices.BinarySearch(ids, g.ID); (named || len(ids) == 0) && sees(g.ID) {
+			all = append(all, g)
+		}
+	}
+	return all, v.GroupsComplete
 }

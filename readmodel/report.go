@@ -125,6 +125,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 		}
 	}
 	r.timestamps = used
+	r.tracks.sweep()
 	slices.SortFunc(all, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
 	return all, loading
 }

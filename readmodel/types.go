@@ -164,6 +164,8 @@ type Group struct {
 	Lag          Count      `json:"lag"`
 	TimeLagMs    Count      `json:"time_lag_ms"`
 	Topics       []TopicLag `json:"topics"` // by name
+	// Progress is not filtered by ACLs either.
+	Progress private.GroupProgress `json:"-"`
 }
 
 // TopicLag is a group's progress in a topic that it subscribes to or has offsets in.

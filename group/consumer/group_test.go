@@ -120,9 +120,10 @@ func TestTimeoutsRemoveMembersAndShowInTheHistory(t *testing.T) {
 	r.equal(r.g.State(), "Empty")
 	var history []string
 	for _, h := range r.g.History() {
-		history = append(history, fmt.Sprintf("%s: %s, %v, %d removed;", h.Cause, h.Member, h.Took, h.Removed))
+		history = append(history, fmt.Sprintf("%s: %s, %v, %d removed [%s];", h.Cause, h.Member, h.Took, h.Removed, h.Late))
 	}
-	r.equal(history, "[member joined: stuck, 0s, 0 removed; member joined: m, 1m0s, 1 removed; session timed out: m, 0s, 0 removed;]")
+	r.equal(history, "[member joined: stuck, 0s, 0 removed []; member joined: m, 1m0s, 1 removed [stuck]; "+
+		"session timed out: m, 0s, 0 removed [];]")
 }
 
 func TestHeartbeatIntervalIsShortOnlyAroundChanges(t *testing.T) {

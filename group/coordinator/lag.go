@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/protocol/batch"
 )
 
 // Place is an offset in a partition: where a group reads next.
@@ -26,6 +26,8 @@ type Distance struct {
 	End       int64  // the high watermark
 	Timestamp int64  // of the record at the offset, in Unix milliseconds; -1: none
 	Start     *int64 // the log start; nil from a broker too old to report it
+	Producer  *int64 // of the batch at the offset; nil: not known
+	Marker    bool   // that batch ends a transaction
 }
 
 // Records is the number of records between a place and the end. It is never negative: an offset beyond the end is left over
@@ -129,19 +131,19 @@ func (c *Coordinator) Measure(p Place) Distance {
 	if p.Offset == noOffset {
 		p.Offset = ends.Start
 	}
-	if d.Records(p) > 0 {
-		d.Timestamp = timestampAt(part, max(p.Offset, ends.Start))
+	if d.Records(p) == 0 {
+		return d
+	}
+	next := max(p.Offset, ends.Start)
+	if b, ok := part.Header(next); ok {
+		d.Timestamp, d.Producer, d.Marker = timestampAt(b, next), new(b.ProducerID()), b.Control()
 	}
 	return d
 }
 
-// timestampAt is when the record at an offset was written, -1 when that cannot be read. The batch's header gives it for the
+// timestampAt is when the record at an offset was written. The batch's header gives it for the
 // first and the last record of the batch; in between, it is interpolated.
-func timestampAt(p *replica.Partition, offset int64) int64 {
-	b, ok := p.Header(offset)
-	if !ok {
-		return -1
-	}
+func timestampAt(b batch.Batch, offset int64) int64 {
 	first, last := b.BaseTimestamp(), b.MaxTimestamp()
 	if b.LogAppendTime() {
 		return last

@@ -346,6 +346,7 @@ func (r *Roster[K, D]) Tick(s *group.Step) {
 			r.history.begin(s.Now, group.CauseSession, m.ID)
 			if m.rebalance < m.session {
 				r.history.entry.Removed++
+				r.history.entry.Late = cmp.Or(r.history.entry.Late, m.ID)
 			}
 		} else {
 			r.wake = min(r.wake, due)

@@ -2,10 +2,23 @@ package humanize
 
 import "strconv"
 
-// Count writes a number with its noun: "1 topic", "2 topics".
-func Count(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
+// Number writes a number with separators: 1,200.
+func Number(n int64) string {
+	s := strconv.FormatInt(n, 10)
+	start := 0
+	if n < 0 {
+		start = 1
 	}
-	return strconv.Itoa(n) + " " + noun
+	for i := len(s) - 3; i > start; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// Count writes a number with a noun whose plural ends in s: 1 record, 1,200 records.
+func Count[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return Number(int64(n)) + " " + noun + "s"
 }

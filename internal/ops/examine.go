@@ -23,7 +23,7 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 		needs |= k.Needs
 	}
 	s := &health.Snapshot{Cluster: cluster, Taken: time.Now()}
-	if needs&^(health.Mirrors|health.Store|health.Balance) != 0 {
+	if needs&^(health.Mirrors|health.Store|health.Balance|health.Groups) != 0 {
 		if err := c.gatherTopics(ctx, s); err != nil {
 			return nil, err
 		}
@@ -43,6 +43,9 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	}
 	if needs&health.Mirrors != 0 && cluster.Mirrors > 0 {
 		c.gatherMirrors(ctx, s)
+	}
+	if needs&health.Groups != 0 && len(s.Nodes) > 0 && s.Controller >= 0 {
+		gatherGroups(ctx, c, s)
 	}
 	if needs&health.Store != 0 {
 		reports, gaps := c.ArchiveOf(ctx, cluster)
@@ -69,7 +72,7 @@ func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []heal
 			return
 		}
 	}
-	s.Later, _ = c.Gather(ctx, cluster, checks)
+	s.Later, _ = c.Gather(ctx, cluster, health.WithoutGroups(checks))
 }
 
 // ask sends a request that any broker can answer to the controller if that responds. Its metadata is
@@ -252,4 +255,16 @@ func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 		s.Gaps = append(s.Gaps, health.Gap{What: "mirrors", Why: err.Error()})
 	}
 	s.MirrorStatus = status.Mirrors
+}
+
+func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
+	defer cancel()
+	lags, err := private.GroupLags.Call(ctx, c.ask(s), private.LagsRequest{Progress: true})
+	switch s.Groups = lags.Progress; {
+	case err != nil && s.Level() > 1:
+		s.Gaps = append(s.Gaps, health.Gap{What: "groups", Why: err.Error()})
+	case lags.Partial:
+		s.Gaps = append(s.Gaps, health.Gap{What: "some groups", Why: "their coordinator is loading or does not answer"})
+	}
 }

@@ -5,8 +5,10 @@ import (
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -30,10 +32,7 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			err = h.o.Groups.View(id, func(v *group.Group) {
 				g.State = v.State().String()
 				for _, r := range v.History() {
-					g.Rebalances = append(g.Rebalances, private.Rebalance{
-						Generation: r.Generation, Cause: string(r.Cause), Member: r.Member, Reason: r.Reason, StartedMs: r.Started,
-						TookMs: r.Took.Milliseconds(), Members: r.Members, Removed: r.Removed,
-					})
+					g.Rebalances = append(g.Rebalances, readmodel.DescribeRebalance(r))
 				}
 			})
 		}
@@ -54,4 +53,23 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 		a.Groups = append(a.Groups, g)
 	}
 	return a
+}
+
+// GroupLags returns the row that answers with the lags which measure finds. It comes apart from
+// APIs, because the read model is built from the handlers.
+func (h *Handlers) GroupLags(
+	measure func(ctx context.Context, q private.LagsRequest, group, topic func(string) bool) private.Lags,
+) protocol.API {
+	serve := func(ctx context.Context, c *protocol.Call, q private.LagsRequest) private.Lags {
+		who := h.o.Guard.Caller(c)
+		sees := func(kind acl.ResourceType) func(string) bool {
+			return func(name string) bool { return who.Sees(kind, name) }
+		}
+		a := measure(ctx, q, sees(acl.Group), sees(acl.Topic))
+		for i, p := range a.Progress {
+			a.Progress[i] = health.Visible(p, sees(acl.Topic), sees(acl.TransactionalID))
+		}
+		return a
+	}
+	return private.GroupLags.QueueCall(h.Workers, private.Lags{Partial: true}, serve)
 }

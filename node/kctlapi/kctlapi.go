@@ -2,7 +2,6 @@
 package kctlapi
 
 import (
-	"context"
 	"time"
 
 	"github.com/karstlog/karst/broker"
@@ -16,7 +15,6 @@ import (
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
 )
@@ -76,18 +74,4 @@ func (h *Handlers) APIs() []protocol.API {
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Revoke.Route(h.revoke),
 	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)
-}
-
-// GroupLags returns the row that answers with the lags which measure finds. It comes apart from
-// APIs, because the read model is built from the handlers.
-func (h *Handlers) GroupLags(
-	measure func(ctx context.Context, group, topic func(string) bool) private.Lags,
-) protocol.API {
-	serve := func(ctx context.Context, c *protocol.Call, _ private.Empty) private.Lags {
-		who := h.o.Guard.Caller(c)
-		return measure(ctx,
-			func(group string) bool { return who.Sees(acl.Group, group) },
-			func(topic string) bool { return who.Sees(acl.Topic, topic) })
-	}
-	return private.GroupLags.QueueCall(h.Workers, private.Lags{}, serve)
 }

@@ -47,8 +47,9 @@ type Rebalance struct {
 	Reason     string `json:"reason"` // as the client gave it (KIP-800)
 	StartedMs  int64  `json:"started_ms"`
 	TookMs     int64  `json:"took_ms"`
-	Members    int    `json:"members"` // afterwards
-	Removed    int    `json:"removed"` // that did not join in time
+	Members    int    `json:"members"`                  // afterwards
+	Removed    int    `json:"removed"`                  // that did not join in time
+	Late       string `json:"late_member_id,omitempty"` // one of those
 }
 
 // MeasureRequest asks the leader of partitions how far offsets are from the ends.
@@ -74,4 +75,7 @@ type Distance struct {
 	End       int64  `json:"end"`
 	Timestamp int64  `json:"timestamp"`
 	Start     *int64 `json:"start"` // null from a broker too old to report it
+	// Producer and Marker describe the batch at the place. A broker of level 2 reports neither.
+	Producer *int64 `json:"producer_id,omitempty"`
+	Marker   bool   `json:"marker,omitempty"`
 }

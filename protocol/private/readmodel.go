@@ -1,11 +1,20 @@
 package private
 
 // GroupLags asks any broker for the lag of all groups, measured after the request arrived.
-var GroupLags = Method[Empty, Lags]{10044}
+var GroupLags = Method[LagsRequest, Lags]{10044}
+
+// LagsRequest is ignored by level 2, which reports no Progress.
+type LagsRequest struct {
+	Progress bool     `json:"progress,omitempty"` // also fill in Lags.Progress
+	Groups   []string `json:"groups,omitempty"`   // only these; empty: all
+}
 
 // Lags leaves out the groups that could not be measured completely.
 type Lags struct {
 	Groups map[string]TotalLag `json:"groups"`
+	// Progress also has the groups that were measured in part.
+	Progress []GroupProgress `json:"progress,omitempty"`
+	Partial  bool            `json:"partial,omitempty"` // a coordinator is loading or did not answer
 }
 
 // TotalLag is a group's lag over the topics in which it has an offset or an assignment.

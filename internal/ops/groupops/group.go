@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -51,7 +52,8 @@ type ConsumerGroup struct {
 	Members      []GroupMember
 	Partitions   []GroupPartition
 	Rebalances   []private.Rebalance
-	Topics       int // topics with an offset or an assignment
+	Topics       int               // topics with an offset or an assignment
+	Why          []health.Sentence // the most urgent first; see Explain
 }
 
 // Lag sums the known partition lags. It is nil if none is known.
@@ -182,9 +184,11 @@ func IsOneOf(word string, wanted []string) bool {
 
 // ListGroups asks every broker. It waits for a coordinator that is taking over, and for a lost broker to leave the metadata.
 func ListGroups(ctx context.Context, c ops.Client) (listed kadm.ListedGroups, err error) {
-	err = retryCoordinator(ctx, func() error {
-		listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx) })
-		return err
+	err = ops.UnlessQuorumLost(ctx, c, "the groups are", func(ctx context.Context) error {
+		return retryCoordinator(ctx, func() error {
+			listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx) })
+			return err
+		})
 	})
 	return listed, err
 }

@@ -16,7 +16,9 @@ const manyGroups = 100
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	var lags private.Lags
 	if len(groups) > manyGroups {
-		lags, _ = private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), private.Empty{})
+		coordinator := c.Kafka.Broker(int(groups[0].Coordinator))
+		lags, _ = private.GroupLags.Call(ctx, coordinator, private.LagsRequest{Progress: true})
+		explainBy(lags, groups)
 	}
 	var rest []ConsumerGroup
 	var at []int

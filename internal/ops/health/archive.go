@@ -134,7 +134,7 @@ func andMore(all int) string {
 func ofBackups(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) []Finding {
 		if b := s.Archive.Backups(); b != nil {
-			if f := rule(b, s.Taken); f != (Finding{}) {
+			if f := rule(b, s.Taken); f.Severity != "" {
 				f.Subject = "backups"
 				return []Finding{f}
 			}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -20,6 +21,16 @@ func noController(s *Snapshot) []Finding {
 	f := Finding{
 		Severity: Critical, Subject: theCluster, unhealthy: true, Evidence: "no leader can be elected and nothing changed",
 		Fix: "start a majority of the voters; if they are lost: docs/operations.md, lost quorum",
+	}
+	f.ownFix = true
+	for _, m := range s.Members() {
+		votes := slices.ContainsFunc(s.Voters(), func(v private.Server) bool { return v.Broker == m.ID })
+		if !m.Responded && (votes || len(s.Servers) == 0) {
+			f.brokers = append(f.brokers, m.ID)
+		}
+	}
+	if 2*len(f.brokers) < cmp.Or(len(s.Voters()), len(s.Brokers)) {
+		f.brokers = nil // the others could elect one
 	}
 	if voters := len(s.Voters()); voters > 0 {
 		f.Evidence += fmt.Sprintf(": %d of %d voters of the metadata log answer", s.LiveVoters(), voters)
@@ -54,17 +65,32 @@ func brokersDown(s *Snapshot) (out []Finding) {
 			state += " for at least " + humanize.Duration(time.Duration(m.FencedMs)*time.Millisecond)
 		}
 		f := Finding{
-			Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
-			Evidence: fmt.Sprintf("%s: %s; it has %d replicas", name, state, m.Replicas),
+			Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true, brokers: []int32{m.ID},
+			Evidence: fmt.Sprintf("%s: %s; it has %s", name, state, humanize.Count(m.Replicas, "replica")),
 			Fix:      "check that its process runs and that the other brokers and this machine can reach it; its log says more",
 		}
 		if m.State == "dead" {
 			f.Fix = fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, see "+
 				"`kctl cluster decommission %d --dry-run`", m.ID, m.ID)
+			if heir, ok := s.heirOf(m); ok {
+				f.Evidence += fmt.Sprintf("; broker %d now has its address, but not its replicas", heir)
+				f.Fix = fmt.Sprintf("if broker %d replaces it, `kctl cluster decommission %d` moves its replicas and removes it; "+
+					"an empty broker takes a dead one's place only with --id %d", heir, m.ID, m.ID)
+			}
 		}
 		out = append(out, f)
 	}
 	return out
+}
+
+// heirOf finds the live broker that has the address of a dead one.
+func (c Cluster) heirOf(dead Member) (id int32, ok bool) {
+	for _, b := range c.Brokers {
+		if _, responded := c.Nodes[b.ID]; responded && b.Addr != "" && b.Addr == dead.Addr {
+			return b.ID, true
+		}
+	}
+	return 0, false
 }
 
 // kafkaBrokersDown goes by the replicas, because Apache Kafka lists only the brokers that are alive.
@@ -81,6 +107,7 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 		if !s.alive(id) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(id), Evidence: "it has replicas and is not alive", Fix: "start it",
+				brokers: []int32{id},
 			})
 		}
 	}
@@ -119,7 +146,7 @@ func electionWaits(s *Snapshot) (out []Finding) {
 	for _, b := range s.Brokers {
 		if b.Awaited > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true,
+				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID}, ownFix: true,
 				Evidence: fmt.Sprintf("%d leaderless partitions wait for broker %d, which may have records that no other has",
 					b.Awaited, b.ID),
 				Fix: "start it; or go on without those records: `kctl partition elect --all --unclean`",

@@ -35,10 +35,15 @@ type Finding struct {
 	Topic   string
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
+	Group   string // the group that it is about, if any
+	// Cause names the brokers whose absence it follows from, if any. Their findings stand above it.
+	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
 
-	unhealthy bool // see Reasons
+	unhealthy bool    // see Reasons
+	brokers   []int32 // it follows from their absence, if they are all down
+	ownFix    bool    // Fix says more than to start those
 }
 
 // Check is the rule for one id.
@@ -54,7 +59,7 @@ func Checks() []Check {
 	return slices.Concat([]Check{
 		{"no-controller", "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
-		{"broker-down", "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
+		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
 		{"broker-silent", "live brokers that do not describe their logs", Logs, brokersSilent, nil},
 		{"broker-draining", "brokers that are kept from leading and out of the ISR", 0, draining, nil},
 		{"election-waits", "absent brokers for which leaderless partitions wait", 0, electionWaits, nil},
@@ -91,6 +96,7 @@ func Checks() []Check {
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
 		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
+		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{NotChecked, "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})
@@ -116,7 +122,7 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 		})
 	}
 	Sort(found)
-	return found
+	return underCauses(found)
 }
 
 // inHiddenTopic rewrites a finding of which the broker has told only the kind. The check's own
@@ -132,12 +138,17 @@ func (c Check) inHiddenTopic(f Finding) Finding {
 	return f
 }
 
-// Sort puts the most urgent findings first, and otherwise keeps the order.
+// Sort puts brokers that are down first, with their consequences, and then the most urgent
+// findings. Otherwise it keeps the order.
 func Sort(found []Finding) {
 	order := []Severity{Critical, Warning, Info}
-	slices.SortStableFunc(found, func(a, b Finding) int {
-		return cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity))
-	})
+	rank := func(f Finding) int {
+		if f.ID == brokerDown || f.Cause != "" {
+			return -1
+		}
+		return slices.Index(order, f.Severity)
+	}
+	slices.SortStableFunc(found, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
 // Reasons are the findings that make a cluster unhealthy: a broker, a disk or a replica does not do

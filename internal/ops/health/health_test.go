@@ -75,6 +75,10 @@ var faults = []example{
 	{"voters-missing", "info the cluster: 1 of 3 voters", true, func(s *Snapshot) { s.Servers = s.Servers[:1] }},
 	{"broker-down", "critical broker 2: broker 2: no answer", true, func(s *Snapshot) { delete(s.Nodes, 2) }},
 	{"broker-down", "critical broker 3: it has replicas", false, func(s *Snapshot) { s.Cluster, s.Live = Cluster{}, s.Live[:2] }},
+	{"broker-down", "broker 3 now has its address", true, func(s *Snapshot) {
+		delete(s.Nodes, 2)
+		s.Brokers[1].State, s.Brokers[1].Addr, s.Brokers[2].Addr = "fenced", "h:1", "h:1"
+	}},
 	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
 	{"broker-draining", "keeps it from leading", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
@@ -139,6 +143,9 @@ var faults = []example{
 	{"too-few-brokers", "than the 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
 	{"no-slack", "min.insync.replicas=1", false, placed(1, all[:2], all[:2])},
 	{"unclean-elections", "warning t", false, func(s *Snapshot) { s.Topics[0].Unclean = true }},
+	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {
+		s.Groups = append(s.Groups, reading(late(1, 9)))
+	}},
 	{NotChecked, "info this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{"this", "that"}} }},
 }
 

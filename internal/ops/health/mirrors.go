@@ -56,7 +56,7 @@ func eachMirror(rule func(*Snapshot, private.Mirror) []Finding) func(*Snapshot) 
 func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Snapshot, private.Mirror) []Finding {
 	return func(_ *Snapshot, m private.Mirror) (out []Finding) {
 		for _, t := range m.Topics {
-			if f := rule(m, t); f != (Finding{}) {
+			if f := rule(m, t); f.Severity != "" {
 				f.Topic = t.Name
 				out = append(out, f)
 			}

@@ -36,10 +36,19 @@ func (s *Snapshot) unlisted(n int, severity Severity, what, fix string) []Findin
 	if n <= 0 {
 		return nil
 	}
-	return []Finding{{
+	f := Finding{
 		Severity: severity, Subject: theCluster, unhealthy: true, Fix: fix + "; `kctl partition list` shows them",
 		Evidence: fmt.Sprintf("%d of %d partitions %s", n, s.Partitions.Total, what),
-	}}
+	}
+	for _, m := range s.Members() {
+		if m.State == "dead" && m.Replicas > 0 {
+			f.brokers, n = append(f.brokers, m.ID), n-m.Replicas
+		}
+	}
+	if n > 0 {
+		f.brokers = nil // the dead ones have too few replicas to explain it
+	}
+	return []Finding{f}
 }
 
 // some lists the first ten numbers.
@@ -57,7 +66,7 @@ func some(ids []int32) string {
 func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
-			Severity: Critical, Evidence: "nobody leads " + some(ids),
+			Severity: Critical, Evidence: "nobody leads " + some(ids), brokers: missingFrom(t, ids), ownFix: true,
 			Fix: fmt.Sprintf("start the brokers that hold them (`kctl partition list %s`); if they are lost, "+
 				"`kctl partition elect --unclean %s`", t.Name, t.Name),
 		}
@@ -84,7 +93,7 @@ func underMinISR(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR, some(ids)),
-			Fix: "bring brokers back; `kctl partition list " + t.Name + "` shows who is missing",
+			Fix: "bring brokers back; `kctl partition list " + t.Name + "` shows who is missing", brokers: missingFrom(t, ids),
 		}
 	})
 	others := s.Partitions.UnderMinISR - s.Partitions.Leaderless - n
@@ -142,6 +151,8 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		if s.alive(id) {
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"
+		} else {
+			f.brokers = []int32{id}
 		}
 		out = append(out, f)
 	}

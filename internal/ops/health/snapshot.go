@@ -19,8 +19,7 @@ const (
 	Mirrors                        // MirrorStatus
 	Store                          // Archive
 	Balance                        // Balance
-
-	Everything = Topics | Logs | Disks | Transactions | Mirrors | Store | Balance
+	Groups                         // Groups
 )
 
 // Snapshot is what was gathered about a cluster. A part that was not gathered causes no finding.
@@ -33,6 +32,7 @@ type Snapshot struct {
 	Silent  map[int32]string // why a live broker did not describe its logs
 	Disks   []Disk           // of Apache Kafka
 	Hanging []private.OpenTxn
+	Groups  []private.GroupProgress // those that the user may describe
 	Gaps    []Gap
 
 	MirrorStatus []private.Mirror

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
@@ -26,7 +27,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
 			"again until that is so, or --timeout is over (status 6). Without it, it also prints the other warnings of "+
-			"`kctl doctor`, which do not change the exit status.",
+			"`kctl doctor`, but for those about groups. They do not change the exit status.",
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
@@ -79,7 +80,8 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 	if alive := sn.Count("alive"); alive < least {
 		reasons = append(reasons, health.Finding{
 			ID: "brokers", Severity: health.Critical, Subject: "the cluster",
-			Evidence: fmt.Sprintf("%d of %d are alive", alive, least), Fix: "kctl cluster members",
+			Evidence: fmt.Sprintf("%d of %d are alive", alive, least),
+			Fix:      "start the missing brokers; `kctl cluster members` lists those that have joined",
 		})
 	}
 	return reasons
@@ -92,18 +94,21 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 ) []health.Finding {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	whole, err := l.Ops().Gather(ctx, sn, health.Checks())
+	checks := health.WithoutGroups(health.Checks())
+	whole, err := l.Ops().Gather(ctx, sn, checks)
 	if err != nil {
 		return reasons
 	}
 	l.SayStore(whole)
-	found := slices.DeleteFunc(health.Examine(whole, health.Checks()), func(f health.Finding) bool {
+	found := slices.DeleteFunc(health.Examine(whole, checks), func(f health.Finding) bool {
 		return f.Severity == health.Info
 	})
 	others := slices.DeleteFunc(slices.Clone(reasons), func(r health.Finding) bool {
 		return slices.ContainsFunc(found, func(f health.Finding) bool { return f.ID == r.ID })
 	})
-	return append(found, others...)
+	found = append(found, others...)
+	health.Sort(found)
+	return found
 }
 
 func unhealthy(s *ui.Session, found []health.Finding, err error) error {
@@ -116,11 +121,8 @@ func unhealthy(s *ui.Session, found []health.Finding, err error) error {
 	if err := printFindings(s.Out, ui.ReportWidth(s), found); err != nil {
 		return err
 	}
-	reasons := "reasons"
-	if len(found) == 1 {
-		reasons = "reason"
-	}
-	return &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("UNHEALTHY (%d %s)", len(found), reasons)}
+	reasons := humanize.Count(health.Causes(found), "reason")
+	return &exit.Error{Status: exit.Unhealthy, Text: "UNHEALTHY (" + reasons + ")"}
 }
 
 func printFindings(w io.Writer, width int, found []health.Finding) error {
@@ -130,10 +132,16 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 		if first, _, _ := strings.Cut(f.Subject, " /"); !strings.HasPrefix(text, first) {
 			text = f.Subject + ": " + text
 		}
-		if width < ui.UnlimitedWidth {
-			fmt.Fprintf(w, "%s\n%s\n", ui.Wrap("  "+f.ID+"  ", text, width), ui.Wrap("    FIX  ", f.Fix, width))
-		} else {
-			lines = append(lines, []string{"  " + f.ID, text, f.Fix})
+		indent := "  "
+		if f.Cause != "" {
+			indent = "    "
+		}
+		if width >= ui.UnlimitedWidth {
+			lines = append(lines, []string{indent + f.ID, text, f.Fix})
+			continue
+		}
+		if fmt.Fprintln(w, ui.Wrap(indent+f.ID+"  ", text, width)); f.Advice() != "" {
+			fmt.Fprintln(w, ui.Wrap(indent+"  FIX  ", f.Advice(), width))
 		}
 	}
 	return output.WriteLines(w, lines, make([]bool, 3))

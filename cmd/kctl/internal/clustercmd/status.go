@@ -78,12 +78,19 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 		return err
 	}
 	x := sn.Partitions
-	fmt.Fprintln(s.Out, flow(width, fmt.Sprint("partitions ", x.Total), fmt.Sprint("leaderless ", x.Leaderless),
-		fmt.Sprint("under-replicated ", x.UnderReplicated), fmt.Sprint("under-min-isr ", x.UnderMinISR), fmt.Sprint("moving ", x.Moving)))
+	counted := func(what string, n int) string {
+		if sn.Controller < 0 { // nobody records which replicas fail
+			return what + " unknown"
+		}
+		return fmt.Sprint(what, " ", n)
+	}
+	fmt.Fprintln(s.Out, flow(width, fmt.Sprint("partitions ", x.Total), counted("leaderless", x.Leaderless),
+		counted("under-replicated", x.UnderReplicated), counted("under-min-isr", x.UnderMinISR),
+		fmt.Sprint("moving ", x.Moving)))
 	for _, note := range statusNotes(sn) {
 		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
 	}
-	return nil
+	return printFindings(s.Out, width, health.Outages(sn))
 }
 
 // flow joins items with three spaces and breaks lines between items only.
@@ -119,10 +126,8 @@ func statusNotes(sn health.Cluster) []string {
 		level += "; " + text
 	}
 	out := []string{level}
-	if sn.Controller < 0 {
-		out = append(out,
-			fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew (%d of %d voters answer)",
-				sn.AnsweredBy, sn.LiveVoters(), len(sn.Voters())))
+	if text := sn.Stale(); text != "" {
+		out = append(out, text)
 	}
 	if len(sn.Brokers) == 2 && len(sn.Voters()) == 1 {
 		out = append(out,

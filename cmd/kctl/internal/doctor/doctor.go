@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
@@ -26,10 +27,20 @@ func findingColumns() []output.Column[health.Finding] {
 		{
 			Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release",
 			Value: func(f health.Finding) any { return f.ID },
+			Text: func(f health.Finding) string {
+				if f.Cause != "" {
+					return "  " + f.ID
+				}
+				return f.ID
+			},
 		},
 		{Key: "subject", Doc: "what it is about", Value: func(f health.Finding) any { return f.Subject }},
 		{Key: "evidence", Doc: "what was seen", Value: func(f health.Finding) any { return f.Evidence }},
 		{Key: "fix", Doc: "what to do", Value: func(f health.Finding) any { return f.Fix }},
+		{
+			Key: "cause", Head: "-", Doc: "the brokers whose absence it follows from, or null; their findings precede it",
+			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
+		},
 	}
 }
 
@@ -98,8 +109,10 @@ func Command(s *ui.Session) *cli.Command {
 				return output.Listing(s, findingColumns(), runDoctor)(c)
 			}
 			found, err := runDoctor(s, c)
-			for _, f := range found {
-				fmt.Fprintln(s.Out, paragraph(f, ui.ReportWidth(s)))
+			for i, f := range found {
+				if fmt.Fprint(s.Out, paragraph(f, ui.ReportWidth(s))); i+1 == len(found) || found[i+1].Cause == "" {
+					fmt.Fprintln(s.Out)
+				}
 			}
 			return err
 		},
@@ -108,6 +121,13 @@ func Command(s *ui.Session) *cli.Command {
 
 // paragraph formats a finding for a terminal.
 func paragraph(f health.Finding, width int) string {
+	if f.Cause != "" {
+		text := ui.Wrap("      SO  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
+		if f.Advice() != "" {
+			text += ui.Wrap("          FIX  ", f.Advice(), width) + "\n"
+		}
+		return text
+	}
 	return ui.Wrap(fmt.Sprintf("%-10s", f.Severity), f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n" +
 		ui.Wrap("     FIX  ", f.Fix, width) + "\n"
 }
@@ -151,6 +171,14 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	found := health.Examine(snapshot, k.cluster)
 	here := &machine{ctx: ctx, l: l, dir: dir, brokers: snapshot.Live}
+	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
+		here.brokers = slices.DeleteFunc(slices.Clone(here.brokers), func(l health.Listener) bool {
+			_, responded := snapshot.Nodes[l.Broker]
+			return !responded && slices.ContainsFunc(found, func(f health.Finding) bool {
+				return f.Subject == health.BrokerSubject(l.Broker)
+			})
+		})
+	}
 	for _, check := range k.local {
 		for _, f := range check.run(here) {
 			f.ID = check.id
@@ -178,31 +206,24 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	l.SayStore(snapshot)
 	bad := 0
 	for _, f := range found {
-		if f.Severity != health.Info || c.Bool("security") && health.AboutSecurity(f.ID) {
+		if f.Cause == "" && f.Severity != health.Info || c.Bool("security") && health.AboutSecurity(f.ID) {
 			bad++
 		}
 	}
 	switch {
 	case bad > 0:
-		text := counted(chosen.count(), "check") + ", " + counted(bad, "finding")
+		text := humanize.Count(chosen.count(), "check") + ", " + humanize.Count(bad, "finding")
 		return found, &exit.Error{Status: exit.Unhealthy, Text: text, Advice: "see FIX of each"}
 	case ctx.Err() != nil:
 		return found, &exit.Error{
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
 		}
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness }):
-		s.Say("%s: the cluster works, but `kctl doctor --security` fails", counted(chosen.count(), "check"))
+		s.Say("%s: the cluster works, but `kctl doctor --security` fails", humanize.Count(chosen.count(), "check"))
 	default:
-		s.Say("%s, nothing to do", counted(chosen.count(), "check"))
+		s.Say("%s, nothing to do", humanize.Count(chosen.count(), "check"))
 	}
 	return found, nil
-}
-
-func counted(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // examine gathers what the chosen checks of the cluster and of this machine need.

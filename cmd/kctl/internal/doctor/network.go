@@ -25,7 +25,7 @@ func checkReachable(x *machine) (out []health.Finding) {
 		}
 		out = append(out, health.Finding{
 			Severity: health.Critical, Subject: health.BrokerSubject(b.Broker), Evidence: err.Error(),
-			Fix: "set advertised.listeners of the broker to an address that its clients can reach, and open the port",
+			Fix: "if the broker runs, set its advertised.listeners to an address that clients can reach, and open the port",
 		})
 	}
 	return out

@@ -15,12 +15,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/tick"
 )
 
 func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
-	return append(groupColumns(),
+	columns := append(stateColumns(),
 		output.Column[groupops.ConsumerGroup]{
 			Key: "partitions",
 			Doc: "each partition: topic, partition, committed (null: no offset), leader_epoch and metadata of the commit, committed_at (null: " +
@@ -47,6 +48,7 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 			Value: func(g groupops.ConsumerGroup) any { return g.Topology },
 		},
 	)
+	return append(columns, whyColumns()...)
 }
 
 func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] {
@@ -145,7 +147,7 @@ func summary(g *groupops.ConsumerGroup) string {
 		parts = append(parts, fmt.Sprintf("total lag %s (max %s)", units.FormatCount(*lag), units.FormatCount(most)))
 	}
 	if n := g.Unmeasured(); n > 0 {
-		parts = append(parts, fmt.Sprintf("lag unknown in %d partitions", n))
+		parts = append(parts, "lag unknown in "+humanize.Count(n, "partition"))
 	}
 	if t := g.TimeLag(); t != nil {
 		parts = append(parts, "time lag "+output.SecondsOrNothing(t))
@@ -161,7 +163,8 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 		Name:      "describe",
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("Lag is the number of records between the committed offset and the end. Time lag is the age of the "+
+		Description: cmdline.Describe("The first line says how the group gets on, and why. "+
+			"Lag is the number of records between the committed offset and the end. Time lag is the age of the "+
 			"record that is read next: a group that keeps up has 0. "+
 			"In the topics that the group reads, a partition without an offset counts from its log start. "+
 			"Offsets are those the group committed; what a member has read and not committed is not in them.",
@@ -196,6 +199,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	groupops.Explain(ctx, l.Ops(), groups)
 	if p.Format != "table" && p.Format != "wide" {
 		warnOfUnmeasured(s, groups)
 		p.Single = len(groups) == 1 && (p.Format == "json" || p.Format == "yaml")
@@ -218,7 +222,13 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 }
 
 func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, members, rates bool) error {
-	fmt.Fprintln(s.Out, summary(g))
+	for _, sentence := range g.Why {
+		ui.Prose(s, ui.Printable(sentence.Text))
+		if sentence.Advice != "" {
+			fmt.Fprintln(s.Out, ui.Wrap("  FIX  ", sentence.Advice, ui.ReportWidth(s)))
+		}
+	}
+	ui.Prose(s, summary(g))
 	if len(g.Partitions) > 0 {
 		if err := output.PrintRows(p, groupPartitionColumns(rates), g.Partitions); err != nil {
 			return err
@@ -287,6 +297,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 		ctx, cancel := l.WithTimeout(c)
 		groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
 		err = cmp.Or(err, checkTypes(ctx, l, c))
+		groupops.Explain(ctx, l.Ops(), groups)
 		cancel()
 		if err != nil {
 			return err
@@ -365,6 +376,7 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		}
 		if err == nil {
 			if lacks = missing(&groups[0]); lacks == "" {
+				groupops.Explain(ctx, l.Ops(), groups)
 				return groups, nil
 			}
 		}

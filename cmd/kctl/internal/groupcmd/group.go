@@ -41,7 +41,26 @@ func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 	}
 }
 
+// groupColumns are those of lists. Scripts read columns by position, so the sentence is last.
 func groupColumns() []output.Column[groupops.ConsumerGroup] {
+	return append(stateColumns(), whyColumns()...)
+}
+
+func whyColumns() []output.Column[groupops.ConsumerGroup] {
+	return []output.Column[groupops.ConsumerGroup]{
+		{
+			Key: "progress", Doc: "up-to-date, catching-up, behind, no-members, unknown, falling-behind, stuck, " +
+				"rebalancing, held, will-lose or lost",
+			Value: func(g groupops.ConsumerGroup) any { return string(g.Why[0].Reason) },
+		},
+		{
+			Key: "why", Wide: true, Doc: "how it gets on and why, in a sentence",
+			Value: func(g groupops.ConsumerGroup) any { return g.Why[0].Text },
+		},
+	}
+}
+
+func stateColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{Key: "group", Doc: "the group", Value: func(g groupops.ConsumerGroup) any { return g.ID }},
 		{
@@ -127,6 +146,7 @@ func groupList(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 			!groupops.IsOneOf(g.Kind, c.StringSlice("type")) || onlyShare(c) && g.Kind != groupops.Share
 	})
 	err = groupops.FillTotals(ctx, l.Ops(), groups)
+	groupops.Explain(ctx, l.Ops(), groups)
 	warnOfUnmeasured(s, groups)
 	return groups, err
 }

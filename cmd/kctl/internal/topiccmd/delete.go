@@ -102,9 +102,9 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		names = append(names, r.name)
 		details := output.Object{{Key: "partitions", Value: r.partitions}}
 		loss := fmt.Sprintf("%s: %d partitions", r.name, r.partitions)
-		if r.size != nil {
-			details = append(details, output.Member{Key: "size_bytes", Value: *r.size})
-			loss += ", " + units.FormatSize(*r.size)
+		if r.size >= 0 {
+			details = append(details, output.Member{Key: "size_bytes", Value: r.size})
+			loss += ", " + units.FormatSize(r.size)
 		}
 		if n, ok := archived[r.name]; ok {
 			details = append(details, output.Member{Key: "archived_bytes", Value: n})

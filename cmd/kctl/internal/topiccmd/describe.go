@@ -191,7 +191,7 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	f.end, _ = l.Admin.ListEndOffsets(ctx, names...)
 	f.last = l.LatestRecords(ctx, names...)
 	f.elr = l.EligibleLeaders(ctx, names)
-	f.sizes = leaderSizes(ctx, l, topics)
+	f.sizes, _ = ops.LeaderSizes(ctx, l.Ops(), topics) // topicRows warns of silent brokers
 	return f
 }
 
@@ -233,14 +233,17 @@ func (d topicDetail) summary() string {
 	if d.cleanup != nil {
 		parts = append(parts, *d.cleanup)
 	}
-	if d.size != nil {
-		parts = append(parts, units.FormatSize(*d.size))
+	if d.size >= 0 {
+		parts = append(parts, units.FormatSize(d.size))
 	}
 	if d.internal {
 		parts = append(parts, "internal")
 	}
 	if d.mirror != nil {
 		parts = append(parts, fmt.Sprintf("read-only (mirror %s, %s)", d.mirror.Mirror, d.mirror.State))
+	}
+	if d.leaderless < 0 {
+		parts = append(parts, "state unknown")
 	}
 	if d.leaderless > 0 {
 		parts = append(parts, fmt.Sprintf("%d WITHOUT LEADER", d.leaderless))

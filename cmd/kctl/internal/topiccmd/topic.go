@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
@@ -46,9 +47,9 @@ type topicRow struct {
 	internal        bool
 	partitions      int
 	replication     int
-	size            *int64 // nil: the brokers did not say
-	leaderless      int
-	underReplicated int
+	size            int64 // -1: unknown, like the next two
+	leaderless      int64
+	underReplicated int64
 	cleanup         *string
 }
 
@@ -63,20 +64,25 @@ func topicColumns() []output.Column[topicRow] {
 		{
 			Key: "replication_factor", Head: "RF", Right: true, Doc: "replicas of partition 0", Value: func(t topicRow) any { return t.replication },
 		},
-		{
-			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes on the leaders' disks, null when the brokers do not say",
-			Value: func(t topicRow) any { return t.size }, Text: func(t topicRow) string { return sizeOrNothing(t.size) },
-		},
-		{Key: "leaderless", Right: true, Doc: "partitions that nobody leads", Value: func(t topicRow) any { return t.leaderless }},
-		{
-			Key: "under_replicated", Head: "UNDER-REPL", Right: true, Doc: "partitions with replicas out of sync",
-			Value: func(t topicRow) any { return t.underReplicated },
-		},
+		output.SizeColumn("size_bytes", "SIZE", "bytes on the leaders' disks, null unless all leaders say",
+			func(t topicRow) int64 { return t.size }),
+		stateColumn("leaderless", "", "that nobody leads", func(t topicRow) int64 { return t.leaderless }),
+		stateColumn("under_replicated", "UNDER-REPL", "with replicas out of sync",
+			func(t topicRow) int64 { return t.underReplicated }),
 		{
 			Key: "cleanup_policy", Head: "CLEANUP", Wide: true, Doc: "delete, compact or both, null when the brokers do not say",
 			Value: func(t topicRow) any { return t.cleanup },
 		},
 		{Key: "internal", Wide: true, Doc: "whether it belongs to the brokers", Value: func(t topicRow) any { return t.internal }},
+	}
+}
+
+func stateColumn(key, head, which string, count func(topicRow) int64) output.Column[topicRow] {
+	return output.Column[topicRow]{
+		Key: key, Head: head, Right: true,
+		Doc:   "partitions " + which + ", null without a controller or while a replica's broker is silent",
+		Value: func(t topicRow) any { return output.Known(count(t)) },
+		Text:  func(t topicRow) string { return output.OrUnknown(output.Known(count(t)), units.FormatCount) },
 	}
 }
 
@@ -115,14 +121,10 @@ func topicListCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// movesBehindLag asks for the running moves if a replica is out of sync, since a move may be why.
+// movesBehindLag asks for the running moves, which may be why a replica is out of sync.
 // Without the right to ask, or without a controller, all such replicas count as under-replicated.
 func movesBehindLag(ctx context.Context, l *admin.Client,
-	topics []kmsg.MetadataResponseTopic,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
-	if !slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated) {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
 	defer cancel()
 	moving, _ := partitionops.ListReassignments(ctx, l.Ops())
@@ -132,7 +134,16 @@ func movesBehindLag(ctx context.Context, l *admin.Client,
 // topicRows adds sizes and configs to the metadata. They are omitted if the user may not read them.
 func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, format string) ([]topicRow, error) {
 	var rows []topicRow
-	sizes, moving := leaderSizes(ctx, l, topics), movesBehindLag(ctx, l, topics)
+	sizes, silent := ops.LeaderSizes(ctx, l.Ops(), topics)
+	if len(silent) > 0 {
+		l.Warn("no answer from %s: the state of the partitions there is unknown", health.BrokerList(silent))
+	}
+	lacking := slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated)
+	outdated := (lacking || len(silent) > 0) && ops.WarnIfStale(ctx, l.Ops())
+	var moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse
+	if lacking && !outdated {
+		moving = movesBehindLag(ctx, l)
+	}
 	cleanup := map[string]*string{}
 	if slices.Contains([]string{"wide", "json", "jsonl", "yaml", "csv"}, format) || strings.HasPrefix(format, "go=") {
 		cleanup = cleanupPolicies(ctx, l, topics)
@@ -142,7 +153,9 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal,
 			partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
+		stale := outdated // or the metadata takes a silent broker for alive
 		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
+			stale = stale || slices.ContainsFunc(p.Replicas, func(id int32) bool { return slices.Contains(silent, id) })
 			if p.Leader < 0 {
 				row.leaderless++
 			}
@@ -152,44 +165,18 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			if p.Partition == 0 {
 				row.replication = len(p.Origin())
 			}
-			if n, ok := sizes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok {
-				if row.size == nil {
-					row.size = new(int64)
-				}
-				*row.size += n
+			if n, ok := sizes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok && row.size >= 0 {
+				row.size += n
+			} else {
+				row.size = -1
 			}
+		}
+		if stale {
+			row.leaderless, row.underReplicated = -1, -1
 		}
 		rows = append(rows, row)
 	}
 	return rows, nil
-}
-
-// leaderSizes asks every broker how large its replicas are, and keeps those it leads.
-func leaderSizes(ctx context.Context, l *admin.Client,
-	topics []kmsg.MetadataResponseTopic,
-) map[ops.TopicPartition]int64 {
-	set := kadm.TopicsSet{}
-	leader := map[ops.TopicPartition]int32{}
-	for _, t := range topics {
-		for _, p := range t.Partitions {
-			set.Add(*t.Topic, p.Partition)
-			leader[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}] = p.Leader
-		}
-	}
-	sizes := map[ops.TopicPartition]int64{}
-	if len(set) == 0 {
-		return sizes
-	}
-	dirs, _ := l.Admin.DescribeAllLogDirs(ctx, set)
-	dirs.Each(func(d kadm.DescribedLogDir) {
-		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			tp := ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
-			if leader[tp] == d.Broker && !p.IsFuture {
-				sizes[tp] = p.Size
-			}
-		})
-	})
-	return sizes
 }
 
 func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[string]*string {

@@ -88,7 +88,7 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	sizes := leaderSizes(ctx, l, topics)
+	sizes, _ := ops.LeaderSizes(ctx, l.Ops(), topics) // they are only for a note
 	if !c.Bool("dry-run") {
 		rows, err = confirmAndTrim(l, c, rows)
 	}

@@ -83,17 +83,7 @@ func ParseRate(s string) (Rate, error) {
 func FormatSize(n int64) string { return humanize.Size(n) }
 
 // FormatCount groups the digits of a number: 18,231.
-func FormatCount(n int64) string {
-	s := strconv.FormatInt(n, 10)
-	start := 0
-	if n < 0 {
-		start = 1
-	}
-	for i := len(s) - 3; i > start; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
-}
+func FormatCount(n int64) string { return humanize.Number(n) }
 
 // FormatAgo writes how long ago something was: "3m ago".
 func FormatAgo(t, now time.Time) string {

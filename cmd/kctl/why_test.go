@@ -1,0 +1,298 @@
+package main
+
+import (
+	"html"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// scene is a cluster whose wall clock moves only when the test says so.
+type scene struct {
+	witness
+	cluster *karsttest.Cluster
+	millis  *atomic.Int64
+}
+
+func newScene(t *testing.T, opts ...karsttest.Option) scene {
+	s := scene{millis: new(atomic.Int64)}
+	s.millis.Store(time.Now().UnixMilli())
+	s.cluster = karsttest.StartCluster(t, 3, quickGroups(append(opts, karsttest.Clock(s.now),
+		karsttest.Setting("karst.http.addr", "127.0.0.1:0"), karsttest.Setting("karst.console", "true"),
+		karsttest.Setting("group.consumer.session.timeout.ms", "1h"),
+		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)...)
+	s.witness = newWitness(t, s.cluster.Broker(1).Broker().Addr())
+	return s
+}
+
+func (s scene) now() time.Time { return time.UnixMilli(s.millis.Load()) }
+
+// measure returns when the coordinator has seen every group completely, at the present time.
+func (s scene) measure() {
+	s.until("all groups are measured", func() bool {
+		out, _, status := execute(s.T, "", s.argv("group list -o wide")...)
+		return status == 0 && !strings.Contains(out, "unknown in")
+	})
+}
+
+// passMinute measures first too, so that no measurement of the broker's own spans the jump.
+func (s scene) passMinute() {
+	s.measure()
+	s.millis.Add(time.Minute.Milliseconds())
+	s.measure()
+}
+
+func (s scene) write(cl *kgo.Client, topic string, partition int32, n int) {
+	records := make([]*kgo.Record, n)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: topic, Partition: partition, Timestamp: s.now()}
+	}
+	s.check(cl.ProduceSync(s.Context(), records...).FirstErr())
+}
+
+func (s scene) page(path string) string {
+	resp, err := http.Get("http://" + s.cluster.Broker(1).Broker().HTTPAddr() + path)
+	s.check(err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	s.check(err)
+	return html.UnescapeString(string(body))
+}
+
+// explains demands a sentence as kctl's first line, in its list, and as the console's lead.
+func (s scene) explains(group, reason, sentence string) {
+	s.Helper()
+	if first, _, _ := strings.Cut(s.says("group describe "+group, 0), "\n"); first != sentence {
+		s.Errorf("kctl says of %s: %q, want %q", group, first, sentence)
+	}
+	if row := s.says("group list -o jsonl "+group, 0); !strings.Contains(row, `"progress":"`+reason+`","why":"`+sentence) {
+		s.Errorf("the list has %s, want %s: %q", row, reason, sentence)
+	}
+	if page := s.page("/group?name=" + group); !strings.Contains(page, ">"+sentence+"<") {
+		s.Errorf("the console lacks %q in\n%s", sentence, page)
+	}
+}
+
+// member speaks for a consumer, so that the test decides what it commits and when it leaves.
+type member struct {
+	witness
+	group, topic, id string
+	generation       int32
+}
+
+func (w witness) joinClassic(group, topic string) member {
+	m := member{witness: w, group: group, topic: topic}
+	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{topic}}
+	w.until("the member has joined", func() bool {
+		joined, err := (&kmsg.JoinGroupRequest{
+			Group: group, MemberID: m.id, SessionTimeoutMillis: 1_800_000, RebalanceTimeoutMillis: 600_000,
+			ProtocolType: "consumer",
+			Protocols:    []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
+		}).RequestWith(w.Context(), w.cl)
+		if err == nil {
+			m.id, m.generation = joined.MemberID, joined.Generation
+		}
+		return err == nil && joined.ErrorCode == 0
+	})
+	assignment := kmsg.ConsumerMemberAssignment{
+		Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: topic, Partitions: []int32{0}}},
+	}
+	synced, err := (&kmsg.SyncGroupRequest{
+		Group: group, MemberID: m.id, Generation: m.generation, ProtocolType: new("consumer"), Protocol: new("range"),
+		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: m.id, MemberAssignment: assignment.AppendTo(nil)}},
+	}).RequestWith(w.Context(), w.cl)
+	w.check(err)
+	w.check(kerr.ErrorForCode(synced.ErrorCode))
+	return m
+}
+
+func (w witness) joinConsumer(group, topic string) member {
+	m := member{witness: w, group: group, topic: topic, id: "m"}
+	w.until("the member has joined", func() bool {
+		joined, err := (&kmsg.ConsumerGroupHeartbeatRequest{
+			Group: group, MemberID: m.id, RebalanceTimeoutMillis: 600_000, SubscribedTopicNames: []string{topic},
+			Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+		}).RequestWith(w.Context(), w.cl)
+		if err == nil {
+			m.generation = joined.MemberEpoch
+		}
+		return err == nil && joined.ErrorCode == 0
+	})
+	return m
+}
+
+func (m member) commitAt(offset int64) {
+	topics, err := m.adm.ListTopics(m.Context(), m.topic)
+	m.check(err)
+	done, err := (&kmsg.OffsetCommitRequest{
+		Group: m.group, MemberID: m.id, Generation: m.generation,
+		Topics: []kmsg.OffsetCommitRequestTopic{{
+			Topic: m.topic, TopicID: topics[m.topic].ID,
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}},
+		}},
+	}).RequestWith(m.Context(), m.cl)
+	m.check(err)
+	m.check(kerr.ErrorForCode(done.Topics[0].Partitions[0].ErrorCode))
+}
+
+// missPoll leaves as Java's consumer does after max.poll.interval.ms.
+func (m member) missPoll() {
+	left, err := (&kmsg.LeaveGroupRequest{Group: m.group, Members: []kmsg.LeaveGroupRequestMember{
+		{MemberID: m.id, Reason: new("consumer poll timeout has expired.")},
+	}}).RequestWith(m.Context(), m.cl)
+	m.check(err)
+	m.check(kerr.ErrorForCode(left.Members[0].ErrorCode))
+}
+
+func (w witness) transactional(id string) *kgo.Client {
+	cl := w.client(kgo.TransactionalID(id), kgo.TransactionTimeout(15*time.Minute))
+	w.check(cl.BeginTransaction())
+	return cl
+}
+
+// Each group has a topic of its name, and a fate of its own during three minutes.
+func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
+	testkit.Slow(t)
+	s := newScene(t, karsttest.Topic("slow", 1), karsttest.Topic("fast", 1), karsttest.Topic("stuck", 5),
+		karsttest.Topic("held", 1), karsttest.Topic("done", 1), karsttest.Topic("polls", 1), karsttest.Topic("lost", 1),
+		karsttest.Topic("idle", 1, "retention.ms=7380000"))
+	began := s.now().UTC()
+	for topic, n := range map[string]int{"slow": 1000, "fast": 5400, "idle": 5, "lost": 10} {
+		s.write(s.cl, topic, 0, n)
+		s.commit(topic, topic, 0)
+	}
+	s.write(s.cl, "stuck", 4, 9)
+	s.commit("stuck", "stuck", 0, 0, 0, 0, 7)
+	s.says("topic trim lost --before-offset 6 --yes", 0)
+	s.says("share-group reset jobs --to start --topic slow --allow-new-topics --yes", 0)
+	// Two groups have read a transaction, and stand at its marker as most clients do.
+	payments := s.transactional("payments")
+	s.write(payments, "held", 0, 2)
+	s.write(payments, "done", 0, 2)
+	s.check(payments.EndTransaction(t.Context(), kgo.TryCommit))
+	s.commit("held", "held", 2)
+	s.commit("done", "done", 2)
+	s.check(payments.BeginTransaction())
+	s.write(payments, "held", 0, 4)
+	s.commit("dirty", "held", 7) // it reads uncommitted records
+
+	slow, fast, polls := s.joinClassic("slow", "slow"), s.joinConsumer("fast", "fast"), s.joinClassic("polls", "polls")
+	s.joinClassic("stuck", "stuck")
+	s.joinConsumer("held", "held")
+	s.joinClassic("done", "done")
+	s.joinClassic("dirty", "held")
+	s.measure()
+	s.explains("slow", "up-to-date", "Keeps up, with 1,000 records to read.")
+	s.passMinute()
+	for minute := range int64(2) {
+		s.write(s.cl, "slow", 0, 480)
+		slow.commitAt(240 * (minute + 1))
+		s.write(s.cl, "fast", 0, 120)
+		fast.commitAt(1020 * (minute + 1))
+		polls.missPoll()
+		polls = s.joinClassic("polls", "polls")
+		s.passMinute()
+	}
+	polls.missPoll()
+	s.joinClassic("polls", "polls")
+
+	s.explains("held", "held", "Held by transaction payments for 3 minutes, at offset 3 of partition 0.")
+	s.explains("stuck", "stuck", "Partition 4 has not moved since "+began.Format("15:04")+" UTC.")
+	s.explains("slow", "falling-behind", "Reads 4/s while 8/s arrive, and is 1,480 records behind.")
+	s.explains("fast", "catching-up", "Catches up in 4 minutes: reads 17/s while 2/s arrive.")
+	s.explains("idle", "will-lose", "Will lose records to retention in 2 hours.")
+	s.explains("polls", "rebalancing", "Rebalances every minute because member kgo misses its poll.")
+	s.explains("lost", "lost", "Has lost 6 records, which were deleted beyond its committed offsets.")
+	s.explains("jobs", "no-members", "Has no members, and 1,960 records to read.")
+	s.explains("done", "up-to-date", "Up to date.")
+	s.explains("dirty", "up-to-date", "Up to date.")
+	s.says("doctor --only group-trouble", exit.Unhealthy, "4 findings", "warning +group-trouble +group held +Held by",
+		"group stuck +Partition 4", "group slow +Reads", "group polls +Rebalances", "info +group-trouble +group idle",
+		"!group (fast|done|dirty|jobs)")
+	for path, want := range map[string][]string{
+		"/group?name=stuck": {`href="/topic/record?name=stuck&partition=4&offset=7"`},
+		"/group?name=fast":  {">17/s<", ">2/s<", ">4.0 min<"},
+		"/group?name=slow":  {">never<", ">kgo<"},
+	} {
+		for _, text := range want {
+			if page := s.page(path); !strings.Contains(page, text) {
+				t.Errorf("%s lacks %s:\n%s", path, text, page)
+			}
+		}
+	}
+
+	s.check(payments.EndTransaction(t.Context(), kgo.TryCommit))
+	s.until("the group is no longer held", func() bool {
+		return !strings.Contains(s.says("group describe held", 0), "Held")
+	})
+}
+
+func TestSentencesKeepToTheUsersRights(t *testing.T) {
+	testkit.Slow(t)
+	s := startSecured(t, t.TempDir(), "transaction.partition.verification.enable=false")
+	for _, topic := range []string{"open", "salaries"} {
+		s.says("topic create "+topic+" -p 1", 0)
+		s.fill(topic, "v", 3)
+		s.commit("g", topic, 0)
+	}
+	s.says("topic trim salaries --before-offset 3 --yes", 0)
+	s.says("user create monitor --password-file "+s.file("pw"), 0)
+	s.says("user create app --password-file "+s.file("pw"), 0)
+	s.says("acl create --allow monitor --op describe --cluster --topic open --group g", 0)
+	s.says("acl create --allow app --op describe --topic open --group g", 0)
+
+	s.says("group describe g", 0, "^Has lost 3 records of salaries")
+	for _, user := range []string{"monitor", "app"} { // the second may not ask the coordinator
+		s.as(user, "pw").says("group describe g", 0, "^Has no members, and 3 records to read", "!salaries", "!lost")
+	}
+	s.as("monitor", "pw").says("doctor --only group-trouble", 0, "!salaries", "!lost")
+}
+
+func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
+	testkit.Slow(t)
+	s := newScene(t)
+	s.says("topic create scratch --assignments 0:1;1:2", 0)
+	s.says("topic create orders -p 3 -r 3", 0)
+	s.fill("orders", "v", 1, 1, 1)
+	s.commit("g", "orders", 0, 0, 0)
+	s.says("cluster health --wait --brokers 3", 0)
+	s.cluster.Broker(2).Stop()
+	s.until("broker 2 is known to be dead", func() bool {
+		out, _, _ := execute(t, "", s.argv("cluster health")...)
+		return strings.Contains(out, "): dead") && strings.Contains(out, "scratch (1 of 2")
+	})
+	const only = " --only broker-down,election-waits,leaderless,under-min-isr,under-replicated"
+	s.says("doctor"+only, exit.Unhealthy, ", 1 finding\\b", `FIX\ncritical +broker-down +broker 2 `, "!disks and network")
+	s.says("doctor -o jsonl"+only, exit.Unhealthy, `"id":"leaderless".*"cause":"broker 2"`)
+	const block = `  broker-down +broker 2 .*dead.*\n(    .*\n)*    under-replicated .*start broker 2`
+	s.says("cluster health", exit.Unhealthy, "^"+block)
+	s.says("cluster status", 0, "\n"+block)
+	s.says("topic list", 0, `scratch +2 +1 +unknown +1 `)
+	for _, path := range []string{"/", "/doctor"} {
+		s.until(path+" shows the consequences below the broker", func() bool {
+			_, below, _ := strings.Cut(s.page(path), ">broker-down<")
+			return strings.Contains(below, "↳") && strings.Contains(below, ">under-replicated<") &&
+				!strings.Contains(below, "disks and network")
+		})
+	}
+
+	s.cluster.Broker(3).Stop()
+	s.until("no controller is left", func() bool {
+		return strings.Contains(s.says("cluster status", 0), "leaderless unknown")
+	})
+	s.says("topic list", 0, `orders +3 +3 +\S.* +unknown +unknown`, "metadata log has no leader")
+	s.says("topic list -o jsonl orders", 0, `"leaderless":null`)
+	s.says("doctor", exit.Unhealthy, `broker-down +broker 3 .*\n(.*\n)*critical +no-controller`, "!listener-unreachable")
+	s.says("group list --timeout 10m", exit.Timeout, "the groups are unknown: the metadata log has no leader", "!shard")
+}

@@ -1,0 +1,118 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// visibleProgress is the input of health.Explain for this user.
+func visibleProgress(v *visit, g readmodel.Group) private.GroupProgress {
+	seesTxn := func(id string) bool { return v.may(acl.Describe, acl.TransactionalID, id) }
+	return health.Visible(g.Progress, v.seesTopic, seesTxn)
+}
+
+func sentenceTone(s health.Sentence) page.Tone {
+	switch {
+	case s.Reason == health.Lost:
+		return page.Bad
+	case s.Severity == "":
+		return page.Good
+	}
+	return tones[s.Severity]
+}
+
+func leadWith(v *visit, why []health.Sentence) {
+	var lines []string
+	for _, s := range why {
+		if lines = append(lines, s.Text); s.Advice != "" {
+			lines = append(lines, "What to do: "+strings.TrimSuffix(s.Advice, ".")+".")
+		}
+	}
+	v.Lead(sentenceTone(why[0]), lines[0], lines[1:]...)
+}
+
+func rateTiles(v *visit, p private.GroupProgress) {
+	var read, arrive, left any = readmodel.Unknown, readmodel.Unknown, readmodel.Unknown
+	if pace, ok := health.PaceOf(p); ok {
+		read = page.Shown{As: health.Rate(pace.Read), Export: pace.Read}
+		arrive = page.Shown{As: health.Rate(pace.Arrive), Export: pace.Arrive}
+		if left = page.Millis(pace.Left.Milliseconds()); pace.Left == 0 {
+			left = page.Shown{As: "keeps up", Export: 0}
+		} else if pace.Left < 0 {
+			left = page.Shown{As: "never"}
+		}
+	}
+	v.Tile("Reads", read)
+	v.Tile("Arriving", arrive)
+	v.Tile("Catches up in", left)
+}
+
+// offsetsTable shows no member for a share group, whose members share partitions.
+func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
+	owners := map[ops.TopicPartition]any{}
+	for _, m := range members {
+		for topic, partitions := range m.Assignment {
+			for _, p := range partitions {
+				if g.Type != groupops.Share {
+					owners[ops.TopicPartition{Topic: topic, Partition: p}] = memberCell(m)
+				}
+			}
+		}
+	}
+	var most readmodel.Count
+	for _, t := range g.Topics {
+		for _, p := range t.Positions {
+			most = max(most, p.Lag)
+		}
+	}
+	marks := standing(visibleProgress(v, g))
+	var rows [][]any
+	for _, t := range g.Topics {
+		reads := v.may(acl.Read, acl.Topic, t.Topic)
+		for i, p := range t.Positions {
+			at := ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}
+			committed, bar := optional(int64(p.Committed)), page.Bar{Value: p.Lag, Of: int64(most)}
+			if reads && p.Committed.Known() && p.Committed < p.End {
+				query := fmt.Sprintf("&partition=%d&offset=%d", i, p.Committed)
+				committed = link(committed, named("/topic/record", t.Topic)+query)
+			}
+			if marks[at] != "" {
+				committed, bar.Tone = page.Hinted{Value: committed, Hint: marks[at]}, page.Warn
+			}
+			rows = append(rows, []any{
+				topicLink(t.Topic), page.ID(i), committed, page.ID(p.End), bar, page.Millis(p.TimeLagMs), owners[at],
+			})
+		}
+	}
+	v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows).Top = true
+}
+
+// memberCell shows the shortest name that people know a member by.
+func memberCell(m readmodel.Member) any {
+	name := m.ID
+	if m.InstanceID != "" {
+		name = m.InstanceID
+	} else if m.ClientID != "" {
+		name = m.ClientID
+	}
+	return page.Shown{As: page.Hinted{Value: name, Hint: strings.TrimPrefix(m.Host, "/")}, Export: m.ID}
+}
+
+// standing marks the partitions that the sentences name.
+func standing(p private.GroupProgress) map[ops.TopicPartition]string {
+	marks := map[ops.TopicPartition]string{}
+	for _, s := range health.Explain(p) {
+		if s.Reason == health.Held || s.Reason == health.Stuck {
+			marks[ops.TopicPartition{Topic: s.Topic, Partition: s.Partition}] = string(s.Reason)
+		}
+	}
+	return marks
+}

@@ -1,0 +1,86 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+)
+
+// A broker that is down makes partitions leaderless and replicas late. Those findings keep their
+// ids, since scripts select by them, but they stand below their cause and are not counted.
+
+const brokerDown = "broker-down"
+
+// missingFrom lists the replicas of some partitions of a topic that are not in sync.
+func missingFrom(t Topic, indexes []int32) (ids []int32) {
+	for _, p := range t.Partitions {
+		if _, listed := slices.BinarySearch(indexes, p.Index); !listed {
+			continue
+		}
+		for _, id := range p.Replicas {
+			if (p.Leader < 0 || !slices.Contains(p.ISR, id)) && !slices.Contains(ids, id) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	return ids
+}
+
+// underCauses moves each finding whose brokers are all down below the last of them.
+func underCauses(found []Finding) []Finding {
+	var down []int32
+	for _, f := range found {
+		if f.ID == brokerDown {
+			down = append(down, f.brokers...)
+		}
+	}
+	below := map[int32][]Finding{}
+	found = slices.DeleteFunc(found, func(f Finding) bool {
+		isUp := func(id int32) bool { return !slices.Contains(down, id) }
+		if f.ID == brokerDown || len(f.brokers) == 0 || slices.ContainsFunc(f.brokers, isUp) {
+			return false
+		}
+		f.Cause = BrokerList(slices.Sorted(slices.Values(f.brokers)))
+		if !f.ownFix {
+			f.Fix = "start " + f.Cause
+		}
+		below[slices.Max(f.brokers)] = append(below[slices.Max(f.brokers)], f)
+		return true
+	})
+	var out []Finding
+	for _, f := range found {
+		if out = append(out, f); f.ID == brokerDown {
+			out = append(out, below[f.brokers[0]]...)
+		}
+	}
+	return out
+}
+
+// Advice is Fix, unless that only repeats the advice of the finding's cause.
+func (f Finding) Advice() string {
+	if f.Cause != "" && !f.ownFix {
+		return ""
+	}
+	return f.Fix
+}
+
+// Causes counts the findings that follow from no other.
+func Causes(found []Finding) (n int) {
+	for _, f := range found {
+		n += oneIf(f.Cause == "")
+	}
+	return n
+}
+
+// Outages are the findings about brokers that are down, with their consequences.
+func Outages(c Cluster) []Finding {
+	return slices.DeleteFunc(Reasons(c), func(f Finding) bool { return f.ID != brokerDown && f.Cause == "" })
+}
+
+// Stale says why the cluster's description may be old. It is empty if there is a controller.
+func (c Cluster) Stale() string {
+	if c.Controller >= 0 {
+		return ""
+	}
+	return fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew "+
+		"(%d of %d voters answer)", c.AnsweredBy, c.LiveVoters(), len(c.Voters()))
+}

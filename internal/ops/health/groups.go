@@ -1,0 +1,419 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Reason names a kind of sentence about a group. Scripts select by it.
+type Reason string
+
+// The reasons.
+const (
+	Lost          Reason = "lost"
+	WillLose      Reason = "will-lose"
+	Held          Reason = "held"
+	Rebalancing   Reason = "rebalancing"
+	Stuck         Reason = "stuck"
+	FallingBehind Reason = "falling-behind"
+	NotKnown      Reason = "unknown"
+	NoMembers     Reason = "no-members"
+	Behind        Reason = "behind"
+	CatchingUp    Reason = "catching-up"
+	UpToDate      Reason = "up-to-date"
+)
+
+// Reasons in the order in which they are told, if they are equally urgent.
+var reasonOrder = [...]Reason{
+	Lost, WillLose, Held, Rebalancing, Stuck, FallingBehind, NotKnown, NoMembers, Behind, CatchingUp, UpToDate,
+}
+
+const (
+	// behindFrom is the time lag up to which a group keeps up. Clients commit every few seconds.
+	behindFrom = 30 * time.Second
+	// troubleFrom is how long a group may be held, or how far it may fall behind, without a warning.
+	troubleFrom = time.Minute
+	// lossHorizon is how far ahead a loss to retention is announced.
+	lossHorizon = 24 * time.Hour
+	// steadyBand is by which share two rates may differ and still count as equal.
+	steadyBand = 0.1
+)
+
+// Sentence says one thing about a group. Its Severity is Warning for trouble, Info for what may be
+// meant that way, and empty if all is well.
+type Sentence struct {
+	Reason       Reason
+	Severity     Severity
+	Text, Advice string
+	Topic        string // that it is about, if any
+	Partition    int32  // that is Held or Stuck
+
+	weight float64 // among sentences of one reason, the heaviest is told
+}
+
+// Explain says how a group gets on and why, the most urgent sentence first. There is at least one,
+// and at most one for each reason. It states only what p shows.
+func Explain(p private.GroupProgress) []Sentence {
+	if p.AtMs == 0 {
+		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
+	}
+	all := rebalancing(p)
+	for _, t := range p.Topics {
+		x := topicProgress{t, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1}
+		for _, s := range x.sentences() {
+			s.Topic = t.Topic
+			all = append(all, s)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Sentence) int {
+		return cmp.Or(cmp.Compare(oneIf(b.Severity == Warning), oneIf(a.Severity == Warning)),
+			slices.Index(reasonOrder[:], a.Reason)-slices.Index(reasonOrder[:], b.Reason), cmp.Compare(b.weight, a.weight))
+	})
+	told := map[Reason]bool{}
+	all = slices.DeleteFunc(all, func(s Sentence) bool {
+		repeated := told[s.Reason]
+		told[s.Reason] = true
+		return repeated
+	})
+	if len(all) == 0 {
+		all = append(all, untroubled(p))
+	}
+	return all
+}
+
+func oneIf(yes bool) int {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+func untroubled(p private.GroupProgress) Sentence {
+	s := Sentence{Reason: UpToDate, Text: "Up to date"}
+	var lag int64
+	for _, t := range p.Topics {
+		lag += t.Lag
+	}
+	switch {
+	case len(p.Topics) == 0 && p.Hidden:
+		return Sentence{Reason: NotKnown, Severity: Info, Text: "Reads only topics that you may not describe."}
+	case len(p.Topics) == 0 && p.Members > 0:
+		return Sentence{Reason: NotKnown, Severity: Info, Text: "Has members, but no offsets in any topic."}
+	case p.Members == 0 && lag == 0:
+		s = Sentence{Reason: NoMembers, Severity: Info, Text: "Has no members, and nothing to read"}
+	case lag > 0:
+		s.Text = "Keeps up, with " + humanize.Count(lag, "record") + " to read"
+	}
+	if p.Hidden {
+		s.Text += " in the topics that you may describe"
+	}
+	s.Text += "."
+	return s
+}
+
+// topicProgress is what the sentences about one topic are made of.
+type topicProgress struct {
+	private.TopicProgress
+	members int
+	now     time.Time
+	several bool // the group has other topics, so sentences name this one
+}
+
+// of names the topic where that is needed.
+func (t topicProgress) of(preposition string) string {
+	if !t.several {
+		return ""
+	}
+	return " " + preposition + " " + t.Topic
+}
+
+func (t topicProgress) timeLag() time.Duration { return time.Duration(t.TimeLagMs) * time.Millisecond }
+
+func (t topicProgress) sentences() (all []Sentence) {
+	if t.Unmeasured > 0 {
+		all = append(all, Sentence{
+			Reason: NotKnown, Severity: Info, Advice: "`kctl cluster health` says why",
+			Text: fmt.Sprintf("The lag is unknown in %s%s: no leader answers.",
+				humanize.Count(t.Unmeasured, "partition"), t.of("of")),
+		})
+	}
+	// Offsets of a topic that the members have given up stay for a while. They are no trouble.
+	if abandoned := t.members > 0 && !t.Subscribed; !abandoned {
+		all = slices.Concat(all, t.lost(), t.willLose(), t.held(), t.stuck())
+	}
+	if t.Lag == 0 {
+		return all
+	}
+	if !t.Subscribed && t.Read == 0 {
+		return append(all, t.unread())
+	}
+	explained := slices.ContainsFunc(all, func(s Sentence) bool { return s.Reason == Held || s.Reason == Stuck })
+	return append(all, t.pace(explained)...)
+}
+
+func (t topicProgress) lost() []Sentence {
+	if t.Lost == 0 {
+		return nil
+	}
+	return []Sentence{{
+		Reason: Lost, Severity: Warning, weight: float64(t.Lost),
+		Text: fmt.Sprintf("Has lost %s%s, which were deleted beyond its committed offsets.",
+			humanize.Count(t.Lost, "record"), t.of("of")),
+		Advice: "consumers go on where auto.offset.reset says; `kctl group reset` chooses another place",
+	}}
+}
+
+// willLose goes by the oldest unread record. Whole segments are deleted, so it may be later.
+func (t topicProgress) willLose() []Sentence {
+	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
+		return nil // whether it reads is not known yet
+	}
+	left, setting := math.Inf(1), ""
+	for i, r := range []private.Retention{t.ByAge, t.BySize} {
+		// A group that reads has ups and downs, which foretell nothing while the limit is far.
+		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindFrom
+		if seconds := (1 - r.Used) / r.PerSecond; near && r.PerSecond > 0 && seconds < left {
+			left, setting = seconds, [...]string{"retention.ms", "retention.bytes"}[i]
+		}
+	}
+	if left > lossHorizon.Seconds() {
+		return nil
+	}
+	text := "Can lose records" + t.of("of") + " to retention at any moment."
+	if left >= 1 {
+		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.of("of"), spoken(left))
+	}
+	return []Sentence{{
+		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
+		Advice: fmt.Sprintf("let it catch up, or raise the limit: `kctl config set topic %s %s=VALUE`", t.Topic, setting),
+	}}
+}
+
+func (t topicProgress) held() []Sentence {
+	h := t.Held
+	age := t.now.Sub(time.UnixMilli(h.SinceMs))
+	if h.Partitions == 0 || age < behindFrom {
+		return nil
+	}
+	s := Sentence{
+		Reason: Held, Severity: Info, Partition: h.Partition, weight: age.Seconds(),
+		Advice: "read_committed consumers wait until it ends; see `kctl txn list` and `kctl txn find-hanging`",
+	}
+	if age >= troubleFrom {
+		s.Severity = Warning
+	}
+	holder := "an open transaction"
+	if h.Txn != "" {
+		holder = "transaction " + named(h.Txn)
+		s.Advice = "read_committed consumers wait until its producer ends it, or it times out; see `kctl txn list`"
+	}
+	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, spoken(age.Seconds()),
+		h.Offset, h.Partition, t.of("of"), others(h, "is held", "are held"))
+	return []Sentence{s}
+}
+
+func (t topicProgress) stuck() []Sentence {
+	s := t.Stuck
+	if s.Partitions == 0 {
+		return nil
+	}
+	return []Sentence{{
+		Reason: Stuck, Severity: Warning, Partition: s.Partition, weight: -float64(s.SinceMs),
+		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.of("of"),
+			clock(time.UnixMilli(s.SinceMs), t.now), others(s, "stands still", "stand still")),
+		Advice: fmt.Sprintf("read its member's log, and the next record: `kctl consume %s -p %d -s %d -n 1`",
+			t.Topic, s.Partition, s.Offset),
+	}}
+}
+
+func others(s private.Standing, one, many string) string {
+	switch s.Partitions {
+	case 1:
+		return ""
+	case 2:
+		return "; 1 more " + one
+	}
+	return fmt.Sprintf("; %d more %s", s.Partitions-1, many)
+}
+
+func (t topicProgress) unread() Sentence {
+	s := Sentence{Reason: NoMembers, Severity: Info, weight: float64(t.Lag)}
+	left := humanize.Count(t.Lag, "record")
+	if t.members > 0 {
+		s.Text = fmt.Sprintf("No member reads %s, which has %s to read.", t.Topic, left)
+	} else {
+		s.Text = fmt.Sprintf("Has no members, and %s%s to read.", left, t.of("of"))
+	}
+	return s
+}
+
+// pace compares reading and writing. If the lag is explained, it adds only that it grows.
+func (t topicProgress) pace(explained bool) []Sentence {
+	behind := t.behind()
+	s := Sentence{Reason: Behind, Severity: Info, weight: float64(t.Lag)}
+	distance := humanize.Count(t.Lag, "record") + " behind" + t.of("in")
+	read, arrive := float64(t.Read), float64(t.Arrived)
+	seconds := float64(t.SpanMs) / 1000
+	rates := fmt.Sprintf("%s while %s arrive", Rate(read/seconds), Rate(arrive/seconds))
+	switch {
+	case behind && arrive > read*(1+steadyBand):
+		s.Reason, s.Text = FallingBehind, fmt.Sprintf("Reads %s, and is %s.", rates, distance)
+		if t.timeLag() >= troubleFrom || t.Lag-t.Uncommitted > t.Arrived {
+			s.Severity = Warning
+		}
+		if !explained {
+			s.Advice = "make its members faster, or add members, up to one for each partition"
+		}
+	case explained, !behind && t.Uncommitted == 0:
+		return nil
+	case !behind:
+		s.Reason, s.Text = NotKnown, fmt.Sprintf("Has committed no offset yet in partitions%s with %s.",
+			t.of("of"), humanize.Count(t.Uncommitted, "record"))
+	case t.SpanMs == 0:
+		s.Text = fmt.Sprintf("Is %s; its rate is not known yet.", distance)
+	case t.secondsLeft() > 0:
+		s.Reason, s.Severity, s.weight = CatchingUp, "", t.secondsLeft()
+		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), spoken(s.weight), rates)
+	default:
+		s.Text = fmt.Sprintf("Stays %s: reads %s.", distance, rates)
+	}
+	return []Sentence{s}
+}
+
+// behind does not trust timestamps alone, which may lie in the future: more records than have
+// arrived lately are old in any case.
+func (t topicProgress) behind() bool {
+	return t.timeLag() >= behindFrom || t.SpanMs > 0 && t.Lag-t.Uncommitted > t.Arrived
+}
+
+// secondsLeft is how long the group takes to reach the end; -1: it does not gain.
+func (t topicProgress) secondsLeft() float64 {
+	if float64(t.Read) <= float64(t.Arrived)*(1+steadyBand) {
+		return -1
+	}
+	return float64(t.Lag) / float64(t.Read-t.Arrived) * float64(t.SpanMs) / 1000
+}
+
+// Pace is a group's rates over all its topics, in records per second.
+type Pace struct {
+	Read, Arrive float64
+	Left         time.Duration // until it has caught up in all; 0: it keeps up; negative: never
+}
+
+// PaceOf returns false while a rate is not known.
+func PaceOf(p private.GroupProgress) (pace Pace, known bool) {
+	for _, t := range p.Topics {
+		if t.SpanMs == 0 {
+			return Pace{}, false
+		}
+		pace.Read += 1000 * float64(t.Read) / float64(t.SpanMs)
+		pace.Arrive += 1000 * float64(t.Arrived) / float64(t.SpanMs)
+		x := topicProgress{TopicProgress: t}
+		if left := time.Duration(min(x.secondsLeft(), 1e9) * float64(time.Second)); !x.behind() || pace.Left < 0 {
+			continue
+		} else if left < 0 || left > pace.Left {
+			pace.Left = left
+		}
+	}
+	return pace, len(p.Topics) > 0
+}
+
+// Rate writes records per second.
+func Rate(perSecond float64) string {
+	if perSecond >= 10 {
+		return humanize.Number(int64(math.Round(perSecond))) + "/s"
+	}
+	return strconv.FormatFloat(perSecond, 'g', 2, 64) + "/s"
+}
+
+// spoken writes seconds in one rounded unit: "3 minutes".
+func spoken(seconds float64) string {
+	for _, u := range []struct {
+		name       string
+		size, from float64
+	}{{"day", 86400, 2 * 86400}, {"hour", 3600, 100 * 60}, {"minute", 60, 55}} {
+		if seconds >= u.from {
+			return humanize.Count(int64(math.Round(seconds/u.size)), u.name)
+		}
+	}
+	return humanize.Count(max(1, int64(math.Round(seconds))), "second")
+}
+
+// clock writes a past time, with its date unless it is recent.
+func clock(at, now time.Time) string {
+	if now.Sub(at) < 20*time.Hour {
+		return at.UTC().Format("15:04 UTC")
+	}
+	return at.UTC().Format("2006-01-02 15:04 UTC")
+}
+
+// named shortens a name that a client has chosen, and quotes it unless it is plain.
+func named(name string) string {
+	const most = 100
+	if runes := []rune(name); len(runes) > most {
+		name = string(runes[:most]) + "..."
+	}
+	if hostName().MatchString(name) {
+		return name
+	}
+	return strconv.Quote(name)
+}
+
+// Visible returns the part of p that a user with the given rights to describe may know.
+func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) private.GroupProgress {
+	whole := p.Topics
+	p.Topics = slices.DeleteFunc(slices.Clone(p.Topics), func(t private.TopicProgress) bool { return !seesTopic(t.Topic) })
+	for i := range p.Topics {
+		if held := &p.Topics[i].Held; held.Txn != "" && !seesTxn(held.Txn) {
+			held.Txn = ""
+		}
+	}
+	p.Hidden = len(p.Topics) < len(whole)
+	p.Rebalances = slices.Clone(p.Rebalances)
+	for i, r := range p.Rebalances {
+		if p.Rebalances[i].Reason = ""; missedPoll(r) { // clients name topics in other reasons
+			p.Rebalances[i].Reason = pollTimeout
+		}
+	}
+	return p
+}
+
+// maxGroupFindings keeps the findings about groups from burying the others.
+const maxGroupFindings = 20
+
+// groupsInTrouble only informs of groups without members: every trial with a consumer leaves one.
+func groupsInTrouble(s *Snapshot) (out []Finding) {
+	for _, p := range s.Groups {
+		first := Explain(p)[0]
+		if first.Severity != Warning {
+			continue
+		}
+		f := Finding{
+			Severity: Warning, Subject: "group " + named(p.Group), Group: p.Group, Topic: first.Topic, Evidence: first.Text,
+			Fix: cmp.Or(first.Advice, "`kctl group describe` says more"),
+		}
+		if p.Members == 0 {
+			f.Severity = Info
+		}
+		out = append(out, f)
+	}
+	if Sort(out); len(out) > maxGroupFindings {
+		out = append(out[:maxGroupFindings], Finding{
+			Severity: out[maxGroupFindings].Severity, Subject: theCluster, Fix: "`kctl group list -o wide` shows all",
+			Evidence: "trouble in " + humanize.Count(len(out)-maxGroupFindings, "more group"),
+		})
+	}
+	return out
+}
+
+// WithoutGroups leaves out the checks that measure all groups, which is costly in a large cluster.
+func WithoutGroups(checks []Check) []Check {
+	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.Needs&Groups != 0 })
+}

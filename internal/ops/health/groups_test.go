@@ -1,0 +1,171 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+type topic = private.TopicProgress
+
+var evening = time.Date(2030, 1, 2, 20, 0, 0, 0, time.UTC)
+
+func ago(d time.Duration) int64 { return evening.Add(-d).UnixMilli() }
+
+func reading(topics ...topic) private.GroupProgress {
+	for i := range topics {
+		topics[i].Topic, topics[i].Subscribed = fmt.Sprint("t", i), true
+	}
+	return private.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics}
+}
+
+// late is ten minutes behind, with so many records read and arrived in the last minute.
+func late(read, arrived int64) topic {
+	return topic{Lag: 3600, TimeLagMs: 600_000, SpanMs: 60_000, Read: read, Arrived: arrived}
+}
+
+func with(t topic, change func(*topic)) topic { change(&t); return t }
+
+func departing(n int, every, last time.Duration, r private.Rebalance) private.GroupProgress {
+	p := reading(topic{})
+	for i := range n {
+		one := r
+		one.StartedMs = ago(last + time.Duration(n-1-i)*every)
+		one.Member = strings.ReplaceAll(r.Member, "#", fmt.Sprint(i))
+		p.Rebalances = append(p.Rebalances, one)
+	}
+	return p
+}
+
+func TestExplain(t *testing.T) {
+	held := func(txn string, d time.Duration) topic {
+		return with(late(0, 0), func(t *topic) {
+			t.Held = private.Standing{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
+		})
+	}
+	expiring := func(t topic, age, size private.Retention) topic { t.ByAge, t.BySize = age, size; return t }
+	none, left := private.Retention{}, string(group.CauseLeft)
+	java := private.Rebalance{
+		Cause: left, Reason: "consumer poll timeout has expired.", Member: "app-1-0000000#-1111-2222-3333-444444444444",
+	}
+	givenUp := reading(topic{}, expiring(topic{Lag: 5, Lost: 9}, private.Retention{Used: 1, PerSecond: 1}, none))
+	givenUp.Topics[1].Subscribed = false
+	byHand := private.GroupProgress{AtMs: ago(0), Topics: []topic{late(720, 120)}}
+	for _, c := range []struct {
+		p    private.GroupProgress
+		want string // "severity: text" of all sentences
+	}{
+		{private.GroupProgress{}, "info: Its coordinator is too old to tell its progress."},
+		{reading(), "info: Has members, but no offsets in any topic."},
+		{reading(topic{}), ": Up to date."},
+		{reading(topic{Lag: 9, TimeLagMs: 4000, SpanMs: 60_000, Arrived: 9}), ": Keeps up, with 9 records to read."},
+		{reading(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: no leader answers."},
+		{reading(topic{Lag: 4, Uncommitted: 4}), "info: Has committed no offset yet in partitions with 4 records."},
+		{reading(topic{Lag: 4, TimeLagMs: 600_000}), "info: Is 4 records behind; its rate is not known yet."},
+		{reading(late(600, 610)), "info: Stays 3,600 records behind: reads 10/s while 10/s arrive."},
+		{reading(late(1, 30)), "warning: Reads 0.017/s while 0.5/s arrive, and is 3,600 records behind."},
+		{byHand, ": Catches up in 6 minutes: reads 12/s while 2/s arrive."},
+		{ // timestamps in the future
+			reading(with(late(240, 480), func(t *topic) { t.TimeLagMs = 0 })),
+			"warning: Reads 4/s while 8/s arrive, and is 3,600 records behind.",
+		},
+		{ // the sum of both would seem to catch up
+			reading(late(7200, 0), late(240, 480)),
+			"warning: Reads 4/s while 8/s arrive, and is 3,600 records behind in t1." +
+				": Catches up with t0 in 30 seconds: reads 120/s while 0/s arrive.",
+		},
+		{givenUp, "info: No member reads t1, which has 5 records to read."},
+		{reading(held("a\nb", time.Hour)), `warning: Held by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`},
+		{reading(held("", 40*time.Second)), "info: Held by an open transaction for 40 seconds, at offset 7 of partition 0."},
+		{
+			reading(topic{Lag: 9, Stuck: private.Standing{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
+			"warning: Partition 0 has not moved since 2030-01-01 14:00 UTC; 2 more stand still.",
+		},
+		{
+			reading(expiring(late(600, 600), none, private.Retention{Used: 0.7, PerSecond: 0.001})),
+			"warning: Will lose records to retention in 5 minutes." +
+				"info: Stays 3,600 records behind: reads 10/s while 10/s arrive.",
+		},
+		{ // a small rise, far from the limit
+			reading(expiring(late(600, 600), private.Retention{Used: 0.1, PerSecond: 0.001}, none)),
+			"info: Stays 3,600 records behind: reads 10/s while 10/s arrive.",
+		},
+		{ // it gains
+			reading(expiring(late(720, 120), private.Retention{Used: 0.9, PerSecond: -0.001}, none)),
+			": Catches up in 6 minutes: reads 12/s while 2/s arrive.",
+		},
+		{departing(3, time.Minute, 0, java), "warning: Rebalances every minute because member app-1 misses its poll."},
+		{departing(8, 3*time.Second, 0, java), "warning: Rebalances every 3 seconds because member app-1 misses its poll."},
+		{departing(3, time.Minute, 5*time.Minute, java), ": Up to date."},
+		{departing(3, time.Second, 0, java), ": Up to date."},
+		{
+			departing(3, 5*time.Minute, 0, private.Rebalance{Member: "other#", Late: "m"}),
+			"warning: Rebalances every 5 minutes because member m misses its poll.",
+		},
+		{
+			departing(3, time.Minute, 0, private.Rebalance{Cause: string(group.CauseSession), Member: "m"}),
+			"warning: Rebalances every minute because member m stops sending heartbeats.",
+		},
+		{
+			departing(4, time.Minute, 0, private.Rebalance{Cause: left, Member: "pod#"}),
+			"info: Rebalances every minute because members keep leaving.",
+		},
+	} {
+		var got string
+		for _, s := range Explain(c.p) {
+			got += fmt.Sprint(s.Severity, ": ", s.Text)
+		}
+		if got != c.want {
+			t.Errorf("got  %s\nwant %s", got, c.want)
+		}
+	}
+}
+
+func TestSentencesNameNothingHidden(t *testing.T) {
+	p := reading(with(late(0, 0), func(t *topic) {
+		t.Held = private.Standing{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
+	}), topic{Lost: 5})
+	p.Rebalances = []private.Rebalance{{Reason: "subscribed to t1"}, {Reason: "t1: poll timeout has expired"}}
+	visible := Visible(p, func(topic string) bool { return topic == "t0" }, func(string) bool { return false })
+	text := fmt.Sprint(visible, Explain(visible))
+	if strings.Contains(text, "secret") || strings.Contains(text, "t1") || !strings.Contains(text, "an open transaction") {
+		t.Error(text)
+	}
+	if !missedPoll(visible.Rebalances[1]) || p.Topics[0].Held.Txn != "secret" || p.Rebalances[0].Reason == "" {
+		t.Errorf("a cause is lost, or the shared value was changed: %v, %v", visible, p)
+	}
+}
+
+func TestManyGroupsInTroubleAreSummedUp(t *testing.T) {
+	s := sound()
+	for range maxGroupFindings + 5 {
+		s.Groups = append(s.Groups, reading(late(240, 480)))
+	}
+	found := texts(s, "")
+	if len(found) != maxGroupFindings+1 || !strings.Contains(found[maxGroupFindings], "trouble in 5 more groups") {
+		t.Errorf("%q", found)
+	}
+}
+
+func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
+	s := sound()
+	delete(s.Nodes, 2)
+	s.Brokers[1].State, s.Live = "fenced", []Listener{s.Live[0], s.Live[2]}
+	s.Topics = []Topic{
+		{Name: "a", Partitions: []Partition{{Leader: -1, Replicas: []int32{2}, ISR: []int32{2}}}},
+		{Name: "b", MinISR: 2, Partitions: []Partition{{Leader: 1, Replicas: all, ISR: []int32{1}}}},
+	}
+	var got []string
+	for _, f := range Examine(s, Checks()) {
+		got = append(got, f.ID+"<"+f.Cause)
+	}
+	// Broker 3 lives, and is late for a reason of its own.
+	want := "broker-down< leaderless<broker 2 under-replicated<broker 2 under-min-isr< under-replicated< single-replica<"
+	if strings.Join(got, " ") != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}

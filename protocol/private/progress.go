@@ -1,0 +1,57 @@
+package private
+
+// What coordinators have observed of their groups. Package health turns it into sentences.
+// Brokers also exchange these types in gob, so the fields keep their names.
+
+// GroupProgress is how a group gets on.
+type GroupProgress struct {
+	Group      string          `json:"group"`
+	AtMs       int64           `json:"at_ms"` // on the coordinator's clock; 0: it runs an earlier release
+	Members    int             `json:"members"`
+	Topics     []TopicProgress `json:"topics,omitempty"`
+	Rebalances []Rebalance     `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
+	Hidden     bool            `json:"hidden,omitempty"`     // topics are left out for lack of rights
+}
+
+// TopicProgress is how a group gets on in one topic.
+type TopicProgress struct {
+	Topic      string `json:"topic"`
+	Subscribed bool   `json:"subscribed,omitempty"` // by a member
+	// Lag counts the records that are left to read, in the partitions that could be measured.
+	Lag        int64 `json:"lag,omitempty"`
+	Unmeasured int   `json:"unmeasured,omitempty"` // partitions
+	// Uncommitted is the part of Lag in partitions without an offset. The group may have begun at
+	// their end, so they count for neither TimeLagMs, Retention nor Stuck.
+	Uncommitted int64 `json:"uncommitted,omitempty"`
+	TimeLagMs   int64 `json:"time_lag_ms,omitempty"`
+	Lost        int64 `json:"lost,omitempty"` // records between the offsets and the log starts
+
+	// Read and Arrived count records during the last SpanMs; 0: they are not known.
+	SpanMs  int64 `json:"span_ms,omitempty"`
+	Read    int64 `json:"read,omitempty"`
+	Arrived int64 `json:"arrived,omitempty"`
+
+	ByAge  Retention `json:"by_age,omitzero"`
+	BySize Retention `json:"by_size,omitzero"`
+	Stuck  Standing  `json:"stuck,omitzero"` // with unread records and a member
+	Held   Standing  `json:"held,omitzero"`  // at an open transaction
+}
+
+// Retention says how much of a limit the unread records use: at 1 they may be deleted.
+type Retention struct {
+	Used float64 `json:"used"`
+	// PerSecond is how fast Used rises.
+	PerSecond float64 `json:"per_second"`
+}
+
+// Standing describes the partition in which a group has stood still for longest.
+type Standing struct {
+	Partitions int    `json:"partitions"` // that stand still; 0: none
+	Partition  int32  `json:"partition"`
+	Offset     int64  `json:"offset"`
+	SinceMs    int64  `json:"since_ms"`
+	Txn        string `json:"transactional_id,omitempty"` // empty if unknown or hidden
+}
+
+// StuckAfterMs is how long an offset must stay, with records to read, to count as Stuck.
+const StuckAfterMs = 120_000

@@ -1,0 +1,256 @@
+package readmodel
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A group's progress comes from comparing measurements. It adds no timer: the history measures all
+// groups once a minute, and each question measures again. A new coordinator starts without samples.
+
+const (
+	// progressWindow is a little below the history's minute, so that each of its samples counts.
+	progressWindow = 55 * time.Second
+	// minSpan keeps rates from depending much on when a client commits, by default every 5 seconds.
+	minSpan = 30 * time.Second
+	// recentRebalances spans several times the default max.poll.interval.ms.
+	recentRebalances = time.Hour
+)
+
+// tracks remembers earlier measurements of the groups that this broker coordinates.
+type tracks struct {
+	mu sync.Mutex
+	of map[trackKey]*track
+}
+
+type trackKey struct {
+	group string
+	topic uuid.UUID
+}
+
+type track struct {
+	samples window[sample]
+	stills  map[int32]still // the partitions with unread records, while a member subscribes
+	used    bool            // since the last sweep
+}
+
+// sample is a group's place in a topic.
+type sample struct {
+	partitions    int
+	end, lag      int64
+	byAge, bySize float64 // see private.Retention
+}
+
+// still is since when an offset has been seen with records after it.
+type still struct {
+	offset Count
+	since  int64
+}
+
+// sweep forgets the groups that were not measured since the last sweep.
+func (ts *tracks) sweep() {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	maps.DeleteFunc(ts.of, func(_ trackKey, t *track) bool {
+		unused := !t.used
+		t.used = false
+		return unused
+	})
+}
+
+// observe adds a measurement, and fills in what follows from the earlier ones.
+func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	t := ts.of[key]
+	if t == nil {
+		t = &track{}
+		ts.of[key] = t
+	}
+	t.used = true
+	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
+		now := o.waiting[partition]
+		if before, ok := t.stills[partition]; ok && before.offset == now.offset {
+			now.since = min(now.since, before.since)
+		}
+		if o.waiting[partition] = now; nowMs-now.since >= private.StuckAfterMs {
+			stand(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
+		}
+	}
+	if t.stills = o.waiting; o.Unmeasured == 0 {
+		t.compare(o, time.UnixMilli(nowMs))
+	}
+}
+
+func (t *track) compare(o *observation, now time.Time) {
+	w, is := &t.samples, o.sample
+	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // or the clock went back
+		*w = window[sample]{is, is, now, now}
+	}
+	was, span := w.advance(now, progressWindow, is)
+	arrived := is.end - was.end
+	read := arrived - (is.lag - was.lag)
+	if span < minSpan || arrived < 0 || read < 0 { // a log was truncated, or the offsets were reset
+		return
+	}
+	o.SpanMs, o.Read, o.Arrived = span.Milliseconds(), read, arrived
+	o.BySize.PerSecond = (is.bySize - was.bySize) / span.Seconds()
+	if read > 0 {
+		o.ByAge.PerSecond = (is.byAge - was.byAge) / span.Seconds()
+	}
+}
+
+// stand counts a partition, and keeps the one that has stood for longest.
+func stand(all *private.Standing, one private.Standing) {
+	if one.Partitions = all.Partitions + 1; all.Partitions == 0 || one.SinceMs < all.SinceMs {
+		*all = one
+	}
+	all.Partitions = one.Partitions
+}
+
+// observation is one measurement of a group in a topic.
+type observation struct {
+	private.TopicProgress
+	sample  sample
+	waiting map[int32]still
+}
+
+// progress describes a group whose positions are measured.
+func (m *Model) progress(s *measurement, g *groupState) {
+	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
+	for _, lag := range g.Topics {
+		t, _ := s.im.Topic(lag.Topic)
+		o := observation{TopicProgress: private.TopicProgress{
+			Topic: t.Name, Subscribed: lag.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
+		}}
+		s.observe(&o, t, lag.Positions)
+		if o.Lag > o.Uncommitted {
+			o.retention(m.retentionOf(s, t.Name))
+		}
+		o.sample.byAge, o.sample.bySize = o.ByAge.Used, o.BySize.Used
+		m.tracks.observe(trackKey{g.ID, t.ID}, &o, s.now)
+		g.Progress.Topics = append(g.Progress.Topics, o.TopicProgress)
+	}
+}
+
+// observe leaves the most unread bytes of a partition in BySize.Used.
+func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Position) {
+	o.sample.partitions = len(positions)
+	readsUncommitted := false
+	for i, p := range positions {
+		if !p.Lag.Known() {
+			o.Unmeasured++
+			continue
+		}
+		o.sample.end, o.sample.lag = o.sample.end+int64(p.End), o.sample.lag+int64(p.Lag)
+		if p.Lag == 0 && !s.anyOpen {
+			continue
+		}
+		log, _ := leaderLog(s.ends[t.Partitions[i].Leader][t.ID], i) // zero from an earlier release
+		next := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
+		open := log.Stable < log.HighWatermark
+		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable
+		// Most clients commit the offset after the last record, which is that of its transaction's
+		// marker. So one offset is no record, also once it is deleted.
+		if lost := int64(next.offset - p.Committed); p.Committed.Known() && lost > 1 {
+			o.Lost += lost
+		}
+		lag := min(p.Lag, p.End-next.offset)
+		if s.used[next].marker {
+			next.offset, lag = next.offset+1, lag-1
+		}
+		if lag <= 0 {
+			continue
+		}
+		o.Lag += int64(lag)
+		held := open && int64(next.offset) == log.Stable
+		if first, ok := s.used[next]; held && ok {
+			stand(&o.Held, s.holder(next, first))
+		}
+		if !p.Committed.Known() {
+			o.Uncommitted += int64(lag)
+			continue
+		}
+		o.TimeLagMs = max(o.TimeLagMs, int64(p.TimeLagMs))
+		o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(lag)/float64(max(1, log.End-log.Start)))
+		if o.Subscribed && !held {
+			if o.waiting == nil {
+				o.waiting = map[int32]still{}
+			}
+			o.waiting[int32(i)] = still{p.Committed, s.now}
+		}
+	}
+	if readsUncommitted {
+		o.Held = private.Standing{}
+	}
+}
+
+// holder describes the open transaction that begins at a place. Its record may have any timestamp,
+// and it may have begun in another partition, so the later of both times counts.
+func (s *measurement) holder(at place, first head) private.Standing {
+	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
+	if s.busy == nil {
+		s.busy = map[int64]*metadata.Txn{}
+		for t := range s.im.BusyTxns() {
+			s.busy[t.ProducerID] = t
+		}
+	}
+	if t := s.busy[first.producer]; t != nil && t.Has(metadata.TxnPartition{Topic: at.topic, Partition: at.partition}) {
+		held.Txn, held.SinceMs = t.ID, max(t.StartedMillis, first.written)
+	}
+	return held
+}
+
+// retentionOf returns the limits at which a topic's records are deleted; negative: none.
+func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
+	r, ok := s.limits[topic]
+	if !ok {
+		c, err := config.ParseTopic(m.o.Set.Layers(s.im, topic))
+		if r = c.Retention; err != nil || !r.Delete {
+			r.Age, r.Bytes = -1, -1
+		} else if c.Archive.Tiered {
+			r.Bytes = -1 // the leader reports the size of the local part only
+		}
+		s.limits[topic] = r
+	}
+	return r
+}
+
+// retention takes the group to stand still, until a second measurement shows that it reads.
+func (o *observation) retention(limit config.Retention) {
+	if seconds := limit.Age.Seconds(); seconds > 0 {
+		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
+	}
+	if limit.Bytes > 0 {
+		o.BySize.Used /= float64(limit.Bytes)
+	} else {
+		o.BySize.Used = 0
+	}
+}
+
+// departures are the recent rebalances in which the group lost a member.
+func departures(g *group.Group, now time.Time) (all []private.Rebalance) {
+	for _, r := range g.History() {
+		lost := r.Late != "" || r.Cause == group.CauseLeft || r.Cause == group.CauseSession
+		if lost && now.Sub(time.UnixMilli(r.Started)) < recentRebalances {
+			all = append(all, DescribeRebalance(r))
+		}
+	}
+	return all
+}
+
+// DescribeRebalance converts a rebalance for kctl.
+func DescribeRebalance(r group.Rebalance) private.Rebalance {
+	return private.Rebalance{
+		Generation: r.Generation, Cause: string(r.Cause), Member: r.Member, Reason: r.Reason, StartedMs: r.Started,
+		TookMs: r.Took.Milliseconds(), Members: r.Members, Removed: r.Removed, Late: r.Late,
+	}
+}
