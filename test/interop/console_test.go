@@ -2,9 +2,15 @@ package interop
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"html"
+	"io"
+	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -31,6 +37,57 @@ func TestConsoleInChromium(t *testing.T) {
 	if log := run(t, nil, "cat", s.log.Name()); !strings.Contains(log, "console   http://"+free[1]) {
 		t.Error("kctl serve did not print the console's address")
 	}
+}
+
+// The commands that an empty cluster and one without security show are run as they are printed.
+func TestConsoleCommandsWorkAsPrinted(t *testing.T) {
+	free, dir := freeAddrs(t), t.TempDir()
+	s := serveOn(t, free[0], "--listen", "PLAINTEXT://"+free[0], "--http-addr", free[1])
+	shell := func(path string) *exec.Cmd {
+		var script []string
+		await(t, func() error {
+			resp, err := http.Get("http://" + free[1] + path)
+			if err != nil {
+				return err
+			}
+			defer resp.Body.Close()
+			body, err := io.ReadAll(resp.Body)
+			if script = regexp.MustCompile(`(?s)<pre><code>(.*?)</code>`).FindStringSubmatch(string(body)); script == nil {
+				return fmt.Errorf("%v: %s", err, body)
+			}
+			return nil
+		})
+		text := strings.Replace(html.UnescapeString(script[1]), "127.0.0.1:9092", free[0], 1)
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.Replace(text, "kctl serve",
+			"exec kctl serve --http-addr "+free[1], 1))
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+		return cmd
+	}
+	if err := os.Symlink(kctl(t), filepath.Join(dir, "kctl")); err != nil {
+		t.Fatal(err)
+	}
+	secure := shell("/users")
+	if out, err := shell("/").CombinedOutput(); err != nil || !strings.Contains(string(out), "first record") {
+		t.Fatalf("%v: %s", err, out)
+	}
+	s.stop(t)
+	if err := secure.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = secure.Wait() }) // the test's context kills it
+	await(t, func() error {
+		password, _ := os.ReadFile(filepath.Join(dir, "admin.pw")) // not there at first
+		r, _ := http.NewRequest(http.MethodGet, "http://"+free[1]+"/users?format=csv", nil)
+		r.SetBasicAuth("admin", strings.TrimSpace(string(password)))
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return err
+		}
+		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+			return errors.New(resp.Status)
+		}
+		return nil
+	})
 }
 
 // mirrorForConsole creates the mirror "old", with a pending deletion and a user whose name is

@@ -14,7 +14,7 @@ const pages = [
   "/", "/brokers", "/broker?id=1", "/topics", "/topic?name=orders", "/topic/messages?name=orders",
   "/topic/record?name=orders&partition=0&offset=1&as=json", "/topic/producers?name=orders", "/topic/settings?name=orders", "/groups",
   "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum",
-  "/storage", "/backups", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens",
+  "/storage", "/backups", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens", "/jump?q=o",
 ];
 const kafka = new Kafka({ brokers: [broker], clientId: hostile[1], logLevel: logLevel.NOTHING, retry: { retries: 12 } });
 const admin = kafka.admin();
@@ -41,9 +41,14 @@ async function seed() {
   await (await writer.transaction()).send({ topic: "orders", messages: [{ partition: 2, value: "pending" }] });
 }
 
+// submit opens a form by its button, which may be in the menu, and sends it.
 async function submit(page, title, fields = {}) {
-  const form = page.locator(`form[aria-label="${title}"]`);
-  if (!(await form.isVisible())) await page.locator("summary", { hasText: title }).press("Enter");
+  const form = page.locator(`form[aria-label="${title}"]`).first();
+  if (!(await form.isVisible())) {
+    const opener = page.locator(`.head button[popovertarget]:text-is("${title}")`);
+    if (!(await opener.isVisible())) await page.locator(".menu summary").press("Enter");
+    await opener.press("Enter");
+  }
   for (const [name, value] of Object.entries(fields)) {
     const field = form.locator(`[name=${name}]`);
     await (Array.isArray(value) ? field.selectOption(value) : field.fill(value));
@@ -52,13 +57,15 @@ async function submit(page, title, fields = {}) {
 }
 
 async function logIn(browser, options) {
-  const page = await browser.newPage({ baseURL, viewport: { width: 1440, height: 900 }, ...options });
+  const page = await browser.newPage({ baseURL, viewport: { width: 1440, height: 900 }, timezoneId: "Asia/Kolkata", ...options });
+  page.setDefaultTimeout(60000);
   page.on("console", (m) => m.type() === "error" && problems.push(`${page.url()}: ${m.text()}`));
   page.on("pageerror", (e) => problems.push(`${page.url()}: ${e}`));
   page.on("request", (r) => r.url().startsWith(baseURL + "/") || problems.push(`external request: ${r.url()}`));
   await page.goto("/");
   if (options.javaScriptEnabled) await inspect(page, "login");
   await submit(page, "Log in", { user: "ops", password: "secret" });
+  if (options.javaScriptEnabled) await page.getByRole("button", { name: "Live" }).click(); // pages stand still to be inspected
   return page;
 }
 
@@ -166,9 +173,7 @@ async function main() {
     assert.deepEqual(await headings(plain), await headings(page));
     await inspect(page, path.split("?")[0].slice(1).replace("/", "-") || "overview");
   }
-  await page.emulateMedia({ colorScheme: "dark" });
-  await page.goto("/group?name=shipping");
-  await inspect(page, "dark");
+  await require("./console_frame.js")(page, { producer, admin, shows, submit, inspect, hostile, plain });
   await shows(plain, "/topic/messages?name=orders&filter=order-17", '"total":119');
   await hostileText(page);
   await liveTail(page);

@@ -26,10 +26,10 @@ async function signOn(page, name) {
 }
 
 async function createTopic(page, name) {
-  await page.click("summary:has-text('Create topic')");
+  await page.click("#open-do-create_topic");
   await page.fill("[name=topic]", name);
   const [response] = await Promise.all([
-    page.waitForResponse((r) => r.request().method() === "POST"), page.waitForEvent("load"), page.click("button.primary"),
+    page.waitForResponse((r) => r.request().method() === "POST"), page.waitForEvent("load"), page.click("dialog button.primary"),
   ]);
   return response.status();
 }

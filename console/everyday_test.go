@@ -1,0 +1,178 @@
+package console_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// answers sends a form once, and expects texts on the page that follows.
+func (u user) answers(want int, path, form string, texts ...string) string {
+	u.t.Helper()
+	status, body := u.send(path, u.signed(form))
+	for _, text := range texts {
+		if status != want || !strings.Contains(body, text) {
+			u.t.Fatalf("%s %s: status %d, want %d and %q: %s", path, form, status, want, text, body)
+		}
+	}
+	return body
+}
+
+// matches waits until a page matches all patterns at once.
+func (u user) matches(path string, patterns ...string) (body string) {
+	u.t.Helper()
+	retry(u.t, func() error {
+		_, body = u.send(path, "")
+		for _, pattern := range patterns {
+			if !regexp.MustCompile("(?s)" + pattern).MatchString(body) {
+				return fmt.Errorf("%s does not match %s: %s", path, pattern, body)
+			}
+		}
+		return nil
+	})
+	return body
+}
+
+func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
+	b := karsttest.Start(t, settings(on, loopback)...)
+	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))
+	stored := func(key, want string) {
+		t.Helper()
+		described, err := admin.DescribeTopicConfigs(t.Context(), "t")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range described[0].Configs {
+			if c.Key == key && c.MaybeValue() != want {
+				t.Errorf("%s is %s, want %s", key, c.MaybeValue(), want)
+			}
+		}
+	}
+	u.await(200, "/", "bootstrap.servers="+b.Bootstrap()[0])
+	u.await(404, "/users", "Security is off")
+	u.answers(400, "/topics", "do=Create topic&topic=t&retention=7", "such as 7 days")
+	u.answers(400, "/topics", "do=Create topic&topic=t&retention=1h&settings=retention.ms=5", "given twice")
+	u.answers(200, "/", "do=Create topic&topic=t&retention=30 days&compact=1", "Topic t was created.", "<bdi>t</bdi>")
+	stored("retention.ms", "2592000000")
+	stored("cleanup.policy", "compact,delete")
+	const first, page = "/topic?name=t", "/topic/settings?name=t"
+	u.matches(first, `Retention</dt>\s*<dd>30 days`)
+	u.matches(page, `Age above which segments are deleted.*?>30 days <small>2592000000<.*?value="30 days"`, ">never <")
+	u.answers(200, page, "do=Change setting&setting=retention.ms&value=7", "is now 7 milliseconds; it was 30 days.")
+	u.answers(200, first, "do=Change retention&retention=forever", "retention.ms of topic t is now forever")
+	stored("retention.ms", "-1")
+	u.answers(200, page, "do=Change setting&setting=retention.ms&value=", "is back at its default")
+	stored("retention.ms", "604800000")
+	if body := u.await(200, "/topics?done=1&said=Call+this+number&seal=00", "Done."); strings.Contains(body, ">Call") {
+		t.Error("a link has written the console's answer")
+	}
+}
+
+func TestTroubleLooksLikeTrouble(t *testing.T) {
+	testkit.Slow(t)
+	c := karsttest.StartCluster(t, 3, append(settings(on, loopback), karsttest.Topic("t", 3))...)
+	u := newUser(t, c.Broker(1))
+	u.matches("/quorum?format=json", `"voter".*"voter"`)
+	retry(t, func() error {
+		_, err := kadm.NewClient(connect(t, c.Bootstrap())).CreateTopic(t.Context(), 3, 1, nil, "scratch")
+		if errors.Is(err, kerr.TopicAlreadyExists) {
+			return nil
+		}
+		return err
+	})
+	u.matches("/", `class="lead good"`, "Busiest topics.*>scratch<")
+	address := c.Broker(3).Bootstrap()[0]
+	c.Broker(3).Stop()
+	const sentence = `Broker 3 is down since \d\d:\d\d UTC( or earlier)?; scratch/\d is offline\.`
+	u.matches("/", `class="lead bad".*`+sentence, `card bad"><dt>Brokers`, `card bad"><dt>Leaderless`,
+		`id="findings".*id="charts"`, `class="mark bad"[^>]*><title>broker 3 is down`,
+		`broker 3 is down <small>No leader in scratch\.`)
+	u.await(200, "/?format=json&table=recent_events", "topic scratch: no leader for 1 of 3 partitions")
+	u.matches("/broker?id=3", sentence, regexp.QuoteMeta(address), `pill bad">dead<`, "Partitions that miss it.*>scratch<")
+	u.await(200, "/brokers?format=csv", "\n3,fenced,")
+	u.matches("/topic?name=t", "3 partitions lack a replica", `pill bad">3 down<`)
+	c.Broker(2).Stop()
+	u.matches("/?format=json", `"leaderless":null`, `"under_replicated":null`, "has no controller")
+	u.await(200, "/topics?format=csv", "\nt,unknown,")
+}
+
+func TestOverviewNamesAGroupThatIsFarBehind(t *testing.T) {
+	fast := settings(on, loopback, "group.initial.rebalance.delay.ms=0")
+	b := karsttest.Start(t, append(fast, karsttest.Topic("t", 1))...)
+	client := connect(t, b.Bootstrap(), kgo.ConsumerGroup("slow"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
+	old := &kgo.Record{Topic: "t", Timestamp: time.Now().Add(-50 * time.Hour)}
+	if err := client.ProduceSync(t.Context(), old).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	newUser(t, b).matches("/", `lead warn.*group slow is 2\.1 d behind`, "Slowest groups.*>slow<")
+}
+
+func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
+	b := karsttest.Start(t, append(settings(secured...), settings(
+		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
+		"group.initial.rebalance.delay.ms=0", "listener.name.plaintext.plain.sasl.jaas.config="+
+			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="one";`,
+	)...)...)
+	ops := newUser(t, b)
+	ops.post(200, "/", "do=Log in&user=ops&password=one")
+	ops.post(200, "/topics", "do=Create topic&topic=t")
+	ops.post(200, "/topics", "do=Create topic&topic=salaries")
+	add := func(name, form string) (password string, login kgo.Opt) {
+		var added struct{ Password string }
+		body := ops.answers(201, "/users?format=json", "do=Add user&user="+name+form, "was added")
+		if err := json.Unmarshal([]byte(body), &added); err != nil || len(added.Password) < 20 {
+			t.Fatal(err, body)
+		}
+		return added.Password, kgo.SASL(scram.Auth{User: name, Pass: added.Password}.AsSha512Mechanism())
+	}
+	ops.answers(400, "/users", "do=Add user&user=writer&role=producer", "needs a topic")
+	_, asWriter := add("writer", "&role=producer&topic=t*")
+	password, asReader := add("reader", "&role=consumer&topic=t")
+	ops.answers(409, "/users", "do=Add user&user=reader", "exists")
+	ops.matches("/users", `SCRAM users <span class="count">2<`, "group reader: Read; topic t: Describe, Read")
+	ops.await(200, "/users?format=csv", "reader,SCRAM-SHA-256,4096\nreader,SCRAM-SHA-512,4096\n")
+
+	writer := connect(t, b.Bootstrap(), asWriter)
+	reader := connect(t, b.Bootstrap(), asReader, kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("t"))
+	send(t, writer, 0, "x")
+	if fetched := reader.PollFetches(t.Context()); fetched.NumRecords() == 0 {
+		t.Error(fetched.Err())
+	}
+	for topic, client := range map[string]*kgo.Client{"salaries": writer, "t": reader} {
+		if client.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr() == nil {
+			t.Errorf("a user without the right has written to %s", topic)
+		}
+	}
+
+	root := connect(t, b.Bootstrap(), kgo.SASL(plain.Auth{User: "ops", Pass: "one"}.AsMechanism()))
+	var offsets kadm.Offsets
+	offsets.AddOffset("t", 0, 0, -1)
+	retry(t, func() error {
+		err := root.ProduceSync(t.Context(), &kgo.Record{Topic: "salaries"}).FirstErr()
+		return cmp.Or(err, kadm.NewClient(root).CommitAllOffsets(t.Context(), "salaries", offsets))
+	})
+	ops.post(200, "/acls", "do=Add ACL&principal=User:reader&operation=DESCRIBE&type=CLUSTER")
+	ops.matches("/", "Slowest groups.*>salaries<.*Busiest topics.*>salaries<")
+	ops.matches("/jump?q=SALA&format=json", `"address":"/topic\?name=salaries".*"address":"/group\?name=salaries"`)
+	app := newUser(t, b)
+	app.post(200, "/", "do=Log in&user=reader&password="+password)
+	for _, path := range []string{"/", "/jump", "/topic?name=t"} {
+		if body := app.await(200, path, ">t<"); strings.Contains(body, "salaries") || strings.Contains(body, ">Retention<") {
+			t.Errorf("%s shows a hidden name or setting: %s", path, body)
+		}
+	}
+}

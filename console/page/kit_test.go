@@ -1,0 +1,120 @@
+package page
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func written(t *testing.T, query string, fill func(*Page)) string {
+	t.Helper()
+	p, w := &Page{URL: &url.URL{Path: "/", RawQuery: query}, Status: 200}, httptest.NewRecorder()
+	fill(p)
+	if p.Write(w); w.Code != 200 {
+		t.Fatal(w.Body)
+	}
+	return w.Body.String()
+}
+
+func TestEveryPieceKeepsForeignTextAsText(t *testing.T) {
+	const x = `"'><x-evil>` + "\u202e"
+	got := written(t, "", func(p *Page) {
+		fields := []Field{{Name: "a", Label: x, Help: x, Suggestions: []string{`"><x-evil>`}}, {Type: "checkbox"}}
+		p.Title, p.Cluster, p.User, p.Live, p.Measured = x, x, x, true, time.Now()
+		p.Menu, p.Query = []MenuGroup{{Sections: []Link{{"Topics", "/"}}}}, &Form{Title: "Show", Fields: fields}
+		p.Forms = []Form{{Title: "A", Help: x, Fields: fields}, {Title: "B", Danger: true}, {Title: "C", Open: true}}
+		p.Lead(Bad, x, "`"+x+"`")
+		p.Note(Warn, x)
+		p.Tile("Tile", Toned{Bad, Hinted{x, x}})
+		p.Marks = []Mark{{time.Now(), Bad, x}}
+		AddChart(p, "Chart", time.Now().Add(-time.Hour), []int64{1, 2}, Rate(3))
+		p.Code(x, x).Help = x
+		p.Diff(x, x, x+x)
+		row := []any{List{Badge{Bad, x}}, Shown{As: Prose(x + "`" + x)}, Bar{Value: 1, Of: 2}, Trend{1, 2}}
+		p.Table("T", "A, B, C, D", [][]any{row}).Add("E", func([]any) any { return p.InRow("Edit", p.Forms[0]) })
+	})
+	if strings.Contains(got, "<x-evil") || strings.Count(got, "&lt;x-evil") < 20 {
+		t.Error(got)
+	}
+	if _, main, _ := strings.Cut(got, "<main"); strings.Contains(main, "\u202e") {
+		t.Error(main)
+	}
+}
+
+func TestExportsLackWhatOnlyPeopleNeed(t *testing.T) {
+	fill := func(p *Page) {
+		table := p.Table("T", "A, B, C, D", [][]any{{
+			Toned{Bad, Bar{Bytes(2048), 4096, Warn}}, Hinted{"x", "hint"}, Shown{"7 days", 604800000}, List{1, 2},
+		}})
+		table.Hide("D")
+		table.Add("E", func([]any) any { return "added" })
+	}
+	if got := written(t, "format=csv", fill); got != "a,b,c,d\n2048,x,604800000,\"1, 2\"\n" {
+		t.Error(got)
+	}
+	got := written(t, "", fill)
+	for text, want := range map[string]bool{
+		"2.0 KiB": true, `width="50%"`: true, "hint": true, "7 days": true, "added": true, "604800000": false, `"D"`: false,
+	} {
+		if strings.Contains(got, text) != want {
+			t.Errorf("%s: want %v in %s", text, want, got)
+		}
+	}
+}
+
+func TestADangerIsNeverTheMainButton(t *testing.T) {
+	p := &Page{URL: &url.URL{}, Forms: []Form{{Title: "Delete", Danger: true}, {Title: "Add"}, {Title: "Clone"}}}
+	if a := actionsOf(p); a.Main.Title != "Add" || a.Menu[0].Title != "Clone" || a.Menu[1].Title != "Delete" {
+		t.Errorf("%+v", a)
+	}
+	if p.Forms = p.Forms[:1]; actionsOf(p).Main != nil {
+		t.Error("Delete is the main button")
+	}
+}
+
+func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
+	now := time.Now()
+	p := &Page{Marks: []Mark{{At: now.Add(-15 * time.Minute)}, {At: now.Add(-2 * time.Hour)}}}
+	AddChart(p, "", now.Add(-time.Hour), []int64{0, -1, 35 << 20}, Rate(1024))
+	c := p.Charts[0]
+	if Words(c.Scale[0]) != "40.0 MiB/s" || Words(c.Scale[1]) != "20.0 MiB/s" ||
+		c.Values != "0 B/s|unknown|35.0 MiB/s|1.0 KiB/s" || len(c.Marks) != 1 ||
+		c.Marks[0].X < 440 || c.Marks[0].X > 450 {
+		t.Errorf("%+v", c)
+	}
+	for _, n := range []int64{-1, 0, 1, 999, 1001, 1 << 40, 1 << 60, math.MaxInt64} {
+		if top := min(roundUp(n, true), roundUp(n, false)); top < max(n, 1) {
+			t.Errorf("the axis of %d ends at %d", n, top)
+		}
+	}
+}
+
+func TestADiffHoldsBothTexts(t *testing.T) {
+	if got := fmt.Sprint(diff(strings.Fields("a b c d"), strings.Fields("a c x d"))); got !=
+		"[{  a} {- b} {  c} {+ x} {  d}]" {
+		t.Error(got)
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, size := range append(random.Perm(30), 3000) {
+		var texts, again [2][]string
+		for i := range 2 * size {
+			texts[i%2] = append(texts[i%2], fmt.Sprint(random.IntN(4)))
+		}
+		for _, line := range diff(texts[0], texts[1]) {
+			for i, other := range []string{"+", "-"} {
+				if line.Sign != other {
+					again[i] = append(again[i], line.Text)
+				}
+			}
+		}
+		if !slices.Equal(again[0], texts[0]) || !slices.Equal(again[1], texts[1]) {
+			t.Errorf("%v became %v", texts, again)
+		}
+	}
+}
