@@ -37,7 +37,7 @@ func menu(v *visit) (groups []page.MenuGroup) {
 func refreshes(path string) bool {
 	return !slices.Contains([]string{
 		"/topic/messages", "/topic/record", "/topic/settings", "/group/reset", "/config", "/doctor", "/jump",
-		"/users", "/acls", "/quotas",
+		"/moves/rebalance", "/users", "/acls", "/quotas",
 	}, path)
 }
 

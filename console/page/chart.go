@@ -76,7 +76,7 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 
 // roundUp returns the top of an axis: a round, even number of units that is at least n.
 func roundUp(n int64, binary bool) int64 {
-	if n > 1<<60 {
+	if n > 1<<56 { // the steps would overflow
 		return n
 	}
 	unit := int64(1)

@@ -88,7 +88,7 @@ func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
 		c.Marks[0].X < 440 || c.Marks[0].X > 450 {
 		t.Errorf("%+v", c)
 	}
-	for _, n := range []int64{-1, 0, 1, 999, 1001, 1 << 40, 1 << 60, math.MaxInt64} {
+	for _, n := range []int64{-1, 0, 1, 999, 1001, 1 << 56, 1 << 60, math.MaxInt64} {
 		if top := min(roundUp(n, true), roundUp(n, false)); top < max(n, 1) {
 			t.Errorf("the axis of %d ends at %d", n, top)
 		}

@@ -28,7 +28,6 @@ type Page struct {
 	Marks               []Mark // for the charts that are added afterwards
 	Charts              []Chart
 	Query               *Form  // changes what the page shows
-	Tail                string // the address of a stream of new rows for the first table
 	Tables              []*Table
 	More                string // the address that continues the page
 	Command             string // does the same in a shell

@@ -68,7 +68,7 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 		if h.Kind == "num" && h.Order == "" {
 			next = "-" + next
 		}
-		if len(rows) > 1 && h.Kind != "trend" && p.Tail == "" {
+		if len(rows) > 1 && h.Kind != "trend" {
 			h.Href = p.With(t.ID+".sort", next, t.ID+".page", "")
 		}
 		t.Heads = append(t.Heads, h)
@@ -157,17 +157,6 @@ func sortRows(rows [][]any, column, sign int) {
 	for i, k := range all {
 		rows[i] = k.row
 	}
-}
-
-// RowsHTML renders rows for a table that the browser already shows.
-func RowsHTML(columns string, rows [][]any) (string, error) {
-	t := Table{Rows: rows}
-	for title := range strings.SplitSeq(columns, ", ") {
-		t.Heads = append(t.Heads, Head{Title: title})
-	}
-	var b strings.Builder
-	err := templates().ExecuteTemplate(&b, "rows", t)
-	return b.String(), err
 }
 
 func (t *Table) keys() (keys []string) {

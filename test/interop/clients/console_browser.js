@@ -104,7 +104,7 @@ async function hostileText(page) {
   for (const [i, text] of hostile.entries()) {
     await shows(page, links[i], text);
     assert.equal(await page.innerText("h1"), text);
-    await shows(page, `/topic/record?name=hostile&partition=0&offset=${i}`, `Header ${text}`);
+    await shows(page, `/topic/record?name=hostile&partition=0&offset=${i}`, "Headers", text);
   }
 }
 
@@ -132,7 +132,7 @@ async function liveTail(page) {
   for (const value of hostile) {
     await producer.send({ topic: "payments", messages: [{ value }] });
     const sent = Date.now();
-    await page.waitForFunction((text) => document.querySelector("tbody code")?.textContent === text, value);
+    await page.waitForFunction((text) => document.querySelector(".record .value code")?.textContent === text, value);
     delays.push(Date.now() - sent);
   }
   console.log("live tail, ms:", delays.join(" "));

@@ -21,7 +21,8 @@ const pages = {
   settings: "/topic/settings?name=orders", groups: "/groups", group: "/group?name=shipping",
   reset: "/group/reset?name=billing&to=oldest", schemas: "/schemas", subject: "/schema?name=orders-value",
   transactions: "/transactions", transaction: "/transaction?name=checkout", clients: "/clients", quorum: "/quorum",
-  storage: "/storage", backups: "/backups", moves: "/moves", mirrors: "/mirrors", config: "/config", doctor: "/doctor",
+  storage: "/storage", backups: "/backups", moves: "/moves", rebalance: "/moves/rebalance",
+  mirrors: "/mirrors", mirror: "/mirrors?mirror=old", config: "/config", doctor: "/doctor",
   users: "/users", acls: "/acls", quotas: "/quotas", tokens: "/tokens", jump: "/jump?q=or",
 };
 const click = (text) => (page) => page.getByText(text, { exact: true }).first().click();
