@@ -41,11 +41,12 @@ const (
 func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, now U) {
 	end := time.Now()
 	points = append(slices.Clone(points), int64(now))
-	for len(points) > 1 && points[0] < 0 { // a young series gets the whole width
-		points, start = points[1:], start.Add(time.Minute)
+	if n := len(points); n > 1 && points[n-2] < 0 { // this minute has not been measured yet
+		points[n-2] = int64(now)
 	}
-	if len(points) == 1 {
-		points, start = append(points, points[0]), end.Add(-time.Minute)
+	marked := func(m Mark) bool { return m.At.After(start) && !m.At.After(start.Add(time.Minute)) }
+	for len(points) > 2 && points[0] < 0 && !slices.ContainsFunc(p.Marks, marked) { // a young series fills the width
+		points, start = points[1:], start.Add(time.Minute)
 	}
 	points = thinned(points)
 	peak := slices.Max(points)

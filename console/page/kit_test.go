@@ -88,6 +88,10 @@ func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
 		c.Marks[0].X < 440 || c.Marks[0].X > 450 {
 		t.Errorf("%+v", c)
 	}
+	AddChart(p, "", now.Add(-time.Hour), slices.Repeat([]int64{-1}, 60), Rate(1))
+	if young := p.Charts[1]; len(young.Marks) != 1 || strings.Count(young.Values, "|") > 17 {
+		t.Errorf("a young series must begin with its first mark: %+v", young)
+	}
 	for _, n := range []int64{-1, 0, 1, 999, 1001, 1 << 56, 1 << 60, math.MaxInt64} {
 		if top := min(roundUp(n, true), roundUp(n, false)); top < max(n, 1) {
 			t.Errorf("the axis of %d ends at %d", n, top)

@@ -39,8 +39,9 @@ func TestWordsAreReadBackExactly(t *testing.T) {
 		for _, o := range config.Options(r.Scope()) {
 			for _, value := range []string{o.Default, "-1", "1", "1000", "1536", "60000", "86400001", "1073741824"} {
 				typed := r.Explain(o.Name, value).Typed
-				if want := ConfigText(r.Scope(), o.Name, value); o.Check(value) == nil && r.FromWords(o.Name, typed) != want {
-					t.Errorf("%s=%s is shown as %q and read as %s", o.Name, value, typed, r.FromWords(o.Name, typed))
+				read := Canonical(r.Scope(), o.Name, r.FromWords(o.Name, typed))
+				if want, err := o.Canonical(value); err == nil && read != want {
+					t.Errorf("%s=%s is shown as %q and read as %s", o.Name, value, typed, read)
 				}
 			}
 		}
