@@ -29,9 +29,11 @@ func securityTab(tab string, show func(*visit) error) func(*visit) error {
 	}
 }
 
-// explainSecurity keeps the status that these pages have always had without security.
+// explainSecurity stands for pages that scripts do not find without security.
 func explainSecurity(v *visit) error {
-	v.Status = http.StatusNotFound
+	if v.Live = false; v.Format() != "" || v.posted() {
+		v.Status = http.StatusNotFound
+	}
 	v.Lead(page.Info, "Security is off, so there are no users, ACLs, quotas or tokens to manage here.",
 		"Whoever reaches a broker may read, write and delete everything.",
 		"docs/security.md leads through TLS, logins and ACLs.")

@@ -36,18 +36,21 @@ type RowForm struct {
 // InRow returns a cell with a button that opens f in place. f is sent like the page's other forms.
 func (p *Page) InRow(label string, f Form) *RowForm {
 	p.rowForms++
-	return &RowForm{label, p.sendable(f, fmt.Sprint("row-", p.rowForms))}
+	form := p.sendable(f, fmt.Sprint("row-", p.rowForms))
+	form.InRow = true
+	return &RowForm{label, form}
 }
 
 // sendable is a form with what the browser needs to send it.
 type sendable struct {
 	Form
 	ID, Action, Token string
+	InRow             bool
 }
 
 func (p *Page) sendable(f Form, id string) sendable {
 	f.Button = cmp.Or(f.Button, f.Title)
-	return sendable{f, id, p.With(), p.Token}
+	return sendable{Form: f, ID: id, Action: p.With(), Token: p.Token}
 }
 
 // actions is the place of each form.

@@ -35,7 +35,10 @@ on("click", "[popovertarget]", (button, event) => {
   dialog.showModal();
   firstField(dialog)?.focus();
 });
-on("mousedown", "dialog", (dialog, event) => event.target === dialog && dialog.close());
+on("mousedown", "dialog", (dialog, { target, x, y }) => {
+  const box = dialog.getBoundingClientRect();
+  if (target === dialog && (x < box.left || x > box.right || y < box.top || y > box.bottom)) dialog.close();
+});
 on("click", ".inline summary", (summary) => setTimeout(() => firstField(summary.parentNode)?.focus()));
 const firstField = (within) => $("input:not([type=hidden]), select, textarea", within);
 

@@ -8,18 +8,22 @@ const selected = (node) => !getSelection().isCollapsed && getSelection().contain
 const opened = "dialog[open], details[open]";
 const inUse = (node) => node.contains(document.activeElement) || selected(node) || !!node.querySelector?.(opened);
 
-// key tells which old node a new one continues. Nodes of one key pair up in their order.
+// key tells which old node a new one continues. Nodes of one key pair up in their order. A row's
+// form belongs to its key, or an open one would end up beside the values of another row.
 function key(node) {
-  if (node.localName === "tr") return `tr ${node.cells[0]?.textContent}`;
+  if (node.localName === "tr") {
+    return JSON.stringify([node.cells[0]?.textContent, ...[...node.querySelectorAll("[type=hidden]")].map((i) => i.value)]);
+  }
   return `${node.nodeName} ${node.getAttribute?.("id") ?? ""}`;
 }
 
+// Fields are patched like the rest: the browser keeps what was typed when a default changes.
 function patch(old, fresh) {
   if (old.nodeType !== Node.ELEMENT_NODE) {
     if (old.data !== fresh.data && !selected(old)) old.data = fresh.data;
     return;
   }
-  if (old.matches(`[data-keep], input, select, textarea, ${opened}`) || old.isEqualNode(fresh)) return;
+  if (old.matches(`[data-keep], ${opened}`) || old.isEqualNode(fresh)) return;
   for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   patchChildren(old, fresh);

@@ -40,6 +40,21 @@ async function refreshing(page, { producer, admin, shows }) {
   await until(page, page.locator("#partitions tbody tr:first-child a:text-is('7')"));
   assert.equal(await page.evaluate("String(getSelection())"), "2");
 
+  // A row's form must go with its row when the one above it ends.
+  const serve = (...ids) => page.route("**/topic?*", (route) => route.fulfill({
+    contentType: "text/html",
+    body: `<main data-live=5000><button id=live aria-pressed=true></button><table>${ids.map((id) => `<tr><td>t<td>row ${id}<td><details><summary>Open</summary>
+      <input type=hidden value=${id}></details>`).join("")}</table></main>`,
+  }));
+  await serve(1, 2, 3);
+  await until(page, page.getByText("row 1"));
+  await page.getByText("Open").nth(1).click();
+  await serve(2, 3);
+  await until(page, page.locator("tr:first-child", { hasText: "row 2" }));
+  assert.equal(await page.inputValue("tr:first-child [open] input"), "2");
+  await page.unrouteAll();
+  await page.reload();
+
   await page.route("**/topic?*", (route) => route.fulfill({ contentType: "text/html", body: "<p class='note bad'>Away." }));
   await until(page, page.getByText(/These values are from \d\d:\d\d\. Away\./));
   await page.unroute("**/topic?*");
