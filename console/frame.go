@@ -33,11 +33,12 @@ func menu(v *visit) (groups []page.MenuGroup) {
 	return groups
 }
 
-// refreshes is false for the pages that read records, make a plan or question every broker.
+// refreshes is false for the pages that read records, make a plan, question every broker or list
+// the store, and for those that only their user changes.
 func refreshes(path string) bool {
 	return !slices.Contains([]string{
 		"/topic/messages", "/topic/record", "/topic/settings", "/group/reset", "/config", "/doctor", "/jump",
-		"/moves/rebalance", "/users", "/acls", "/quotas",
+		"/moves/rebalance", "/backups", "/users", "/acls", "/quotas",
 	}, path)
 }
 
