@@ -27,7 +27,7 @@ type Page struct {
 	Spans               []Link // the time spans that the charts can show
 	Marks               []Mark // for the charts that are added afterwards
 	Charts              []Chart
-	Query               *Form  // changes what the page shows
+	Query               *Form // changes what the page shows
 	Tables              []*Table
 	More                string // the address that continues the page
 	Command             string // does the same in a shell

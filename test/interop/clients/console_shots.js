@@ -93,7 +93,7 @@ async function seed(broker) {
   ]) await run(broker, line);
   for (const fields of ['{"name":"id","type":"long"}', '{"name":"id","type":"long"},{"name":"n","type":"int","default":1}']) {
     fs.writeFileSync(`${data}/order.avsc`, `{"type":"record","name":"Order","fields":[${fields}]}`);
-    await run(broker, `schema create orders-value ${data}/order.avsc`).catch((err) => console.error(err.message));
+    await run(broker, `schema register orders-value -f ${data}/order.avsc`).catch((err) => console.error(err.message));
   }
   const kafka = new Kafka({ brokers: [broker], clientId: "shop", logLevel: logLevel.NOTHING, retry: { retries: 12 } });
   const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner });
