@@ -26,7 +26,7 @@ type Payload struct {
 	// It is nil for the other formats.
 	Message []int
 	Bytes   []byte
-	// Pathless is all that follows the id of a Protobuf record, path included. KafkaJS's
+	// Pathless is all that follows the id of a Protobuf record, path included. The kafkajs
 	// serializer writes no path, so Decode tries these bytes if Message names no message. A
 	// malformed path is [-1].
 	Pathless []byte

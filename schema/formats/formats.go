@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/avro"
-	"github.com/karstlog/karst/schema/json"
+	jsonschema "github.com/karstlog/karst/schema/json"
 	"github.com/karstlog/karst/schema/proto"
 )
 
@@ -22,7 +22,7 @@ func Parse(src schema.Source) (schema.Schema, error) {
 	case schema.Protobuf:
 		parse = proto.Parse
 	case schema.JSON:
-		parse = json.Parse
+		parse = jsonschema.Parse
 	default:
 		return nil, fmt.Errorf("unknown schema type %q", src.Type)
 	}

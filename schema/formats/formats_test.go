@@ -35,7 +35,8 @@ func TestLimits(t *testing.T) {
 		schema.JSON:     strings.Repeat(`{"items":`, n) + "{}" + strings.Repeat("}", n),
 		schema.Protobuf: strings.Repeat("message M {", n) + strings.Repeat("}", n),
 	} {
-		if _, err := Parse(schema.Source{Type: typ, Text: deep}); err == nil || !strings.Contains(err.Error(), "deeper than 100") {
+		_, err := Parse(schema.Source{Type: typ, Text: deep})
+		if err == nil || !strings.Contains(err.Error(), "deeper than 100") {
 			t.Errorf("%s, deep: %v", typ, err)
 		}
 		long := strings.Repeat(" ", schema.MaxBytes+1)
@@ -116,5 +117,30 @@ func TestRecordedVerdicts(t *testing.T) {
 	}
 	if t.Logf("%d verdicts", verdicts); verdicts == 0 {
 		t.Fatal("the files hold no verdicts")
+	}
+}
+
+func TestGuess(t *testing.T) {
+	for text, want := range map[string]schema.Type{
+		`"string"`: schema.Avro, `{"type":"array","items":{"type":"record"}}`: schema.Avro,
+		`{"type":"record","fields":[],}`: schema.Avro, `{"type":"object"}`: schema.JSON,
+		`{"$schema":"x","type":"string"}`: schema.JSON, "// \"fields\"\nsyntax=\"proto3\";": schema.Protobuf,
+		`{"type":"string"}`: "", `{"type":"array","items":{"type":"boolean"}}`: "", `{"id":1}`: "",
+	} {
+		if got := Guess(text); got != want {
+			t.Errorf("%s: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestIndent(t *testing.T) {
+	const want = "{\n  \"type\": \"record\",\n  \"name\": \"R\",\n  \"fields\": [\n" +
+		"    {\"name\":\"a\",\"type\":\"int\"},\n    {\"name\":\"b\",\"type\":[\"null\",\"R\"]}\n  ]\n}"
+	if got := Indent(parse(t, schema.Avro, want).Text(schema.Stored)); got != want {
+		t.Errorf("got %s", got)
+	}
+	deep := strings.Repeat("[", 99) + strings.Repeat("0,", 100_000) + "0" + strings.Repeat("]", 99)
+	if got := Indent(deep); len(got) > 5<<20 || !json.Valid([]byte(got)) {
+		t.Errorf("a deep text grows to %d bytes", len(got))
 	}
 }

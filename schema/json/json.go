@@ -1,13 +1,13 @@
-// Package json is the JSON Schema format, drafts 4, 6, 7, 2019-09 and 2020-12. It parses schemas,
-// compares them as Confluent's registry does, and validates records.
+// Package jsonschema is the format JSON Schema, drafts 4, 6, 7, 2019-09 and 2020-12. It parses,
+// compares as Confluent's registry does, and validates records.
 //
 // Validation runs on the graph that the comparison needs anyway. It is exact, so that 19.99 is a
 // multiple of 0.01, and its work is bounded, because the broker runs it on untrusted input.
-package json
+package jsonschema
 
 import (
 	"bytes"
-	stdjson "encoding/json"
+	"encoding/json"
 
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/internal/jsontree"
@@ -137,11 +137,11 @@ func (s *parsed) RecordName([]int) string {
 	return title
 }
 
-func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
-	if err := s.Validate(schema.Payload{Bytes: json}); err != nil {
+func (s *parsed) Encode(text []byte, _ string) (schema.Payload, error) {
+	if err := s.Validate(schema.Payload{Bytes: text}); err != nil {
 		return schema.Payload{}, err
 	}
-	b, err := compact(json)
+	b, err := compact(text)
 	return schema.Payload{Bytes: b}, err
 }
 
@@ -153,8 +153,8 @@ func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
 	return compact(p.Bytes)
 }
 
-func compact(json []byte) ([]byte, error) {
+func compact(text []byte) ([]byte, error) {
 	var b bytes.Buffer
-	err := stdjson.Compact(&b, json)
+	err := json.Compact(&b, text)
 	return b.Bytes(), err
 }

@@ -99,3 +99,36 @@ func Clip(s string) string {
 	}
 	return strings.ToValidUTF8(s[:limit], "") + "..."
 }
+
+// AppendIndented prints v for people. Below the first two levels, what fits on a line stays on it,
+// so that a comparison of two texts shows one line for one field.
+func (v *Value) AppendIndented(b []byte, depth int) []byte {
+	const width, maxBytes = 100, 4 << 20 // indentation could make a deep text a hundred times longer
+	if len(v.Items) == 0 || len(b) > maxBytes || depth >= 2 && v.room(width-2*depth) >= 0 {
+		return v.Append(b, AsGiven)
+	}
+	brackets := "[]"
+	if v.Kind == Object {
+		brackets = "{}"
+	}
+	b = append(b, brackets[0])
+	for i := range v.Items {
+		if b = Comma(b); len(b) <= maxBytes {
+			b = append(append(b, '\n'), strings.Repeat("  ", depth+1)...)
+		}
+		if v.Kind == Object {
+			b = append(AppendString(b, v.Items[i].Name), ": "...)
+		}
+		b = v.Items[i].AppendIndented(b, depth+1)
+	}
+	return append(append(append(b, '\n'), strings.Repeat("  ", depth)...), brackets[1])
+}
+
+// room returns about how many of the columns are left after v.
+func (v *Value) room(columns int) int {
+	columns -= len(v.Name) + len(v.Text) + 5
+	for i := 0; i < len(v.Items) && columns >= 0; i++ {
+		columns = v.Items[i].room(columns)
+	}
+	return columns
+}
