@@ -144,6 +144,8 @@ func (e *examples) arrange(line string) (undo func()) {
 		return e.arrangeMirror(has)
 	case needsStore.MatchString(line):
 		return e.arrangeStore(has)
+	case has(`^kctl schema `):
+		return e.arrangeSchemas(has)
 	case has(`topic create orders|--create --topic orders`):
 		e.says("topic delete orders --yes", 0)
 	case has(`bench produce load --create`):

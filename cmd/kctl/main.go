@@ -32,6 +32,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/schemacmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
@@ -58,7 +59,7 @@ func runMain() int {
 func commands(s *ui.Session) []*cli.Command {
 	return output.WithSorting(slices.Concat(
 		cmdline.Under("Records",
-			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), groupcmd.Command(s),
+			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), schemacmd.Command(s), groupcmd.Command(s),
 			groupcmd.ShareCommand(s), txncmd.Command(s),
 		),
 		cmdline.Under("The cluster",

@@ -1,0 +1,205 @@
+package schemacmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/schema/formats"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// row is a version, with what a command has done to it.
+type row struct {
+	state.Version
+	status string
+}
+
+func columns(more ...output.Column[row]) []output.Column[row] {
+	return append([]output.Column[row]{
+		{Key: "subject", Doc: "its name", Value: func(r row) any { return r.Subject }},
+		{
+			Key: "version", Right: true, Doc: "its number in the subject",
+			Value: func(r row) any { return known(r.Version.Version) },
+		},
+		{Key: "id", Right: true, Doc: "the number that records carry", Value: func(r row) any { return known(r.ID) }},
+		{Key: "schema_type", Head: "TYPE", Doc: "AVRO, PROTOBUF or JSON", Value: func(r row) any { return string(r.Type) }},
+		{
+			Key: "guid", Wide: true, Doc: "what a record's header may carry in place of the id",
+			Value: func(r row) any { return output.TextOrNull(r.GUID) },
+		},
+	}, more...)
+}
+
+func statusColumn(doc string) output.Column[row] {
+	return output.Column[row]{Key: "status", Doc: doc, Value: func(r row) any { return r.status }}
+}
+
+func listCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "list", Usage: "list the subjects, or the versions of one", ArgsUsage: "[SUBJECT]",
+		Description: cmdline.Describe("Without a subject, each one is shown with its latest version. The "+
+			"subjects of the topic orders are called orders-key and orders-value.",
+			"kctl schema list", "kctl schema list orders-value --deleted", "kctl schema list --prefix orders -o name"),
+		Flags: flags(
+			&cli.StringFlag{Name: "prefix", Usage: "only the subjects that begin with `TEXT`"},
+			&cli.BoolFlag{Name: "deleted", Usage: "also what was deleted, but not permanently"}),
+		Action: output.Listing(s, columns(statusColumn("live or deleted")), list),
+	}
+}
+
+func list(s *ui.Session, c *cli.Context) ([]row, error) {
+	subject, err := subjectOf(c, 0, 1)
+	if err != nil {
+		return nil, err
+	}
+	if subject != "" && c.IsSet("prefix") {
+		return nil, exit.Usagef("give a subject or --prefix, not both")
+	}
+	return with(s, c, func(ctx context.Context, r registry) ([]row, error) {
+		if subject != "" {
+			return r.versions(ctx, subject, c.Bool("deleted"))
+		}
+		return r.subjects(ctx, cmp.Or(c.String("prefix"), state.AllContexts), c.Bool("deleted"))
+	})
+}
+
+func (r registry) versions(ctx context.Context, subject string, deleted bool) (rows []row, _ error) {
+	all, live, err := r.History(ctx, subject)
+	if err != nil {
+		return nil, err
+	}
+	if !deleted && len(live) == 0 {
+		return nil, &exit.Error{Status: exit.NotFound, Text: subject + " is deleted", Advice: "add --deleted"}
+	}
+	for _, n := range all {
+		status := "live"
+		if !slices.Contains(live, n) {
+			if status = "deleted"; !deleted {
+				continue
+			}
+		}
+		v, err := r.Version(ctx, subject, n, true)
+		if err != nil {
+			return rows, err
+		}
+		rows = append(rows, row{v, status})
+	}
+	return rows, nil
+}
+
+func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (rows []row, _ error) {
+	names, err := r.Subjects(ctx, state.Filter{Prefix: prefix, Deleted: deleted})
+	if err != nil {
+		return nil, err
+	}
+	// This call only saves one for each subject. Other registries lack it, or cut its answer short.
+	some, _ := r.Schemas(ctx, state.Filter{Prefix: prefix, LatestOnly: true})
+	latest := map[string]state.Version{}
+	for _, v := range some {
+		latest[v.Subject] = v
+	}
+	for _, name := range names {
+		if v, ok := latest[name]; ok {
+			rows = append(rows, row{v, "live"})
+		} else if next, err := r.latest(ctx, name); err == nil {
+			rows = append(rows, next)
+		} else if schemaops.Code(err) != state.CodeNoSubject { // else it has just been removed
+			return rows, err
+		}
+	}
+	return rows, nil
+}
+
+// latest returns the last live version of a subject, or else the last deleted one.
+func (r registry) latest(ctx context.Context, subject string) (row, error) {
+	v, err := r.Version(ctx, subject, state.Latest, false)
+	if schemaops.Code(err) != state.CodeNoSubject {
+		return row{v, "live"}, err
+	}
+	v, err = r.Version(ctx, subject, state.Latest, true)
+	return row{v, "deleted"}, err
+}
+
+func getCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "get", Usage: "print a schema", ArgsUsage: "[SUBJECT]",
+		Description: cmdline.Describe("The schema alone goes to stdout, so that it can be saved, changed and "+
+			"registered. With -o json the file also keeps its references, metadata and rules.",
+			"kctl schema get orders-value", "kctl schema get orders-value --version 1 -o json", "kctl schema get --id 1"),
+		Flags: flags(versionFlag("the version `N` (default: latest)"),
+			&cli.Int64Flag{Name: "id", Usage: "the schema with the id `N`; a subject then only chooses the context"},
+			&cli.StringFlag{Name: "guid", Usage: "the schema with this `GUID`"},
+			&cli.BoolFlag{Name: "deleted", Usage: "also find a version that was deleted"}),
+		Action: output.Report(s, columns(
+			output.Column[row]{
+				Key: "references", Doc: "the schemas that it uses: name, subject and version",
+				Value: func(r row) any { return output.NotNil(r.References) },
+			},
+			output.Column[row]{Key: "metadata", Doc: "as in the REST API", Value: func(r row) any { return r.Metadata }},
+			output.Column[row]{Key: "rule_set", Doc: "as in the REST API", Value: func(r row) any { return r.RuleSet }},
+			output.Column[row]{Key: "schema", Doc: "the text as it is stored", Value: func(r row) any { return r.Text }},
+		), get, printSchema),
+	}
+}
+
+func get(s *ui.Session, c *cli.Context) (*row, error) {
+	least, ways := 1, 0
+	for _, name := range []string{"id", "guid", "version"} {
+		if c.IsSet(name) {
+			ways++
+		}
+	}
+	if c.IsSet("id") || c.IsSet("guid") {
+		least = 0
+	}
+	subject, badSubject := subjectOf(c, least, 1)
+	version, badVersion := versionOf(c)
+	id, badID := idOf(c)
+	if err := cmp.Or(badSubject, badVersion, badID); err != nil {
+		return nil, err
+	}
+	if ways > 1 {
+		return nil, exit.Usagef("give only one of --version, --id and --guid")
+	}
+	v, err := with(s, c, func(ctx context.Context, r registry) (state.Version, error) {
+		switch {
+		case id != 0:
+			return r.ByID(ctx, id, subject)
+		case c.IsSet("guid"):
+			return r.ByGUID(ctx, c.String("guid"))
+		}
+		return r.Version(ctx, subject, cmp.Or(version, state.Latest), c.Bool("deleted"))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &row{Version: v}, nil
+}
+
+func printSchema(s *ui.Session, p *output.Printer, r row) error {
+	if r.Subject != "" {
+		s.Say("%s, version %d, id %d, %s", ui.Printable(r.Subject), r.Version.Version, r.ID, r.Type)
+	}
+	for _, ref := range r.References {
+		s.Say("reference %s", ui.Printable(schemaops.ReferenceText(ref)))
+	}
+	for line := range strings.SplitSeq(formats.Indent(r.Text), "\n") {
+		if s.OutTTY {
+			line = ui.Printable(strings.ReplaceAll(strings.TrimSuffix(line, "\r"), "\t", "  "))
+		}
+		if _, err := fmt.Fprintln(p.W, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,219 @@
+package schemacmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+func draftFlags(more ...cli.Flag) []cli.Flag {
+	return flags(append([]cli.Flag{
+		&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "the `FILE` with the schema; - is stdin"},
+		&cli.StringFlag{
+			Name: "type", Usage: "`TYPE`: avro, protobuf or json (default: by the file's name and its text)",
+		},
+		&cli.StringSliceFlag{
+			Name:  "reference",
+			Usage: "a schema that this one uses, as `NAME=SUBJECT[:VERSION]`; NAME is the type, import or $ref (repeatable)",
+		},
+	}, more...)...)
+}
+
+// draftOf reads the subject and the file, which may also be the second argument.
+func draftOf(s *ui.Session, c *cli.Context) (d schemaops.Draft, err error) {
+	if d.Subject, err = subjectOf(c, 1, 2); err != nil {
+		return d, err
+	}
+	if d.File = cmp.Or(c.String("file"), c.Args().Get(1)); d.File == "" || c.IsSet("file") && c.NArg() == 2 {
+		return d, exit.Usagef("name one file with the schema: -f FILE, or -f - for stdin")
+	}
+	text, err := s.ReadText(d.File)
+	d.Text, d.Type, d.References = string(text), c.String("type"), c.StringSlice("reference")
+	return d, err
+}
+
+func registerCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "register", Usage: "add a version to a subject", ArgsUsage: "SUBJECT [FILE]",
+		Description: cmdline.Describe("A schema that the subject already has changes nothing. One that is not "+
+			"compatible is refused with the exit status 7. The file may also be a saved answer of the REST API.",
+			"kctl schema register orders-value -f order.avsc",
+			"kctl schema register orders-value -f order.avsc --dry-run",
+			"kctl schema register refunds-value -f refund.avsc --reference shop.Order=orders-value:1"),
+		Flags: draftFlags(
+			&cli.BoolFlag{Name: "normalize", Usage: "store it in a form in which order and spelling do not count"},
+			&cli.Int64Flag{Name: "id", Usage: "give it the id `N`; only in the mode IMPORT"},
+			versionFlag("give it the version `N`; only in the mode IMPORT"), cmdline.DryRunFlag()),
+		Action: output.Single(s, columns(statusColumn("planned, done or unchanged")), register),
+	}
+}
+
+func register(s *ui.Session, c *cli.Context) (row, error) {
+	version, badVersion := versionOf(c)
+	id, badID := idOf(c)
+	if err := cmp.Or(badVersion, badID); err != nil {
+		return row{}, err
+	}
+	if version < 0 || version > 0 && id == 0 {
+		return row{}, exit.Usagef("--version must be a number, and needs --id")
+	}
+	d, err := draftOf(s, c)
+	if err != nil {
+		return row{}, err
+	}
+	return with(s, c, func(ctx context.Context, r registry) (_ row, err error) {
+		v := state.Version{Subject: d.Subject, Version: version, ID: id}
+		if v.Schema, err = r.Complete(ctx, d); err != nil {
+			return row{}, err
+		}
+		if c.Bool("dry-run") {
+			return r.planRegistration(ctx, v, c.Bool("normalize"))
+		}
+		made, isNew, err := r.Add(ctx, v, c.Bool("normalize"))
+		if !isNew {
+			return row{made, "unchanged"}, err
+		}
+		return row{made, cmdline.Status(false)}, err
+	})
+}
+
+func (r registry) planRegistration(ctx context.Context, v state.Version, normalize bool) (row, error) {
+	if found, ok, err := r.Existing(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
+		return row{found, "unchanged"}, err
+	}
+	needed, planned := state.ReadWrite, row{v, cmdline.Status(true)}
+	if v.ID != 0 {
+		needed = state.Import
+	}
+	switch mode, _, err := r.ModeInForce(ctx, v.Subject); {
+	case err != nil:
+		return row{}, err
+	case mode != needed:
+		return row{}, &exit.Error{
+			Status: exit.Precondition, Text: fmt.Sprintf("%s is in the mode %s, and this needs %s", v.Subject, mode, needed),
+		}
+	}
+	verdict, err := r.Compare(ctx, v.Subject, 0, v.Schema)
+	if err == nil && verdict.Err() != nil && needed != state.Import {
+		err = fmt.Errorf("%w: %s", verdict.Err(), strings.Join(verdict.Reasons, "; "))
+	}
+	return planned, err
+}
+
+// checked is the result of `kctl schema check`.
+type checked struct {
+	subject string
+	schemaops.Verdict
+}
+
+func checkCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "check", Usage: "say whether a schema is compatible with a subject", ArgsUsage: "SUBJECT [FILE]",
+		Description: cmdline.Describe("It changes nothing. The exit status is 7 if the schema is not compatible, "+
+			"and 2 if it is not valid.",
+			"kctl schema check orders-value -f order.avsc", "kctl schema check orders-value -f order.avsc --version 1 -o json"),
+		Flags: draftFlags(versionFlag("compare only with the version `N` (default: as a registration does)")),
+		Action: output.Report(s, []output.Column[checked]{
+			{Key: "subject", Doc: "its name", Value: func(r checked) any { return r.subject }},
+			{Key: "compatible", Doc: "true or false", Value: func(r checked) any { return r.Err() == nil }},
+			{Key: "summary", Doc: "the result in a sentence", Value: func(r checked) any { return r.Text }},
+			{
+				Key: "reasons", Doc: "each names the rule, the field and the version",
+				Value: func(r checked) any { return output.NotNil(r.Reasons) },
+			},
+		}, check, printVerdict),
+	}
+}
+
+func check(s *ui.Session, c *cli.Context) (*checked, error) {
+	version, err := versionOf(c)
+	if err != nil {
+		return nil, err
+	}
+	d, err := draftOf(s, c)
+	if err != nil {
+		return nil, err
+	}
+	return with(s, c, func(ctx context.Context, r registry) (*checked, error) {
+		candidate, err := r.Complete(ctx, d)
+		if err != nil {
+			return nil, err
+		}
+		verdict, err := r.Compare(ctx, d.Subject, version, candidate)
+		if err != nil {
+			return nil, err
+		}
+		return &checked{d.Subject, verdict}, verdict.Err()
+	})
+}
+
+func printVerdict(s *ui.Session, p *output.Printer, r checked) error {
+	lines := r.Reasons // the error then has the sentence
+	if len(lines) == 0 {
+		lines = []string{r.Text}
+	}
+	for _, line := range lines {
+		if _, err := fmt.Fprintln(p.W, ui.Wrap("", ui.Printable(line), ui.ReportWidth(s))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func deleteCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "delete", Usage: "delete a subject, or one of its versions", ArgsUsage: "SUBJECT",
+		Description: cmdline.Describe("A deleted schema is still served by its id, so old records stay readable. "+
+			"A second run with --permanent ends that. Its id is never given to another schema.",
+			"kctl schema delete orders-value --version 1 --dry-run", "kctl schema delete orders-value",
+			"kctl schema delete orders-value --permanent"),
+		Flags: flags(versionFlag("only the version `N`, or latest"),
+			&cli.BoolFlag{Name: "permanent", Usage: "remove for good what is already deleted"},
+			ui.YesFlag(), cmdline.DryRunFlag()),
+		Action: output.Listing(s, columns(statusColumn("planned or done")), remove),
+	}
+}
+
+func remove(s *ui.Session, c *cli.Context) (rows []row, _ error) {
+	subject, badSubject := subjectOf(c, 1, 1)
+	version, badVersion := versionOf(c)
+	if err := cmp.Or(badSubject, badVersion); err != nil {
+		return nil, err
+	}
+	d, err := with(s, c, func(ctx context.Context, r registry) (schemaops.Deletion, error) {
+		return r.PlanDeletion(ctx, subject, version, c.Bool("permanent"))
+	})
+	if err != nil {
+		return nil, err
+	}
+	var numbers []int32
+	planned := map[int32]state.Version{}
+	for _, v := range d.Versions {
+		numbers, planned[v.Version] = append(numbers, v.Version), v
+	}
+	if !c.Bool("dry-run") {
+		loss := fmt.Sprintf("%s loses version %s", ui.Printable(d.Subject), output.JoinInts(numbers))
+		if err := s.Confirm(c, []string{loss, schemaops.Consequence(d.Permanent)}, d.Subject); err != nil {
+			return nil, err
+		}
+		numbers, err = with(s, c, func(ctx context.Context, r registry) ([]int32, error) {
+			return r.Delete(ctx, d.Subject, d.Version, d.Permanent)
+		})
+	}
+	for _, n := range numbers {
+		v := planned[n]
+		v.Subject, v.Version = d.Subject, n // it may have been registered after the plan
+		rows = append(rows, row{v, cmdline.Status(c.Bool("dry-run"))})
+	}
+	return rows, err
+}

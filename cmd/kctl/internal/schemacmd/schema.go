@@ -1,0 +1,109 @@
+// Package schemacmd implements `kctl schema`.
+package schemacmd
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+)
+
+// Command is `kctl schema`.
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "schema", Usage: "register and compare Avro, Protobuf and JSON schemas",
+		Subcommands: []*cli.Command{
+			listCommand(s),
+			getCommand(s),
+			registerCommand(s),
+			checkCommand(s),
+			deleteCommand(s),
+			configCommand(s),
+			modeCommand(s),
+			adoptCommand(s),
+			releaseCommand(s),
+		},
+	}
+}
+
+func flags(own ...cli.Flag) []cli.Flag {
+	return cmdline.FlagSet(own, output.Flags(), []cli.Flag{admin.RegistryFlag()}, admin.Flags())
+}
+
+func versionFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "version", Usage: usage} }
+
+// registry is a connection to a schema registry.
+type registry struct {
+	*schemaops.Client
+	link *admin.Client
+}
+
+// open needs no broker if the command names another registry.
+func open(s *ui.Session, c *cli.Context) (r registry, err error) {
+	var options []admin.Option
+	if c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != "" {
+		options = append(options, admin.WithoutPing)
+	}
+	if r.link, err = admin.Connect(s, c, options...); err != nil {
+		return r, err
+	}
+	if r.Client, err = r.link.Registry(c); err != nil {
+		r.link.Close()
+	}
+	return r, err
+}
+
+// with runs do on the registry, within --timeout.
+func with[T any](s *ui.Session, c *cli.Context, do func(context.Context, registry) (T, error)) (result T, _ error) {
+	r, err := open(s, c)
+	if err != nil {
+		return result, err
+	}
+	defer r.link.Close()
+	ctx, cancel := r.link.WithTimeout(c)
+	defer cancel()
+	return do(ctx, r)
+}
+
+// subjectOf returns the first argument. An empty one, as from an unset variable, must not mean
+// the whole registry.
+func subjectOf(c *cli.Context, least, most int) (string, error) {
+	if err := cmdline.NeedArgs(c, least, most, "the subject"); err != nil {
+		return "", err
+	}
+	if c.NArg() > 0 && c.Args().First() == "" {
+		return "", exit.Usagef("the subject is empty")
+	}
+	return c.Args().First(), nil
+}
+
+// versionOf reads --version, and gives 0 without it. An empty one must not mean all versions.
+func versionOf(c *cli.Context) (int32, error) {
+	if c.IsSet("version") && c.String("version") == "" {
+		return 0, exit.Usagef("--version is empty")
+	}
+	return schemaops.ParseVersion(c.String("version"))
+}
+
+// idOf reads --id, and gives 0 without it.
+func idOf(c *cli.Context) (int32, error) {
+	id := c.Int64("id")
+	if c.IsSet("id") && (id < 1 || int64(int32(id)) != id) {
+		return 0, exit.Usagef("--id must be a number from 1 to 2147483647")
+	}
+	return int32(id), nil
+}
+
+// known is null for the 0 of a number that the registry has not given.
+func known(n int32) any {
+	if n == 0 {
+		return nil
+	}
+	return n
+}

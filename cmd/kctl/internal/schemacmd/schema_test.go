@@ -1,0 +1,26 @@
+package schemacmd
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
+	testkit.Tree(Command).Refuses(t, map[string]string{
+		"schema get":                                 "missing the subject",
+		"schema get s --id 1 --version 2":            "only one of",
+		"schema get --id 0":                          "--id must be",
+		"schema get s --version first":               "a number from 1, or latest",
+		"schema list s --prefix t":                   "not both",
+		"schema register s":                          "-f FILE",
+		"schema register s a -f b":                   "one file",
+		"schema register s -f a --version 2":         "needs --id",
+		"schema delete s --version=":                 "--version is empty",
+		"schema delete s --version 0":                "a number from 1",
+		"schema config s --compatibility sideways":   "one of BACKWARD",
+		"schema config s --policy lenient --reset":   "not both",
+		"schema mode --set off":                      "one of READWRITE",
+		"schema list --registry registry.local:8081": "want a URL",
+	})
+}

@@ -1,0 +1,62 @@
+package schemacmd
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ownership is the registry's topic after adopt or release.
+type ownership struct {
+	private.RegistryTopic
+	status string
+}
+
+func adoptCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "adopt", Usage: "let the brokers write a _schemas topic that another registry wrote",
+		Description: cmdline.Describe("Until then the brokers serve an imported, mirrored or shared topic "+
+			"read-only. Stop the other registry first: afterwards no client can produce to the topic.",
+			"kctl schema adopt --dry-run", "kctl schema adopt"),
+		Flags:  flags(cmdline.DryRunFlag()),
+		Action: own(s, true),
+	}
+}
+
+func releaseCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "release", Usage: "hand the _schemas topic over to another registry",
+		Description: cmdline.Describe("The brokers go on serving the schemas, read-only, and clients may produce "+
+			"to the topic again. `kctl schema adopt` undoes it.",
+			"kctl schema release --dry-run", "kctl schema release"),
+		Flags:  flags(cmdline.DryRunFlag()),
+		Action: own(s, false),
+	}
+}
+
+func own(s *ui.Session, owned bool) cli.ActionFunc {
+	return output.Single(s, []output.Column[ownership]{
+		{Key: "topic", Doc: "the registry's topic", Value: func(o ownership) any { return o.Name }},
+		{Key: "owned", Doc: "true if the brokers write it", Value: func(o ownership) any { return o.Owned }},
+		{Key: "subjects", Doc: "how many it holds", Value: func(o ownership) any { return o.Subjects }},
+		{Key: "versions", Doc: "how many it holds", Value: func(o ownership) any { return o.Versions }},
+		{Key: "skipped_records", Doc: "those that cannot be read", Value: func(o ownership) any { return o.Skipped }},
+		{Key: "status", Doc: "planned, done or unchanged", Value: func(o ownership) any { return o.status }},
+	}, func(s *ui.Session, c *cli.Context) (ownership, error) {
+		t, err := with(s, c, func(ctx context.Context, r registry) (private.RegistryTopic, error) {
+			return r.Own(ctx, owned, c.Bool("dry-run"))
+		})
+		if t.Skipped > 0 {
+			s.Warn("%d records of %s cannot be read; schemas may be missing", t.Skipped, t.Name)
+		}
+		if !t.Changed {
+			return ownership{t, "unchanged"}, err
+		}
+		return ownership{t, cmdline.Status(c.Bool("dry-run"))}, err
+	})
+}
