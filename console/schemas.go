@@ -1,4 +1,280 @@
 package console
 
-// schemaRoutes lists the pages of the section Schemas.
-func schemaRoutes() []route { return nil }
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/schema/formats"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// schemaRoutes lists the pages of the section Schemas. The registry checks the user's rights.
+func schemaRoutes() []route {
+	return []route{
+		{"/schemas", "Schemas", false, schemaPage(subjectsPage)},
+		{"/schemas/subject", "Schemas", false, schemaPage(subjectPage)},
+	}
+}
+
+// schemaVisit is a visit with the user's client of the registry.
+type schemaVisit struct {
+	*visit
+	registry *schemaops.Client
+}
+
+func schemaPage(show func(schemaVisit) error) func(*visit) error {
+	return func(v *visit) error {
+		v.Live = false
+		return schemaRefusal(show(schemaVisit{v, schemaops.New(v.ops())}))
+	}
+}
+
+func schemaRefusal(err error) error {
+	if errors.Is(err, fault.ErrDenied) {
+		return refusal{http.StatusForbidden, err.Error()}
+	}
+	return refused(err)
+}
+
+func subjectAddress(subject string, version int32) string {
+	if version <= 0 {
+		return byID("/schemas/subject", subject)
+	}
+	return fmt.Sprint(byID("/schemas/subject", subject), "&version=", version)
+}
+
+func subjectsPage(v schemaVisit) error {
+	if v.param("id") != "" && !v.posted() {
+		err := v.showID()
+		if err == nil {
+			return nil
+		}
+		v.Note(page.Warn, page.Clip(err.Error(), 1000))
+	}
+	names, err := v.registry.Subjects(v.ctx, state.Filter{Prefix: state.AllContexts})
+	if err != nil {
+		return err
+	}
+	deleted, err := v.registry.Subjects(v.ctx, state.Filter{Prefix: state.AllContexts, DeletedOnly: true})
+	if err != nil {
+		return err
+	}
+	v.Command = "kctl schema list"
+	v.Tile("Subjects", len(names))
+	v.offerSchema(state.Version{})
+	v.partial(v.settings(""))
+	v.noteForeignTopic()
+	v.subjectsTable("Subjects", names, false).Empty = "No schema is registered yet. Serializers register theirs at " +
+		"/registry on this port."
+	if len(deleted) > 0 {
+		v.subjectsTable("Deleted subjects", deleted, true)
+	}
+	return nil
+}
+
+// showID leads to the version that a record's id names.
+func (v schemaVisit) showID() error {
+	id, err := requiredNumber[int32]("Schema id", v.param("id"))
+	if err != nil {
+		return err
+	}
+	hint := v.param("subject")
+	if topic := v.param("topic"); topic != "" {
+		hint = topic + "-value"
+	}
+	found, err := v.registry.ByID(v.ctx, id, hint)
+	if err == nil {
+		v.redirect = subjectAddress(found.Subject, found.Version)
+	}
+	return err
+}
+
+func (v schemaVisit) noteForeignTopic() {
+	if t, err := v.registry.Topic(v.ctx); err == nil && t.Exists && !t.Owned { // not every user may ask
+		v.Note(page.Info, fmt.Sprintf("Another registry or a mirror writes the topic %s, so schemas cannot be "+
+			"changed here. Once it has stopped, run: kctl schema adopt", t.Name))
+	}
+}
+
+// subjectsTable asks only about the rows that are shown: a registry may have many thousands.
+func (v schemaVisit) subjectsTable(title string, names []string, deleted bool) *page.Table {
+	rows := make([][]any, len(names))
+	for i, name := range names {
+		rows[i] = []any{link(name, subjectAddress(name, 0))}
+	}
+	nameOf := func(row []any) string { return row[0].(page.Link).Value.(string) }
+	latest := map[string]state.Version{}
+	column := func(cell func(state.Version) any) func([]any) any {
+		return func(row []any) any {
+			name := nameOf(row)
+			if _, asked := latest[name]; !asked {
+				found, _ := v.registry.Version(v.ctx, name, state.Latest, deleted) // shown as unknown
+				found.Schema = state.Schema{Type: found.Type}
+				latest[name] = found
+			}
+			if latest[name].ID == 0 {
+				return -1
+			}
+			return cell(latest[name])
+		}
+	}
+	t := v.Table(title, "Subject", rows)
+	t.Add("Type", column(func(s state.Version) any { return string(s.Type) }))
+	t.Add("Latest version", column(func(s state.Version) any { return page.ID(s.Version) }))
+	t.Add("Id", column(func(s state.Version) any { return page.ID(s.ID) }))
+	t.Add("Compatibility", func(row []any) any {
+		config, err := v.registry.Config(v.ctx, nameOf(row), true)
+		if err != nil {
+			return -1
+		}
+		return string(config.Level)
+	})
+	return t
+}
+
+func subjectPage(v schemaVisit) error {
+	subject := v.idParam()
+	number, badNumber := schemaops.ParseVersion(v.param("version"))
+	against, badAgainst := schemaops.ParseVersion(v.param("against"))
+	if err := cmp.Or(badNumber, badAgainst); err != nil {
+		return err
+	} else if subject == "" {
+		return invalid("The address names no subject.")
+	}
+	all, live, err := v.registry.History(v.ctx, subject)
+	if schemaops.Code(err) == state.CodeNoSubject { // it can have settings before its first version
+		v.Title = subject
+		v.Note(page.Info, "This subject has no versions.")
+		v.offerSchema(state.Version{Subject: subject})
+		return v.settings(subject)
+	} else if err != nil {
+		return err
+	}
+	shown, err := v.registry.Version(v.ctx, subject, cmp.Or(number, state.Latest), number > 0 || len(live) == 0)
+	if err != nil {
+		return err
+	}
+	shown.Deleted = !slices.Contains(live, shown.Version)
+	v.Title, v.Command = shown.Subject, getCommand(shown)
+	v.versionTiles(shown)
+	v.offerSchema(shown)
+	v.partial(v.settings(shown.Subject))
+	v.offerDeletion(shown, len(live) == 0)
+	if i := slices.Index(all, shown.Version); against == 0 && i > 0 {
+		against = all[i-1]
+	}
+	if against != 0 {
+		v.partial(v.showChanges(shown, against))
+	}
+	v.Code(fmt.Sprint("Version ", shown.Version), formats.Indent(shown.Text)).Key = "schema"
+	v.partial(v.showReferences(shown))
+	v.versionsTable(shown, all, live)
+	return nil
+}
+
+func getCommand(s state.Version) string {
+	if strings.ContainsFunc(s.Subject, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }) ||
+		strings.HasPrefix(s.Subject, "-") || s.Deleted {
+		return fmt.Sprint("kctl schema get --guid ", s.GUID)
+	}
+	return fmt.Sprint("kctl schema get ", shellWord(s.Subject), " --version ", s.Version)
+}
+
+func (v schemaVisit) versionTiles(s state.Version) {
+	v.Tile("Version", page.ID(s.Version))
+	v.Tile("Id", page.ID(s.ID))
+	v.Tile("Type", string(s.Type))
+	for _, suffix := range []string{"-key", "-value"} {
+		topic, ok := strings.CutSuffix(s.Subject, suffix)
+		if _, exists := v.Image().Topic(topic); ok && exists && v.seesTopic(topic) {
+			v.Tile("Topic", topicLink(topic))
+		}
+	}
+	if s.Deleted {
+		v.Note(page.Warn, "This version is deleted. "+schemaops.Consequence(false))
+	}
+}
+
+// described is a version's text, and below it what else makes it differ from another.
+func described(s state.Version) string {
+	text := formats.Indent(s.Text)
+	for _, r := range s.References {
+		text += "\nreference " + schemaops.ReferenceText(r)
+	}
+	if s.Metadata != nil {
+		text += "\nmetadata " + formats.Indent(string(state.JSON(s.Metadata)))
+	}
+	if s.RuleSet != nil {
+		text += "\nrules " + formats.Indent(string(state.JSON(s.RuleSet)))
+	}
+	return text
+}
+
+func (v schemaVisit) showChanges(s state.Version, against int32) error {
+	other, err := v.registry.Version(v.ctx, s.Subject, against, true)
+	if err == nil {
+		title := fmt.Sprintf("Changes from version %d to %d", other.Version, s.Version)
+		v.Diff(title, described(other), described(s)).Key = "changes"
+	}
+	return err
+}
+
+func (v schemaVisit) showReferences(s state.Version) error {
+	var uses, users [][]any
+	for _, r := range s.References {
+		address := subjectAddress(schemaops.Beside(s.Subject, r.Subject), r.Version)
+		uses = append(uses, []any{r.Name, link(r.Subject, address), page.ID(r.Version)})
+	}
+	tableIfAny(v.visit, "References", "Name, Subject, Version", uses)
+	ids, err := v.registry.ReferencedBy(v.ctx, s, false)
+	for _, id := range ids {
+		address := fmt.Sprint("/schemas?id=", id, "&subject=", url.QueryEscape(s.Subject))
+		users = append(users, []any{link(page.ID(id), address)})
+	}
+	tableIfAny(v.visit, "Referenced by", "Schema id", users)
+	if s.Metadata != nil {
+		v.Code("Metadata", formats.Indent(string(state.JSON(s.Metadata))))
+	}
+	if s.RuleSet != nil {
+		v.Code("Rules", formats.Indent(string(state.JSON(s.RuleSet))))
+	}
+	return err
+}
+
+func (v schemaVisit) versionsTable(shown state.Version, all, live []int32) {
+	var rows [][]any
+	for _, n := range slices.Backward(all) {
+		status := badge(page.Good, "live")
+		if _, ok := slices.BinarySearch(live, n); !ok {
+			status = badge(page.Warn, "deleted")
+		}
+		rows = append(rows, []any{link(page.ID(n), subjectAddress(shown.Subject, n)), status})
+	}
+	numberOf := func(row []any) int32 { return int32(row[0].(page.Link).Value.(page.ID)) }
+	t := v.Table("Versions", "Version, State", rows)
+	t.Add("Id", func(row []any) any {
+		s, err := v.registry.Version(v.ctx, shown.Subject, numberOf(row), true)
+		if err != nil {
+			return -1
+		}
+		return page.ID(s.ID)
+	})
+	t.Add("Compare", func(row []any) any {
+		if numberOf(row) == shown.Version {
+			return "shown"
+		}
+		return link(fmt.Sprint("with version ", shown.Version),
+			subjectAddress(shown.Subject, shown.Version)+"&against="+strconv.Itoa(int(numberOf(row))))
+	})
+}

@@ -1,0 +1,206 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/schema/formats"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const (
+	detectType  = "Detect"
+	onlyCompare = "only_compare"
+	inherit     = "Inherit"
+)
+
+// offerSchema adds the form that registers or compares a schema. It starts from a version, if the
+// page shows one.
+func (v schemaVisit) offerSchema(from state.Version) {
+	var references []string
+	for _, r := range from.References {
+		references = append(references, schemaops.ReferenceText(r))
+	}
+	f := page.Form{Title: "New version", Button: "Submit", Main: true, Fields: []page.Field{
+		{Name: "schema", Label: "Schema", Type: "textarea", Value: formats.Indent(from.Text)},
+		{Name: "type", Label: "Type", Options: []string{detectType, "AVRO", "PROTOBUF", "JSON"}},
+		{
+			Name: "references", Label: "References", Type: "textarea", Value: strings.Join(references, "\n"),
+			Hint: "NAME=SUBJECT:VERSION", Help: "One on each line. NAME is the type, import or $ref in the schema.",
+		},
+		{Name: onlyCompare, Label: "Only compare, do not register", Type: "checkbox"},
+	}}
+	if from.Subject == "" {
+		f.Title = "Register a schema"
+		f.Fields = append([]page.Field{{
+			Name: "subject", Label: "Subject", Hint: "orders-value", Help: "The topic's name with -value or -key.",
+		}}, f.Fields...)
+	}
+	if v.input("do") == f.Title {
+		f = refilled(v.visit, f) // after a comparison, the user goes on with the same text
+	}
+	v.action(f, func() error { return v.submitSchema(cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))) })
+}
+
+func (v schemaVisit) submitSchema(subject string) error {
+	if subject == "" {
+		return invalid("Subject: a name is needed.")
+	}
+	d := schemaops.Draft{Subject: subject, Text: v.input("schema")}
+	if v.input("type") != detectType {
+		d.Type = v.input("type")
+	}
+	for line := range strings.Lines(v.input("references")) {
+		if strings.TrimSpace(line) != "" {
+			d.References = append(d.References, line)
+		}
+	}
+	candidate, err := v.registry.Complete(v.ctx, d)
+	if err != nil {
+		return schemaRefusal(err)
+	}
+	draft := state.Version{Subject: subject, Schema: candidate}
+	if v.input(onlyCompare) != "" {
+		return v.compareSchema(draft)
+	}
+	made, isNew, err := v.registry.Add(v.ctx, draft, false)
+	switch {
+	case schemaops.Code(err) == state.CodeIncompatible:
+		return cmp.Or(v.compareSchema(draft), schemaRefusal(err))
+	case err != nil:
+		return schemaRefusal(err)
+	case isNew:
+		v.done("Registered version %d of %s, with the id %d.", made.Version, made.Subject, made.ID)
+	default:
+		v.done("Nothing was changed: version %d of %s is this schema.", made.Version, made.Subject)
+	}
+	v.redirect = subjectAddress(made.Subject, made.Version)
+	return nil
+}
+
+func (v schemaVisit) compareSchema(draft state.Version) error {
+	verdict, err := v.registry.Compare(v.ctx, draft.Subject, 0, draft.Schema)
+	if err != nil {
+		return schemaRefusal(err)
+	}
+	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.Latest, false); err == nil { // if it has one
+		draft.Metadata, draft.RuleSet = cmp.Or(draft.Metadata, latest.Metadata), cmp.Or(draft.RuleSet, latest.RuleSet)
+		v.Diff(fmt.Sprintf("Your changes to version %d", latest.Version), described(latest), described(draft))
+	}
+	if verdict.Err() != nil {
+		v.Lead(page.Bad, "T"+verdict.Text[1:]+".", verdict.Reasons...)
+		return refuse(http.StatusConflict, "Nothing was registered.")
+	}
+	v.Lead(page.Good, "T"+verdict.Text[1:]+".")
+	v.Status = http.StatusAccepted
+	return nil
+}
+
+// settings shows the settings of a subject, or for "" of the registry, and offers to change them.
+func (v schemaVisit) settings(subject string) error {
+	config, err := v.registry.Settings(v.ctx, subject)
+	if err != nil {
+		return err
+	}
+	mode, ownMode, err := v.registry.ModeInForce(v.ctx, subject)
+	if err != nil {
+		return err
+	}
+	// The registry itself inherits nothing.
+	field := func(name, label, value string, own bool, options []string) page.Field {
+		var shown any = value
+		if !own {
+			shown, value = page.Hinted{Value: value, Hint: "inherited"}, inherit
+		}
+		if v.Tile(label, shown); subject != "" {
+			options = append([]string{inherit}, options...)
+		}
+		return page.Field{Name: name, Label: label, Value: value, Options: options}
+	}
+	v.action(page.Form{
+		Title: "Set compatibility", Button: "Save",
+		Help: "BACKWARD: the new schema reads the data of the latest version. FORWARD: the reverse. FULL: both. " +
+			"TRANSITIVE: with all versions. Inherit removes all of the subject's own compatibility settings.",
+		Fields: []page.Field{
+			field("level", "Compatibility", string(config.Level), config.Own, schemaops.Names(state.Levels())),
+			{
+				Name: "policy", Label: "Policy", Value: string(config.Policy), Options: schemaops.Names(schemaops.Policies()),
+				Help: "Only for JSON Schema. LENIENT lets objects gain and lose optional properties.",
+			},
+		},
+	}, func() error { return schemaRefusal(v.setCompatibility(subject, config)) })
+	v.action(page.Form{
+		Title: "Set mode", Button: "Save",
+		Help:   "READONLY refuses changes. IMPORT takes schemas with given ids, and needs an empty subject.",
+		Fields: []page.Field{field("mode", "Mode", string(mode), ownMode, schemaops.Names(schemaops.Modes()))},
+	}, func() error { return schemaRefusal(v.setMode(subject, ownMode)) })
+	return nil
+}
+
+func (v schemaVisit) setCompatibility(subject string, now schemaops.Settings) error {
+	policy, err := schemaops.OneOf("policy", v.input("policy"), schemaops.Policies())
+	if err != nil {
+		return err
+	}
+	var set state.Config
+	if policy != now.Policy {
+		set.Policy = policy
+	}
+	if v.input("level") != inherit {
+		if set.Level, err = schemaops.OneOf("compatibility", v.input("level"), state.Levels()); err != nil {
+			return err
+		}
+	} else if now.Own {
+		err = v.registry.DeleteConfig(v.ctx, subject)
+	}
+	if err == nil && set != (state.Config{}) {
+		err = v.registry.SetConfig(v.ctx, subject, set)
+	}
+	if err == nil {
+		now, err = v.registry.Settings(v.ctx, subject)
+	}
+	v.done("The compatibility of %s is now %s, %s.", cmp.Or(subject, "the registry"), now.Level, now.Policy)
+	return err
+}
+
+func (v schemaVisit) setMode(subject string, own bool) (err error) {
+	var mode state.Mode
+	if v.input("mode") != inherit {
+		mode, err = schemaops.OneOf("mode", v.input("mode"), schemaops.Modes())
+	}
+	if err == nil && (mode != "" || own) {
+		err = v.registry.SetMode(v.ctx, subject, mode, false)
+	}
+	if err == nil {
+		mode, _, err = v.registry.ModeInForce(v.ctx, subject)
+	}
+	v.done("The mode of %s is now %s.", cmp.Or(subject, "the registry"), mode)
+	return err
+}
+
+// offerDeletion offers the next step for the version and for its subject. The titles name both the
+// version and the step, so a form from an older page cannot delete something else.
+func (v schemaVisit) offerDeletion(s state.Version, subjectDeleted bool) {
+	offer := func(what string, version int32, permanent bool) {
+		title, verb := "Delete "+what, "Deleted"
+		if permanent {
+			title, verb = title+" permanently", "Permanently deleted"
+		}
+		v.destructive(page.Form{Title: title, Help: schemaops.Consequence(permanent)}, s.Subject, func() error {
+			_, err := v.registry.Delete(v.ctx, s.Subject, version, permanent)
+			if v.redirect = subjectAddress(s.Subject, version); permanent {
+				v.redirect = "/schemas"
+			}
+			if v.done("%s %s of %s.", verb, what, s.Subject); version == 0 {
+				v.done("%s %s.", verb, s.Subject)
+			}
+			return schemaRefusal(err)
+		})
+	}
+	offer(fmt.Sprint("version ", s.Version), s.Version, s.Deleted)
+	offer("subject", 0, subjectDeleted)
+}
