@@ -167,7 +167,7 @@ func (c *Client) Existing(ctx context.Context, v state.Version, normalize bool) 
 	return found, err == nil, err
 }
 
-// Add is Register that also says whether the version is new, and learns its number from any registry.
+// Add is Register. It also says whether the version is new, and always learns its number.
 func (c *Client) Add(ctx context.Context, v state.Version, normalize bool) (_ state.Version, isNew bool, _ error) {
 	before, existed, err := c.Existing(ctx, v, normalize)
 	if err != nil {
