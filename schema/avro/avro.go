@@ -1,8 +1,9 @@
 // Package avro is the Avro format: it parses and prints schemas as Java's library does, compares
 // them by the rules of schema resolution, and turns records into JSON and back.
 //
-// Records go straight between bytes and JSON text. A library's decoder builds a Go map for every
-// nested record, hundreds of bytes for one byte of input, and the broker validates untrusted input.
+// Records go straight between bytes and JSON text, not through twmb/avro, which the tests compare
+// with. That library builds Go values, hundreds of bytes for one byte of untrusted input, and it
+// writes a map in random order, which would send equal keys to different partitions.
 package avro
 
 import (

@@ -24,7 +24,8 @@ func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
 	if f := e.value(s.root, v); f != nil {
 		return schema.Payload{}, f.Err()
 	}
-	return schema.Payload{Bytes: e.out}, nil
+	p := schema.Payload{Bytes: e.out}
+	return p, s.Validate(p) // a record past the decoder's bounds could not be shown
 }
 
 // mode says what the JSON is.
@@ -54,7 +55,7 @@ func (e *encoder) sized(b []byte) {
 
 func (e *encoder) value(n *node, v *jsontree.Value) fault {
 	e.steps -= 1 + len(v.Text)/16 + len(n.fields)/16
-	if e.steps < 0 || e.depth >= 2*jsontree.MaxRecordDepth {
+	if e.steps < 0 || e.depth >= jsontree.MaxRecordDepth {
 		e.steps = -1
 		return jsontree.Faultf("the value is too complex to encode")
 	}

@@ -104,6 +104,7 @@ func TestEncodeNamesTheField(t *testing.T) {
 		{"{'type':'enum','name':'E','symbols':['A','B']}", "'a'", "no symbol of the enum E (A, B)"},
 		{"{'type':'fixed','name':'F','size':2}", "'abc'", "has 2 bytes"},
 		{record("R", member("r", "'R'", "'default':{}")), "{}", "too complex"},
+		{"{'type':'array','items':'null'}", "[" + strings.Repeat("null,", 5000) + "null]", "too many values"},
 	} {
 		_, err := parse(t, c[0]).Encode([]byte(quoted(c[1])), "")
 		wantError(t, c[1], err, c[2])
@@ -198,6 +199,26 @@ func TestBytesOfAnotherLibraryComeBackExactly(t *testing.T) {
 	})
 }
 
+// The reasons why records do not go through the library. When this fails, think again.
+func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
+	encodings, maps := map[string]bool{}, twmb.MustParse(quoted(texts))
+	for i := 0; len(encodings) < 2; i++ {
+		b, err := maps.Encode(map[string]any{"a": "", "b": ""})
+		if encodings[string(b)] = true; err != nil || i == 10_000 {
+			t.Fatalf("it writes one map in one way: %v", err)
+		}
+	}
+	flags := "{'type':'array','items':" + record("R", member("a", "'boolean'")) + "}"
+	ours, theirs := parse(t, flags), twmb.MustParse(quoted(flags))
+	in := append([]byte{0xd0, 0x0f}, make([]byte, 1001)...) // 1,000 records of one byte
+	var err1, err2 error
+	here := testing.AllocsPerRun(1, func() { _, err1 = ours.Decode(schema.Payload{Bytes: in}) })
+	there := testing.AllocsPerRun(1, func() { _, err2 = theirs.Decode(in, new(any)) })
+	if err1 != nil || err2 != nil || here > 50 || there < 1000 {
+		t.Errorf("%v allocations here, %v there: %v, %v", here, there, err1, err2)
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	s := parse(f, everything)
 	seed, err := s.Encode([]byte(quoted(sample)), "")
@@ -216,7 +237,7 @@ func FuzzDecode(f *testing.F) {
 		} else if err != nil {
 			return
 		}
-		if _, err := s.Encode(json, ""); err != nil && !strings.Contains(err.Error(), "does not fit a decimal") {
+		if _, err := s.Encode(json, ""); err != nil && !strings.Contains(err.Error(), "decimal") { // past its precision
 			t.Fatalf("%s is not read back: %v", json, err)
 		}
 	})

@@ -145,17 +145,22 @@ func (c *comparison) dependents(r, w *objectRules) (found refusals) {
 	if len(r.dependents) == 0 {
 		return nil
 	}
-	schemas, requires := map[string]*node{}, map[[2]string]bool{}
+	schemas, requires := map[string][]*node{}, map[[2]string]bool{}
 	for _, d := range w.dependents {
 		if c.Spend(1 + len(d.required)); d.schema != nil {
-			schemas[d.name] = d.schema
+			schemas[d.name] = append(schemas[d.name], d.schema) // two keywords may give one each
 		}
 		for _, name := range d.required {
 			requires[[2]string{d.name, name}] = true
 		}
 	}
 	for _, d := range r.dependents {
-		changes := c.nodes(d.schema, schemas[d.name])
+		changes := c.nodes(d.schema, nil)
+		for _, old := range schemas[d.name] {
+			if len(changes) > 0 {
+				changes = c.nodes(d.schema, old)
+			}
+		}
 		if len(changes) > 0 && schemas[d.name] == nil {
 			changes = c.Refuse("DEPENDENCY_SCHEMA_ADDED", "only the reader has a schema that depends on %s",
 				jsontree.Quote(d.name))

@@ -1,8 +1,9 @@
 // Package jsonschema is the format JSON Schema, drafts 4, 6, 7, 2019-09 and 2020-12. It parses,
 // compares as Confluent's registry does, and validates records.
 //
-// Validation runs on the graph that the comparison needs anyway. It is exact, so that 19.99 is a
-// multiple of 0.01, and its work is bounded, because the broker runs it on untrusted input.
+// Validation runs on the graph that the comparison needs anyway, not in google/jsonschema-go, which
+// the tests compare with. That library refuses 19.99 as a multiple of 0.01, and under a recursive
+// oneOf its work doubles with each level of a valid record. The broker runs this on every record.
 package jsonschema
 
 import (

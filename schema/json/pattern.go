@@ -6,8 +6,12 @@ import (
 	"strings"
 )
 
-// maxPatternSize bounds the instructions of all patterns of a schema, at about 40 bytes each.
-const maxPatternSize = 500_000
+const (
+	// maxPatternSize bounds the instructions of all patterns of a schema, at about 40 bytes each.
+	maxPatternSize = 500_000
+	// maxPatternBytes bounds the parser's memory: \pL alone takes 5 KB. Longer ones are not enforced.
+	maxPatternBytes = 16 << 10
+)
 
 // pattern is a regular expression. One that Go cannot compile, such as one that looks ahead, is
 // accepted and not enforced.
@@ -20,6 +24,9 @@ type pattern struct {
 // newPattern compiles a pattern, unless it is larger than maxSize.
 func newPattern(text string, maxSize int) *pattern {
 	p, source := &pattern{text: text}, goSyntax(text)
+	if len(text) > maxPatternBytes {
+		return p
+	}
 	tree, err := syntax.Parse(source, syntax.Perl)
 	if err != nil {
 		return p

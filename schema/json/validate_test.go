@@ -2,6 +2,7 @@ package jsonschema
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
 	"testing"
 
@@ -68,6 +69,37 @@ func TestValidationIsBounded(t *testing.T) {
 	expression := strings.Repeat("{'args':[", 200) + strings.Repeat("],'op':'*'}", 200)
 	if err := validate("{'oneOf':["+branch("+")+","+branch("*")+"]}", expression); err != nil {
 		t.Errorf("an expression: %v", err)
+	}
+}
+
+// The reasons why records do not go through the library. When this fails, think again.
+func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
+	// theirs counts allocations as a measure of work.
+	theirs := func(text, record string) (work float64, err error) {
+		var s google.Schema
+		var v any
+		if err := errors.Join(json.Unmarshal([]byte(quoted(text)), &s), json.Unmarshal([]byte(record), &v)); err != nil {
+			t.Fatal(err)
+		}
+		resolved, err := s.Resolve(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		work = testing.AllocsPerRun(1, func() { err = resolved.Validate(v) })
+		return work, err
+	}
+	if _, err := theirs("{'multipleOf':0.01}", "19.99"); err == nil {
+		t.Error("it takes 19.99")
+	}
+	const tree = "{'oneOf':[{'items':{'$ref':'#'},'maxItems':1},{'items':{'$ref':'#'},'minItems':2}]}"
+	nested := func(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
+	five, err5 := theirs(tree, nested(5))
+	ten, err10 := theirs(tree, nested(10))
+	if err5 != nil || err10 != nil || ten < 16*five {
+		t.Errorf("its work grows from %v to %v: %v, %v", five, ten, err5, err10)
+	}
+	if err := parse(t, tree).Validate(schema.Payload{Bytes: []byte(nested(100))}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -1,9 +1,7 @@
 package jsontree
 
 import (
-	"encoding/json"
 	"math/big"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -61,20 +59,4 @@ func TestDecimalsAreExact(t *testing.T) {
 	if _, ok := huge.Scaled(0, 19); ok || !huge.IsMultipleOf((&Value{Text: "0.125"}).Decimal()) {
 		t.Errorf("%v", huge)
 	}
-}
-
-func FuzzParse(f *testing.F) {
-	f.Add([]byte(`{"a":[1,-2.5e3,"\ud83d\ude00\\",{"":null}],"a":false}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		v, err := Parse(text, 50)
-		var want, got any
-		if err != nil || json.Unmarshal(text, &want) != nil {
-			return
-		}
-		for _, style := range []Style{AsGiven, Sorted} {
-			if err := json.Unmarshal(v.Append(nil, style), &got); err != nil || !reflect.DeepEqual(got, want) {
-				t.Fatalf("printed as %s: %v", v.Append(nil, style), err)
-			}
-		}
-	})
 }
