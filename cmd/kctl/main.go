@@ -59,8 +59,8 @@ func runMain() int {
 func commands(s *ui.Session) []*cli.Command {
 	return output.WithSorting(slices.Concat(
 		cmdline.Under("Records",
-			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), schemacmd.Command(s), groupcmd.Command(s),
-			groupcmd.ShareCommand(s), txncmd.Command(s),
+			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), schemacmd.Command(s),
+			groupcmd.Command(s), groupcmd.ShareCommand(s), txncmd.Command(s),
 		),
 		cmdline.Under("The cluster",
 			servecmd.Command(s), clustercmd.Command(s), clustercmd.BrokerCommand(s), partitioncmd.Command(s),
