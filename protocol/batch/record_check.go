@@ -1,6 +1,9 @@
 package batch
 
-import "errors"
+import (
+	"encoding/binary"
+	"errors"
+)
 
 // RecordCheck is a rule about the content of records, such as their schema.
 type RecordCheck interface {
@@ -9,6 +12,29 @@ type RecordCheck interface {
 	Check(key, value []byte, headers []Header) error
 	// Ratio is about how many bytes Check allocates for each byte of a record.
 	Ratio() int
+	// Needs says how much of keys and values decides for a record without headers. One that agrees
+	// in that much with the last one that passed need not be shown to Check.
+	Needs() (key, value Need)
+}
+
+// Need is a part of a key or value.
+type Need uint64
+
+// The parts. Each is a mask for the result of prefixOf, which never sets the highest bit.
+const (
+	NeedsNothing Need = 0
+	NeedsPrefix  Need = 1<<42 - 1 // the first five bytes, or that it is shorter or null
+	NeedsAll     Need = 1<<64 - 1
+)
+
+func prefixOf(b []byte) Need {
+	switch {
+	case len(b) >= 5:
+		return Need(b[4])<<32 | Need(binary.LittleEndian.Uint32(b))
+	case b == nil:
+		return 1 << 40
+	}
+	return 1 << 41
 }
 
 // ErrUndecided says that a RecordCheck lacks the facts for a verdict. The batch is unchanged, and
@@ -42,28 +68,24 @@ func (r *Rules) checkBytes(c Codec, size int) int {
 // walkWhole is walk for a topic with a RecordCheck.
 func (c *checker) walkWhole(s *stream, count int32) error {
 	var headers []Header
+	ofKey, ofValue := c.content.Needs()
+	passedKey, passedValue := NeedsAll, NeedsAll // which no record has
 	for c.index < count {
-		h, key, value, n := parsePlainRecord(s.buf)
-		s.buf, headers = s.buf[n:], headers[:0]
-		if n == 0 {
-			size, err := s.varint32()
-			if err != nil {
-				return err
-			}
-			if size < 0 {
-				return c.malformed(badSize)
-			}
-			body, err := s.take(int(size))
-			if err != nil {
-				return err
-			}
-			r := cursor{p: body}
-			r.byte() // attributes, none defined
-			h = head{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
-			key, value = r.field(), r.field()
-			if h.nullKey, headers = key == nil, r.headers(headers); r.bad != "" {
-				return c.malformed(r.bad)
-			}
+		if h, k, v, n := parsePrefixes(s.buf); n > 0 && k&ofKey == passedKey && v&ofValue == passedValue {
+			s.buf = s.buf[n:]
+			c.record(h)
+			continue
+		}
+		body, err := c.takeRecord(s)
+		if err != nil {
+			return err
+		}
+		r := cursor{p: body}
+		r.byte() // attributes, none defined
+		h := head{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
+		key, value := r.field(), r.field()
+		if h.nullKey, headers = key == nil, r.headers(headers[:0]); r.bad != "" {
+			return c.malformed(r.bad)
 		}
 		if err := c.content.Check(key, value, headers); err != nil {
 			if err := c.refuseContent(err); err != nil {
@@ -72,9 +94,22 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 			c.index++
 			continue
 		}
-		c.record(h)
+		if c.record(h); len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
+			passedKey, passedValue = prefixOf(key)&ofKey, prefixOf(value)&ofValue
+		}
 	}
 	return nil
+}
+
+func (c *checker) takeRecord(s *stream) ([]byte, error) {
+	size, err := s.varint32()
+	if err != nil {
+		return nil, err
+	}
+	if size < 0 {
+		return nil, c.malformed(badSize)
+	}
+	return s.take(int(size))
 }
 
 // refuseContent notes a RecordCheck's refusal of the current record. It returns ErrUndecided.
@@ -88,12 +123,12 @@ func (c *checker) refuseContent(err error) error {
 	return nil
 }
 
-// parsePlainRecord is the fast path of parseHead with key and value. n is 0 for all other records.
-func parsePlainRecord(p []byte) (h head, key, value []byte, n int) {
+// parsePrefixes is the fast path of parseHead with the prefixes. n is 0 for all other records.
+func parsePrefixes(p []byte) (h head, key, value Need, n int) {
 	size, at := shortVarint(p, 0)
 	n = at + int(size>>1)
 	if at == 0 || size&1 != 0 || n > len(p) {
-		return h, nil, nil, 0
+		return h, 0, 0, 0
 	}
 	r := p[:n]
 	ts, at := shortVarint(r, at+1)
@@ -103,13 +138,13 @@ func parsePlainRecord(p []byte) (h head, key, value []byte, n int) {
 	valueSize, valueAt := shortVarint(r, keyEnd)
 	if at == 0 || next == 0 || keyAt == 0 || valueAt == 0 || keySize&1 != 0 && keySize != 1 || valueSize&1 != 0 ||
 		valueAt+int(valueSize>>1) != n-1 || r[n-1] != 0 {
-		return h, nil, nil, 0
+		return h, 0, 0, 0
 	}
 	h = head{timestampDelta: int64(ts>>1) ^ -int64(ts&1), offsetDelta: int32(offset>>1) ^ -int32(offset&1)}
-	if h.nullKey = keySize == 1; !h.nullKey {
-		key = r[keyAt:keyEnd]
+	if h.nullKey = keySize == 1; h.nullKey {
+		return h, prefixOf(nil), prefixOf(r[valueAt : n-1]), n
 	}
-	return h, key, r[valueAt : n-1], n
+	return h, prefixOf(r[keyAt:keyEnd]), prefixOf(r[valueAt : n-1]), n
 }
 
 // headers appends the headers that end a record.

@@ -14,9 +14,18 @@ import (
 type witness struct {
 	seen []Record
 	bad  error
+	// prefixes makes it ask only for those of values.
+	prefixes bool
 }
 
 func (w *witness) Ratio() int { return 0 }
+
+func (w *witness) Needs() (key, value Need) {
+	if w.prefixes {
+		return NeedsNothing, NeedsPrefix
+	}
+	return NeedsAll, NeedsAll
+}
 
 func (w *witness) Check(key, value []byte, headers []Header) error {
 	w.seen = append(w.seen, (&Record{Key: key, Value: value, Headers: headers}).Clone())
@@ -67,6 +76,35 @@ func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 	}
 }
 
+func TestRecordCheckIsSparedOnlyRepetitions(t *testing.T) {
+	header := []Header{{[]byte("h"), nil}}
+	records := []Record{
+		{Value: []byte("12345")}, {Key: []byte("spared"), Value: []byte("12345+")}, {Value: []byte("1234+")},
+		{Value: []byte("1234+"), Headers: header}, {Value: []byte("other"), Headers: header}, {Value: []byte("other")},
+		{}, {Value: []byte("bad")}, {Value: []byte("bad")},
+	}
+	r, w := open(), &witness{prefixes: true, bad: errors.New("no")}
+	r.Check = w
+	_, err := Admit(checkedBatch(t, None, records), r)
+	if err == nil || len(w.seen) != len(records)-1 || w.seen[1].Key != nil {
+		t.Errorf("%v, and the check saw %v", err, w.seen)
+	}
+}
+
+func BenchmarkAdmitWithRecordCheck(b *testing.B) {
+	set := checkedBatch(b, None, slices.Repeat([]Record{{Value: make([]byte, 100)}}, 600))
+	for name, check := range map[string]RecordCheck{"none": nil, "prefixes": &witness{prefixes: true}} {
+		b.Run(name, func(b *testing.B) {
+			r := open()
+			for r.Check = check; b.Loop(); {
+				if _, err := Admit(set, r); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
 func TestRecordCheckGetsNoRecordAboveItsClaim(t *testing.T) {
 	b, r := checkedBatch(t, LZ4, []Record{{Value: make([]byte, checkedRecordBytes+1<<20)}}), open()
 	r.Check = &witness{}
@@ -88,7 +126,8 @@ func FuzzRecordCheck(f *testing.F) {
 			return ok, c.maxTimestamp
 		}
 		plain, newest := verdict(nil)
-		if checked, got := verdict(&witness{}); len(payload) < 2*maxCheckedHeaders && (checked != plain || plain && got != newest) {
+		checked, got := verdict(&witness{prefixes: true})
+		if len(payload) < 2*maxCheckedHeaders && (checked != plain || plain && got != newest) {
 			t.Errorf("admitted without a check: %v, with one: %v", plain, checked)
 		}
 	})

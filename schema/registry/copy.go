@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -17,14 +18,17 @@ import (
 // maxRecordBytes bounds a record that is replayed. It is above any that a registry accepts.
 const maxRecordBytes = 16 << 20
 
+// noRecords is above every leader epoch.
+const noRecords = math.MaxInt32
+
 // snapshot is a copy that has reached the leader's high watermark. Later records go into the same
 // State, until the topic must be read anew.
 type snapshot struct {
 	state *state.State
 	topic uuid.UUID // zero: there is none, and the state is empty
 	owned bool      // as the leader saw it
-	// end is the offset that it has read up to, and epoch the leader epoch of the record before.
-	end   int64
+	end   int64     // the offset that it has read up to
+	// epoch is the leader epoch of the last record that is no marker, or noRecords.
 	epoch metadata.LeaderEpoch
 }
 
@@ -49,6 +53,7 @@ type localCopy struct {
 	building *state.State
 	topic    uuid.UUID
 	at       *wire.PbSchemaPosition
+	epoch    metadata.LeaderEpoch
 }
 
 // turn is a mutex whose waiters can give up, and are served in order.
@@ -111,14 +116,13 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 		if page.GetRestart() {
 			c.restart(t.ID)
 		}
-		if err := replay(c.building, page.GetBatches()); err != nil {
+		if err := c.replay(page.GetBatches()); err != nil {
 			c.restart(t.ID)
 			return fmt.Errorf("its topic cannot be read: %w", err)
 		}
 		if c.at = page.GetTo(); !page.GetMore() {
 			c.shown.Store(&snapshot{
-				state: c.building, topic: t.ID, owned: page.GetOwned(),
-				end: c.at.GetNext(), epoch: metadata.LeaderEpoch(c.at.GetEpoch()),
+				state: c.building, topic: t.ID, owned: page.GetOwned(), end: c.at.GetNext(), epoch: c.epoch,
 			})
 			return nil
 		}
@@ -126,13 +130,14 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 }
 
 func (c *localCopy) restart(topic uuid.UUID) {
-	if c.building, c.topic, c.at = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil; !topic.IsZero() {
+	c.building, c.topic, c.at, c.epoch = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil, noRecords
+	if !topic.IsZero() {
 		c.loads.Add(1)
 	}
 }
 
 // replay applies whole batches. Like other registries, it does not care about transactions.
-func replay(s *state.State, batches []byte) error {
+func (c *localCopy) replay(batches []byte) error {
 	r := batch.NewReader(0)
 	defer r.Close()
 	var records []state.Record
@@ -147,17 +152,21 @@ func replay(s *state.State, batches []byte) error {
 		_ = r.Reset(b) // Err has it too
 		size := 0
 		for records = records[:0]; r.NextWithin(maxRecordBytes); {
-			key, value := slices.Clone(r.Record().Key), slices.Clone(r.Record().Value)
+			key, value := r.Record().Key, r.Record().Value
+			if b.Codec() != batch.None { // the next record replaces them
+				key, value = slices.Clone(key), slices.Clone(value)
+			}
 			records = append(records, state.Record{Key: key, Value: value})
 			if size += 64 + len(key) + len(value); size > maxRecordBytes { // only a foreign batch is so large
-				s.Apply(records...)
+				c.building.Apply(records...)
 				records, size = records[:0], 0
 			}
 		}
-		if err := r.Err(); err != nil {
-			return fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)
+		if r.Err() != nil { // karst.record.validation=header lets a malformed record in
+			records = append(records, state.Record{}) // counts as skipped
 		}
-		s.Apply(records...)
+		c.building.Apply(records...)
+		c.epoch = metadata.LeaderEpoch(b.LeaderEpoch())
 	}
 	return nil
 }

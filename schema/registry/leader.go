@@ -151,7 +151,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 		return none, state.Errorf(state.CodeNotPermitted, "The topic %s belongs to another registry or to a mirror, "+
 			"so Karst only reads it. Once they have stopped, `kctl schema adopt` lets Karst write.", w.o.Topic)
 	}
-	if w.base.end > 0 && w.epoch-w.base.epoch >= metadata.EpochGap { // a copy has ended
+	if w.epoch-w.base.epoch >= metadata.EpochGap { // a copy has ended
 		if err := w.append(ctx, w.base.state.SkipIDs(idGap)...); err != nil {
 			return none, err
 		}
@@ -211,7 +211,9 @@ func (w *attempt) append(ctx context.Context, records ...state.Record) error {
 		return err
 	}
 	a, err := w.p.AppendIn(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
-	if err != nil {
+	if errors.As(err, new(*metadata.CopyingError)) { // on the way back to a mirror's source
+		return state.Errorf(state.CodeNotPermitted, "%v", err)
+	} else if err != nil {
 		return err
 	}
 	w.appended = true

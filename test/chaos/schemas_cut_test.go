@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The clients still reach the leader that is cut off, and ask it for what its successor has written.
+// Clients still reach the leader that is cut off, and ask it for what its successor has written.
 func TestOSSchemasUnderCutsOfTheirLeader(t *testing.T) {
 	r := startRegistrars(t, networked(t, 3))
 	for range *rounds {

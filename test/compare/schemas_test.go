@@ -81,7 +81,8 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 			for id := 1; id <= schemas; id++ {
 				records = append(records, &kgo.Record{
 					Topic: "_schemas", Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":"s%d","version":1,"magic":1}`, id),
-					Value: fmt.Appendf(nil, `{"subject":"s%[1]d","version":1,"id":%[1]d,"schema":%q}`, id, order(id)),
+					Value: fmt.Appendf(nil, `{"subject":"s%[1]d","version":1,"id":%[1]d,"schema":%q,"deleted":false}`,
+						id, order(id)),
 				})
 			}
 			must(t, cl.ProduceSync(t.Context(), records...).FirstErr())
@@ -143,7 +144,8 @@ func TestValidationOfIDsBesideNone(t *testing.T) {
 			for range 4 {
 				senders.Go(func() {
 					for range 25 {
-						if err := produce(t.Context(), cl, &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 60_000, Topics: set}); err != nil {
+						req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 60_000, Topics: set}
+						if err := produce(t.Context(), cl, req); err != nil {
 							t.Error(err)
 						}
 					}

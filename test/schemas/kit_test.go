@@ -197,8 +197,8 @@ func (s *site) alter(topic string, pairs ...string) error {
 	return err
 }
 
-// grant allows a user operations on a topic, or on the cluster if topic is empty. Other brokers than
-// the one that was asked may learn of it a moment later.
+// grant allows a user operations on a topic, or on the cluster if topic is empty. Other brokers
+// than the one that was asked may learn of it a moment later.
 func (s *site) grant(user, topic string, ops ...kadm.ACLOperation) {
 	s.t.Helper()
 	b := kadm.NewACLs().Allow("User:" + user).Operations(ops...).ResourcePatternType(kadm.ACLPatternLiteral)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -58,6 +59,44 @@ func ask[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Met
 	return a
 }
 
+// mirror returns once the copy of the registry gives the source's answers.
+func (s *site) mirror(old *site) {
+	s.t.Helper()
+	ask(s, private.CreateMirror, private.CreateMirrorRequest{
+		Name: "old", Settings: map[string]string{"bootstrap.servers": old.addresses()[0]},
+	})
+	s.eventually(func() error {
+		const all = "/schemas?deleted=true&subjectPrefix=:*:"
+		return unless(s.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
+	})
+}
+
+// returnAsStandby makes a lost site the copy of its successor. Its broker has read the schema that
+// the successor never got, and must forget it when the log is truncated.
+func (s *site) returnAsStandby(successor *site, lost int32) {
+	s.t.Helper()
+	s.ok("GET", byID(lost), "")
+	ask(s, private.CreateMirror, private.CreateMirrorRequest{
+		Name: "new", Settings: map[string]string{"bootstrap.servers": successor.addresses()[0]},
+	})
+	s.eventually(func() error { // it has an effect once the partition has failed
+		q := private.ChangeMirrorRequest{Name: "new", Action: private.MirrorRecover}
+		a, err := private.ChangeMirror.Call(s.ctx(), s.client.SeedBrokers()[0], q)
+		same := s.ok("GET", "/schemas", "") == successor.ok("GET", "/schemas", "")
+		return unless(same, "the copy differs; recover says %v %v", a.Err(), err)
+	})
+	s.refused("POST", "/subjects/x/versions", registration("", avroRecord("x")), state.CodeNotPermitted, "while mirror")
+}
+
+// adopt waits for the end of the copy.
+func (s *site) adopt() {
+	s.t.Helper()
+	s.eventually(func() error {
+		status, answer := s.call("POST", private.RegistryTopicPath, "")
+		return unless(status == 200, "adopt: %s", answer)
+	})
+}
+
 func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 	t.Parallel()
 	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
@@ -66,23 +105,14 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 			old, here := startSite(t, 1), startSite(t, 1, options("mirror.metadata.refresh.interval.ms=200")...)
 			texts, highest := old.history()
 			old.createTopic("t", 1, "confluent.value.schema.validation=true")
-			ask(here, private.CreateMirror, private.CreateMirrorRequest{
-				Name: "old", Settings: map[string]string{"bootstrap.servers": old.addresses()[0]},
-			})
-			here.eventually(func() error {
-				const all = "/schemas?deleted=true&subjectPrefix=:*:"
-				return unless(here.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
-			})
+			here.mirror(old)
 			body := registration("", avroRecord("late"))
 			here.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
 			here.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
 
 			freeze := action == private.MirrorCutover
 			ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
-			here.eventually(func() error {
-				status, answer := here.call("POST", private.RegistryTopicPath, "")
-				return unless(status == 200, "adopt: %s", answer)
-			})
+			here.adopt()
 			if freeze {
 				old.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "frozen")
 			} else { // the copy never sees it
@@ -92,7 +122,24 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 				return here.newClient().ProduceSync(here.ctx(), &kgo.Record{Topic: "t"}).FirstErr()
 			})
 			here.goOn(texts, highest)
+			if !freeze {
+				old.returnAsStandby(here, highest)
+			}
 		})
+	}
+}
+
+// The source's registry is an idempotent producer, so the end of the copy leaves a marker.
+func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
+	t.Parallel()
+	old, here := startSite(t, 1), startSite(t, 1, options("mirror.metadata.refresh.interval.ms=200")...)
+	old.createTopic(schemasTopic, 1, "cleanup.policy=compact")
+	old.must(old.writeForeign("a", 1, avroRecord("a")))
+	here.mirror(old)
+	ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover})
+	here.adopt()
+	if id := here.register("b", "", avroRecord("b")); id != 10_002 {
+		t.Errorf("the id after 1 is %d", id)
 	}
 }
 
@@ -201,4 +248,21 @@ func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
 		t.Errorf("the restore says %s", notes)
 	}
 	here.refused("POST", "/subjects/new/versions", registration("", avroRecord("new")), state.CodeNotPermitted, "adopt")
+}
+
+// The brokers' defaults are for records that may expire, move to the store or be throttled.
+func TestTheRegistryIgnoresDefaultsForTieringRetentionAndQuotas(t *testing.T) {
+	t.Parallel()
+	s := startWithStore(t, t.TempDir(), "log.remote.storage.enable=true", "log.retention.ms=1", "log.roll.ms=1",
+		"log.retention.check.interval.ms=10", "message.max.bytes=100")
+	quotas, err := s.admin.AlterClientQuotas(s.ctx(), []kadm.AlterClientQuotaEntry{{
+		Entity: kadm.ClientQuotaEntity{{Type: "client-id"}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1}, {Key: "consumer_byte_rate", Value: 1}},
+	}})
+	s.must(errors.Join(err, quotas[0].Err))
+	texts, _ := s.history()
+	s.wantSchemas(texts)
+	if err := s.alter(schemasTopic, "remote.storage.enable=true"); !errors.Is(err, kerr.InvalidConfig) {
+		t.Errorf("tiering the topic: %v", err)
+	}
 }

@@ -3,7 +3,6 @@ package validation
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -87,6 +86,19 @@ func (c *Check) Ratio() int {
 	return 0
 }
 
+// Needs implements batch.RecordCheck.
+func (c *Check) Needs() (key, value batch.Need) { return c.needs(&c.key), c.needs(&c.value) }
+
+func (c *Check) needs(s *side) batch.Need {
+	switch {
+	case !s.Validate:
+		return batch.NeedsNothing
+	case c.payload || s.Strategy != config.TopicNameStrategy:
+		return batch.NeedsAll
+	}
+	return batch.NeedsPrefix
+}
+
 // Check implements batch.RecordCheck. Nulls pass.
 func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 	if c.key.Validate && key != nil {
@@ -101,10 +113,6 @@ func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 }
 
 func (c *Check) check(s *side, data []byte, headers []batch.Header) error {
-	if s.known && s.parsed == nil && len(headers) == 0 && s.id >= 0 &&
-		len(data) >= 5 && data[0] == 0 && binary.BigEndian.Uint32(data[1:]) == uint32(s.id) { // the usual record, at once
-		return nil
-	}
 	var header []byte
 	for _, h := range headers {
 		if string(h.Key) == s.header {
@@ -178,7 +186,7 @@ func (c *Check) find(s *side, f schema.Frame) (err error) {
 	if err != nil {
 		return c.miss("the registry has no schema %s", nameOf(f))
 	}
-	if c.payload || s.Strategy != config.TopicNameStrategy {
+	if c.needs(s) == batch.NeedsAll {
 		if s.parsed, err = c.state.Parse(v.Subject, v.Version); err != nil {
 			return c.miss("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
 		}

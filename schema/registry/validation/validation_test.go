@@ -126,7 +126,8 @@ func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
 		{"known, and the refresh fails", lagging{copy: full, down: down, due: true}, "passes", 1},
 	} {
 		got := "passes"
-		if err := verdict(&c.lagging, config.TopicSchemas{}, nil, "\x00\x00\x00\x00\x01"); errors.Is(err, batch.ErrUndecided) {
+		err := verdict(&c.lagging, config.TopicSchemas{}, nil, "\x00\x00\x00\x00\x01")
+		if errors.Is(err, batch.ErrUndecided) {
 			got = "retried"
 		} else if err != nil {
 			got = "refused"

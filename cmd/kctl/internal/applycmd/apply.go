@@ -334,7 +334,7 @@ func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error
 		return nil
 	}
 	for _, k := range slices.Sorted(maps.Keys(own)) {
-		if _, named := want[k]; !named {
+		if _, named := want[k]; !named && k != config.RegistryOwner { // that is `kctl schema release`
 			p.changes = append(p.changes, ops.Alteration{
 				Resource: r, Key: k, From: own[k], Op: kmsg.IncrementalAlterConfigOpDelete,
 			})
