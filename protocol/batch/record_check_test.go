@@ -3,11 +3,9 @@ package batch
 import (
 	"bytes"
 	"errors"
+	"reflect"
 	"slices"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
 // witness keeps what it is shown, and answers for the value "bad".
@@ -28,6 +26,9 @@ func (w *witness) Needs() (key, value Need) {
 }
 
 func (w *witness) Check(key, value []byte, headers []Header) error {
+	if len(headers) == 0 {
+		headers = nil
+	}
 	w.seen = append(w.seen, (&Record{Key: key, Value: value, Headers: headers}).Clone())
 	if string(value) == "bad" {
 		return w.bad
@@ -55,12 +56,11 @@ func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 		{Value: []byte("h"), Headers: []Header{{[]byte("a"), nil}, {[]byte("b"), []byte("c")}}},
 		{Key: []byte("spans chunks"), Value: bytes.Repeat([]byte("x"), 300<<10)}, {Value: []byte("bad")},
 	}
-	same := cmpopts.AcyclicTransformer("headers", func(h []Header) []Header { return append([]Header{}, h...) })
 	for _, c := range allCodecs {
 		r, w := open(), &witness{}
 		r.Check, r.HeaderOnly = w, true
 		b := checkedBatch(t, c, records)
-		if _, err := Admit(slices.Clone(b), r); err != nil || !cmp.Equal(w.seen, records, same) {
+		if _, err := Admit(slices.Clone(b), r); err != nil || !reflect.DeepEqual(w.seen, records) {
 			t.Errorf("%s: %v, and the check saw %d records", c, err, len(w.seen))
 		}
 		w.bad = errors.New("no")

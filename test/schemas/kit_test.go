@@ -256,7 +256,7 @@ func (s *site) refused(method, uri, body string, code int, words string) {
 	s.t.Helper()
 	_, answer := s.call(method, uri, body)
 	if !strings.Contains(answer, fmt.Sprintf(`"error_code":%d,`, code)) || !strings.Contains(answer, words) {
-		s.t.Errorf("%s %s: %s, want %d with %q", method, uri, answer, code, words)
+		s.t.Fatalf("%s %s: %s, want %d with %q", method, uri, answer, code, words)
 	}
 }
 

@@ -82,9 +82,11 @@ func (s *site) returnAsStandby(successor *site, lost int32) {
 	s.eventually(func() error { // it has an effect once the partition has failed
 		q := private.ChangeMirrorRequest{Name: "new", Action: private.MirrorRecover}
 		a, err := private.ChangeMirror.Call(s.ctx(), s.client.SeedBrokers()[0], q)
-		same := s.ok("GET", "/schemas", "") == successor.ok("GET", "/schemas", "")
-		return unless(same, "the copy differs; recover says %v %v", a.Err(), err)
+		return unless(strings.Contains(s.ok("GET", "/subjects", ""), "again"), "recover says %v %v", a.Err(), err)
 	})
+	if got, want := s.ok("GET", "/schemas", ""), successor.ok("GET", "/schemas", ""); got != want {
+		s.t.Errorf("the copy has %s, want %s", got, want)
+	}
 	s.refused("POST", "/subjects/x/versions", registration("", avroRecord("x")), state.CodeNotPermitted, "while mirror")
 }
 
