@@ -65,7 +65,7 @@ func overviewPage(v *visit) error {
 	if snapshot.Archive.Store() != "" {
 		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
 	}
-	if !slices.ContainsFunc(view.Topics, func(t readmodel.Topic) bool { return !t.Internal }) {
+	if hasNoTopics(v) {
 		firstSteps(v)
 	} else if v.Format() == "" {
 		v.charts([]readmodel.Series{
@@ -119,6 +119,14 @@ func unlessGroupsMissing(v *visit, sentence string) string {
 	return "Unknown: a coordinator is loading or cannot be reached."
 }
 
+// leadWithGroup takes the place of the verdict that all is well.
+func leadWithGroup(v *visit, g readmodel.Group) {
+	if v.Leading.Tone == page.Good && g.TimeLagMs.Known() {
+		v.Lead(page.Warn, fmt.Sprintf("The brokers are healthy, but group %s is %s behind.", page.Clip(g.ID, 200),
+			page.Words(page.Millis(g.TimeLagMs))), health.Explain(visibleProgress(v, g))[0].Text)
+	}
+}
+
 func slowestGroups(v *visit) {
 	var groups []readmodel.Group
 	for _, g := range v.view.Groups {
@@ -132,9 +140,8 @@ func slowestGroups(v *visit) {
 		return cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag))
 	})
 	late := slices.IndexFunc(groups, func(g readmodel.Group) bool { return g.Members > 0 && g.TimeLagMs >= farBehind })
-	if late >= 0 && v.Leading.Tone == page.Good {
-		v.Lead(page.Warn, fmt.Sprintf("The brokers are healthy, but group %s is %s behind.",
-			page.Clip(groups[late].ID, 200), page.Words(page.Millis(groups[late].TimeLagMs))))
+	if late >= 0 {
+		leadWithGroup(v, groups[late])
 	}
 	groups = groups[:min(len(groups), excerptRows)]
 	var most readmodel.Count
@@ -143,11 +150,16 @@ func slowestGroups(v *visit) {
 	}
 	var rows [][]any
 	for _, g := range groups {
+		why := health.Explain(visibleProgress(v, g))[0]
+		if why.Severity == health.Warning {
+			leadWithGroup(v, g)
+		}
 		behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
-		rows = append(rows, []any{groupLink(g.ID), g.Members, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
+		name := page.Hinted{Value: groupLink(g.ID), Hint: why.Text}
+		rows = append(rows, []any{name, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
 	}
 	empty := unlessGroupsMissing(v, "No group is behind.")
-	excerpt(v.Table("Slowest groups", "Group, Members, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
+	excerpt(v.Table("Slowest groups", "Group, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
 }
 
 func busiestTopics(v *visit) {
@@ -197,6 +209,14 @@ func firstSteps(v *visit) {
 		v.Lead(page.Good, "The cluster is ready, and has no topics yet. Create one, or connect a client.")
 	}
 	createTopicForm(v)
+	howToConnect(v)
+}
+
+func hasNoTopics(v *visit) bool {
+	return !slices.ContainsFunc(v.view.Topics, func(t readmodel.Topic) bool { return !t.Internal })
+}
+
+func howToConnect(v *visit) {
 	protocol, addresses := listener(v, "")
 	first, _, _ := strings.Cut(addresses, ",")
 	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+

@@ -64,7 +64,9 @@ func topicsPage(v *visit) error {
 	}
 	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
 		Empty = "No topics yet."
-	createTopicForm(v)
+	if createTopicForm(v); hasNoTopics(v) && v.operator() {
+		howToConnect(v)
+	}
 	return nil
 }
 
@@ -111,7 +113,6 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	v.charts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}},
 		t.BytesIn, t.BytesOut)
 	partitionsTable(v, t.Name)
-	showArchivedTopic(v, t.Name)
 	var groups [][]any
 	for _, g := range t.Groups {
 		if v.may(acl.Describe, acl.Group, g.Group) {
@@ -120,6 +121,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 		}
 	}
 	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = unlessGroupsMissing(v, "No group reads this topic.")
+	showArchivedTopic(v, t.Name)
 	return nil
 }
 

@@ -24,7 +24,7 @@ export function localize(root) {
   for (const zone of root.querySelectorAll("[data-zone]")) {
     zone.textContent = Intl.DateTimeFormat().resolvedOptions().timeZone;
   }
-  for (const sentences of root.querySelectorAll(".lead, .note, #findings")) {
+  for (const sentences of root.querySelectorAll(".lead, .note, td.prose, td small")) {
     const texts = document.createTreeWalker(sentences, NodeFilter.SHOW_TEXT);
     for (let text; (text = texts.nextNode()); ) {
       const local = text.data.replace(/(?<!\d )\b(\d\d):(\d\d) UTC\b/g, (_, h, m) => clock(lastAt(h, m)));

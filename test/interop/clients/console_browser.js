@@ -15,6 +15,7 @@ const pages = [
   "/topic/record?name=orders&partition=0&offset=1&as=json", "/topic/producers?name=orders", "/topic/settings?name=orders", "/groups",
   "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum",
   "/storage", "/backups", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens", "/jump?q=o",
+  "/moves/rebalance", "/schemas",
 ];
 const kafka = new Kafka({ brokers: [broker], clientId: hostile[1], logLevel: logLevel.NOTHING, retry: { retries: 12 } });
 const admin = kafka.admin();

@@ -19,7 +19,7 @@ const pages = {
   "topic-scratch": "/topic?name=scratch", messages: "/topic/messages?name=orders",
   record: "/topic/record?name=orders&partition=0&offset=1", producers: "/topic/producers?name=orders",
   settings: "/topic/settings?name=orders", groups: "/groups", group: "/group?name=shipping",
-  reset: "/group/reset?name=billing&to=oldest", schemas: "/schemas", subject: "/schema?name=orders-value",
+  reset: "/group/reset?name=billing&to=oldest", schemas: "/schemas", subject: "/schemas/subject?name=orders-value",
   transactions: "/transactions", transaction: "/transaction?name=checkout", clients: "/clients", quorum: "/quorum",
   storage: "/storage", backups: "/backups", moves: "/moves", rebalance: "/moves/rebalance",
   mirrors: "/mirrors", mirror: "/mirrors?mirror=old", config: "/config", doctor: "/doctor",
@@ -31,6 +31,12 @@ const moments = {
   menu: ["/topic?name=orders", click("More")],
   edit: ["/topic/settings?name=orders&settings.q=retention", (page) => page.locator(".inline summary").first().click()],
   palette: ["/groups", (page) => page.keyboard.press("Control+k").then(() => page.waitForSelector("#found a"))],
+  opened: ["/topic/messages?name=orders", async (page) => {
+    for (const field of ["id", "status", "total"]) {
+      await Promise.all([page.waitForEvent("load"), page.locator(".choices a", { hasText: field }).first().click()]);
+    }
+    await page.locator(".record > summary").nth(2).click({ position: { x: 20, y: 12 } });
+  }],
   pointer: ["/", (page) => page.locator(".plot").first().press("ArrowLeft")],
   burger: ["/groups", (page) => page.evaluate("menu.showPopover()")],
   "add-user": ["/users", click("Add user")],
