@@ -106,6 +106,9 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 
 // checkNoRival asks every coordinator of groups. One that does not answer may have the rival.
 func (s *Service) checkNoRival(ctx context.Context) error {
+	if err := s.o.Barrier(ctx); err != nil {
+		return err
+	}
 	offsets, ok := s.o.Replicas.Image().Topic(metadata.OffsetsTopic)
 	if !ok {
 		return nil

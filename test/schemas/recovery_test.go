@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -192,19 +193,16 @@ func TestIDsOutliveARestore(t *testing.T) {
 	other := old.at(0)
 	other.connect()
 	var backup sync.WaitGroup
-	done := make(chan struct{})
+	var done atomic.Bool
 	backup.Go(func() {
-		defer close(done)
+		defer done.Store(true)
 		t.Run("point", func(t *testing.T) { other.with(t).backUp() })
 	})
-	for running := true; running; write() { // the last one comes after the point
-		select {
-		case <-done:
-			running = false
-		default:
-		}
+	for !done.Load() && highest < 500 {
+		write()
 	}
 	backup.Wait()
+	write() // after the point
 
 	old.restore(private.RestoreRequest{Topic: schemasTopic, As: "old-schemas"})
 	if own := old.ownSettings("old-schemas"); own["karst.registry.owner"] != "" {
