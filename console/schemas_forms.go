@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
 	"github.com/karstlog/karst/schema/registry/state"
 )
@@ -88,6 +89,9 @@ func (v schemaVisit) compareSchema(draft state.Version) error {
 		return schemaRefusal(err)
 	}
 	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.Latest, false); err == nil { // if it has one
+		if parsed, err := v.registry.Parse(v.ctx, draft); err == nil { // so that spelling makes no difference
+			draft.Text = parsed.Text(schema.Stored)
+		}
 		draft.Metadata, draft.RuleSet = cmp.Or(draft.Metadata, latest.Metadata), cmp.Or(draft.RuleSet, latest.RuleSet)
 		v.Diff(fmt.Sprintf("Your changes to version %d", latest.Version), described(latest), described(draft))
 	}
@@ -112,9 +116,9 @@ func (v schemaVisit) settings(subject string) error {
 	}
 	// The registry itself inherits nothing.
 	field := func(name, label, value string, own bool, options []string) page.Field {
-		var shown any = value
+		var shown any = badge(page.Info, value) // as plain text it would break within the word
 		if !own {
-			shown, value = page.Hinted{Value: value, Hint: "inherited"}, inherit
+			shown, value = page.Hinted{Value: shown, Hint: "inherited"}, inherit
 		}
 		if v.Tile(label, shown); subject != "" {
 			options = append([]string{inherit}, options...)

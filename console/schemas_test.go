@@ -1,11 +1,14 @@
 package console_test
 
 import (
+	"encoding/base64"
 	"net/http"
 	"net/url"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/karsttest"
 )
@@ -87,4 +90,39 @@ func TestConsoleManagesSchemas(t *testing.T) {
 	shows(200, "/registry/subjects/t-value/versions", nil, `^\[1\]`)
 	shows(200, subject+"&version=2", remove("version 2 permanently"), "Permanently deleted version 2")
 	shows(404, "/registry/schemas/ids/2", nil)
+}
+
+func TestConsoleShowsAndChangesOnlyTheUsersSchemas(t *testing.T) {
+	t.Parallel()
+	row := rightsRow{rights: []kmsg.CreateACLsRequestCreation{right("Describe", "topic", "public")}}
+	g := startGuarded(t, []rightsRow{row})
+	reader, _ := row.cast()
+	as := func(name string, want int, path, form string) string {
+		t.Helper()
+		if form != "" {
+			form = g.signed(form)
+		}
+		status, body := g.send(path, form, "Authorization",
+			"Basic "+base64.StdEncoding.EncodeToString([]byte(name+":secret")))
+		if status != want {
+			t.Fatalf("%s %s as %s: status %d, want %d: %s", path, form, name, status, want, body)
+		}
+		return body
+	}
+	const register, public = "do=Register+a+schema&subject=", "/schemas/subject?name=public-value"
+	as("ops", 303, "/schemas", register+`salaries-value&schema={"type":"fixed","name":"Bonus","size":1}`)
+	as("ops", 303, "/schemas", register+`public-value&schema="int"`)
+	for _, path := range []string{"/schemas", "/schemas?id=1", "/schemas?format=csv", public} {
+		body := as(reader, 200, path, "")
+		if !strings.Contains(body, "public-value") || strings.Contains(body, "salaries") || strings.Contains(body, "Bonus") {
+			t.Errorf("%s: %s", path, body)
+		}
+	}
+	as(reader, 403, "/schemas/subject?name=salaries-value", "")
+	as(reader, 403, "/schemas", register+`salaries-value&schema="int"&only_compare=on`)
+	as(reader, 403, "/schemas", "do=Set+mode&mode=READONLY")
+	as(reader, 202, public, `do=New+version&schema="long"&only_compare=on`)
+	as(reader, 403, public, `do=New+version&schema="long"`)
+	as(reader, 403, public, "do=Set+compatibility&level=NONE&policy=STRICT")
+	as(reader, 403, public, "do=Delete+subject&confirm=public-value")
 }

@@ -1,6 +1,7 @@
 package schemaops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -57,7 +58,22 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 			return d, outOfOrder(v, permanent)
 		}
 	}
+	if err := c.CheckWritable(ctx, d.Subject); err != nil {
+		return d, err
+	}
 	return d, c.checkUnreferenced(ctx, d)
+}
+
+// CheckWritable gives a dry run the refusal that the mode READONLY would give the change.
+func (c *Client) CheckWritable(ctx context.Context, subject string) error {
+	mode, _, err := c.ModeInForce(ctx, subject)
+	if err != nil || mode != state.ReadOnly {
+		return err
+	}
+	return &fault.Error{
+		Kind: fault.Precondition, Text: cmp.Or(subject, "the registry") + " is in the mode READONLY",
+		Advice: "`kctl schema mode --help` says how to change that",
+	}
 }
 
 func outOfOrder(v state.Version, permanent bool) error {

@@ -3,6 +3,7 @@ package schemacmd
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -109,14 +110,14 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 		switch now.status = cmdline.Status(c.Bool("dry-run")); {
 		case c.Bool("dry-run") && reset:
 			s.Say("these settings would be removed")
-			return now, nil
+			return now, r.CheckWritable(ctx, subject)
 		case c.Bool("dry-run"):
 			now.Settings = schemaops.Settings{Own: true, Config: state.Config{
 				Level: cmp.Or(set.Level, now.Level), Policy: cmp.Or(set.Policy, now.Policy),
 				Normalize: cmp.Or(set.Normalize, now.Normalize), Alias: cmp.Or(set.Alias, now.Alias),
 				Group: cmp.Or(set.Group, now.Group),
 			}}
-			return now, nil
+			return now, r.CheckWritable(ctx, subject)
 		case reset:
 			err = r.DeleteConfig(ctx, subject)
 		default:
@@ -166,6 +167,9 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 		case c.Bool("dry-run") && mode == "":
 			s.Say("this mode would be removed")
 		case c.Bool("dry-run"):
+			if mode == state.Import && now.mode != mode && !c.Bool("force") {
+				err = r.checkEmpty(ctx, subject)
+			}
 			now.mode, now.Own = mode, true
 		default:
 			if err = r.SetMode(ctx, subject, mode, c.Bool("force")); err == nil {
@@ -174,4 +178,14 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 		}
 		return now, err
 	})
+}
+
+// checkEmpty gives a dry run the refusal that IMPORT gets where there are schemas.
+func (r registry) checkEmpty(ctx context.Context, subject string) error {
+	names, err := r.Subjects(ctx, state.Filter{Prefix: subject})
+	isContext := subject == "" || strings.HasPrefix(subject, ":.") && strings.HasSuffix(subject, ":")
+	if err != nil || len(names) == 0 || !isContext && !slices.Contains(names, subject) {
+		return err
+	}
+	return &exit.Error{Status: exit.Precondition, Text: "there are schemas already", Advice: "add --force"}
 }
