@@ -12,7 +12,6 @@ const (
 	CodeBadRequest        = 400
 	CodeNoRoute           = 404
 	CodeNoMethod          = 405
-	CodeNoLogin           = 40101
 	CodeDenied            = 40301
 	CodeNoSubject         = 40401
 	CodeNoVersion         = 40402
