@@ -139,6 +139,9 @@ func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Re
 	if b.filter.IsSet() {
 		b.Wants, s.Enough = b.filter.Wants(b.v.ctx, b.codec), time.Now().Add(enoughTime)
 	}
+	if b.filter.Key != nil {
+		b.Excludes = b.filter.Key.Excludes
+	}
 	s.Fetch = b.Fetch
 	return s.Run(b.v.ctx, c)
 }

@@ -108,7 +108,7 @@ func (b browser) plan() (s *search, err error) {
 func (s *search) run() (err error) {
 	s.found, s.rest, err = s.scan(s.cursor, s.backward, scanBytes)
 	if len(s.found)+len(s.rest) == 0 && len(s.others) > 0 {
-		s.where, s.narrow = "all partitions, because the key is not where this topic's producers put it", false
+		s.where, s.narrow = "all partitions, because the key was not found where producers put it", false
 		maps.Copy(s.cursor, s.others)
 		s.found, s.rest, err = s.scan(s.others, s.backward, scanBytes)
 	}

@@ -100,8 +100,8 @@ func TestAKeyIsReadFromItsPartition(t *testing.T) {
 			fmt.Sprintf("only partition %d of 6", own))
 		w.says("consume "+topic+" --key customer-17 -p all", 0, "stray", "!only")
 		var notes []string
-		for p := range 6 {
-			stdout, stderr, _ := execute(t, "", w.argv(fmt.Sprintf("consume %s --key lost-%d", topic, p))...)
+		for p, limit := range []string{"", " -n 1", " --tail 5", "", " -n 1", " --tail 5"} {
+			stdout, stderr, _ := execute(t, "", w.argv(fmt.Sprintf("consume %s --key lost-%d%s", topic, p, limit))...)
 			if notes = append(notes, stderr); stdout != "found\n" {
 				t.Errorf("%s: lost-%d: %q, %s", topic, p, stdout, stderr)
 			}

@@ -2,6 +2,7 @@ package records
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -46,16 +47,18 @@ const (
 type sieve struct {
 	Topic
 	Chunk
-	to      int64
-	work    int
-	reader  *batch.Reader
-	scratch kgo.Record
+	to       int64
+	work     int
+	reader   *batch.Reader
+	scratch  kgo.Record
+	unpacked []byte
 }
 
 func (t Topic) sift(f *fetched, r Range) (Chunk, error) {
+	t.MaxBatchBytes = min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)
 	s := sieve{
 		Topic: t, Chunk: Chunk{Next: r.From}, to: r.To, scratch: kgo.Record{Topic: t.Name, Partition: f.Partition},
-		reader: batch.NewReader(min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)),
+		reader: batch.NewReader(t.MaxBatchBytes),
 	}
 	defer s.reader.Close()
 	txns := newTransactions(f)
@@ -75,7 +78,7 @@ func (t Topic) sift(f *fetched, r Range) (Chunk, error) {
 }
 
 func (s *sieve) take(b batch.Batch, state State) error {
-	if b.Control() || state == Aborted && s.Committed {
+	if b.Control() || state == Aborted && s.Committed || s.excludesAll(b) {
 		s.Next = max(s.Next, b.NextOffset())
 		return nil
 	}
@@ -97,6 +100,53 @@ func (s *sieve) take(b batch.Batch, state State) error {
 		s.Next = max(s.Next, b.NextOffset())
 	}
 	return s.reader.Err()
+}
+
+// excludesAll steps from key to key, which is faster than reading the records. After a
+// batch that it cannot exclude, the rest of the response is not tried: its keys may have a schema.
+func (s *sieve) excludesAll(b batch.Batch) bool {
+	excludes, p := s.Excludes, b.Payload()
+	if s.Excludes = nil; excludes == nil {
+		return false
+	}
+	if b.Codec() != batch.None {
+		var err error
+		s.unpacked, err = batch.Decompress(s.unpacked[:0], b.Codec(), p, min(s.MaxBatchBytes, chunkBytes))
+		if err != nil {
+			return false
+		}
+		p = s.unpacked
+	}
+	for s.work += len(p); len(p) > 0; {
+		var record []byte
+		if record, p = cutField(p); len(record) == 0 {
+			return false
+		}
+		key, rest := cutField(skipVarint(skipVarint(record[1:]))) // attributes, timestamp, offset
+		if _, headers := cutField(rest); len(headers) == 0 || !excludes(key, headers) {
+			return false
+		}
+	}
+	s.Excludes = excludes
+	return true
+}
+
+// cutField takes a length and its bytes off p. A malformed one leaves nothing.
+func cutField(p []byte) (field, rest []byte) {
+	size, n := binary.Varint(p)
+	if size = max(size, 0); n <= 0 || size > int64(len(p)-n) {
+		return nil, nil
+	}
+	return p[n:][:size], p[n:][size:]
+}
+
+func skipVarint(p []byte) []byte {
+	for i, c := range p {
+		if c < 0x80 {
+			return p[i+1:]
+		}
+	}
+	return nil
 }
 
 func (s *sieve) wants(r *batch.Record) bool {

@@ -1,12 +1,14 @@
 package records
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
@@ -97,4 +99,47 @@ func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
 			t.Errorf("case %d is read", i)
 		}
 	}
+}
+
+func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		data := rapid.SampledFrom([][]byte{nil, {}, []byte("wanted"), []byte("other"), make([]byte, 9000)})
+		f, offset, want := &fetched{}, int64(0), 0
+		for range rapid.IntRange(1, 5).Draw(t, "batches") {
+			codec := rapid.SampledFrom([]batch.Codec{batch.None, batch.Snappy}).Draw(t, "codec")
+			w := batch.NewBuilder(batch.BuilderOptions{Codec: codec})
+			n := rapid.Int64Range(1, 3).Draw(t, "records")
+			for i := range n {
+				r := batch.Record{Offset: i, Timestamp: i << 40, Key: data.Draw(t, "key"), Value: data.Draw(t, "value")}
+				if h := data.Draw(t, "header"); h != nil {
+					r.Headers = []batch.Header{{Key: h}}
+				}
+				if string(r.Key) == "wanted" || r.Headers != nil && string(r.Headers[0].Key) == "wanted" {
+					want++
+				}
+				_ = w.Append(r) // Build repeats the error
+			}
+			b, err := w.Build()
+			if err != nil {
+				t.Fatal(err)
+			}
+			b.SetBaseOffset(offset)
+			f.RecordBatches, offset = append(f.RecordBatches, b...), offset+n
+		}
+		asked := 0
+		chunk, err := Topic{
+			Topic: &metadata.Topic{},
+			Wants: func(r *kgo.Record) bool {
+				asked++
+				return string(r.Key) == "wanted" || len(r.Headers) > 0 && r.Headers[0].Key == "wanted"
+			},
+			Excludes: func(key, headers []byte) bool {
+				return string(key) != "wanted" && !bytes.Contains(headers, []byte("wanted"))
+			},
+		}.sift(f, Range{0, offset})
+		if err != nil || len(chunk.Records) != want || chunk.Next != offset || want == 0 && asked > 0 {
+			t.Fatalf("%d records of %d, up to %d of %d, %d were read; %v",
+				len(chunk.Records), want, chunk.Next, offset, asked, err)
+		}
+	})
 }

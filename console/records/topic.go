@@ -39,6 +39,8 @@ type Topic struct {
 	MaxBatchBytes int
 	// Wants chooses records by key, value and headers, which it must not keep; nil: all records.
 	Wants func(*kgo.Record) bool
+	// Excludes, if set, rules out a record that Wants would refuse, by its key and stored headers.
+	Excludes func(key, headers []byte) bool
 }
 
 func (t Topic) ask(ctx context.Context, leader metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {

@@ -36,7 +36,8 @@ func line(text []byte, isJSON bool, mark *regexp.Regexp) (runs []run) {
 	if isJSON {
 		colour(text, from, classes)
 	}
-	if runs = append(runs, split(text[from:to], classes, mark)...); to < len(text) {
+	head := bytes.ReplaceAll(text[from:to], []byte("\r"), []byte(" "))
+	if runs = append(runs, split(head, classes, mark)...); to < len(text) {
 		runs = append(runs, run{Text: "…"})
 	}
 	return runs

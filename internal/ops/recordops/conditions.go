@@ -58,9 +58,6 @@ func cutCondition(text string) (c Condition, rest string, err error) {
 	return c, rest, nil
 }
 
-// Path is the field that is compared.
-func (c Condition) Path() Path { return c.path }
-
 // holds is true if any of the field's values, or of their elements, compares as asked; for != if
 // none is equal. A record without the field meets no condition.
 func (c Condition) holds(r *View) bool {

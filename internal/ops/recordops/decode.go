@@ -121,18 +121,17 @@ func (f *Field) Shown() []byte {
 	return f.Raw
 }
 
-// document is Shown as JSON: text that is none becomes a string.
-func (f *Field) document() []byte {
-	if !f.checked && f.Raw != nil {
-		if f.doc = f.JSON; f.doc == nil {
+// find returns the values at a path. Text that is no JSON is a string, and has no fields.
+func (f *Field) find(steps []string) [][]byte {
+	if !f.checked {
+		if f.doc, f.checked = f.JSON, true; f.doc == nil {
 			f.doc = Document(f.Shown())
 		}
-		if f.doc == nil && IsText(f.Raw) {
-			f.doc = AppendString(nil, f.Raw)
-		}
 	}
-	f.checked = true
-	return f.doc
+	if f.doc == nil && len(steps) == 0 && f.Raw != nil && IsText(f.Raw) {
+		return [][]byte{AppendString(nil, f.Raw)}
+	}
+	return descend(nil, f.doc, steps, maxPathDepth)
 }
 
 // View is a record whose key and value are decoded at their first use.

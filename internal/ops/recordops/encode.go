@@ -72,9 +72,6 @@ func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t
 	return t, err
 }
 
-// IDs returns the ids of the chosen schemas; 0 for none.
-func (e *Encoder) IDs() (key, value int32) { return e.key.id, e.value.id }
-
 // EncodesValues reports whether a schema is chosen for values.
 func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
 

@@ -15,10 +15,12 @@ import (
 
 // Document returns data without the blanks around it if it is valid JSON, and otherwise nil.
 func Document(data []byte) []byte {
-	if data = bytes.TrimSpace(data); len(data) > 0 && json.Valid(data) {
-		return data
+	data = bytes.Trim(data, " \t\r\n")
+	// Plain text fails the first test, which is much cheaper than the error of the second.
+	if len(data) == 0 || strings.IndexByte(`{["-0123456789tfn`, data[0]) < 0 || !json.Valid(data) {
+		return nil
 	}
-	return nil
+	return data
 }
 
 // Members yields the fields of an object, or the elements of an array with nil for their names.
@@ -168,9 +170,9 @@ func cutWord(text, ends string) (word string, quoted bool, rest string) {
 func (p Path) In(r *View) (values [][]byte) {
 	switch p.root {
 	case ofKey:
-		return descend(nil, r.Key().document(), p.steps, maxPathDepth)
+		return r.Key().find(p.steps)
 	case "":
-		return descend(nil, r.Value().document(), p.steps, maxPathDepth)
+		return r.Value().find(p.steps)
 	}
 	for _, h := range r.record.Headers {
 		if h.Key == strings.Join(p.steps, ".") {

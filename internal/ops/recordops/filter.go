@@ -49,9 +49,6 @@ func (f *Filter) Match(r *View) bool {
 func (f *Filter) Wants(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	view := new(View)
 	return func(r *kgo.Record) bool {
-		if f.Key != nil && f.Key.excludes(r) {
-			return false
-		}
 		*view = View{ctx: ctx, codec: c, record: r}
 		return f.Match(view)
 	}

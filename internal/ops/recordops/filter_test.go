@@ -65,14 +65,17 @@ func TestKeysAreExactAndTextIsPlain(t *testing.T) {
 		5: encoded(t, c, Choice{Key: "1"}, avro, ""),
 		6: {Key: []byte{}},
 		7: {},
+		8: {Key: []byte("\x02x"), Headers: []kgo.RecordHeader{{Key: "__key_schema_id", Value: []byte{0, 0, 0, 0, 4}}}},
 	}
 	where, _ := ParseConditions("total < 2")
+	byKey, _ := ParseConditions("@key ~ customer")
 	for i, x := range []struct {
 		f    Filter
 		want string
 	}{
 		{Filter{Key: NewKey("customer-17")}, "04"},
 		{Filter{Key: NewKey("17")}, "23"},
+		{Filter{Key: NewKey("x")}, "8"},
 		{Filter{Key: NewKey("017")}, ""},
 		{Filter{Key: NewKey("")}, "6"},
 		{Filter{Key: NewKey(`{"total": "1.50", "status": "REFUNDED", "id": 9007199254740993}`)}, "5"},
@@ -84,14 +87,18 @@ func TestKeysAreExactAndTextIsPlain(t *testing.T) {
 		{Filter{Text: NewText("trace")}, "2"},
 		{Filter{Text: NewText("\xff")}, ""},
 		{Filter{Text: NewText("17"), Key: NewKey("17")}, "23"},
-		{Filter{Regex: regexp.MustCompile(`^\x00{4}\x04`)}, "4"},
+		{Filter{Regex: regexp.MustCompile(`^\x00{4}\x04.`)}, "4"},
 		{Filter{Regex: regexp.MustCompile(`"total":"1\.5`)}, "45"},
 		{Filter{Where: where}, "4"},
+		{Filter{Where: byKey}, "014"},
 	} {
 		got, wants := "", x.f.Wants(t.Context(), c)
 		for n, r := range records {
 			if wants(r) {
 				got += fmt.Sprint(n)
+				if x.f.Key != nil && x.f.Key.Excludes(r.Key, fmt.Append(nil, r.Headers)) {
+					t.Errorf("filter %d excludes record %d", i, n)
+				}
 			}
 		}
 		if got != x.want {

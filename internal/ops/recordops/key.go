@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"strconv"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/karstlog/karst/schema"
 )
 
 // Key is a key as a person writes it: its text, the number in its 8 bytes, or what its schema
@@ -35,9 +35,11 @@ func (k *Key) isRaw(key []byte) bool {
 	return key != nil && (bytes.Equal(key, k.text) || k.number != nil && bytes.Equal(key, k.number))
 }
 
-// excludes is a quick test for most keys that do not match: those that can name no schema.
-func (k *Key) excludes(r *kgo.Record) bool {
-	return len(r.Key) > 0 && r.Key[0] != 0 && !k.isRaw(r.Key) && keyPart.headerIn(r) == nil
+// Excludes is a quick test for most keys that do not match: those that can name no schema. headers
+// are those of the record, as they are stored.
+func (k *Key) Excludes(key, headers []byte) bool {
+	return (len(key) == 0 || key[0] != 0) && !k.isRaw(key) &&
+		(len(headers) < len(schema.KeyHeader) || !bytes.Contains(headers, []byte(schema.KeyHeader)))
 }
 
 func (k *Key) matches(r *View) bool {

@@ -201,11 +201,10 @@ func consume(s *ui.Session, c *cli.Context) error {
 	if q.implied {
 		noteMoreRecords(s, spans, q.tail)
 	}
-	if err := read(c.Context, l, spans, out); err != nil || out.written > 0 || others == nil {
-		return err
+	if others == nil || c.Bool("follow") || q.follow && q.tail > 0 {
+		return read(c.Context, l, spans, out)
 	}
-	s.Say("no record was found there; reading the other partitions, where another producer may have put the key")
-	return read(c.Context, l, others, out)
+	return readKey(c.Context, l, spans, others, out)
 }
 
 func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {

@@ -128,3 +128,23 @@ func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []r
 	}
 	return own, others
 }
+
+// readKey reads what the key's own partitions hold, and the others if that has no match. Only then
+// does -n wait for new records.
+func readKey(ctx context.Context, l *admin.Client, own, others []recordio.Span, out *recordOutput) error {
+	var rest []recordio.Span
+	for i, sp := range own {
+		if sp.End == recordio.NoEnd {
+			own[i].End, sp.From = sp.Log.End, sp.Log.End
+			rest = append(rest, sp)
+		}
+	}
+	if err := read(ctx, l, own, out); err != nil {
+		return err
+	}
+	if out.written == 0 {
+		l.Session.Say("no record was found there; reading the other partitions, where a producer may have put the key")
+		rest = append(rest, others...)
+	}
+	return read(ctx, l, rest, out)
+}

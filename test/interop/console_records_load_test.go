@@ -1,0 +1,24 @@
+//go:build consoleload
+
+package interop
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+)
+
+var (
+	loadRecords    = flag.Int("load-records", 10_000_000, "records of 100 bytes in TestAKeyIsFoundAmongMillions")
+	loadPartitions = flag.Int("load-partitions", 12, "partitions of their topic")
+)
+
+// TestAKeyIsFoundAmongMillions measures time, so it needs a quiet machine. The key is in the oldest
+// record, which the search reaches last.
+func TestAKeyIsFoundAmongMillions(t *testing.T) {
+	c := startRecordsConsole(t)
+	c.kctl("", fmt.Sprint("topic create big -p ", *loadPartitions))
+	c.kctl("needle\n", "produce big -k customer-17")
+	c.kctl("", fmt.Sprint("produce big --gen size=100,keys=1000000 --repeat ", *loadRecords-1))
+	c.browse("timed")
+}

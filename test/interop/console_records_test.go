@@ -1,0 +1,73 @@
+package interop
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// recordsConsole is a broker whose console clients/console_records.js uses.
+type recordsConsole struct {
+	t         *testing.T
+	addr, url string
+}
+
+func startRecordsConsole(t *testing.T) recordsConsole {
+	free := freeAddrs(t)
+	serveOn(t, free[0], "--listen", free[0], "--http-addr", free[1])
+	return recordsConsole{t, free[0], "http://" + free[1]}
+}
+
+func (c recordsConsole) kctl(stdin, line string) {
+	c.t.Helper()
+	run(c.t, strings.NewReader(stdin), kctl(c.t), append(strings.Fields(line), "-b", c.addr)...)
+}
+
+func (c recordsConsole) browse(args ...string) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 4*time.Minute)
+	defer cancel()
+	script := filepath.Join(tool(c.t, "NODE_CLIENTS"), "console_records.js")
+	args = append([]string{script, tool(c.t, "CHROMIUM"), c.addr, c.url}, args...)
+	out, err := exec.CommandContext(ctx, "node", args...).CombinedOutput()
+	if c.t.Logf("%s", out); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// TestRecordsInChromium saves pictures in the directory SCREENSHOTS, if that is set.
+func TestRecordsInChromium(t *testing.T) {
+	c := startRecordsConsole(t)
+	for _, topic := range []string{"orders -p 6", "payments -p 1", "mixed -p 1"} {
+		c.kctl("", "topic create "+topic)
+	}
+	var orders strings.Builder
+	for i := range 600 {
+		fmt.Fprintf(&orders, `{"key":"customer-%d","headers":[["source","shop"],["trace","%08x"]],"value":{"id":%d,`+
+			`"status":%q,"total":%d.50,"gift":%t,"customer":{"name":"M\u00fcller","city":"Graz"},`+
+			`"items":[{"sku":"A-%d","qty":2},{"sku":"B-7","qty":1}],"note":null}}`+"\n",
+			i%200, uint32(i)*2654435761, 9007199254740993+int64(i),
+			[]string{"PAID", "SHIPPED", "REFUNDED"}[i%3], i, i%5 == 0, i)
+	}
+	c.kctl(orders.String(), "produce orders --input jsonl")
+	await(t, func() error { // until the cluster has its level
+		const schema = `{"type":"record","name":"Payment","fields":[{"name":"id","type":"long"},` +
+			`{"name":"method","type":"string"}]}`
+		resp, err := http.Post(c.url+"/registry/subjects/payments-value/versions", "application/json",
+			strings.NewReader(fmt.Sprintf(`{"schema":%q}`, schema)))
+		if err != nil {
+			return err
+		}
+		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+			return errors.New(resp.Status)
+		}
+		return nil
+	})
+	c.kctl(`{"id":1,"method":"card"}`, "produce payments -k p-1 --value-schema latest")
+	c.browse()
+}
