@@ -1,0 +1,100 @@
+package process
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// TestHTTPPage types the commands of docs/http.md into one shell, and `kctl serve` into another.
+func TestHTTPPage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, siteOptions{})
+	text, err := os.ReadFile("../../docs/http.md")
+	s.check(err)
+	blocks := regexp.MustCompile("(?s)(?:```sh|<!-- staging:)\n(.*?)(?:```|-->)").FindAllStringSubmatch(string(text), -1)
+	script := "export KARST_OFFSETS_TOPIC_NUM_PARTITIONS=1\n" + strings.TrimSpace(blocks[0][1]) + " >>k1.log 2>&1 &\n"
+	for _, block := range blocks[1:] {
+		script += block[1]
+	}
+	demandText(t, s.sh(script), `{"offsets":[{"partition":`, `"key":"o-1","headers":[],"value":{"total":12}`,
+		`"more":false`, "data: {", `"error_code":null`, `"error_code":200`)
+}
+
+func TestThousandStalledStreams(t *testing.T) {
+	const streams, limit = 1000, 128 << 20
+	if vfs.DescriptorLimit() < 16*streams {
+		testkit.Unable(t, "the limit of open files is too low")
+	}
+	b := proc.New(t, proc.Options{})
+	b.Start()
+	create(t, client(t, b.Addr), "t", 2)
+	const path = "/v1/topics/t/records"
+	call := func(method, uri, body string, status int) {
+		t.Helper()
+		r, _ := http.NewRequestWithContext(within(t), method, "http://"+b.HTTP+uri, strings.NewReader(body)) // valid
+		r.Header.Set("Content-Type", "application/x-ndjson")
+		r.Close = true
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if text, _ := io.ReadAll(resp.Body); resp.StatusCode != status {
+			t.Fatalf("%s %s: %s %.200s", method, uri, resp.Status, text)
+		}
+	}
+	for range 100 {
+		call("POST", path, strings.Repeat(`{"value":"`+strings.Repeat("x", 1000)+`"}`, 64), 200)
+	}
+	goroutines, before := b.Metric("go_goroutines"), b.Memory("RssAnon")
+
+	// With small segments and buffers, the kernel takes only some kilobytes of each stream.
+	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) {
+			_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 536) // only saves time
+			_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 4096)
+		})
+	}}
+	var conns []net.Conn
+	for i := range streams {
+		c, err := dialer.Dial("tcp", b.HTTP)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		conns = append(conns, c)
+		if i == streams-1 { // the others leave room for reads and writes
+			call("GET", path+"?max=1000", "", 200)
+		}
+		fmt.Fprintf(c, "GET %s?start=start HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n", path)
+		if line, err := bufio.NewReaderSize(c, 32).ReadString('\n'); !strings.Contains(line, " 200 ") {
+			t.Fatalf("stream %d: %q %v", i, line, err)
+		}
+	}
+	call("POST", path, "{}", 200)
+	open, used := b.Metric("karst_http_readers"), b.Memory("RssAnon")
+	t.Logf("%v streams: %d MiB, %d before them; the peak of all RSS is %d MiB", open, used>>20, before>>20, b.Memory("VmHWM")>>20)
+	if used > limit {
+		t.Errorf("the broker has %d MiB", used>>20)
+	}
+	for _, c := range conns {
+		_ = c.Close() // it has unread data
+	}
+	// An idle connection to the broker stays for a minute, with two goroutines at most.
+	b.Await("the end of the streams", func() bool {
+		idle := b.Metric(`karst_protocol_connections{listener="http"}`)
+		return b.Metric("karst_http_readers") == 0 && idle <= 256 && b.Metric("go_goroutines") <= goroutines+2*idle
+	})
+}
