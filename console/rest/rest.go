@@ -72,7 +72,8 @@ type Service struct {
 
 	stopping context.Context
 	stop     context.CancelFunc
-	calls    sync.RWMutex // each request holds it for reading, so that Run can wait for all
+	entering sync.Mutex // orders new calls and stop
+	calls    sync.WaitGroup
 }
 
 // New starts nothing.
@@ -86,9 +87,10 @@ func New(o Options) *Service {
 // Run waits until ctx ends. It then ends all requests, and closes what they have left open.
 func (s *Service) Run(ctx context.Context) error {
 	<-ctx.Done()
+	s.entering.Lock()
 	s.stop()
-	s.calls.Lock()
-	defer s.calls.Unlock()
+	s.entering.Unlock()
+	s.calls.Wait()
 	s.links.clear()
 	s.producers.clear()
 	return nil
@@ -129,11 +131,11 @@ func IsV1(r *http.Request) bool { return strings.HasPrefix(r.URL.Path+"/", "/v1/
 
 // Serve answers a request that has logged in.
 func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
-	if !s.calls.TryRLock() {
+	if !s.enter() {
 		fail(w, r, errStopping)
 		return
 	}
-	defer s.calls.RUnlock()
+	defer s.calls.Done()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.stopping, func() { time.AfterFunc(stopGrace, cancel) })()
@@ -143,11 +145,18 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	}
 }
 
+func (s *Service) enter() bool {
+	s.entering.Lock()
+	defer s.entering.Unlock()
+	if s.stopping.Err() != nil {
+		return false
+	}
+	s.calls.Add(1)
+	return true
+}
+
 // dispatch routes on the escaped path. http.ServeMux would redirect a group that is called "..".
 func dispatch(c *call) error {
-	if c.s.stopping.Err() != nil {
-		return errStopping
-	}
 	path := strings.TrimSuffix(c.r.URL.EscapedPath(), "/")
 	if strings.HasPrefix(path, "/kafka/v3/") {
 		path = strings.TrimPrefix(path, "/kafka")

@@ -185,17 +185,16 @@ func TestShutdownEndsEveryRequestWithinTwoSeconds(t *testing.T) {
 		r.begin("GET "+recordsPath, 0, acceptEvents)
 		r.begin("POST "+recordsPath, 10)
 		r.begin("POST /v3/clusters/"+uuid.UUID{}.String()+"/topics/t/records", 10)
+		begun := time.Now()
 		go func() {
 			time.Sleep(time.Second)
 			r.service.stop()
 		}()
 		r.expect("POST "+recordsPath, "v", 504, "may still be written")
 		r.expect("GET /v1/topics", "", 503, "stopping")
-		time.Sleep(time.Second)
-		if !r.service.calls.TryLock() {
-			t.Fatal("requests are still served")
+		if r.service.calls.Wait(); time.Since(begun) > 3*time.Second {
+			t.Errorf("the requests have ended after %v", time.Since(begun))
 		}
-		r.service.calls.Unlock()
 	})
 }
 
