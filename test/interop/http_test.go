@@ -109,7 +109,7 @@ func TestEventSourceMissesNoRecord(t *testing.T) {
 	c.start(c.nodes[1])
 	c.healthy()
 	killDuring(c.nodes[0], 30_000, 70_000)
-	run(t, nil, kctl(t), "topic", "alter", "numbers", "-p", "4", "-b", c.bootstrap())
+	run(t, nil, kctl(t), "topic", "add-partitions", "numbers", "--to", "4", "-b", c.bootstrap())
 	c.start(c.nodes[0])
 	write(70_000, 100_000, 4)
 	reached("100000")

@@ -58,7 +58,7 @@ func TestThousandStalledStreams(t *testing.T) {
 	for range 100 {
 		call("POST", path, strings.Repeat(`{"value":"`+strings.Repeat("x", 1000)+`"}`, 64), 200)
 	}
-	goroutines, before := b.Metric("go_goroutines"), b.Memory("RssAnon")
+	goroutines, connections, before := b.Metric("go_goroutines"), b.Metric("karst_connections"), b.Memory("RssAnon")
 
 	// With small segments and buffers, the kernel takes only some kilobytes of each stream.
 	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
@@ -94,7 +94,7 @@ func TestThousandStalledStreams(t *testing.T) {
 	}
 	// An idle connection to the broker stays for a minute, with two goroutines at most.
 	b.Await("the end of the streams", func() bool {
-		idle := b.Metric(`karst_protocol_connections{listener="http"}`)
-		return b.Metric("karst_http_readers") == 0 && idle <= 256 && b.Metric("go_goroutines") <= goroutines+2*idle
+		idle := b.Metric("karst_connections")
+		return b.Metric("karst_http_readers") == 0 && idle <= 256+connections && b.Metric("go_goroutines") <= goroutines+2*idle
 	})
 }
