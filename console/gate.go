@@ -20,6 +20,8 @@ type Gate struct {
 	Logins Logins
 	// Loopback says that only this machine can reach the port.
 	Loopback bool
+	// Forwarded says that others may reach it nevertheless, through a forwarder that does not show.
+	Forwarded bool
 	// OwnPort is the setting that gives the API a port of its own, or "" on that port. Without
 	// security, only that port serves other machines.
 	OwnPort string
@@ -58,9 +60,9 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 		return Login{}, false
 	case !g.Ready():
 		return refuse(http.StatusServiceUnavailable, "the broker is starting; /readyz says what it is waiting for")
-	case g.Logins == nil && g.OwnPort != "" && (!g.Loopback || !direct(r)):
-		return refuse(http.StatusForbidden, "without security, this port serves the API only on a loopback address "+
-			"and not through a proxy; turn on logins, or set %s", g.OwnPort)
+	case g.Logins == nil && g.OwnPort != "" && (!g.Loopback || g.Forwarded || !direct(r)):
+		return refuse(http.StatusForbidden, "without security, this port serves the API only on a loopback address, "+
+			"with the console on and not through a proxy; turn on logins, or set %s", g.OwnPort)
 	case g.checksHost(r) && !knownHost(r, nil) && !knownHost(r, g.Hosts()):
 		return refuse(http.StatusMisdirectedRequest,
 			"the API is not served under this name; to allow it, set karst.http.hosts=%s", hostName(r.Host))

@@ -81,7 +81,9 @@ func apiPorts(c *config.Broker) []apiPort {
 func withAPIs(n *Node, logins *httpLogins, next http.Handler) http.Handler {
 	c := n.o.Config
 	records := recordsHandler(n, newAPIGate(logins, c.HTTPAddr, restOption))
-	registry := http.StripPrefix("/registry", registryHandler(n, newAPIGate(logins, c.HTTPAddr, registryOption)))
+	gate := newAPIGate(logins, c.HTTPAddr, registryOption)
+	gate.Forwarded = !c.Console // whoever forwards a port without security is told to turn the console off
+	registry := http.StripPrefix("/registry", registryHandler(n, gate))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case c.Console && rest.IsV1(r):

@@ -60,7 +60,8 @@ type poll struct {
 }
 
 func newFetcher(c *call, t *metadata.Topic) *fetcher {
-	f := &fetcher{c: c, topic: t, ends: map[int32]int64{}, out: output{memory: c.s.o.Memory}}
+	f := &fetcher{c: c, topic: t, ends: map[int32]int64{}}
+	f.out.memory, f.out.readers = c.s.o.Memory, &c.s.readers
 	f.polls.byLeader, f.polls.ready = map[metadata.BrokerID]*poll{}, make(chan *poll)
 	f.polls.failed = map[metadata.BrokerID]bool{}
 	return f

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -19,8 +20,8 @@ import (
 const (
 	// maxPageBytes leaves room for the cursor in 4 MiB.
 	maxPageBytes = 4<<20 - 64<<10
-	// smallPageBytes is what a reader gets while memory is short. All readers together fit with it.
-	smallPageBytes = 8 << 10
+	// smallPageBytes is the least that a reader gets. All readers together fit with it.
+	smallPageBytes = 4 << 10
 	// expansion is the usual most that JSON and decompression add to a fetch.
 	expansion = 4
 
@@ -29,10 +30,11 @@ const (
 
 // output is the text of a page, or of a stream's next events.
 type output struct {
-	memory *memory.Budget
-	events bool
-	codec  *recordops.Codec // nil: records are not decoded
-	left   int              // records that may follow
+	memory  *memory.Budget
+	readers *atomic.Int64 // of the broker, with this one
+	events  bool
+	codec   *recordops.Codec // nil: records are not decoded
+	left    int              // records that may follow
 
 	text  []byte
 	claim memory.Claim // for text
@@ -47,12 +49,12 @@ func (o *output) reset() {
 	o.text, o.count, o.full, o.moved = nil, 0, false, false
 }
 
-// room is how long the text may get. Large texts come only out of the first half of the pool, and
-// shrink as that fills. Clients that stop reading thus leave the others a small text each.
+// room is how long the text may get. Large texts come only out of the first quarter of the pool,
+// and shrink as that fills. Clients that stop reading thus leave each of the others a small share.
 func (o *output) room() int {
 	pool := o.memory.HTTP.Pages
-	free := int(pool.Size()/2-pool.Used()) + cap(o.text)
-	return min(max(free/4, smallPageBytes), maxPageBytes)
+	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/o.readers.Load()
+	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 
 // admit claims the memory to read a response of some size. If the pool of texts is full, it first

@@ -37,7 +37,7 @@ func TestThousandStalledStreams(t *testing.T) {
 	if vfs.DescriptorLimit() < 16*streams {
 		testkit.Unable(t, "the limit of open files is too low")
 	}
-	b := proc.New(t, proc.Options{})
+	b := proc.New(t, proc.Options{Env: []string{"GOGC=100"}})
 	b.Start()
 	create(t, client(t, b.Addr), "t", 2)
 	const path = "/v1/topics/t/records"

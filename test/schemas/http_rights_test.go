@@ -211,6 +211,10 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	own.expect("GET /v1/topics/t", "", 200, `"end":4`)
 	main.expect("GET /registry", "", 200, "{}")
 	main.expect("GET /v3/clusters", "", 404)
+
+	forwarded := startSite(t, 1, options("karst.http.addr=127.0.0.1:0", "karst.console=false")...)
+	main.base = "http://" + forwarded.brokers[0].Broker().HTTPAddr()
+	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
 
 func TestHTTPPortsLogInByCertificate(t *testing.T) {
