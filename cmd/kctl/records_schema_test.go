@@ -23,6 +23,7 @@ import (
 func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, quickGroups(
+		karsttest.Setting("karst.console", "true"),
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"), karsttest.Setting("num.partitions", "1"))...)
 	w, url := newWitness(t, b.Bootstrap()[0]), "http://"+b.Broker().HTTPAddr()+"/registry"
 	register := func(subject, schemaType, text string) {

@@ -44,7 +44,8 @@ func orderSchema(moreFields string) string {
 
 func TestSchemaCommands(t *testing.T) {
 	t.Parallel()
-	b := karsttest.Start(t, karsttest.Setting("karst.http.addr", "127.0.0.1:0"))
+	b := karsttest.Start(t, karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("karst.console", "true"))
 	w, url := newWitness(t, b.Bootstrap()[0]), "http://"+b.Broker().HTTPAddr()+"/registry"
 	// api is what a foreign client sees.
 	api := func(path, want string) {

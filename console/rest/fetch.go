@@ -267,7 +267,11 @@ func (f *fetcher) take(p *poll) (moved bool, _ error) {
 		}
 		defer work.Release()
 		defer f.out.charge()
-		p.err = cmp.Or(f.c.receive(p.link, resp), kerr.ErrorForCode(resp.ErrorCode))
+		buffer := f.c.s.buffers.Get().(*[]byte)
+		if *buffer = slices.Grow(*buffer, p.link.size); cap(*buffer) <= 2*maxFetchBytes {
+			defer f.c.s.buffers.Put(buffer)
+		}
+		p.err = cmp.Or(f.c.receive(p.link, resp, *buffer), kerr.ErrorForCode(resp.ErrorCode))
 	}
 	if p.err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(p.partitions)) {
 		p.err = unreachable{fault.ErrNoAnswer}

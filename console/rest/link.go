@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -49,7 +50,7 @@ func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (
 		return resp, err
 	}
 	resp = req.ResponseKind().(R)
-	return resp, c.receive(l, resp)
+	return resp, c.receive(l, resp, nil)
 }
 
 // request sends a request that may take wait. If it fails, the broker has not got all of it.
@@ -80,10 +81,11 @@ func (c *call) await(l *link) error {
 	return c.broken(l, err)
 }
 
-// receive reads the response, and keeps the connection for the next request.
-func (c *call) receive(l *link, resp kmsg.Response) error {
+// receive reads the response, and keeps the connection for the next request. The response may
+// point into buffer.
+func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 	_ = l.conn.SetDeadline(time.Now().Add(brokerTimeout)) // the read reports a closed connection
-	frame := kbin.Reader{Src: make([]byte, l.size)}
+	frame := kbin.Reader{Src: slices.Grow(buffer[:0], l.size)[:l.size]}
 	_, err := io.ReadFull(l.conn, frame.Src)
 	if err == nil {
 		frame.Int32() // the correlation id

@@ -89,7 +89,10 @@ func (o *output) render(ctx context.Context, topic string, got *kmsg.FetchRespon
 	slices.SortFunc(aborts, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
 		return cmp.Compare(a.FirstOffset, b.FirstOffset)
 	})
-	aborted := map[int64]bool{} // by producer, until its marker
+	aborted := map[int64]bool{}                   // by producer, until its marker
+	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
+		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))
+	}
 	record := &kgo.Record{Topic: topic, Partition: got.Partition}
 	for b, rest, err := batch.Next(got.RecordBatches); !o.full && !errors.Is(err, batch.ErrShort); {
 		if err == nil {

@@ -120,29 +120,45 @@ func recordOfQuery(c *call) (*kgo.Record, error) {
 // addLines reads records as kctl does. The query's key and partition are for lines without one,
 // and its headers for all.
 func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
-	objects := textfile.NewObjects(textfile.NewReader(bytes.NewReader(text)), 2*maxBodyBytes)
-	for {
-		line, err := objects.Next()
+	add := func(r *kgo.Record) error {
+		if r.Key == nil {
+			r.Key = given.Key
+		}
+		if r.Partition == -1 {
+			r.Partition = given.Partition
+		}
+		r.Headers = append(r.Headers, given.Headers...)
+		return w.add(r)
+	}
+	// Lines that are one record each need no decoder to find them. It takes over at any other.
+	done := 0
+	for line := range bytes.Lines(text) {
+		r, err := encoder.ParseJSON(w.c.ctx, line)
+		if err != nil {
+			break
+		}
+		done, text = done+1, text[len(line):]
+		if err := add(r); err != nil {
+			return fault.About(fmt.Sprint("line ", done), err)
+		}
+	}
+	rest := io.MultiReader(strings.NewReader(strings.Repeat("\n", done)), textfile.NewReader(bytes.NewReader(text)))
+	for objects := textfile.NewObjects(rest, 2*maxBodyBytes); len(text) > 0; {
+		object, err := objects.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			break
 		} else if err != nil {
 			return invalid("%v", err)
 		}
-		r, err := encoder.ParseJSON(w.c.ctx, line)
+		r, err := encoder.ParseJSON(w.c.ctx, object)
 		if err == nil {
-			if r.Key == nil {
-				r.Key = given.Key
-			}
-			if r.Partition == -1 {
-				r.Partition = given.Partition
-			}
-			r.Headers = append(r.Headers, given.Headers...)
-			err = w.add(r)
+			err = add(r)
 		}
 		if err != nil {
 			return fault.About(fmt.Sprint("line ", objects.Line()), err)
 		}
 	}
+	return nil
 }
 
 func answerOffsets(w *write) error {

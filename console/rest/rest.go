@@ -66,6 +66,7 @@ type Service struct {
 	links     idle[linkKey, *link]
 	producers idle[struct{}, *producer]
 	throttles throttles
+	buffers   sync.Pool // of *[]byte, for fetch responses
 
 	readers atomic.Int64
 	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
@@ -80,6 +81,7 @@ type Service struct {
 func New(o Options) *Service {
 	s := &Service{o: o}
 	s.links.close, s.producers.close = (*link).drop, func(*producer) {}
+	s.buffers.New = func() any { return new([]byte) }
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	return s
 }

@@ -279,7 +279,7 @@ func (w *write) settle(l *link, sent []kmsg.ProduceRequestTopicPartition) {
 	resp := &kmsg.ProduceResponse{Version: 13}
 	err := w.c.await(l)
 	if err == nil {
-		err = w.c.receive(l, resp)
+		err = w.c.receive(l, resp, nil)
 	}
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(sent)) {
 		err = fault.ErrNoAnswer

@@ -103,34 +103,57 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 	if !utf8.Valid(object) {
 		return ErrNotUTF8
 	}
-	d := json.NewDecoder(bytes.NewReader(object))
-	if open, _ := d.Token(); open != json.Delim('{') {
+	rest, isObject := bytes.CutPrefix(bytes.TrimLeft(object, blanks), []byte("{"))
+	if !isObject {
 		return errors.New("want a JSON object")
 	}
-	seen := make([]string, 0, 8)
-	for d.More() {
-		var value json.RawMessage
-		key, err := d.Token()
-		if err == nil {
-			err = d.Decode(&value)
-		}
-		if err != nil {
+	if !json.Valid(object) {
+		if err := json.NewDecoder(bytes.NewReader(object)).Decode(new(json.RawMessage)); err != nil {
 			return jsonError(err)
 		}
-		name := strings.ToLower(key.(string))
-		if slices.Contains(seen, name) {
+		return errors.New("text follows the JSON object")
+	}
+	seen := make([]string, 0, 8)
+	for {
+		var key, value []byte
+		if key, rest = cutValue(rest); len(key) == 0 {
+			return nil
+		}
+		value, rest = cutValue(rest)
+		name := string(key[1 : len(key)-1])
+		if strings.Contains(name, `\`) {
+			_ = json.Unmarshal(key, &name) // it is valid
+		}
+		if name = strings.ToLower(name); slices.Contains(seen, name) {
 			return fmt.Errorf("field %s is given twice", name)
 		}
 		seen = append(seen, name)
-		if err := visit(name, value); err != nil {
+		if err := visit(name, bytes.Clone(value)); err != nil {
 			return err
 		}
 	}
-	if _, err := d.Token(); err != nil {
-		return jsonError(err)
+}
+
+const blanks = " \t\r\n"
+
+// cutValue splits valid JSON after the name or value that it begins with, and the next sign.
+// A decoder would take four times as long, because it checks the text again.
+func cutValue(text []byte) (value, rest []byte) {
+	depth, quoted := 0, false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '"':
+			quoted = !quoted
+		case c == '\\':
+			i++
+		case quoted:
+		case depth == 0 && (c == ',' || c == ':' || c == '}'):
+			return bytes.Trim(text[:i], blanks), text[i+1:]
+		case c == '{' || c == '[':
+			depth++
+		case c == '}' || c == ']':
+			depth--
+		}
 	}
-	if len(bytes.TrimSpace(object[d.InputOffset():])) > 0 {
-		return errors.New("text follows the JSON object")
-	}
-	return nil
+	return nil, nil
 }

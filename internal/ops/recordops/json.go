@@ -215,6 +215,9 @@ func bytesFromJSON(raw json.RawMessage) ([]byte, error) {
 		return nil, nil
 	}
 	if raw[0] == '"' {
+		if !bytes.Contains(raw, []byte(`\`)) { // callers have checked the JSON
+			return raw[1 : len(raw)-1], nil
+		}
 		var s string
 		if err := json.Unmarshal(raw, &s); err != nil {
 			return nil, err
@@ -235,6 +238,9 @@ func bytesFromJSON(raw json.RawMessage) ([]byte, error) {
 
 // fromBase64 recognises {"b64":"..."} with nothing else in it.
 func fromBase64(raw []byte) (string, bool) {
+	if !bytes.Contains(raw, []byte("b64")) && !bytes.Contains(raw, []byte(`\u00`)) {
+		return "", false
+	}
 	var o map[string]json.RawMessage
 	var text string
 	if raw[0] != '{' || json.Unmarshal(raw, &o) != nil || len(o) != 1 || json.Unmarshal(o["b64"], &text) != nil {
