@@ -75,8 +75,11 @@ func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
 	}
 }
 
-// charge counts the text.
+// charge counts the text. A reader without records holds nothing, because it may wait next.
 func (o *output) charge() {
+	if len(o.text) == 0 {
+		o.text = nil
+	}
 	old := o.claim
 	o.claim = o.memory.HTTP.Pages.Force(cap(o.text))
 	old.Release()

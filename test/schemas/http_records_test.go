@@ -67,7 +67,9 @@ func everyByteSurvives(c caller) {
 	c.typed(ndjson).expect("POST "+path, "\ufeff{\"key\":\"k\",\"value\":null}\r\n\r\n", 200)
 	want := []kgo.Record{
 		{Key: all, Value: all, Headers: []kgo.RecordHeader{{Key: "h", Value: all}, {Key: "h", Value: []byte{}}}},
-		{Key: []byte{}, Value: []byte{}}, {Value: []byte("{\"a\":\r\n1}")}, {Key: []byte("k")},
+		{Key: []byte{}, Value: []byte{}},
+		{Value: []byte("{\"a\":\r\n1}")},
+		{Key: []byte("k")},
 	}
 	for _, b := range all {
 		c.expect("POST "+path, string([]byte{b}), 200)
