@@ -45,7 +45,8 @@ func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
 		want("0:0 0:1")
 
 		script(func(int) (int16, bool) { return kerr.NotEnoughReplicas.Code, true })
-		if _, took := r.expect("POST "+recordsPath, "v", 503, "NOT_ENOUGH_REPLICAS"); took.Round(time.Second) != 10*time.Second {
+		_, took := r.expect("POST "+recordsPath, "v", 503, "NOT_ENOUGH_REPLICAS")
+		if took.Round(time.Second) != 10*time.Second {
 			t.Errorf("gave up after %v", took)
 		}
 		want("0:2")
@@ -166,7 +167,8 @@ func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
 		if _, took := r.expect("POST "+recordsPath, "small", 200, "offset"); took != 0 {
 			t.Errorf("a small body has waited %v", took)
 		}
-		if _, took := r.expect("POST "+recordsPath, strings.Repeat("x", 100_000), 200, "offset"); took == 0 || took > paceCheck {
+		_, took := r.expect("POST "+recordsPath, strings.Repeat("x", 100_000), 200, "offset")
+		if took == 0 || took > paceCheck {
 			t.Errorf("a large body has waited %v", took)
 		}
 		for _, c := range []net.Conn{large, hardlyBegun} {

@@ -44,7 +44,8 @@ func withRig(t *testing.T, test func(*rig)) {
 		r := &rig{t: t, clients: make(chan net.Conn)}
 		r.produce = func(batch.Batch) (int16, bool) { return 0, true }
 		r.fetch = func(kmsg.FetchRequestTopicPartition, *kmsg.FetchResponseTopicPartition) {}
-		im, _, err := metadata.Empty().Apply(1, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}})
+		broker := metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}
+		im, _, err := metadata.Empty().Apply(1, metadata.RegisterBroker{Broker: broker})
 		r.must(err)
 		im, _, err = im.Apply(2, metadata.CreateTopic{ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 		r.must(err)

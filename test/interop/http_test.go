@@ -36,7 +36,8 @@ func TestOnlyListedOriginsUseTheHTTPAPI(t *testing.T) {
 	s := serveOn(t, free[0], "--listen", free[0], "--http-addr", free[1], "--set", "karst.http.origins="+listed)
 	run(t, nil, kctl(t), "topic", "create", "orders", "-p", "1", "-b", s.addr)
 	await(t, func() error { return post("http://"+free[1]+"/v1/topics/orders/records", "") })
-	if out, err := httpBrowser(t, "origins", listed, other, "http://"+free[1], "../../docs/http.md").CombinedOutput(); err != nil {
+	browser := httpBrowser(t, "origins", listed, other, "http://"+free[1], "../../docs/http.md")
+	if out, err := browser.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }

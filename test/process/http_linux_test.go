@@ -108,6 +108,7 @@ func TestThousandStalledStreams(t *testing.T) {
 	// An idle connection to the broker stays for a minute, with two goroutines at most.
 	b.Await("the end of the streams", func() bool {
 		idle := b.Metric("karst_connections")
-		return b.Metric("karst_http_readers") == 0 && idle <= 256+connections && b.Metric("go_goroutines") <= goroutines+2*idle
+		return b.Metric("karst_http_readers") == 0 && idle <= 256+connections &&
+			b.Metric("go_goroutines") <= goroutines+2*idle
 	})
 }
