@@ -267,6 +267,11 @@ var changedBy = map[string]string{
 	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveKeepsToItsRate",
 	"transaction.partition.verification.enable":      "TestVerificationOfTransactionsIsSwitchedOff",
 
+	"karst.balance":                "TestThreeBrokersGrowToFiveByThemselves",
+	"karst.balance.dead.ms":        "TestBalancingOutlastsKillsAndReplacesADeadBroker",
+	"karst.balance.interval.ms":    "TestThreeBrokersGrowToFiveByThemselves",
+	"karst.balance.throttle.bytes": "TestBalancingOutlastsKillsAndReplacesADeadBroker",
+
 	"karst.backup.interval.ms":                      "TestBackupIntervalAndRetentionChangeAtRunTime",
 	"karst.backup.retention.ms":                     "TestBackupIntervalAndRetentionChangeAtRunTime",
 	"remote.log.manager.copy.max.bytes.per.second":  "TestCopyRateChangesAtRunTime",

@@ -70,6 +70,7 @@ type Auto struct {
 type departure struct {
 	controller.Partition
 	broker int32
+	goal   planner.Goal // of the plan
 	at     time.Time
 }
 
@@ -207,16 +208,15 @@ func (s *step) plan(measures controller.Measures, goal planner.Goal) {
 	avoid := map[controller.Partition][]int32{}
 	s.left = slices.DeleteFunc(s.left, func(d departure) bool { return s.Now.Sub(d.at) > noReturn })
 	for _, d := range s.left {
-		avoid[d.Partition] = append(avoid[d.Partition], d.broker)
+		if d.goal <= goal { // a more urgent cause may undo what a lesser one did
+			avoid[d.Partition] = append(avoid[d.Partition], d.broker)
+		}
 	}
 	for i := range r.Partitions {
 		p := &r.Partitions[i]
 		m, _ := s.find(p.Topic, p.Index)
-		if slices.ContainsFunc(m.Replicas, s.isLost) {
-			p.Fixed = s.unfit(m, measures) != ""
-		} else {
-			p.Avoid = avoid[m.name()] // not where a replica must be replaced: safety comes first
-		}
+		p.Avoid = avoid[m.name()]
+		p.Fixed = slices.ContainsFunc(m.Replicas, s.isLost) && s.unfit(m, measures) != ""
 	}
 	plan, _ := planner.Make(r) // with KeepRacks, and no Factor, everything fits
 	if s.goal, s.queue = goal, plan.Moves; len(plan.Moves) > 0 {

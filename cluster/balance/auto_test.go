@@ -348,22 +348,27 @@ func TestDeadBrokerIsReplacedOnlyWhereThatIsSafe(t *testing.T) {
 func TestFullDiskIsRelievedAndNothingGoesBack(t *testing.T) {
 	w := newWorld(t, "----")
 	w.pass(60)
+	holds := func() (partitions []int32) {
+		w.each(func(t *metadata.Topic, i int32, p *metadata.Partition) {
+			if t.Name == "big" && slices.Contains(p.Replicas, 1) {
+				partitions = append(partitions, i)
+			}
+		})
+		return partitions
+	}
+	had := holds()
 	w.other[1] = 7900 * mib // 86 %
 	w.pass(60)
-	w.want(2, 11, 11, 12)
-	w.other[1], w.other[2], w.copied = 0, 7700*mib, nil
-	before := w.im
-	w.pass(600)
-	for _, name := range w.copied {
-		var index int
-		if _, err := fmt.Sscanf(name, "big-%d>1", &index); err == nil && slices.ContainsFunc(w.auto.left, func(d departure) bool {
-			return d.broker == 1 && d.Partition == controller.Partition{Topic: "big", Partition: int32(index)}
-		}) {
-			t.Errorf("%s goes back", name)
-		}
+	if used, _ := w.measure(true); used.Disks[1].Used > 8<<30 || used.Disks[1].Used < 8<<30-100*mib {
+		t.Errorf("the disk has %d MiB", used.Disks[1].Used/mib)
 	}
-	if w.im == before || len(w.copied) == 0 {
-		t.Error("the second disk was not relieved")
+	w.other[1], w.other[2] = 0, 8200*mib
+	kept := holds()
+	w.pass(300)
+	now := holds()
+	back := slices.ContainsFunc(now, func(p int32) bool { return slices.Contains(had, p) && !slices.Contains(kept, p) })
+	if back || len(now) == len(kept) {
+		t.Errorf("broker 1 had %v, kept %v, and has %v", had, kept, now)
 	}
 }
 

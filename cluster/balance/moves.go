@@ -95,7 +95,7 @@ func (s *step) dropBegun() {
 		if s.goal != planner.Repair && slices.Equal(target, planned.To) {
 			for _, id := range planned.From {
 				if !slices.Contains(target, id) {
-					s.left = append(s.left, departure{m.name(), id, s.Now})
+					s.left = append(s.left, departure{m.name(), id, s.goal, s.Now})
 				}
 			}
 		}

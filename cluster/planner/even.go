@@ -49,7 +49,7 @@ func (s *state) even(m *measure, efforts []effort, budget int) {
 	if s.open < 2 {
 		return
 	}
-	t := trader{state: s, m: m, budget: budget, mean: meanOf(m.load[:s.open]), meanBytes: meanOf(s.bytes.load[:s.open])}
+	t := trader{state: s, m: m, budget: budget, means: s.means(m), meanBytes: s.means(&s.bytes)}
 	for i := 0; i < len(efforts); i++ {
 		before := s.steps
 		if t.round(efforts[i]); s.steps > before {
@@ -58,11 +58,21 @@ func (s *state) even(m *measure, efforts []effort, budget int) {
 	}
 }
 
-func meanOf(loads []int64) (sum int64) {
-	for _, l := range loads {
-		sum += l
+// means is the load that each open broker would have if all were even: the cluster's average, or its
+// rack's if no replica can change its rack.
+func (s *state) means(m *measure) []int64 {
+	apart := !slices.ContainsFunc(s.topics, func(t topic) bool { return !t.pinned })
+	means := make([]int64, s.open)
+	for b := range means {
+		var n int64
+		for other, load := range m.load[:s.open] {
+			if !apart || s.brokers[other].rack == s.brokers[b].rack {
+				means[b], n = means[b]+load, n+1
+			}
+		}
+		means[b] /= n
 	}
-	return sum / int64(len(loads))
+	return means
 }
 
 // trader moves load from a heavy broker to a light one. A trade is one replica, or an exchange of a
@@ -70,10 +80,10 @@ func meanOf(loads []int64) (sum int64) {
 type trader struct {
 	*state
 	effort
-	m               *measure
-	mean, meanBytes int64
-	budget          int
-	heavy, light    int
+	m                *measure
+	means, meanBytes []int64
+	budget           int
+	heavy, light     int
 	// held has the replicas by broker, the lightest first, and unpinned those that may change their
 	// rack. Both are made anew after a round with trades.
 	held, unpinned [][]*part
@@ -111,7 +121,11 @@ func (t *trader) wanted() int64 {
 	heavy, light := t.m.load[t.heavy], t.m.load[t.light]
 	switch {
 	case t.exact:
-		return max(0, min(heavy-t.mean, t.mean-light))
+		mean := t.means[t.light]
+		if amount := min(heavy-t.means[t.heavy], mean-light); float64(amount) > float64(mean)*t.data/500 {
+			return amount
+		}
+		return 0 // a search for the last crumbs would take longer than all the rest
 	case t.price > 0 && !t.apart():
 		return 0
 	}
@@ -245,6 +259,6 @@ func (t *trader) gain(p, q *part) int64 {
 
 // keepsBytes reports whether a change leaves a broker's bytes near the average, or no further away.
 func (t *trader) keepsBytes(b int, change int64) bool {
-	off := t.bytes.load[b] - t.meanBytes
-	return max(off+change, -off-change) <= max(off, -off, t.meanBytes/25)
+	off := t.bytes.load[b] - t.meanBytes[b]
+	return max(off+change, -off-change) <= max(off, -off, t.meanBytes[b]/25)
 }

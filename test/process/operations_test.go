@@ -32,7 +32,7 @@ var (
 	// steps are the visible and hidden blocks, each with the line that says where it runs.
 	steps = regexp.MustCompile("(?s)(?:\n(On k[^\n]*):\n)?```sh\n(.*?)```|<!-- staging([^\n]*):\n(.*?)-->")
 	// asks are the commands that destroy something, and so must ask first.
-	asks = regexp.MustCompile(`(decommission|remove) \d+$|recover --data \S+$|elect .*--unclean`)
+	asks = regexp.MustCompile(`(decommission|remove) \d+( --throttle \S+)?$|recover --data \S+$|elect .*--unclean`)
 )
 
 func newMachines(t *testing.T) *machines {

@@ -1,0 +1,37 @@
+package broker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+)
+
+func TestPaceSlowsOnlyTheMoveThatItNames(t *testing.T) {
+	// The first fetch is never delayed, so it must not be able to bring everything.
+	c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
+	pace := func(topic string, target ...metadata.BrokerID) {
+		meta, _ := c.image().Topic(topic)
+		c.apply(metadata.SetConfigs{Resource: metadata.Paces, Set: map[string]string{
+			metadata.PaceKey(metadata.PartitionID{Topic: meta.ID}): metadata.Pace{BytesPerSecond: 1, Target: target}.String(),
+		}})
+	}
+	c.topic("t", nil, 1, 2)
+	for range 20 {
+		c.mustCommit(1, "t", 10)
+	}
+	pace("t", 1, 2, 3)
+	c.change("t", func(ch *metadata.PartitionChange) {
+		ch.Replicas, ch.Adding = []metadata.BrokerID{1, 2, 3}, []metadata.BrokerID{3}
+	})
+	for range 20 {
+		c.mustCommit(1, "t", 10) // broker 2 is in sync, and not slowed
+	}
+	if l, _ := c.nodes[3].dirs.Get(tp("t")); l.End() >= 200 {
+		t.Error("the paced replica has caught up")
+	}
+	pace("t", 3, 2, 1) // as if the move had been replaced
+	c.untilISR("t", 1, 2, 3)
+	c.untilEqual("t")
+}
