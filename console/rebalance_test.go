@@ -13,7 +13,7 @@ import (
 
 func TestRebalanceShowsThePlanAndStartsIt(t *testing.T) {
 	t.Parallel()
-	c := karsttest.StartCluster(t, 2, CONSOLEOPTS)
+	c := karsttest.StartCluster(t, 2, settings(on, loopback)...)
 	cl := connect(t, c.Bootstrap())
 	topic := kmsg.CreateTopicsRequestTopic{Topic: "t", NumPartitions: -1, ReplicationFactor: -1}
 	for p := range int32(8) {
@@ -32,7 +32,8 @@ func TestRebalanceShowsThePlanAndStartsIt(t *testing.T) {
 	u := newUser(t, c.Broker(1))
 	u.await(200, "/moves", "broker 2 has 0 B in 0 replicas, and its share is 0 B in 4")
 	u.await(200, "/moves/rebalance?format=csv", "\n2,0,4,0,4,")
-	u.await(200, "/moves/rebalance?throttle=1MiB/s", "4 partitions to change, 0 B to copy in 4 replicas: about 1s at 1.0 MiB/s")
+	u.await(200, "/moves/rebalance?throttle=1MiB/s",
+		"4 partitions to change, 0 B to copy in 4 replicas: about 1s at 1.0 MiB/s")
 	u.post(400, "/moves/rebalance", "do=Start rebalance&copies=0&throttle=fast")
 	retry(t, func() error { // the throttle waits for the cluster's level
 		status, body := u.send("/moves/rebalance", u.signed("do=Start rebalance&copies=0&throttle=1MiB/s"))

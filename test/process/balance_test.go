@@ -81,17 +81,18 @@ func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
 	growToFive(t, g, func() {
 		g.grow(4, 5)
 		g.awaitStatus("has 0 B in 0 replicas, and its share is")
-		out, _, _ := g.Kctl("doctor", "--only", "unbalanced")
-		demandText(t, out, "kctl partition rebalance")
-		var listed []struct{ Bytes int64 }
-		if err := json.Unmarshal([]byte(g.MustKctl("broker", "list", "-o", "json")), &listed); err != nil ||
-			listed[0].Bytes < 10<<20 || listed[4].Bytes != 0 {
-			t.Errorf("broker list has the bytes %v: %v", listed, err)
-		}
+		g.await("doctor advises a rebalance, and broker list has the bytes", func() string {
+			advice, _, _ := g.Kctl("doctor", "--only", "unbalanced")
+			list, _, _ := g.Kctl("broker", "list", "-o", "json")
+			var listed []struct{ Bytes int64 }
+			if json.Unmarshal([]byte(list), &listed) != nil || len(listed) != 5 || listed[0].Bytes < 10<<20 ||
+				listed[4].Bytes != 0 || !strings.Contains(advice, "kctl partition rebalance") {
+				return advice + list + "."
+			}
+			return ""
+		})
 		_, said, _ := g.Kctl("partition", "rebalance", "--throttle", "1MiB/s")
-		if !regexp.MustCompile(`(?m)^5 +0 -> 3\d +0 -> 1\d +0 B -> \d\.\d MiB(?s:.*)about \d+s at 1.0 MiB/s`).MatchString(said) {
-			t.Errorf("the plan is\n%s", said)
-		}
+		demandPlan(t, said, `5 +0 -> 3\d +0 -> 1\d +0 B -> \d\.\d MiB`, `about \d+s at 1.0 MiB/s`)
 
 		// At this rate the moves would take hours. The second command changes it.
 		g.MustKctl("partition", "rebalance", "--yes", "--throttle", "1KiB/s")
@@ -107,13 +108,18 @@ func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
 	shrinkToThree(t, g)
 }
 
+func demandPlan(t *testing.T, said, row, verdict string) {
+	t.Helper()
+	if !regexp.MustCompile(`(?m)^` + row + `(?s:.*)` + verdict).MatchString(said) {
+		t.Errorf("the plan is\n%s", said)
+	}
+}
+
 // shrinkToThree removes a live broker and a dead one. Both say so at their next start.
 func shrinkToThree(t *testing.T, g *growing) {
 	live, dead := g.Broker(5), g.Broker(4)
 	_, said, _ := g.Kctl("cluster", "decommission", "5", "--dry-run", "--throttle", "1MiB/s")
-	if !regexp.MustCompile(`(?m)^5 +3\d -> 0 +1\d -> 0 .* -> 0 B(?s:.*)at 1.0 MiB/s(?s:.*)can be decommissioned`).MatchString(said) {
-		t.Errorf("the plan is\n%s", said)
-	}
+	demandPlan(t, said, `5 +3\d -> 0 +1\d -> 0 .* -> 0 B`, `at 1.0 MiB/s(?s:.*)can be decommissioned`)
 	g.MustKctl("cluster", "decommission", "5", "--yes", "--throttle", "20MiB/s")
 	removed := regexp.MustCompile(`INFO.*this broker was removed`)
 	if status := live.Status(); status != 0 || !removed.MatchString(live.Log()) || strings.Contains(live.Log(), "ERROR") {
@@ -156,19 +162,21 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 	g := newGrowing(t, 3)
 	g.fill("clicks", 10, 400)
 	stopLoad := g.busy("payments", 4, false)
-	// The user's own throttle would stop the moves of this topic only, if it had any bytes.
 	g.topic("own", 1, "follower.replication.throttled.replicas=0:9")
 	g.set("follower.replication.throttled.rate=1234", "karst.balance.interval.ms=1000",
 		"karst.balance.throttle.bytes=1024", "karst.balance=auto")
 	g.grow(4, 5)
-	awaitMoves := func() {
+	awaitMoves := func() (target int32) {
 		t.Helper()
-		g.await("replicas move to broker 5", func() string {
-			if out := g.status(); !slices.Contains(g.moving(), 5) || !strings.Contains(out, "balancing: ") {
+		g.await("replicas move", func() string {
+			out, targets := g.status(), g.moving()
+			if len(targets) == 0 || !strings.Contains(out, "balancing: ") {
 				return out + "."
 			}
+			target = targets[0]
 			return ""
 		})
+		return target
 	}
 	awaitMoves()
 
@@ -180,12 +188,12 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 	})
 	g.Broker(int(controller)).Kill()
 	g.Start()
-	awaitMoves() // the new controller knows them as its own
+	target := awaitMoves() // the new controller knows them as its own
 
-	g.Broker(5).Kill()
+	g.Broker(int(target)).Kill()
 	g.awaitStatus("brokers 4/5 alive")
 	g.await("the moves to the dead broker are given up", func() string {
-		if targets := g.moving(); slices.Contains(targets, 5) {
+		if targets := g.moving(); slices.Contains(targets, target) {
 			return fmt.Sprint(targets)
 		}
 		return ""

@@ -36,7 +36,7 @@ func pausedText(b private.Balance) string {
 // lacking describes the broker that gains most by a plan, if it gains enough to matter: an eighth
 // of its bytes and a MiB, or a quarter of its replicas and more than two.
 func lacking(p *private.Plan) (text string) {
-	if p == nil {
+	if p == nil || p.Estimated > 0 {
 		return ""
 	}
 	most := 0.0
