@@ -118,7 +118,9 @@ func (w *world) each(f func(t *metadata.Topic, i int32, p *metadata.Partition)) 
 }
 
 func (w *world) measure(bool) (controller.Measures, string) {
-	m := controller.Measures{Topics: map[uuid.UUID]controller.TopicMeasures{}, Disks: map[metadata.BrokerID]controller.Disk{}}
+	m := controller.Measures{
+		Topics: map[uuid.UUID]controller.TopicMeasures{}, Disks: map[metadata.BrokerID]controller.Disk{},
+	}
 	used := maps.Clone(w.other)
 	w.each(func(t *metadata.Topic, _ int32, p *metadata.Partition) {
 		size := map[string]int64{"big": 100 * mib, "small": mib}[t.Name]
@@ -269,7 +271,8 @@ func TestMovesOfAUserAreNeitherCancelledNorThrottled(t *testing.T) {
 	w.kill(5)
 	w.pass(60)
 	big, _ := w.im.Topic("big")
-	if _, paced := metadata.PacesOf(w.im)[metadata.PartitionID{Topic: big.ID}]; paced || len(big.Partitions[0].Adding) != 1 {
+	_, paced := metadata.PacesOf(w.im)[metadata.PartitionID{Topic: big.ID}]
+	if paced || len(big.Partitions[0].Adding) != 1 {
 		t.Errorf("%+v", big.Partitions[0])
 	}
 }

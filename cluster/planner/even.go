@@ -58,8 +58,8 @@ func (s *state) even(m *measure, efforts []effort, budget int) {
 	}
 }
 
-// means is the load that each open broker would have if all were even: the cluster's average, or its
-// rack's if no replica can change its rack.
+// means is the load that each open broker would have if all were even: the cluster's average, or
+// its rack's if no replica can change its rack.
 func (s *state) means(m *measure) []int64 {
 	apart := !slices.ContainsFunc(s.topics, func(t topic) bool { return !t.pinned })
 	means := make([]int64, s.open)

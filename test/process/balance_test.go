@@ -223,7 +223,8 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 	g.await("broker 2 has its share again", func() string { return g.uneven(5) })
 	stopLoad()
 	settings := g.MustKctl("config", "list")
-	if !strings.Contains(settings, "0:9") || !strings.Contains(settings, "1234") || strings.Count(settings, "throttled") != 2 {
+	if !strings.Contains(settings, "0:9") || !strings.Contains(settings, "1234") ||
+		strings.Count(settings, "throttled") != 2 {
 		t.Errorf("the user's throttles have changed:\n%s", settings)
 	}
 }
@@ -237,7 +238,8 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	g := newGrowing(t, 3, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
 		"log.retention.check.interval.ms=100", "karst.store.upload.interval.ms=100", "karst.store.piece.bytes=65536")
 	g.mirror(0, "create", "old", "--from", source.address())
-	g.fill("tiered", 4, 1500, "remote.storage.enable=true", "local.retention.ms=1", "segment.bytes=1048576", "segment.ms=200")
+	g.fill("tiered", 4, 1500, "remote.storage.enable=true", "local.retention.ms=1",
+		"segment.bytes=1048576", "segment.ms=200")
 	want := g.committed("tiered", 0)
 	g.await("the records are only in the store", func() string {
 		if _, brokers := g.sizes(); slices.Max(slices.Collect(maps.Values(brokers))) > 100<<10 {
@@ -248,7 +250,8 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	g.awaitEqual("old")
 	g.grow(4)
 	g.awaitStatus("brokers 4/4 alive")
-	if _, said, _ := g.Kctl("partition", "rebalance"); !strings.Contains(said, "B to copy") || strings.Contains(said, "MiB") {
+	_, said, _ := g.Kctl("partition", "rebalance")
+	if !strings.Contains(said, "B to copy") || strings.Contains(said, "MiB") {
 		t.Errorf("the plan counts what is in the store:\n%s", said)
 	}
 	g.set("karst.balance.interval.ms=500", "karst.balance=auto")
@@ -265,7 +268,8 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 
 func TestBalancingWaitsForTheLastUpgrade(t *testing.T) {
 	t.Parallel()
-	g := &growing{mirrorSite: mirrorSite{t: t, Cluster: proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")}}
+	c := proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")
+	g := &growing{mirrorSite: mirrorSite{t: t, Cluster: c}}
 	g.Broker(3).SetBinary(proc.ReleasedAt(t, 2))
 	g.whole()
 	g.cl = g.client()
@@ -302,7 +306,8 @@ func TestThrottledMovesNeedAlterAndAreAudited(t *testing.T) {
 	root, ann := as("root"), as("ann")
 	create(t, root, "salaries", 1)
 	q := private.MovesRequest{Throttle: 4096, Moves: []private.Move{{Topic: "salaries", To: []int32{1}}, {Topic: "none"}}}
-	if _, err := private.StartMoves.Call(within(t), ann.SeedBrokers()[0], q); !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+	_, err := private.StartMoves.Call(within(t), ann.SeedBrokers()[0], q)
+	if !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		t.Errorf("without Alter: %v", err)
 	}
 	testkit.Eventually(t, "root's move is accepted, and the other refused", func() bool {
@@ -310,7 +315,8 @@ func TestThrottledMovesNeedAlterAndAreAudited(t *testing.T) {
 		return err == nil && len(a.Moves) == 2 && a.Moves[0].Code == 0 && a.Moves[1].Code == kerr.UnknownTopicOrPartition.Code
 	})
 
-	rule := kadm.NewACLs().Allow("User:ann").Clusters().Operations(kadm.OpDescribe).ResourcePatternType(kadm.ACLPatternLiteral)
+	rule := kadm.NewACLs().Allow("User:ann").Clusters().Operations(kadm.OpDescribe).
+		ResourcePatternType(kadm.ACLPatternLiteral)
 	if _, err := kadm.NewClient(root).CreateACLs(within(t), rule); err != nil {
 		t.Fatal(err)
 	}
