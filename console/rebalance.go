@@ -65,7 +65,10 @@ func rebalancePage(v *visit) error {
 		v.Lead(page.Info, partitionops.Describe(plan.Plan, throttle)+".")
 	}
 	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
-	v.Table("Planned moves", "Topic, Partition, From, To", moves)
+	v.Table("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
+	if len(moves) == 0 && v.input("do") == "" {
+		return nil
+	}
 	v.action(page.Form{
 		Title: "Start rebalance", Main: true, Help: "The throttle ends with the moves. Without one they run at full speed.",
 		Fields: []page.Field{

@@ -375,8 +375,8 @@ func TestFullDiskIsRelievedAndNothingGoesBack(t *testing.T) {
 	}
 }
 
-// Brokers die and return, copies stall and controllers change. check sees every command. When all is
-// well again, the balancer comes to rest with every replica in sync.
+// Brokers die and return, copies stall and controllers change. check sees every command. When all
+// is well again, the balancer comes to rest with every replica in sync.
 func TestBalancerIsSafeAndComesToRestAfterAnyFaults(t *testing.T) {
 	for seed := range uint64(12) {
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -43,9 +43,9 @@ func (s *state) mayLead(p *part, from, to int) bool {
 	return !p.Fixed && !keeps && from < s.open && to < s.open && p.isOn(to)
 }
 
-// evenLeaders evens out the leaderships over all topics: their traffic where that differs by a quarter,
-// and their number where that does the traffic no harm. It only hands on a leadership of a topic
-// that the broker has more of, so each topic stays as even as it is.
+// evenLeaders evens out the leaderships over all topics: their traffic where that differs by a
+// quarter, and their number where that does the traffic no harm. It only hands on a leadership of a
+// topic that the broker has more of, so each topic stays as even as it is.
 func (s *state) evenLeaders(led []int64) {
 	weight := func(p *part) int64 { return int64(oneIf(p.Traffic >= busy)) * p.Traffic }
 	traffic, count := make([]int64, len(s.brokers)), make([]int, len(s.brokers))

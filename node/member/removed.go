@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tick"
@@ -44,15 +45,15 @@ func (m *Member) Barrier(ctx context.Context) error {
 // leaderLacks asks the brokers that gossip knows. A broker that was down at its removal has no
 // other way to learn of it.
 func (m *Member) leaderLacks(ctx context.Context, q *quorum.Quorum) bool {
-	ctx, cancel := context.WithTimeout(ctx, removalCheck)
-	defer cancel()
 	for _, g := range m.gossip.Members() {
-		if g.ClusterAddr == m.Addr() || g.ClusterID != m.Record().ClusterID {
+		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {
 			continue
 		}
-		a, err := wire.DescribeQuorum.CallAddr(ctx, m.link, g.ClusterAddr, &wire.PbDescribeQuorum{})
+		limited, cancel := context.WithTimeout(ctx, 3*removalCheck)
+		a, err := wire.DescribeQuorum.Call(limited, m.link, metadata.BrokerID(g.Broker), &wire.PbDescribeQuorum{})
+		cancel()
 		// A leader that is behind this broker's log may be an old one that is cut off.
-		if err == nil && a.GetLeads() && uint64(a.GetCommitIndex()) > q.Stats().LastIndex {
+		if err == nil && a.GetLeads() && uint64(a.GetCommitIndex()) >= q.Stats().LastIndex {
 			return !slices.ContainsFunc(a.GetServers(), func(s *wire.PbServer) bool { return s.GetId() == q.ServerID() })
 		}
 	}
