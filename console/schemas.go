@@ -206,7 +206,8 @@ func (v schemaVisit) versionTiles(s state.Version) {
 	}
 }
 
-// described is a version's text, and below it what else makes it differ from another.
+// described is a version's text, and below it what else makes it differ from another. Commas at
+// the ends of lines are left out, or a field would count as changed when one is added after it.
 func described(s state.Version) string {
 	text := formats.Indent(s.Text)
 	for _, r := range s.References {
@@ -218,7 +219,7 @@ func described(s state.Version) string {
 	if s.RuleSet != nil {
 		text += "\nrules " + formats.Indent(string(state.JSON(s.RuleSet)))
 	}
-	return text
+	return strings.ReplaceAll(text, ",\n", "\n")
 }
 
 func (v schemaVisit) showChanges(s state.Version, against int32) error {
