@@ -107,7 +107,10 @@ func storagePage(v *visit) error {
 	for _, t := range slices.SortedStableFunc(slices.Values(v.view.Topics), bySize) {
 		if v.seesTopic(t.Name) {
 			largest = max(largest, int64(t.DiskSize))
-			onDisks := page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}
+			onDisks := page.Shown{As: page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}, Export: t.DiskSize}
+			if !t.Size.Known() { // a whole partition is missing from the sum
+				onDisks.As = readmodel.Unknown
+			}
 			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), onDisks, page.Rate(t.BytesIn)})
 		}
 	}

@@ -131,6 +131,9 @@ func leadWithTrouble(v *visit, t *readmodel.Topic) {
 	if state.Tone != page.Bad && state.Tone != page.Warn {
 		return
 	}
+	if v.view.Controller < 0 {
+		state.Tone = page.Bad
+	}
 	c, offline, holds := clusterOf(v), "", map[metadata.BrokerID]bool{}
 	for _, p := range slices.Backward(v.view.Partitions(t.Name)) {
 		for _, id := range p.Replicas {
