@@ -82,7 +82,7 @@ async function inspect(page, name) {
   });
   await page.evaluate(axe.source);
   for (const v of await page.evaluate("axe.run({ preload: false }).then((r) => r.violations)")) {
-    problems.push(`${name}: ${v.help}: ${v.nodes[0].html}`);
+    problems.push(`${name}: ${v.help}: ${v.nodes[0].html.slice(0, 160)}`);
   }
 }
 
@@ -174,7 +174,8 @@ async function main() {
     assert.deepEqual(await headings(plain), await headings(page));
     await inspect(page, path.split("?")[0].slice(1).replace("/", "-") || "overview");
   }
-  await require("./console_frame.js")(page, { producer, admin, shows, submit, inspect, hostile, plain });
+  const kit = { producer, admin, shows, submit, inspect, hostile, plain };
+  await require("./console_frame.js")(page, kit);
   await shows(plain, "/topic/messages?name=orders&filter=order-17", '"total":119');
   await hostileText(page);
   await liveTail(page);
@@ -186,6 +187,7 @@ async function main() {
   await plain.goto("/broker?id=1");
   await submit(plain, "Set log level", { level: ["WARN"] });
   assert.equal(await plain.innerText('dt:text("Log level") + dd'), "WARN");
+  await require("./console_schemas.js")(page, kit);
   await browser.close();
   assert.equal(problems.length, 0);
 }
