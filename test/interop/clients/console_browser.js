@@ -183,7 +183,11 @@ async function main() {
   await resetWizard(plain);
   await page.goto("/transaction?name=checkout");
   await submit(page, "Abort transaction", { confirm: "abort" });
-  await shows(page, "/transactions", "Open transactions 0", "Waiting partitions 0");
+  for (const end = Date.now() + 60000; ; await page.waitForTimeout(200)) {
+    await page.goto("/transactions");
+    if ((await page.locator("#open_transactions .empty, #waiting_partitions .empty").count()) === 2) break;
+    assert(Date.now() < end, await page.innerText("main"));
+  }
   await plain.goto("/broker?id=1");
   await submit(plain, "Set log level", { level: ["WARN"] });
   assert.equal(await plain.innerText('dt:text("Log level") + dd'), "WARN");
