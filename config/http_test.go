@@ -34,3 +34,15 @@ func TestWhenHTTPSAsksForCertificates(t *testing.T) {
 		}
 	}
 }
+
+func TestOriginsAreReadAsBrowsersWriteThem(t *testing.T) {
+	b, _, err := ParseBroker(map[string]string{"karst.http.origins": "HTTP://App.example:80/, https://[::1]:8443"})
+	if err != nil || strings.Join(b.HTTPOrigins, " ") != "http://app.example https://[::1]:8443" {
+		t.Errorf("%+v, %v", b, err)
+	}
+	for _, bad := range []string{"*", "null", "app.example", "https://*.example", "https://a/path", "https://"} {
+		if _, _, err := ParseBroker(map[string]string{"karst.http.origins": bad}); err == nil {
+			t.Errorf("%s is an origin", bad)
+		}
+	}
+}

@@ -19,7 +19,7 @@ import (
 )
 
 // loginInterval is how often a stream checks its login and its right again.
-const loginInterval = time.Second
+const loginInterval = 3 * time.Second
 
 // call is one HTTP request.
 type call struct {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -80,8 +81,8 @@ func produce(c *call) error {
 	if err != nil {
 		return err
 	}
+	lines := slices.Contains([]string{"application/x-ndjson", "application/ndjson", "application/jsonl"}, mediaType(c.r))
 	return writeBody(c, t, func(w *write, text []byte) error {
-		lines := mediaType(c.r) == "application/x-ndjson"
 		if !lines {
 			given.Value = text
 		}

@@ -39,6 +39,7 @@ type watchdog struct {
 	timer *time.Timer // nil: stopped
 }
 
+// watch takes the pool in which the transfer holds a claim, or nil.
 func watch(ctx context.Context, pool *memory.Pool, setDeadline func(time.Time) error) *watchdog {
 	d, begun := &watchdog{}, time.Now()
 	seen, progress := int64(0), begun
@@ -54,7 +55,7 @@ func watch(ctx context.Context, pool *memory.Pool, setDeadline func(time.Time) e
 			seen, progress = moved, time.Now()
 		}
 		slow := time.Since(begun) > slowGrace+time.Duration(seen)*time.Second/minRate
-		if ctx.Err() != nil || time.Since(progress) >= stallLimit || slow && pool.Waiting() > 0 {
+		if ctx.Err() != nil || time.Since(progress) >= stallLimit || slow && pool != nil && pool.Waiting() > 0 {
 			_ = setDeadline(time.Now()) // a closed connection has ended the transfer too
 		}
 		d.timer.Reset(paceCheck)
@@ -112,7 +113,7 @@ func (b *body) start() {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
 	b.claim.Release()
 	b.read, b.large = 0, false
-	b.dog = watch(b.c.ctx, memory.NewPool("", 0), control.SetReadDeadline) // nobody waits for it yet
+	b.dog = watch(b.c.ctx, nil, control.SetReadDeadline)
 }
 
 func (b *body) Read(p []byte) (int, error) {

@@ -81,17 +81,30 @@ func Admit(ctx context.Context) {
 	})
 }
 
-// Exempt is Admit for a request that the caller counts against a limit of its own, such as a
+// Exempt follows Admit for a request that the caller counts against a limit of its own, such as a
 // stream. Unless its header is large, it then takes no room from other requests.
 func Exempt(ctx context.Context) {
 	s := From(ctx)
-	s.update(func() {
-		if s.bytes <= smallSeat {
-			s.leaveLocked()
-			s.exempt = true
-		}
-	})
-	Admit(ctx)
+	if s == nil {
+		return
+	}
+	m := &s.lobby.mu
+	m.Lock()
+	defer m.Unlock()
+	switch {
+	case s.bytes > smallSeat:
+	case s.admitted:
+		s.dismissLocked()
+		s.exempt = true
+	case s.seated.Load():
+		s.leaveLocked()
+		s.exempt = true
+	}
+}
+
+func (s *Seat) dismissLocked() {
+	all := &s.lobby.mu.admitted
+	s.admitted, all.seats, all.bytes = false, all.seats-1, all.bytes-s.bytes
 }
 
 // Charge counts what answering the HTTP request of ctx takes, unless it has logged in. It may wait.
@@ -108,7 +121,7 @@ func (s *Seat) endRequest(stays bool) {
 			s.sitLocked()
 		}
 	case s.admitted:
-		s.admitted, m.admitted.seats, m.admitted.bytes = false, m.admitted.seats-1, m.admitted.bytes-s.bytes
+		s.dismissLocked()
 		if stays {
 			s.sitLocked()
 		}

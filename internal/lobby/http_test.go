@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -35,7 +36,9 @@ func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
 			time.Sleep(2 * time.Second)
 		}
 		if r.URL.Path == "/tail" {
-			Admit(r.Context())
+			if Admit(r.Context()); r.URL.RawQuery == "exempt" {
+				Exempt(r.Context())
+			}
 			select {
 			case <-time.After(time.Hour):
 				fmt.Fprintln(w, "record")
@@ -94,6 +97,26 @@ func TestFormIsNotSilentWhileItIsChecked(t *testing.T) {
 		}
 		if status, err := login.ReadString('\n'); !strings.Contains(status, "200") {
 			t.Errorf("%q, %v", status, err)
+		}
+	})
+}
+
+func TestExemptStreamsTakeNoRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Options{Seats: 10})
+		send := serveHTTP(t, l)
+		var tails []*bufio.Reader
+		for _, query := range slices.Concat(slices.Repeat([]string{"exempt"}, 30), make([]string, 10), []string{"exempt"}) {
+			tails = append(tails, send("GET /tail?"+query+" HTTP/1.1\r\nHost: x\r\n\r\n"))
+		}
+		time.Sleep(time.Minute)
+		for range 30 {
+			send("GET / HTTP/1.1\r\n")
+		}
+		for i, tail := range tails {
+			if status, err := tail.ReadString('\n'); !strings.Contains(status, "200") {
+				t.Fatalf("stream %d: %q %v", i, status, err)
+			}
 		}
 	})
 }

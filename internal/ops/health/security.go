@@ -81,7 +81,11 @@ func when(holds bool, evidence, fix string) []weakness {
 // listeners applies a rule to those that other machines can reach.
 func listeners(s *private.Security, weak func(private.Port) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
-		out = append(out, when(l.Exposed && weak(l), "listener "+l.Name+" "+evidence, fix)...)
+		subject, fix := "listener "+l.Name, fix
+		if strings.HasPrefix(l.Name, "karst.") { // a further HTTP port, by its setting
+			subject, fix = l.Name, "turn logins on and begin "+l.Name+" with https://, or bind it to 127.0.0.1"
+		}
+		out = append(out, when(l.Exposed && weak(l), subject+" "+evidence, fix)...)
 	}
 	return out
 }

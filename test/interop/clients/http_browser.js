@@ -6,6 +6,7 @@ const fs = require("node:fs");
 const { chromium } = require("playwright-core");
 
 const [executablePath, mode, ...args] = process.argv.slice(2);
+const brokerHost = new URL(args[mode === "stream" ? 1 : 2]).hostname;
 
 // The topic's values are the numbers below 100,000.
 async function stream(page, pageURL, api) {
@@ -57,7 +58,7 @@ async function origins(page, pageURL, otherURL, api, manual) {
   await page.goto(otherURL);
   assert.deepEqual(await attempts(), Array(5).fill("blocked"));
   // A name of the page's own that leads to the broker makes it the same origin.
-  assert.equal((await page.goto(records.replace("127.0.0.1", "rebound.test"))).status(), 421);
+  assert.equal((await page.goto(records.replace(brokerHost, "rebound.test"))).status(), 421);
   assert.equal((await get("/v1/topics/orders")).partitions[0].end, 1);
   assert.deepEqual(await get("/registry/subjects"), []);
   await page.goto(pageURL);
@@ -75,7 +76,7 @@ async function origins(page, pageURL, otherURL, api, manual) {
 
 (async () => {
   const browser = await chromium.launch({
-    executablePath, args: ["--no-sandbox", "--no-proxy-server", "--host-resolver-rules=MAP rebound.test 127.0.0.1"],
+    executablePath, args: ["--no-sandbox", "--no-proxy-server", `--host-resolver-rules=MAP rebound.test ${brokerHost}`],
   });
   try {
     await { stream, origins }[mode](await browser.newPage(), ...args);

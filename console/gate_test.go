@@ -1,0 +1,14 @@
+package console_test
+
+import "testing"
+
+func TestAPIsTakeTokensButNoCookies(t *testing.T) {
+	c := startCompany(t)
+	u := c.browser()
+	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
+	for _, path := range []string{"/v1/topics", "/registry/schemas/types"} {
+		u.expect(401, path, "")
+		u.expect(401, path, "", "Authorization", "Bearer canary")
+		u.expect(200, path, "", "Authorization", "Bearer "+c.provider.Token("JWT", "ann", nil))
+	}
+}
