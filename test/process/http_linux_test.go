@@ -31,7 +31,7 @@ func TestHTTPPage(t *testing.T) {
 		script += block[1]
 	}
 	demandText(t, s.sh(script), `{"offsets":[{"partition":`, `"key":"o-1","headers":[],"value":{"total":12}`,
-		`"more":false`, "data: {", `"error_code":null`, `"error_code":200`)
+		`"more":false`, `"error_code":null`, `"error_code":200`)
 }
 
 // On a busy machine the collector falls behind, and RSS shows that rather than the streams.

@@ -17,7 +17,7 @@ import (
 
 func TestHTTPRecords(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20")...)
+	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB")...)
 	for name, test := range map[string]func(caller){
 		"bytes": everyByteSurvives, "keys": keysGoWhereJavaPutsThem, "refusals": refusalsWriteNothing,
 		"partial": failuresAreReportedByRecord, "pages": pagesTakeTurnsAndHaveLimits, "positions": readsBeginAnywhere,

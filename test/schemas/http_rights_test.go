@@ -29,7 +29,7 @@ func httpRoutes(root caller) []httpRoute {
 	)
 	commit := fmt.Sprintf(`{"topic":"t","cursor":%q}`, root.page(path).Cursor)
 	return []httpRoute{
-		{"POST " + path, "", "v", kadm.OpWrite, writes},
+		{"POST " + path, "", strings.Repeat("v", 5000), kadm.OpWrite, writes}, // the debt lasts for the next three
 		{"POST /topics/t", v2, records, kadm.OpWrite, writes},
 		{"POST /topics/t/partitions/0", v2, records, kadm.OpWrite, writes},
 		{"POST " + root.v3Path("t"), "", "{}", kadm.OpWrite, writes},

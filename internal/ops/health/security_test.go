@@ -35,9 +35,9 @@ var weaknesses = []example{
 		"listener-open", "info brokers 2, 3: listener L serves other machines without a login and",
 		false, listener(private.Port{}),
 	},
-	{"listener-open", ": karst.rest.addr serves other machines without", false, func(s *private.Security) {
+	{"listener-open", ": karst.rest.addr serves other machines without", false, secured(func(s *security) {
 		s.Listeners = []private.Port{{Name: "karst.rest.addr", Exposed: true}}
-	}},
+	})},
 	{"listener-open", "has TLS, but", false, listener(private.Port{Encrypted: true})},
 	{"listener-unencrypted", "L has no TLS", false, listener(private.Port{Login: true})},
 	{"password-in-clear", "PLAIN", false, listener(private.Port{Login: true, Cleartext: true})},
