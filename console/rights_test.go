@@ -258,9 +258,11 @@ func (g guarded) call(name, key, body string) (int, string) {
 		return http.StatusUnauthorized, ""
 	}
 	var failure struct {
-		Code int16 `json:"error_code"`
+		Code   int16 `json:"error_code"`
+		Status int   `json:"status"` // of the schema registry
 	}
-	if json.Unmarshal(answer[5:], &failure) == nil && failure.Code == kerr.ClusterAuthorizationFailed.Code {
+	_ = json.Unmarshal(answer[5:], &failure) // another answer is no refusal
+	if failure.Code == kerr.ClusterAuthorizationFailed.Code || failure.Status == http.StatusForbidden {
 		return http.StatusForbidden, ""
 	}
 	return http.StatusOK, string(answer[5:])
@@ -271,9 +273,10 @@ func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
 	t.Parallel()
 	rows := readRights()
 	g := startGuarded(t, rows)
+	const body = `{"broker":99,"groups":["public"],"method":"GET","uri":"/subjects/public-value/versions"}`
 	for _, row := range rows {
 		for _, key := range row.keys {
-			row.try(t, key, func(name string) (int, string) { return g.call(name, key, `{"broker":99,"groups":["public"]}`) })
+			row.try(t, key, func(name string) (int, string) { return g.call(name, key, body) })
 		}
 		for _, method := range row.methods {
 			for _, path := range row.paths {

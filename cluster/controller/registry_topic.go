@@ -55,7 +55,6 @@ func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.Cr
 	c, err := v.CreateTopic(NewTopic{Name: name, Partitions: 1, ReplicationFactor: factor, Configs: []ConfigValue{
 		{Name: cleanupPolicy, Value: new("compact")},
 		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
-		{Name: "remote.storage.enable", Value: new("false")},
 	}}, d)
 	if c.Configs = withMark(c.Configs); factor >= safeFactor {
 		c.Configs = v.withSafeMinimum(c.Configs)

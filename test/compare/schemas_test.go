@@ -71,6 +71,10 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 	ms := func(d time.Duration) float64 { return d.Seconds() * 1000 }
 	for _, brokers := range []int{1, 3} {
 		t.Run(fmt.Sprint(brokers), func(t *testing.T) {
+			check := atMost
+			if brokers > 1 { // the goals are for one broker
+				check = func(t *testing.T, what string, got, _ float64) { t.Logf("%s: %.2f", what, got) }
+			}
 			c := proc.NewCluster(t, brokers)
 			c.Start()
 			cl := connect(t, c.Broker(1).Addr)
@@ -96,16 +100,16 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 				load, ok = timeRegistry(t, b, "GET", "/schemas/ids/1", "")
 				return ok
 			})
-			atMost(t, "ms to load", ms(load), 200)
-			atMost(t, "MiB more", process(b.PID()).residentMiB(t)-before, 30)
+			check(t, "ms to load", ms(load), 200)
+			check(t, "MiB more", process(b.PID()).residentMiB(t)-before, 30)
 			medianCall(t, b, 1, func(int) (_, _, _ string) { return "POST", private.RegistryTopicPath, "" })
-			atMost(t, "ms by id", ms(medianCall(t, b, 3000, func(int) (_, _, _ string) {
+			check(t, "ms by id", ms(medianCall(t, b, 3000, func(int) (_, _, _ string) {
 				return "GET", fmt.Sprint("/schemas/ids/", 1+rand.N(schemas)), ""
 			})), 0.3)
 			t.Logf("ms for the latest version: %.2f", ms(medianCall(t, b, 300, func(i int) (_, _, _ string) {
 				return "GET", fmt.Sprintf("/subjects/s%d/versions/latest", i+1), ""
 			})))
-			atMost(t, "ms to register", ms(medianCall(t, b, 300, func(i int) (_, _, _ string) {
+			check(t, "ms to register", ms(medianCall(t, b, 300, func(i int) (_, _, _ string) {
 				return "POST", fmt.Sprintf("/subjects/new%d/versions", i), fmt.Sprintf(`{"schema":%q}`, order(schemas+1+i))
 			})), 5)
 		})

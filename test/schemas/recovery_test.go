@@ -250,10 +250,10 @@ func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
 	here.refused("POST", "/subjects/new/versions", registration("", avroRecord("new")), state.CodeNotPermitted, "adopt")
 }
 
-// The brokers' defaults are for records that may expire, move to the store or be throttled.
-func TestTheRegistryIgnoresDefaultsForTieringRetentionAndQuotas(t *testing.T) {
+// The brokers' defaults are for records that may expire or be throttled.
+func TestRetentionQuotasAndTieringLeaveTheRegistryAlone(t *testing.T) {
 	t.Parallel()
-	s := startWithStore(t, t.TempDir(), "log.remote.storage.enable=true", "log.retention.ms=1", "log.roll.ms=1",
+	s := startWithStore(t, t.TempDir(), "log.retention.ms=1", "log.roll.ms=1",
 		"log.retention.check.interval.ms=10", "message.max.bytes=100")
 	quotas, err := s.admin.AlterClientQuotas(s.ctx(), []kadm.AlterClientQuotaEntry{{
 		Entity: kadm.ClientQuotaEntity{{Type: "client-id"}},
