@@ -7,8 +7,8 @@
 // never held while waiting for the same or an earlier stage, and every line moves.
 //
 // The pools add up to at most three quarters of the limit, or five sixths with an object store.
-// The HTTP API adds a sixteenth, up to 64 MiB. The rest is for connections, partitions and the
-// garbage collector.
+// The HTTP API adds a sixteenth, up to 64 MiB, and the schema registry a sixty-fourth. The rest is
+// for connections, partitions, schemas and the garbage collector.
 package memory
 
 import (
@@ -70,7 +70,7 @@ type HTTP struct {
 	Pages *Pool
 }
 
-// Schemas is the share of the schema registry. It comes out of the rest.
+// Schemas is the share of the schema registry.
 type Schemas struct {
 	// Calls is for large calls while they are parsed, compared and answered. It follows HTTP.Bodies.
 	Calls *Pool

@@ -108,7 +108,8 @@ func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
 			sum += u.Size
 		}
 		http := b.HTTP.Bodies.Size() + b.HTTP.Reading.Size() + b.HTTP.Pages.Size()
-		if sum-http > limit/4*3 || http > min(limit/16, 64<<20) {
+		schemas := b.Schemas.Calls.Size()
+		if sum-http-schemas > limit/4*3 || http > min(limit/16, 64<<20) || schemas > limit/64 {
 			t.Errorf("the pools of %d MiB add up to %d MiB, %d of them for HTTP", limit>>20, sum>>20, http>>20)
 		}
 	}
