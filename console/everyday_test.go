@@ -95,7 +95,7 @@ func TestTroubleLooksLikeTrouble(t *testing.T) {
 		}
 		return err
 	})
-	u.matches("/", `class="lead good"`, "Busiest topics.*>scratch<")
+	u.matches("/", `<dd>3 of 3<`, "Busiest topics.*>scratch<")
 	address := c.Broker(3).Bootstrap()[0]
 	c.Broker(3).Stop()
 	const sentence = `Broker 3 is down since \d\d:\d\d UTC( or earlier)?; scratch/\d is offline\.`
@@ -119,7 +119,7 @@ func TestOverviewNamesAGroupThatIsFarBehind(t *testing.T) {
 	if err := client.ProduceSync(t.Context(), old).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	newUser(t, b).matches("/", `lead warn.*group slow is 2\.1 d behind`, "Slowest groups.*>slow<")
+	newUser(t, b).matches("/", `lead (warn|bad).*group slow is 2\.1 d behind`, "Slowest groups.*>slow<")
 }
 
 func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {

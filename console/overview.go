@@ -119,12 +119,18 @@ func unlessGroupsMissing(v *visit, sentence string) string {
 	return "Unknown: a coordinator is loading or cannot be reached."
 }
 
-// leadWithGroup takes the place of the verdict that all is well.
+// leadWithGroup takes the place of the verdict that all is well, and stands below any other.
 func leadWithGroup(v *visit, g readmodel.Group) {
-	if v.Leading.Tone == page.Good && g.TimeLagMs.Known() {
-		v.Lead(page.Warn, fmt.Sprintf("The brokers are healthy, but group %s is %s behind.", page.Clip(g.ID, 200),
-			page.Words(page.Millis(g.TimeLagMs))), health.Explain(visibleProgress(v, g))[0].Text)
+	behind := fmt.Sprintf("%s is %s behind.", page.Clip(g.ID, 200), page.Words(page.Millis(g.TimeLagMs)))
+	if v.Leading.Tone == page.Good {
+		v.Lead(page.Warn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
+	} else {
+		v.Leading.Details = append(v.Leading.Details, "The group "+behind)
 	}
+}
+
+func groupSentence(v *visit, g readmodel.Group) health.Sentence {
+	return health.Explain(visibleProgress(v, g))[0]
 }
 
 func slowestGroups(v *visit) {
@@ -139,9 +145,12 @@ func slowestGroups(v *visit) {
 	slices.SortStableFunc(groups, func(a, b readmodel.Group) int { // as unsigned, the unknown come first
 		return cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag))
 	})
-	late := slices.IndexFunc(groups, func(g readmodel.Group) bool { return g.Members > 0 && g.TimeLagMs >= farBehind })
-	if late >= 0 {
-		leadWithGroup(v, groups[late])
+	for i, g := range groups {
+		warned := i < excerptRows && g.TimeLagMs.Known() && groupSentence(v, g).Severity == health.Warning
+		if warned || g.Members > 0 && g.TimeLagMs >= farBehind {
+			leadWithGroup(v, g)
+			break
+		}
 	}
 	groups = groups[:min(len(groups), excerptRows)]
 	var most readmodel.Count
@@ -150,12 +159,8 @@ func slowestGroups(v *visit) {
 	}
 	var rows [][]any
 	for _, g := range groups {
-		why := health.Explain(visibleProgress(v, g))[0]
-		if why.Severity == health.Warning {
-			leadWithGroup(v, g)
-		}
 		behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
-		name := page.Hinted{Value: groupLink(g.ID), Hint: why.Text}
+		name := page.Hinted{Value: groupLink(g.ID), Hint: groupSentence(v, g).Text}
 		rows = append(rows, []any{name, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
 	}
 	empty := unlessGroupsMissing(v, "No group is behind.")

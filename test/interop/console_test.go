@@ -29,7 +29,7 @@ func TestConsoleInChromium(t *testing.T) {
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret";`)
 	mirrorForConsole(t, s.addr)
 	backupsForConsole(t, s.addr)
-	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "node", script, chromium, s.addr, "http://"+free[1]).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

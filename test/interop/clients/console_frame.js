@@ -28,10 +28,12 @@ async function refreshing(page, { producer, admin, shows }) {
   await page.focus("#partitions [type=search]");
   await page.keyboard.type("typed");
   await page.evaluate("scrollTo(0, 300)");
+  const state = "[scrollY > 0, Math.round(document.activeElement.getBoundingClientRect().top), " +
+    "document.activeElement.value, document.querySelector('.menu').open]";
+  const [, top] = await page.evaluate(state);
   await producer.send({ topic: "live", messages: [{ partition: 0, value: "x" }] });
   await until(page, tile(page, "Records").getByText("2", { exact: true }));
-  const state = "[scrollY, document.activeElement.value, document.querySelector('.menu').open]";
-  assert.deepEqual(await page.evaluate(state), [300, "typed", true]);
+  assert.deepEqual(await page.evaluate(state), [true, top, "typed", true]);
 
   // The selected row changes its place, and the selected text would change.
   await page.goto("/topic?name=live&partitions.sort=-end");
