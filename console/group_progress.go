@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -33,7 +34,7 @@ func leadWith(v *visit, why []health.Sentence) {
 	var lines []string
 	for _, s := range why {
 		if lines = append(lines, s.Text); s.Advice != "" {
-			lines = append(lines, "What to do: "+strings.TrimSuffix(s.Advice, ".")+".")
+			lines = append(lines, "Advice: "+s.Advice+".")
 		}
 	}
 	v.Lead(sentenceTone(why[0]), lines[0], lines[1:]...)
@@ -61,11 +62,12 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 	for _, m := range members {
 		for topic, partitions := range m.Assignment {
 			for _, p := range partitions {
-				if g.Type != groupops.Share {
-					owners[ops.TopicPartition{Topic: topic, Partition: p}] = memberCell(m)
-				}
+				owners[ops.TopicPartition{Topic: topic, Partition: p}] = memberCell(m)
 			}
 		}
+	}
+	if g.Type == groupops.Share {
+		clear(owners)
 	}
 	var most readmodel.Count
 	for _, t := range g.Topics {
@@ -95,15 +97,11 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 	v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows).Top = true
 }
 
-// memberCell shows the shortest name that people know a member by.
+// memberCell shortens a member's id to its client id and eight characters that tell members apart.
 func memberCell(m readmodel.Member) any {
-	name := m.ID
-	if m.InstanceID != "" {
-		name = m.InstanceID
-	} else if m.ClientID != "" {
-		name = m.ClientID
-	}
-	return page.Shown{As: page.Hinted{Value: name, Hint: strings.TrimPrefix(m.Host, "/")}, Export: m.ID}
+	own := strings.TrimPrefix(m.ID, m.ClientID+"-")
+	name := cmp.Or(m.InstanceID, m.ClientID+"-"+strings.ToValidUTF8(own[:min(len(own), 8)], ""))
+	return page.Shown{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
 }
 
 // standing marks the partitions that the sentences name.

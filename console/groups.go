@@ -120,13 +120,15 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	if why[0].Severity == health.Warning && state.Tone == page.Good {
 		state.Tone = page.Info // the members are stable, but that is no good news
 	}
-	v.Tile("State", state)
-	v.Tile("Type", g.Type)
+	v.Tile("State", page.Hinted{Value: state, Hint: fmt.Sprintf("%s, on broker %d", g.Type, g.Coordinator)})
 	v.Tile("Members", g.Members)
 	v.Tile("Lag", toneIf(why[0].Severity == health.Warning, page.Warn, g.Lag))
 	v.Tile("Time lag", page.Millis(g.TimeLagMs))
 	rateTiles(v, progress)
-	v.Tile("Coordinator", brokerLink(g.Coordinator))
+	if v.Format() != "" {
+		v.Tile("Type", g.Type)
+		v.Tile("Coordinator", brokerLink(g.Coordinator))
+	}
 	if whole {
 		v.charts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
 	}

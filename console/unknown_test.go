@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -18,6 +19,18 @@ func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
 	}})
 	if g.Lag.Known() || g.TimeLagMs.Known() {
 		t.Errorf("%+v", g)
+	}
+}
+
+func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
+	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision {
+		return acl.Decision{Allowed: r.Type != acl.TransactionalID && r.Name != "hidden"}
+	}}}
+	p := visibleProgress(v, readmodel.Group{Progress: private.GroupProgress{Topics: []private.TopicProgress{
+		{Topic: "hidden"}, {Topic: "read", Held: private.Standing{Partitions: 1, Txn: "secret"}},
+	}}})
+	if len(p.Topics) != 1 || p.Topics[0].Held != (private.Standing{Partitions: 1}) {
+		t.Errorf("%+v", p)
 	}
 }
 

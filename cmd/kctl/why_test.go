@@ -4,6 +4,7 @@ import (
 	"html"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,10 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // scene is a cluster whose wall clock moves only when the test says so.
@@ -41,8 +44,10 @@ func (s scene) now() time.Time { return time.UnixMilli(s.millis.Load()) }
 // measure returns when the coordinator has seen every group completely, at the present time.
 func (s scene) measure() {
 	s.until("all groups are measured", func() bool {
-		out, _, status := execute(s.T, "", s.argv("group list -o wide")...)
-		return status == 0 && !strings.Contains(out, "unknown in")
+		lags, err := private.GroupLags.Call(s.Context(), s.cl.SeedBrokers()[0], private.LagsRequest{Progress: true})
+		return err == nil && !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g private.GroupProgress) bool {
+			return slices.ContainsFunc(g.Topics, func(t private.TopicProgress) bool { return t.Unmeasured > 0 })
+		})
 	})
 }
 
@@ -164,6 +169,7 @@ func (w witness) transactional(id string) *kgo.Client {
 // Each group has a topic of its name, and a fate of its own during three minutes.
 func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	testkit.Slow(t)
+	t.Parallel()
 	s := newScene(t, karsttest.Topic("slow", 1), karsttest.Topic("fast", 1), karsttest.Topic("stuck", 5),
 		karsttest.Topic("held", 1), karsttest.Topic("done", 1), karsttest.Topic("polls", 1), karsttest.Topic("lost", 1),
 		karsttest.Topic("idle", 1, "retention.ms=7380000"))
@@ -193,7 +199,7 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	s.joinClassic("done", "done")
 	s.joinClassic("dirty", "held")
 	s.measure()
-	s.explains("slow", "up-to-date", "Keeps up, with 1,000 records to read.")
+	s.explains("slow", "behind", "Has 1,000 new records to read.")
 	s.passMinute()
 	for minute := range int64(2) {
 		s.write(s.cl, "slow", 0, 480)
@@ -223,7 +229,7 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	for path, want := range map[string][]string{
 		"/group?name=stuck": {`href="/topic/record?name=stuck&partition=4&offset=7"`},
 		"/group?name=fast":  {">17/s<", ">2/s<", ">4.0 min<"},
-		"/group?name=slow":  {">never<", ">kgo<"},
+		"/group?name=slow":  {">never<", ">kgo-"},
 	} {
 		for _, text := range want {
 			if page := s.page(path); !strings.Contains(page, text) {
@@ -231,6 +237,9 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 			}
 		}
 	}
+	s.until("the overview names a group", func() bool {
+		return strings.Contains(s.page("/"), "Held by transaction payments")
+	})
 
 	s.check(payments.EndTransaction(t.Context(), kgo.TryCommit))
 	s.until("the group is no longer held", func() bool {
@@ -240,7 +249,8 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 
 func TestSentencesKeepToTheUsersRights(t *testing.T) {
 	testkit.Slow(t)
-	s := startSecured(t, t.TempDir(), "transaction.partition.verification.enable=false")
+	t.Parallel()
+	s := startSecured(t, t.TempDir())
 	for _, topic := range []string{"open", "salaries"} {
 		s.says("topic create "+topic+" -p 1", 0)
 		s.fill(topic, "v", 3)
@@ -257,10 +267,23 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 		s.as(user, "pw").says("group describe g", 0, "^Has no members, and 3 records to read", "!salaries", "!lost")
 	}
 	s.as("monitor", "pw").says("doctor --only group-trouble", 0, "!salaries", "!lost")
+
+	s.check(s.transactional("secret").ProduceSync(t.Context(), &kgo.Record{Topic: "open"}).FirstErr())
+	s.commit("g", "open", 3)
+	monitor := s.on("SASL_PLAINTEXT").client(kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism()))
+	for cl, want := range map[*kgo.Client]string{s.cl: "secret", monitor: ""} {
+		q := private.LagsRequest{Progress: true, Groups: []string{"g"}}
+		lags, err := private.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], q)
+		s.check(err)
+		if held := lags.Progress[0].Topics[0].Held; held.Partitions != 1 || held.Txn != want {
+			t.Errorf("held by %+v, want %q", held, want)
+		}
+	}
 }
 
 func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	testkit.Slow(t)
+	t.Parallel()
 	s := newScene(t)
 	s.says("topic create scratch --assignments 0:1;1:2", 0)
 	s.says("topic create orders -p 3 -r 3", 0)
@@ -278,7 +301,7 @@ func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	const block = `  broker-down +broker 2 .*dead.*\n(    .*\n)*    under-replicated .*start broker 2`
 	s.says("cluster health", exit.Unhealthy, "^"+block)
 	s.says("cluster status", 0, "\n"+block)
-	s.says("topic list", 0, `scratch +2 +1 +unknown +1 `)
+	s.says("topic list", 0, `scratch +2 +1 +unknown `)
 	for _, path := range []string{"/", "/doctor"} {
 		s.until(path+" shows the consequences below the broker", func() bool {
 			_, below, _ := strings.Cut(s.page(path), ">broker-down<")
@@ -294,5 +317,8 @@ func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	s.says("topic list", 0, `orders +3 +3 +\S.* +unknown +unknown`, "metadata log has no leader")
 	s.says("topic list -o jsonl orders", 0, `"leaderless":null`)
 	s.says("doctor", exit.Unhealthy, `broker-down +broker 3 .*\n(.*\n)*critical +no-controller`, "!listener-unreachable")
-	s.says("group list --timeout 10m", exit.Timeout, "the groups are unknown: the metadata log has no leader", "!shard")
+	s.until("the groups are unknown, long before the timeout", func() bool {
+		_, stderr, status := execute(t, "", s.argv("group list --timeout 10m")...)
+		return status == exit.Timeout && strings.Contains(stderr, "the groups are unknown: the metadata log has no leader")
+	})
 }

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -22,16 +21,7 @@ func noController(s *Snapshot) []Finding {
 		Severity: Critical, Subject: theCluster, unhealthy: true, Evidence: "no leader can be elected and nothing changed",
 		Fix: "start a majority of the voters; if they are lost: docs/operations.md, lost quorum",
 	}
-	f.ownFix = true
-	for _, m := range s.Members() {
-		votes := slices.ContainsFunc(s.Voters(), func(v private.Server) bool { return v.Broker == m.ID })
-		if !m.Responded && (votes || len(s.Servers) == 0) {
-			f.brokers = append(f.brokers, m.ID)
-		}
-	}
-	if 2*len(f.brokers) < cmp.Or(len(s.Voters()), len(s.Brokers)) {
-		f.brokers = nil // the others could elect one
-	}
+	f.brokers, f.ownFix = s.lostMajority(), true
 	if voters := len(s.Voters()); voters > 0 {
 		f.Evidence += fmt.Sprintf(": %d of %d voters of the metadata log answer", s.LiveVoters(), voters)
 	}
@@ -61,7 +51,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		if m.Addr != "" {
 			name += " (" + m.Addr + ")"
 		}
-		if m.FencedMs > 0 {
+		if m.FencedMs >= 1000 {
 			state += " for at least " + humanize.Duration(time.Duration(m.FencedMs)*time.Millisecond)
 		}
 		f := Finding{
@@ -147,8 +137,8 @@ func electionWaits(s *Snapshot) (out []Finding) {
 		if b.Awaited > 0 {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID}, ownFix: true,
-				Evidence: fmt.Sprintf("%d leaderless partitions wait for broker %d, which may have records that no other has",
-					b.Awaited, b.ID),
+				Evidence: fmt.Sprintf("the election in %s waits for broker %d, which may have records that no other has",
+					humanize.Count(b.Awaited, "partition"), b.ID),
 				Fix: "start it; or go on without those records: `kctl partition elect --all --unclean`",
 			})
 		}

@@ -1,14 +1,33 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // A broker that is down makes partitions leaderless and replicas late. Those findings keep their
 // ids, since scripts select by them, but they stand below their cause and are not counted.
 
 const brokerDown = "broker-down"
+
+// lostMajority lists the silent voters, if the cluster has no controller because of them. Where the
+// voters are not known, all brokers count.
+func (c Cluster) lostMajority() (ids []int32) {
+	voters := c.Voters()
+	for _, m := range c.Members() {
+		votes := slices.ContainsFunc(voters, func(v private.Server) bool { return v.Broker == m.ID })
+		if !m.Responded && (votes || len(voters) == 0) {
+			ids = append(ids, m.ID)
+		}
+	}
+	if c.Controller >= 0 || 2*len(ids) < cmp.Or(len(voters), len(c.Brokers)) {
+		return nil
+	}
+	return ids
+}
 
 // missingFrom lists the replicas of some partitions of a topic that are not in sync.
 func missingFrom(t Topic, indexes []int32) (ids []int32) {
@@ -83,4 +102,9 @@ func (c Cluster) Stale() string {
 	}
 	return fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew "+
 		"(%d of %d voters answer)", c.AnsweredBy, c.LiveVoters(), len(c.Voters()))
+}
+
+func (c Cluster) answers(id int32) bool {
+	_, ok := c.Nodes[id]
+	return ok
 }

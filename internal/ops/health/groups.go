@@ -98,8 +98,9 @@ func oneIf(yes bool) int {
 func untroubled(p private.GroupProgress) Sentence {
 	s := Sentence{Reason: UpToDate, Text: "Up to date"}
 	var lag int64
+	rated := true
 	for _, t := range p.Topics {
-		lag += t.Lag
+		lag, rated = lag+t.Lag, rated && (t.Lag == 0 || t.SpanMs > 0)
 	}
 	switch {
 	case len(p.Topics) == 0 && p.Hidden:
@@ -108,6 +109,8 @@ func untroubled(p private.GroupProgress) Sentence {
 		return Sentence{Reason: NotKnown, Severity: Info, Text: "Has members, but no offsets in any topic."}
 	case p.Members == 0 && lag == 0:
 		s = Sentence{Reason: NoMembers, Severity: Info, Text: "Has no members, and nothing to read"}
+	case !rated:
+		s = Sentence{Reason: Behind, Severity: Info, Text: "Has " + humanize.Count(lag, "new record") + " to read"}
 	case lag > 0:
 		s.Text = "Keeps up, with " + humanize.Count(lag, "record") + " to read"
 	}

@@ -63,6 +63,7 @@ func TestExplain(t *testing.T) {
 		{reading(), "info: Has members, but no offsets in any topic."},
 		{reading(topic{}), ": Up to date."},
 		{reading(topic{Lag: 9, TimeLagMs: 4000, SpanMs: 60_000, Arrived: 9}), ": Keeps up, with 9 records to read."},
+		{reading(topic{Lag: 9, TimeLagMs: 4000}), "info: Has 9 new records to read."},
 		{reading(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: no leader answers."},
 		{reading(topic{Lag: 4, Uncommitted: 4}), "info: Has committed no offset yet in partitions with 4 records."},
 		{reading(topic{Lag: 4, TimeLagMs: 600_000}), "info: Is 4 records behind; its rate is not known yet."},
@@ -167,5 +168,18 @@ func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
 	want := "broker-down< leaderless<broker 2 under-replicated<broker 2 under-min-isr< under-replicated< single-replica<"
 	if strings.Join(got, " ") != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestLiveReplicaThatCannotLeadFollowsFromTheLostQuorum(t *testing.T) {
+	s := sound()
+	delete(s.Nodes, 2)
+	delete(s.Nodes, 3)
+	s.Controller = -1
+	placed(-1, all, all)(s)
+	found := Examine(s, Checks())
+	last := found[len(found)-1]
+	if Causes(found) != 2 || last.ID != "leaderless" || last.Fix != "start brokers 2 and 3" {
+		t.Errorf("%+v", found)
 	}
 }

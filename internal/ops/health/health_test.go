@@ -82,7 +82,7 @@ var faults = []example{
 	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
 	{"broker-draining", "keeps it from leading", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
-	{"election-waits", "4 leaderless partitions wait for broker 2", true, func(s *Snapshot) { s.Brokers[1].Awaited = 4 }},
+	{"election-waits", "in 4 partitions waits for broker 2", true, func(s *Snapshot) { s.Brokers[1].Awaited = 4 }},
 	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(private.DirOffline)},
 	{"dir-offline", "of level 1", true, onBroker2(func(n *private.Node) { n.Dirs[0].Error = "of level 1" })},
 	{"dir-stalled", "/d is stalled", true, dirFault(private.DirStalled)},

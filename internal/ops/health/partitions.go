@@ -70,6 +70,9 @@ func leaderless(s *Snapshot) []Finding {
 			Fix: fmt.Sprintf("start the brokers that hold them (`kctl partition list %s`); if they are lost, "+
 				"`kctl partition elect --unclean %s`", t.Name, t.Name),
 		}
+		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.answers) {
+			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
+		}
 		var absent []int32
 		for _, b := range s.Brokers {
 			if slices.Contains(b.AwaitedTopics, t.Name) {

@@ -184,8 +184,11 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	if len(names) == 0 {
 		return f
 	}
-	f.start, _ = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
-		return l.Admin.ListStartOffsets(ctx, names...)
+	_ = ops.UnlessQuorumLost(ctx, l.Ops(), "the offsets are", func(ctx context.Context) (err error) {
+		f.start, err = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
+			return l.Admin.ListStartOffsets(ctx, names...)
+		})
+		return err
 	})
 	f.stable, _ = l.Admin.ListCommittedOffsets(ctx, names...)
 	f.end, _ = l.Admin.ListEndOffsets(ctx, names...)
