@@ -51,7 +51,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		if m.Addr != "" {
 			name += " (" + m.Addr + ")"
 		}
-		if m.FencedMs >= 1000 {
+		if m.FencedMs > 0 {
 			state += " for at least " + humanize.Duration(time.Duration(m.FencedMs)*time.Millisecond)
 		}
 		f := Finding{
