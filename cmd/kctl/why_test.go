@@ -26,6 +26,7 @@ type scene struct {
 	witness
 	cluster *karsttest.Cluster
 	millis  *atomic.Int64
+	asker   *kgo.Client // for private requests
 }
 
 func newScene(t *testing.T, opts ...karsttest.Option) scene {
@@ -36,6 +37,7 @@ func newScene(t *testing.T, opts ...karsttest.Option) scene {
 		karsttest.Setting("group.consumer.session.timeout.ms", "1h"),
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)...)
 	s.witness = newWitness(t, s.cluster.Broker(1).Broker().Addr())
+	s.asker = s.client(kgo.MaxVersions(nil))
 	return s
 }
 
@@ -44,7 +46,7 @@ func (s scene) now() time.Time { return time.UnixMilli(s.millis.Load()) }
 // measure returns when the coordinator has seen every group completely, at the present time.
 func (s scene) measure() {
 	s.until("all groups are measured", func() bool {
-		lags, err := private.GroupLags.Call(s.Context(), s.cl.SeedBrokers()[0], private.LagsRequest{Progress: true})
+		lags, err := private.GroupLags.Call(s.Context(), s.asker.SeedBrokers()[0], private.LagsRequest{Progress: true})
 		return err == nil && !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g private.GroupProgress) bool {
 			return slices.ContainsFunc(g.Topics, func(t private.TopicProgress) bool { return t.Unmeasured > 0 })
 		})
@@ -270,13 +272,19 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 
 	s.check(s.transactional("secret").ProduceSync(t.Context(), &kgo.Record{Topic: "open"}).FirstErr())
 	s.commit("g", "open", 3)
-	monitor := s.on("SASL_PLAINTEXT").client(kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism()))
-	for cl, want := range map[*kgo.Client]string{s.cl: "secret", monitor: ""} {
-		q := private.LagsRequest{Progress: true, Groups: []string{"g"}}
-		lags, err := private.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], q)
-		s.check(err)
-		if held := lags.Progress[0].Topics[0].Held; held.Partitions != 1 || held.Txn != want {
-			t.Errorf("held by %+v, want %q", held, want)
+	login := kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism())
+	admin, monitor := s.client(kgo.MaxVersions(nil)), s.on("SASL_PLAINTEXT").client(login, kgo.MaxVersions(nil))
+	for cl, want := range map[*kgo.Client]string{admin: "secret", monitor: ""} {
+		var held private.Standing
+		s.until("the group stands at the transaction", func() bool {
+			lags, err := private.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], private.LagsRequest{Progress: true})
+			if s.check(err); len(lags.Progress) == 1 {
+				held = lags.Progress[0].Topics[0].Held
+			}
+			return held.Partitions == 1
+		})
+		if held.Txn != want {
+			t.Errorf("held by %q, want %q", held.Txn, want)
 		}
 	}
 }
