@@ -240,7 +240,7 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 		}
 	}
 	s.until("the overview names a group", func() bool {
-		return strings.Contains(s.page("/"), "Held by transaction payments")
+		return strings.Contains(s.page("/"), "Reads 4/s while 8/s arrive")
 	})
 
 	s.check(payments.EndTransaction(t.Context(), kgo.TryCommit))
