@@ -37,8 +37,13 @@ func newScene(t *testing.T, opts ...karsttest.Option) scene {
 		karsttest.Setting("group.consumer.session.timeout.ms", "1h"),
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)...)
 	s.witness = newWitness(t, s.cluster.Broker(1).Broker().Addr())
-	s.asker = s.client(kgo.MaxVersions(nil))
+	s.asker = s.asKctl()
 	return s
+}
+
+// asKctl returns a client to which brokers offer the private requests.
+func (w witness) asKctl(opts ...kgo.Opt) *kgo.Client {
+	return w.client(append(opts, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))...)
 }
 
 func (s scene) now() time.Time { return time.UnixMilli(s.millis.Load()) }
@@ -47,7 +52,8 @@ func (s scene) now() time.Time { return time.UnixMilli(s.millis.Load()) }
 func (s scene) measure() {
 	s.until("all groups are measured", func() bool {
 		lags, err := private.GroupLags.Call(s.Context(), s.asker.SeedBrokers()[0], private.LagsRequest{Progress: true})
-		return err == nil && !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g private.GroupProgress) bool {
+		s.check(err)
+		return !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g private.GroupProgress) bool {
 			return slices.ContainsFunc(g.Topics, func(t private.TopicProgress) bool { return t.Unmeasured > 0 })
 		})
 	})
@@ -273,7 +279,7 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 	s.check(s.transactional("secret").ProduceSync(t.Context(), &kgo.Record{Topic: "open"}).FirstErr())
 	s.commit("g", "open", 3)
 	login := kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism())
-	admin, monitor := s.client(kgo.MaxVersions(nil)), s.on("SASL_PLAINTEXT").client(login, kgo.MaxVersions(nil))
+	admin, monitor := s.asKctl(), s.on("SASL_PLAINTEXT").asKctl(login)
 	for cl, want := range map[*kgo.Client]string{admin: "secret", monitor: ""} {
 		var held private.Standing
 		s.until("the group stands at the transaction", func() bool {
