@@ -53,7 +53,7 @@ BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
 # take 250 CPU-seconds more than the build, and has room for only a few such packages.
 HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \
 	./node/login ./node/migrate ./test/groups ./test/mirror ./security/dial ./mirror/link/gauges \
-	./test/schemas ./test/balance ./console/rest ./console/recordview ./internal/ops/recordops \
+	./test/schemas ./console/rest ./console/recordview ./internal/ops/recordops \
 	./test/archive ./archive/objects/s3 ./archive/gauges ./archive/backup ./archive/tier/upload \
 	./internal/ops/mirrorops $(addprefix ./internal/ops/mirrorops/,back rawlog verify) \
 	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch mirrorconfig servecmd)
@@ -88,7 +88,7 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code
 ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestOtherModulesBuildWithIt
 
 # The longest begin first. Tests of whole processes would run a binary that is built without it.
-RACED = ./cmd/kctl ./storage ./test/mirror ./test/archive ./test/schemas ./test/balance $(shell go list ./... | grep -v /test/)
+RACED = ./cmd/kctl ./storage ./test/mirror ./test/archive ./test/schemas $(shell go list ./... | grep -v /test/)
 
 # By default each kctl that a script runs would sleep 1 s at its exit.
 race: ## the tests under the race detector (needs a C compiler)
