@@ -94,7 +94,7 @@ func proxyV3(c caller) {
 
 	// Each answer comes before the next record is sent.
 	in, out := io.Pipe()
-	defer out.Close()
+	defer func() { _ = out.Close() }() // a pipe
 	resp := c.open(c.ctx(), post, io.MultiReader(strings.NewReader(`{"partition_id":0}`), in))
 	defer resp.Body.Close()
 	lines := bufio.NewReader(resp.Body)
