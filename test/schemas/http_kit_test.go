@@ -35,7 +35,9 @@ type caller struct {
 
 func (s *site) caller() caller {
 	addr, _ := s.brokers[s.via].Broker().APIAddrs()
-	c := caller{site: s, base: "http://" + addr, agent: &http.Client{Transport: &http.Transport{}}}
+	// A client that sends a refused body without waiting may get a reset instead of the answer.
+	transport := &http.Transport{ExpectContinueTimeout: patience}
+	c := caller{site: s, base: "http://" + addr, agent: &http.Client{Transport: transport}}
 	s.t.Cleanup(c.agent.CloseIdleConnections)
 	return c
 }

@@ -255,9 +255,10 @@ func abortedRecordsArePassed(c caller) {
 }
 
 func compactedRecordsArePassed(c caller) {
-	path := c.newTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0.01")
+	path := c.newTopic("table", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
 	c.typed(ndjson).expect("POST "+path+"?key=a", `{"value":1} {"value":2} {"value":3,"key":"b"} {"value":4}`, 200)
 	first := c.wantValues(c.page(path+"?max=1"), "1")
+	c.must(c.alter("table", "segment.ms=1"))
 	c.typed(ndjson).expect("POST "+path, `{"key":"a","value":5} {"value":"no key"}`, 422, "INVALID_RECORD",
 		`[{"partition":0,"error":"INVALID_RECORD","message":"not written, because another record`)
 	c.eventually(func() error {

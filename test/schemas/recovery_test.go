@@ -109,6 +109,7 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 			texts, highest := old.history()
 			old.createTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
+			here.ownSettings("t") // waits until it is copied too
 			body := registration("", avroRecord("late"))
 			here.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
 			here.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")

@@ -35,6 +35,16 @@ func (s *site) wantSchemas(texts map[int32]string) {
 	}
 }
 
+// awaitGone asks for an id alone. An older copy may answer that while the leader is slow.
+func (s *site) awaitGone(id int32) {
+	s.t.Helper()
+	s.eventually(func() error {
+		status, answer := s.call("GET", byID(id), "")
+		return unless(status != 200, "id %d still has %s", id, answer)
+	})
+	s.refused("GET", byID(id), "", state.CodeNoSchema, "")
+}
+
 // ownSettings returns those of a topic, once the broker that is asked knows the topic.
 func (s *site) ownSettings(topic string) map[string]string {
 	s.t.Helper()
@@ -113,7 +123,7 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 	s.at(1).ok("DELETE", "/subjects/w0_0?permanent=true", "")
 	for id, text := range texts {
 		if text == avroRecord("w0_0") {
-			s.at(2).refused("GET", byID(id), "", state.CodeNoSchema, "")
+			s.at(2).awaitGone(id)
 			delete(texts, id)
 		}
 	}
@@ -194,7 +204,7 @@ func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 	s.ok("DELETE", private.RegistryTopicPath, "")
 	_, err = s.admin.DeleteTopic(s.ctx(), "ids")
 	s.must(err)
-	s.refused("GET", byID(id), "", state.CodeNoSchema, "")
+	s.awaitGone(id)
 }
 
 // writeForeign writes a version as Confluent's registry does.

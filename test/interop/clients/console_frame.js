@@ -54,12 +54,12 @@ async function refreshing(page, { producer, admin, shows }) {
   await serve(2, 3);
   await until(page, page.locator("tr:first-child", { hasText: "row 2" }));
   assert.equal(await page.inputValue("tr:first-child [open] input"), "2");
-  await page.unrouteAll();
+  await page.unrouteAll({ behavior: "wait" }); // a refresh may be under way
   await page.reload();
 
   await page.route("**/topic?*", (route) => route.fulfill({ contentType: "text/html", body: "<p class='note bad'>Away." }));
   await until(page, page.getByText(/These values are from \d\d:\d\d\. Away\./));
-  await page.unroute("**/topic?*");
+  await page.unrouteAll({ behavior: "wait" });
   await until(page, page.locator("main:has(#stale[hidden])"));
   await page.getByRole("button", { name: "Live" }).click();
 }
