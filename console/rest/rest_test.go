@@ -66,7 +66,7 @@ func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
 		script(func(int) (int16, bool) { return 0, true })
 		r.expect("POST "+recordsPath, "v", 200, "offset")
 		time.Sleep(idleTime + time.Second)
-		if r.locked(func() {}); r.open != 0 || r.service.links.timer != nil {
+		if synctest.Wait(); r.open != 0 || r.service.links.timer != nil {
 			t.Errorf("an idle API has %d connections, or a timer", r.open)
 		}
 	})

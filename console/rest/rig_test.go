@@ -184,6 +184,7 @@ func (r *rig) response(c net.Conn) *http.Response {
 // expect checks a call's status and words, and returns the body and how long it took.
 func (r *rig) expect(call, body string, status int, words string, headers ...string) (string, time.Duration) {
 	r.t.Helper()
+	defer synctest.Wait() // the handler ends after its answer, and the test may then change the script
 	begun := time.Now()
 	c := r.begin(call, len(body), headers...)
 	defer c.Close()

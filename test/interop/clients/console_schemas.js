@@ -6,7 +6,7 @@ module.exports = async (page, { shows, inspect, hostile }) => {
   const order = (...more) =>
     JSON.stringify({ type: "record", name: "Order", doc: hostile[2], fields: [{ name: "id", type: "long" }, ...more] });
   const send = async (answer) => {
-    await page.getByRole("button", { name: "Submit" }).click();
+    await Promise.all([page.waitForEvent("load"), page.getByRole("button", { name: "Submit" }).click()]);
     await page.getByText(answer).waitFor();
   };
 
