@@ -149,7 +149,7 @@ func (e *examples) arrange(line string) (undo func()) {
 	case has(`topic create orders|--create --topic orders`):
 		e.says("topic delete orders --yes", 0)
 	case has(`bench produce load --create`):
-		e.says("topic delete load --yes", 0)
+		e.says("topic delete load --if-exists --yes", 0)
 	case has(`bench produce load`):
 		e.says("topic create load --if-not-exists", 0)
 	case has(`share-group`):
