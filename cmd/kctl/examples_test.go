@@ -167,7 +167,7 @@ func (e *examples) arrange(line string) (undo func()) {
 	case has(`pay-3|--start-offset`):
 		e.restore()
 		return e.openTransaction()
-	case has(`cluster health$|raft transfer|broker drain 2$`):
+	case has(`cluster health$|raft transfer|broker drain 2$|partition elect`):
 		e.says(healthy, 0)
 	case has(`decommission 3$`):
 		e.says(healthy, 0)

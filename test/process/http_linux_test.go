@@ -84,6 +84,7 @@ func TestThousandStalledStreams(t *testing.T) {
 		conns = append(conns, c)
 		if i == streams-1 { // the others leave room for reads and writes
 			call("GET", path+"?max=1000", "", 200)
+			b.Await("the end of that read", func() bool { return b.Metric("karst_http_readers") < streams })
 		}
 		fmt.Fprintf(c, "GET %s?start=start HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n", path)
 		if line, err := bufio.NewReaderSize(c, 32).ReadString('\n'); !strings.Contains(line, " 200 ") {
