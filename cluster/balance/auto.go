@@ -11,6 +11,7 @@
 package balance
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,6 +25,9 @@ import (
 
 // noReturn is how long a partition gets no replica on a broker that balancing has taken it from.
 const noReturn = time.Hour
+
+// reportAge is how long it takes until a deleted file shows in the brokers' reports.
+const reportAge = 15 * time.Second
 
 // Facts is the input of a step. Measure and StoreAnswers may take long, and few steps call them.
 type Facts struct {
@@ -63,6 +67,7 @@ type Auto struct {
 	// sharing is set while the plan gives all brokers their share. That is recorded when it ends.
 	sharing bool
 	next    time.Time // of the next look for a cause
+	freed   time.Time // when the disks will show what the last moves have removed
 	left    []departure
 }
 
@@ -83,7 +88,12 @@ type step struct {
 	image   *metadata.Image
 	brokers map[metadata.BrokerID]state
 	running []move
-	store   *bool // whether it answers; nil: not asked yet
+	// stranded are running moves that cannot be cancelled, and have a lost broker in their target.
+	// A plan gives them another.
+	stranded []*metadata.Partition
+	begun    int   // moves of the queue that this step proposes
+	outrun   bool  // producers write to a running move as fast as it may copy
+	store    *bool // whether it answers; nil: not asked yet
 }
 
 // Step advances the balancer.
@@ -98,6 +108,9 @@ func (a *Auto) Step(f Facts) Decision {
 		a.roles, a.queue, a.sharing, a.next = s.brokers, nil, false, f.Now
 	}
 	s.tendRunning()
+	if len(s.running) > 0 || len(a.queue) > 0 && a.Paused == "" { // a short move is never seen running
+		a.freed = f.Now.Add(s.lingers + reportAge)
+	}
 	s.dropBegun()
 	if len(a.queue)+len(s.running) == 0 && a.sharing {
 		s.record(func(id metadata.BrokerID, _ bool) bool { return s.brokers[id] == up })
@@ -110,7 +123,12 @@ func (a *Auto) Step(f Facts) Decision {
 	if len(a.queue) > 0 {
 		s.begin()
 	}
-	a.Running, a.Waiting = len(s.running), len(a.queue)
+	if s.outrun {
+		a.Paused = outrun
+	} else if a.Paused == outrun && len(s.running) > 0 {
+		a.Paused = ""
+	}
+	a.Running, a.Waiting = len(s.running)+s.begun, len(a.queue)-s.begun
 	return s.Decision
 }
 
@@ -128,8 +146,8 @@ func (s *step) look() {
 		if s.plan(measures, planner.Repair); len(s.queue)+len(s.running) > 0 {
 			return
 		}
-		s.Paused = "its replicas have no other broker in a fitting rack, too few in-sync replicas to copy from, " +
-			"or a store that does not answer"
+		s.Paused = cmp.Or(s.firstIn(starting), "its replicas have no other broker with room in a fitting rack, "+
+			"too few in-sync replicas to copy from, or a store that does not answer")
 	}
 	if len(s.running) > 0 {
 		return
@@ -168,11 +186,29 @@ func (s *step) newcomer() string {
 }
 
 func (s *step) fullDisk() string {
+	if s.Now.Before(s.freed) {
+		return ""
+	}
 	measures, _ := s.Measure(false)
-	if id, ok := planner.FullDisk(controller.Places(s.View, measures)); ok {
-		return fmt.Sprintf("the disk of broker %d is nearly full", id)
+	headroom := s.headroom(measures)
+	for _, id := range slices.Sorted(maps.Keys(headroom)) {
+		if headroom[id] < 0 {
+			return fmt.Sprintf("the disk of broker %d is nearly full", id)
+		}
 	}
 	return ""
+}
+
+// headroom is planner.Headroom of the brokers that have reported their disks.
+func (s *step) headroom(m controller.Measures) map[int32]int64 {
+	all := planner.Headroom(controller.Places(s.View, m))
+	maps.DeleteFunc(all, func(id int32, _ int64) bool { return !reported(m, id) })
+	return all
+}
+
+func reported(m controller.Measures, broker int32) bool {
+	_, ok := m.Disks[metadata.BrokerID(broker)]
+	return ok
 }
 
 // record stores which brokers have had their share, if that changes.
@@ -201,7 +237,7 @@ func (s *step) plan(measures controller.Measures, goal planner.Goal) {
 		switch state := s.brokers[metadata.BrokerID(b.ID)]; {
 		case state == lost && goal == planner.Repair:
 			r.Brokers[i].Role = planner.Leaving
-		case state != up:
+		case state != up || !reported(measures, b.ID):
 			r.Brokers[i].Role = planner.Closed
 		}
 	}

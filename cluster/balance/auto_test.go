@@ -37,6 +37,7 @@ type world struct {
 	stalled, storeDown, unconfirmed bool
 	traffic                         int64
 	level                           metadata.Level
+	silent                          metadata.BrokerID // it reports no disk
 }
 
 // newWorld has a broker for each letter, which is its rack or -, and topics with three replicas on
@@ -135,6 +136,7 @@ func (w *world) measure(bool) (controller.Measures, string) {
 	for id := range w.racks {
 		m.Disks[id] = controller.Disk{Capacity: 10 << 30, Used: used[id]}
 	}
+	delete(m.Disks, w.silent)
 	return m, ""
 }
 

@@ -94,15 +94,8 @@ func (s *step) unwell() string {
 	if reason := s.minority(); reason != "" {
 		return reason
 	}
-	for _, b := range s.image.Brokers() {
-		switch s.brokers[b.ID] {
-		case starting:
-			return fmt.Sprintf("broker %d has not been seen up for karst.balance.interval.ms yet", b.ID)
-		case draining:
-			return fmt.Sprintf("broker %d is draining", b.ID)
-		case down:
-			return fmt.Sprintf("broker %d is down", b.ID)
-		}
+	if reason := s.firstIn(starting, draining, down); reason != "" {
+		return reason
 	}
 	if metadata.RestoreOf(s.image).UnderWay() {
 		return "a restore is running"
@@ -121,6 +114,18 @@ func (s *step) unwell() string {
 	}
 	if moving > 0 {
 		return "other reassignments are running"
+	}
+	return ""
+}
+
+// firstIn describes the first broker that is in one of the states, or returns "".
+func (s *step) firstIn(states ...state) string {
+	for _, b := range s.image.Brokers() {
+		if is := s.brokers[b.ID]; slices.Contains(states, is) {
+			return fmt.Sprintf("broker %d %s", b.ID, map[state]string{
+				starting: "has not been seen up for karst.balance.interval.ms yet", draining: "is draining", down: "is down",
+			}[is])
+		}
 	}
 	return ""
 }

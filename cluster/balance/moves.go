@@ -2,6 +2,7 @@ package balance
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -16,6 +17,8 @@ const (
 	// batchSeconds is for how long a broker is given data to fetch. A pause takes effect after that.
 	batchSeconds = 10
 )
+
+const outrun = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
 
 // move is a partition that moves, or may.
 type move struct {
@@ -37,9 +40,11 @@ func (s *step) find(topic string, index int32) (move, bool) {
 }
 
 // tendRunning finds the automatic moves that run. It cancels those that wait for a broker which is
-// away, and gives the others the current rate.
+// away or whose disk has filled, and gives the others the current rate.
 func (s *step) tendRunning() {
 	var cancelled, slowed []metadata.PartitionChange
+	var measures controller.Measures
+	var headroom map[int32]int64
 	paces := metadata.PacesOf(s.image)
 	for _, of := range slices.SortedFunc(maps.Keys(paces), metadata.PartitionID.Compare) {
 		t, ok := s.image.TopicByID(of.Topic)
@@ -50,10 +55,20 @@ func (s *step) tendRunning() {
 		if !ok || !paces[of].Auto || !paces[of].Governs(m.Partition) {
 			continue
 		}
-		s.running = append(s.running, m)
-		if slices.ContainsFunc(m.Adding, s.isAway) && s.mayCancel(m) {
+		if s.running = append(s.running, m); headroom == nil {
+			measures, _ = s.Measure(false)
+			headroom = s.headroom(measures)
+		}
+		s.outrun = s.outrun || measures.Topics[t.ID].Traffic >= s.rate
+		futile := func(id metadata.BrokerID) bool { return s.isAway(id) || headroom[int32(id)] < 0 }
+		if slices.ContainsFunc(m.Adding, futile) && s.mayCancel(m) {
 			cancelled = s.appendChange(cancelled, controller.Reassignment{Partition: m.name()})
-		} else if paces[of].BytesPerSecond != s.rate {
+			continue
+		}
+		if slices.ContainsFunc(paces[of].Target, s.isLost) {
+			s.stranded = append(s.stranded, m.Partition)
+		}
+		if paces[of].BytesPerSecond != s.rate {
 			slowed = s.appendChange(slowed, controller.Reassignment{Partition: m.name(), Replicas: paces[of].Target})
 		}
 	}
@@ -99,14 +114,19 @@ func (s *step) dropBegun() {
 				}
 			}
 		}
-		return controller.Reassigning(m.Partition) || !slices.Equal(target, planned.From)
+		return s.isTaken(m) || !slices.Equal(target, planned.From)
 	})
+}
+
+// isTaken reports whether a partition has a running move that no plan may replace.
+func (s *step) isTaken(m move) bool {
+	return controller.Reassigning(m.Partition) && !slices.Contains(s.stranded, m.Partition)
 }
 
 // unfit says why a partition must not move now, or "".
 func (s *step) unfit(m move, measures controller.Measures) string {
 	switch {
-	case controller.Reassigning(m.Partition):
+	case s.isTaken(m):
 		return "a partition is moving already"
 	case m.Leader == metadata.NoBroker || measures.Topics[m.topic.ID].Size(int(m.index)) < 0:
 		return "a partition has no confirmed leader"
@@ -134,7 +154,7 @@ func (s *step) begin() {
 			return
 		}
 	}
-	busy := map[int32]intake{}
+	busy, headroom := map[int32]intake{}, s.headroom(measures)
 	take := func(m move, id int32) {
 		t := measures.Topics[m.topic.ID]
 		busy[id] = intake{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
@@ -161,8 +181,14 @@ func (s *step) begin() {
 			continue
 		}
 		reason := s.unfit(m, measures)
-		if reason == "" && len(added) > 0 && traffic >= s.rate {
-			reason = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
+		for _, id := range added {
+			if traffic >= s.rate {
+				reason = cmp.Or(reason, outrun)
+			}
+			// Disks and partitions have grown since the plan was made.
+			if room, known := headroom[id]; !known || busy[id].bytes+measures.Topics[m.topic.ID].Size(int(m.index)) > room {
+				reason = cmp.Or(reason, fmt.Sprintf("the disk of broker %d has no room, or has not been measured", id))
+			}
 		}
 		if obstacle = cmp.Or(obstacle, reason); reason != "" {
 			continue
@@ -176,6 +202,7 @@ func (s *step) begin() {
 		// What is left cannot begin. It must not keep a later cause from being seen.
 		s.Paused, s.queue, s.sharing, s.next = obstacle, nil, false, s.Now.Add(s.interval)
 	}
+	s.begun = len(changes)
 	s.Commands = append(s.Commands, controller.SetPaces(changes, s.rate, true)...)
 	s.alter(changes)
 }

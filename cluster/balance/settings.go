@@ -12,6 +12,7 @@ import (
 type settings struct {
 	interval time.Duration
 	dead     time.Duration // negative: never
+	lingers  time.Duration // for which a removed replica stays on its disk
 	rate     int64         // bytes per second
 }
 
@@ -37,6 +38,6 @@ func settingsOf(l config.Layers) settings {
 	}
 	return settings{
 		interval: duration("karst.balance.interval.ms"), dead: duration("karst.balance.dead.ms"),
-		rate: number("karst.balance.throttle.bytes"),
+		lingers: duration("log.segment.delete.delay.ms"), rate: number("karst.balance.throttle.bytes"),
 	}
 }

@@ -113,14 +113,14 @@ func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
 	return d, ends
 }
 
-// FullDisk returns the first broker that a plan would relieve.
-func FullDisk(brokers []Broker) (id int32, ok bool) {
-	for _, b := range newState(Request{Brokers: brokers}).brokers {
-		if b.full {
-			return b.ID, true
-		}
+// Headroom is how many bytes each open broker can take until a plan would relieve it. It is
+// negative for one that a plan would relieve now.
+func Headroom(brokers []Broker) map[int32]int64 {
+	s, all := newState(Request{Brokers: brokers}), map[int32]int64{}
+	for _, b := range s.brokers[:s.open] {
+		all[b.ID] = b.headroom()
 	}
-	return 0, false
+	return all
 }
 
 // FitError means that a partition has more replicas than there are brokers for it.

@@ -29,6 +29,8 @@ type broker struct {
 	full bool  // it is so far above the ceiling that it must be relieved
 }
 
+func (b broker) headroom() int64 { return b.room + int64(margin*float64(b.Capacity)) }
+
 type topic struct {
 	parts  []part
 	count  []int32 // replicas, by open broker
@@ -162,7 +164,7 @@ func (s *state) measureRoom() {
 		b := &s.brokers[i]
 		if b.room = math.MaxInt64 / 2; b.Capacity > 0 {
 			b.room = int64(limit*float64(b.Capacity)) - b.Used
-			b.full = i < s.open && float64(-b.room) > margin*float64(b.Capacity)
+			b.full = i < s.open && b.headroom() < 0
 		}
 	}
 }
