@@ -54,6 +54,7 @@ type Member struct {
 	self       atomic.Pointer[link.Hello]
 	quorum     atomic.Pointer[quorum.Quorum]   // nil before JoinQuorum
 	cluster    atomic.Pointer[cluster.Cluster] // nil before Serve
+	cause      atomic.Pointer[string]          // why Barrier waits, if it knows more than that no leader calls
 	seeds      []string                        // --join without this process
 	found      forming.Outcome
 	keys       keys

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"slices"
@@ -27,7 +28,7 @@ func (m *Member) Await(ctx context.Context, reason string, wait func(context.Con
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for tick.Sleep(done, explainInterval) {
-			m.o.Waiting(m.withFailures(reason))
+			m.o.Waiting(m.withFailures(*cmp.Or(m.cause.Load(), &reason)))
 		}
 	})
 	defer wg.Wait()

@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -27,8 +28,10 @@ func (m *Member) Barrier(ctx context.Context) error {
 	go func() {
 		defer close(removed)
 		for n := 1; tick.Sleep(ctx.Done(), removalCheck); n++ {
+			leader, lacks := m.askLeader(ctx, q)
+			m.cause.Store(m.causeOfWait(q, leader))
 			// Its own log may end with a removal that was never committed. A leader gets time to mend that.
-			if m.leaderLacks(ctx, q) || n >= 3 && quorum.Excluded(q) {
+			if lacks || n >= 3 && quorum.Excluded(q) {
 				removed <- true
 				cancel()
 				return
@@ -42,9 +45,21 @@ func (m *Member) Barrier(ctx context.Context) error {
 	return err
 }
 
-// leaderLacks asks the brokers that gossip knows. A broker that was down at its removal has no
-// other way to learn of it.
-func (m *Member) leaderLacks(ctx context.Context, q *quorum.Quorum) bool {
+// causeOfWait returns nil unless something else than a lost majority keeps the leader away.
+func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string {
+	if quorum.Excluded(q) {
+		return new("its metadata log ends with its removal from the cluster")
+	}
+	if _, heard := q.Leader(); heard || leader == metadata.NoBroker {
+		return nil
+	}
+	return new(fmt.Sprintf("broker %d leads the metadata log, but does not reach this broker: "+
+		"check that %s leads here from there", leader, m.addr))
+}
+
+// askLeader finds the leader among the brokers that gossip knows, and whether it lacks this one. A
+// broker that was down at its removal has no other way to learn of it.
+func (m *Member) askLeader(ctx context.Context, q *quorum.Quorum) (leader metadata.BrokerID, lacks bool) {
 	for _, g := range m.gossip.Members() {
 		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {
 			continue
@@ -54,8 +69,9 @@ func (m *Member) leaderLacks(ctx context.Context, q *quorum.Quorum) bool {
 		cancel()
 		// A leader that is behind this broker's log may be an old one that is cut off.
 		if err == nil && a.GetLeads() && uint64(a.GetCommitIndex()) >= q.Stats().LastIndex {
-			return !slices.ContainsFunc(a.GetServers(), func(s *wire.PbServer) bool { return s.GetId() == q.ServerID() })
+			isSelf := func(s *wire.PbServer) bool { return s.GetId() == q.ServerID() }
+			return metadata.BrokerID(g.Broker), !slices.ContainsFunc(a.GetServers(), isSelf)
 		}
 	}
-	return false
+	return metadata.NoBroker, false
 }

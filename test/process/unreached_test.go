@@ -1,0 +1,28 @@
+package process
+
+import (
+	"net"
+	"strings"
+	"testing"
+)
+
+// As a pod whose name still leads to its old address.
+func TestABrokerThatTheLeaderCannotReachSaysSo(t *testing.T) {
+	t.Parallel()
+	c := healthyThree(t)
+	old, err := net.Listen("tcp", "127.0.0.1:0") // nothing answers there
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer old.Close()
+	b := c.Broker(controller(t, c)%3 + 1)
+	b.Kill()
+	b.Move()
+	b.AddSettings("karst.cluster.advertise=" + old.Addr().String())
+	b.Launch()
+	b.Await("name the cause", func() bool {
+		_, reason := b.Ready()
+		return strings.Contains(reason, "does not reach this broker: check that "+old.Addr().String())
+	})
+	b.Kill()
+}
