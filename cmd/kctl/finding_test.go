@@ -70,8 +70,15 @@ func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
 	w.says("topic create payments -p 1", 0)
 	w.fill("payments", "value", 12345)
 	w.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"), kgo.DisableAutoCommit()).PollRecords(t.Context(), 1)
+	shows := map[string]string{
+		"cluster members":                             "(-o wide also shows UPTIME, ",
+		"cluster members --sort uptime":               "  UPTIME",
+		"topic describe orders payments --partitions": "  1 partition  rf 1",
+		"group describe billing --members":            "total lag 12,345 (max 12,345)",
+	}
 	for _, line := range []string{
-		"cluster members", "cluster status", "broker list", "topic list", "topic describe orders payments --partitions",
+		"cluster members --sort uptime", "cluster members", "cluster status", "broker list",
+		"topic list", "topic describe orders payments --partitions",
 		"partition list", "group list", "group describe billing --members", "group members billing", "txn producers payments",
 	} {
 		s, out, errOut := testkit.Session("", nil)
@@ -85,8 +92,8 @@ func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
 				break
 			}
 		}
-		if line == "cluster members" && !strings.Contains(out.String(), "(-o wide also shows UPTIME, ") {
-			t.Errorf("the hidden columns are not named:\n%s", out)
+		if !strings.Contains(out.String(), shows[line]) {
+			t.Errorf("kctl %s lacks %q:\n%s", line, shows[line], out)
 		}
 	}
 	w.says("cluster members", 0, "CLUSTER ADDRESS +RACK .* GOSSIP .* UPTIME +VERSION")

@@ -96,7 +96,7 @@ func TestUnknownLagIsNotZero(t *testing.T) {
 	c.Broker(3).Stop()
 	w.until("the group is listed without broker 3", func() bool {
 		_, stderr, status := execute(t, "", w.argv("group list")...)
-		return status == 0 && strings.Contains(stderr, "leaves out 1 partitions")
+		return status == 0 && strings.Contains(stderr, "leaves out 1 partition whose")
 	})
 	w.says("check lag g --crit 1", checkcmd.Unknown)
 }

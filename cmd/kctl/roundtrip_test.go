@@ -130,7 +130,8 @@ func TestSomebodyAtATerminalIsAsked(t *testing.T) {
 		s, out, errOut := testkit.Session(tt.answer, nil)
 		s.InTTY = true
 		status := s.Exit(run(t.Context(), s, []string{"topic", "delete", topic, "-b", bootstrap}))
-		if status != tt.status || !strings.Contains(errOut.String(), "Type "+topic) || !strings.Contains(errOut.String(), "1 partitions") {
+		if status != tt.status || !strings.Contains(errOut.String(), "Type "+topic) ||
+			!strings.Contains(errOut.String(), ": 1 partition,") {
 			t.Errorf("%q: %d %s%s", tt.answer, status, out, errOut)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -44,7 +45,8 @@ func (h *Handlers) remove(ctx context.Context, q private.RemoveRequest) (a priva
 		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
 	case a.Replicas > 0 && !q.Force:
 		a.Failure = broker.PrivateFailure(&cluster.NotEmptyError{})
-		a.Reason = fmt.Sprintf("broker %d still has %d replicas: move them off first with kctl cluster decommission %d", id, a.Replicas, id)
+		a.Reason = fmt.Sprintf("broker %d still has %s: move them off first with kctl cluster decommission %d",
+			id, humanize.Count(a.Replicas, "replica"), id)
 	case q.DryRun:
 		a.Failure = broker.PrivateFailure(h.o.Cluster.CheckRemove(id))
 	default:

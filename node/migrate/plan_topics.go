@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
@@ -131,7 +132,7 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 		}
 	}
 	if len(missing) > 0 {
-		p.lose("%s has %d partitions, and these are not here: %s", t.Name, count, list(missing))
+		p.lose("%s has %s, and these are not here: %s", t.Name, humanize.Count(int(count), "partition"), list(missing))
 	}
 	if len(behind) > 0 {
 		p.lose("%s has partitions whose replica here was not in sync: %s", t.Name, list(behind))

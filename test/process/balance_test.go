@@ -100,6 +100,8 @@ func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
 		if status == 0 {
 			t.Errorf("the moves have ended in spite of the throttle:\n%s", said)
 		}
+		_, said, _ = g.Kctl("partition", "rebalance")
+		demandText(t, said, "moving already")
 		g.MustKctl("partition", "rebalance", "--yes", "--throttle", "8MiB/s", "--wait", "--timeout", "2m")
 		if settings := g.MustKctl("config", "list"); strings.Contains(settings, "throttled") {
 			t.Errorf("throttles are left:\n%s", settings)

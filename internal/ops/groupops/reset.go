@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
 )
@@ -85,7 +86,7 @@ func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[st
 		}
 	}
 	if leftOut > 0 {
-		c.Warn(leftOutWarning, leftOut)
+		c.Warn(leftOutWarning, humanize.Count(leftOut, "partition"))
 	}
 	return only
 }
@@ -119,7 +120,7 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 	return moves, nil
 }
 
-const leftOutWarning = "left out %d partitions in which the group has no offset; --allow-new-topics includes them"
+const leftOutWarning = "left out %s in which the group has no offset; --allow-new-topics includes them"
 
 // MoveTo is a move to an offset that was planned earlier.
 func MoveTo(group string, tp ops.TopicPartition, offset int64) OffsetMove {
@@ -173,7 +174,7 @@ func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]in
 		out = append(out, g)
 	}
 	if len(only) == 0 && len(out) < len(logs) {
-		c.Warn(leftOutWarning, len(logs)-len(out))
+		c.Warn(leftOutWarning, humanize.Count(len(logs)-len(out), "partition"))
 	}
 	for topic, wanted := range only {
 		for _, p := range wanted {

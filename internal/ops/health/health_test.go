@@ -140,7 +140,7 @@ var faults = []example{
 		s.Balance = private.Balance{Auto: true, Cause: "why", Paused: "that"}
 	}},
 	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
-	{"too-few-brokers", "than the 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
+	{"too-few-brokers", "cluster's 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
 	{"no-slack", "min.insync.replicas=1", false, placed(1, all[:2], all[:2])},
 	{"unclean-elections", "warning t", false, func(s *Snapshot) { s.Topics[0].Unclean = true }},
 	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {

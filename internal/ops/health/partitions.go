@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // topicsWhere makes a finding of each topic with partitions for which bad holds, and counts those.
@@ -179,7 +181,7 @@ func tooFewBrokers(s *Snapshot) []Finding {
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) > brokers }
 	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
 		return Finding{
-			Severity: Warning, Evidence: fmt.Sprintf("more replicas than the %d brokers of the cluster", brokers),
+			Severity: Warning, Evidence: "more replicas than the cluster's " + humanize.Count(brokers, "broker"),
 			Fix: fmt.Sprintf("start or add brokers; `kctl partition reassign %s -r %d` previews keeping fewer copies",
 				t.Name, brokers),
 		}

@@ -91,8 +91,8 @@ func readSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet,
 }
 
 // BytesLeft is what the new replicas of running moves still lack. A replica that cannot be measured
-// counts as empty, and the result is 0 if no source can.
-func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int64) {
+// counts as empty. known is false if no source can.
+func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int64, known bool) {
 	running := kadm.TopicsSet{}
 	for _, m := range moves {
 		if m.Status == "running" {
@@ -100,7 +100,7 @@ func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int
 		}
 	}
 	if len(running) == 0 {
-		return 0
+		return 0, false
 	}
 	sizes, _, _ := readSizes(ctx, c, running)
 	for _, m := range moves {
@@ -108,9 +108,10 @@ func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int
 		for _, id := range m.From {
 			whole = max(whole, sizes[ReplicaPlace{m.TopicPartition, id}])
 		}
+		known = known || whole > 0
 		for _, id := range m.Moved() {
 			left += max(0, whole-sizes[ReplicaPlace{m.TopicPartition, id}])
 		}
 	}
-	return left
+	return left, known
 }

@@ -27,7 +27,8 @@ func (m ReplicaMove) Moved() []int32 { return Without(m.To, m.From) }
 // Plan has the moves of a plan. They include those that run already, so that a repeated command
 // waits for them. The sums start from the end of those.
 type Plan struct {
-	Moves []ReplicaMove
+	Moves   []ReplicaMove
+	Running int // of the moves
 	private.Plan
 }
 
@@ -118,7 +119,9 @@ func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool)
 			to, moves = moves[0].To, moves[1:]
 		}
 		if chosen(i) {
-			plan.Moves = AppendMove(plan.Moves, row, to)
+			if plan.Moves = AppendMove(plan.Moves, row, to); row.Moving() {
+				plan.Running++
+			}
 		}
 	}
 	return plan, nil

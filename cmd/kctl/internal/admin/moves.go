@@ -54,15 +54,18 @@ func NewMoveBar(s *ui.Session, bytes int64) *MoveBar {
 }
 
 // Show draws the bar if that is due. Only then does it call bytesLeft, which asks the brokers.
-func (b *MoveBar) Show(done, all int, bytesLeft func() int64) {
+func (b *MoveBar) Show(done, all int, bytesLeft func() (left int64, known bool)) {
 	if b.s.Now().Before(b.next) {
 		return
 	}
-	left := bytesLeft()
+	left, known := bytesLeft()
 	b.total = max(b.total, left)
 	share := float64(done) / float64(max(all, 1))
-	if left > 0 {
-		share = float64(b.total-left) / float64(b.total)
+	if known {
+		share = float64(b.total-left+1) / float64(b.total+1)
+	}
+	if done < all { // a replica that has all bytes may still wait for the throttle
+		share = min(share, 0.99)
 	}
 	const width = 20
 	filled := int(share * width)
@@ -85,4 +88,5 @@ func (b *MoveBar) End() {
 	if b.shown {
 		fmt.Fprint(b.s.Stderr, "\r\x1b[K")
 	}
+	b.shown = false
 }

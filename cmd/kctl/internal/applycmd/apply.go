@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
@@ -116,7 +117,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 	}
 	err = p.carryOut()
 	if err == nil && p.how.Dry && c.Bool("detailed-exitcode") {
-		err = &exit.Error{Status: exit.Changes, Text: fmt.Sprintf("%d changes", len(p.steps))}
+		err = &exit.Error{Status: exit.Changes, Text: humanize.Count(len(p.steps), "change")}
 	}
 	return p.steps, err
 }
@@ -302,7 +303,9 @@ func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) e
 	}
 	if rf := len(rows[0].Target()); t.ReplicationFactor > 0 && int(t.ReplicationFactor) != rf {
 		return &exit.Error{
-			Status: exit.Precondition, Text: fmt.Sprintf("topic %s has %d replicas, the file says %d", t.Name, rf, t.ReplicationFactor),
+			Status: exit.Precondition,
+			Text: fmt.Sprintf("topic %s has %s, the file says %d", t.Name,
+				humanize.Count(int(rf), "replica"), t.ReplicationFactor),
 			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", t.Name, t.ReplicationFactor),
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 )
 
@@ -147,7 +148,7 @@ func benchAction(s *ui.Session, work func(*ui.Session, *cli.Context) (benchResul
 			err = output.PrintRows(p, benchColumns(), []benchResult{b})
 		}
 		if err == nil && b.errors > 0 {
-			err = &exit.Error{Status: exit.Failed, Text: fmt.Sprintf("%d records failed", b.errors)}
+			err = &exit.Error{Status: exit.Failed, Text: humanize.Count(b.errors, "record") + " failed"}
 		}
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
@@ -79,7 +80,8 @@ func checkLag(s *ui.Session, c *cli.Context) error {
 		status = Critical
 	}
 	if n := g.Unmeasured(); n > 0 && status == exit.OK {
-		return AsUnknown(fmt.Errorf("group %s has an unknown lag in %d partitions: their leader did not answer", g.ID, n))
+		return AsUnknown(fmt.Errorf("group %s has an unknown lag in %s whose leader did not answer", g.ID,
+			humanize.Count(n, "partition")))
 	}
 	bound := func(name string) string {
 		if c.IsSet(name) {

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
@@ -81,7 +82,9 @@ func drain(s *ui.Session, c *cli.Context) error {
 	for a.Leaders > 0 && !c.Bool("no-wait") {
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			return &exit.Error{
-				Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that no other broker can lead", id, a.Leaders),
+				Status: exit.Timeout,
+				Text: fmt.Sprintf("broker %d still leads %s that no other broker can lead", id,
+					humanize.Count(a.Leaders, "partition")),
 				Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id),
 			}
 		}

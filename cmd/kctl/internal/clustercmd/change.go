@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/tick"
@@ -114,15 +115,15 @@ func decommission(s *ui.Session, c *cli.Context) error {
 		s.Say("dry run: nothing changed; broker %d can be decommissioned", id)
 		return sayLeft(s, id, p)
 	}
-	if err := s.Confirm(c, []string{fmt.Sprintf("broker %d: %d replicas move to others, then it is taken out", id, p.Left)},
-		strconv.Itoa(int(id))); err != nil {
+	loss := fmt.Sprintf("broker %d: it hands over %s, then it is taken out", id, humanize.Count(p.Left, "replica"))
+	if err := s.Confirm(c, []string{loss}, strconv.Itoa(int(id))); err != nil {
 		return err
 	}
 	planned := *cmp.Or(p.Plan, &private.Plan{})
 	return evacuate(s, c, id, evacuation{
 		ask: ask, bytes: planned.Bytes,
 		remove: func(ctx context.Context) error { return removeBroker(ctx, l, private.RemoveRequest{Broker: id}) },
-		bytesLeft: func(now private.Progress) int64 {
+		bytesLeft: func(now private.Progress) (int64, bool) {
 			ctx, cancel := l.WithTimeout(c)
 			defer cancel()
 			moves, _ := partitionops.RunningMoves(ctx, l.Ops(), nil) // without them the bar counts partitions
@@ -130,7 +131,8 @@ func decommission(s *ui.Session, c *cli.Context) error {
 				return !slices.Contains(partitionops.Without(m.From, m.To), id)
 			})
 			waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(now.Left-now.Moving)
-			return waiting + partitionops.BytesLeft(ctx, l.Ops(), moves)
+			left, known := partitionops.BytesLeft(ctx, l.Ops(), moves)
+			return waiting + left, known
 		},
 	})
 }
@@ -145,7 +147,7 @@ type evacuation struct {
 	ask       func(private.DecommissionRequest) (private.Progress, error)
 	remove    func(context.Context) error
 	bytes     int64 // that the plan copies
-	bytesLeft func(private.Progress) int64
+	bytesLeft func(private.Progress) (left int64, known bool)
 }
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it hands over first.
@@ -187,8 +189,10 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 			_, err := fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", p.Left, id)
 			return err
 		}
-		bar.Show(total-p.Left, total, func() int64 { return e.bytesLeft(p) })
+		bar.Show(total-p.Left, total, func() (int64, bool) { return e.bytesLeft(p) })
 		if !tick.Sleep(c.Context.Done(), 200*time.Millisecond) {
+			bar.End()
+			s.Say("the running moves go on; the same command finishes the decommission, and --cancel takes it back")
 			return c.Context.Err()
 		}
 	}
@@ -256,7 +260,8 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 				_, err := fmt.Fprintf(s.Out, "would remove broker %d with %d replicas\n", id, a.Replicas)
 				return err
 			}
-			if err := s.Confirm(c, []string{fmt.Sprintf("broker %d with %d replicas", id, a.Replicas)}, strconv.Itoa(int(id))); err != nil {
+			loss := fmt.Sprintf("broker %d with %s", id, humanize.Count(a.Replicas, "replica"))
+			if err := s.Confirm(c, []string{loss}, strconv.Itoa(int(id))); err != nil {
 				return err
 			}
 			q.DryRun = false
@@ -315,8 +320,8 @@ func recoverQuorum(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ui.Prose(s, fmt.Sprintf("broker %d becomes the only voter, with the metadata up to entry %d: %d brokers, %d topics",
-		r.Server.Broker, r.Index, r.Brokers, r.Topics))
+	ui.Prose(s, fmt.Sprintf("broker %d becomes the only voter, with the metadata up to entry %d: %s, %s",
+		r.Server.Broker, r.Index, humanize.Count(r.Brokers, "broker"), humanize.Count(r.Topics, "topic")))
 	var losses []string
 	for _, g := range r.GivenUp {
 		losses = append(losses, fmt.Sprintf("the metadata of broker %d (%s), and what only it knew", g.Broker, g.ID))

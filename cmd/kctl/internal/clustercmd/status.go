@@ -68,7 +68,7 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	if sn.Controller >= 0 {
 		controller = fmt.Sprintf("%d (term %d)", sn.Controller, sn.Term)
 	}
-	fmt.Fprintln(s.Out, flow(width, fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
+	fmt.Fprintln(s.Out, ui.Flow(width, "   ", fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
 		fmt.Sprintf("brokers %d/%d alive", sn.Count("alive")+sn.Count("draining"), len(sn.Brokers)), "controller "+controller))
 	if p.Format == "table" {
 		cols = fitColumns(cols, sn.Members(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders",
@@ -84,26 +84,13 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 		}
 		return fmt.Sprint(what, " ", n)
 	}
-	fmt.Fprintln(s.Out, flow(width, fmt.Sprint("partitions ", x.Total), counted("leaderless", x.Leaderless),
+	fmt.Fprintln(s.Out, ui.Flow(width, "   ", fmt.Sprint("partitions ", x.Total), counted("leaderless", x.Leaderless),
 		counted("under-replicated", x.UnderReplicated), counted("under-min-isr", x.UnderMinISR),
 		fmt.Sprint("moving ", x.Moving)))
 	for _, note := range statusNotes(sn) {
 		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
 	}
 	return printFindings(s.Out, width, health.Outages(sn))
-}
-
-// flow joins items with three spaces and breaks lines between items only.
-func flow(width int, items ...string) string {
-	lines := []string{items[0]}
-	for _, item := range items[1:] {
-		if joined := lines[len(lines)-1] + "   " + item; utf8.RuneCountInString(joined) <= width {
-			lines[len(lines)-1] = joined
-		} else {
-			lines = append(lines, item)
-		}
-	}
-	return strings.Join(lines, "\n")
 }
 
 // fitColumns drops the optional columns in the given order until the table fits the width.

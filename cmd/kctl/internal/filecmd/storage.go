@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -120,7 +121,8 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
 			s.Say("%s %s: %s", kind, place, p.Reason)
 		}
 	}
-	s.Say("%d partitions, %d damaged places, %d files to rebuild", len(out), damaged, repairable)
+	s.Say("%s, %s, %s to rebuild", humanize.Count(len(out), "partition"), humanize.Count(damaged, "damaged place"),
+		humanize.Count(repairable, "file"))
 	if damaged > 0 || repairable > 0 && c.Bool("strict") {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "the data is not clean",

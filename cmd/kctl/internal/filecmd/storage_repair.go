@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/inspect"
@@ -65,12 +66,12 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repaired, error) {
 	}
 	found, err := repairAll(c, dirs, true)
 	if err != nil || len(found) == 0 || c.Bool("dry-run") {
-		s.Say("%d damaged places in %d partitions", len(found), len(dirs))
+		s.Say("%s in %s", humanize.Count(len(found), "damaged place"), humanize.Count(len(dirs), "partition"))
 		return found, err
 	}
 	var losses []string
 	for _, r := range found {
-		loss := fmt.Sprintf("%d records at most, offsets %d to %d", r.To-r.From, r.From, r.To-1)
+		loss := fmt.Sprintf("%s at most, offsets %d to %d", humanize.Count(r.To-r.From, "record"), r.From, r.To-1)
 		if r.To == r.From {
 			loss = "an unknown number of records: " + r.Reason
 		}
@@ -80,7 +81,7 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repaired, error) {
 		return nil, err
 	}
 	found, err = repairAll(c, dirs, false)
-	s.Say("%d damaged places given up in %d partitions", len(found), len(dirs))
+	s.Say("%s given up in %s", humanize.Count(len(found), "damaged place"), humanize.Count(len(dirs), "partition"))
 	return found, err
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/groupops"
 )
@@ -79,7 +79,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 		if err != nil {
 			return nil, err
 		}
-		losses = append(losses, fmt.Sprintf("%s: the offsets of %d partitions", n, len(offsets)))
+		losses = append(losses, n+": the offsets of "+humanize.Count(len(offsets), "partition"))
 	}
 	if c.Bool("dry-run") {
 		return planDelete(ctx, l, names, c.Bool("if-exists"))
@@ -188,7 +188,8 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	if c.Bool("dry-run") {
 		return out, nil
 	}
-	if err := s.Confirm(c, []string{fmt.Sprintf("%s: the offsets of %d partitions", group, len(out))}, group); err != nil {
+	loss := group + ": the offsets of " + humanize.Count(len(out), "partition")
+	if err := s.Confirm(c, []string{loss}, group); err != nil {
 		return nil, err
 	}
 	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout

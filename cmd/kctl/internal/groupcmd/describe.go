@@ -127,7 +127,7 @@ func eta(p groupops.GroupPartition) string {
 }
 
 // summary is the group in one line.
-func summary(g *groupops.ConsumerGroup) string {
+func summary(g *groupops.ConsumerGroup) []string {
 	parts := []string{ui.Printable(g.ID)}
 	if g.Kind != "" {
 		parts = append(parts, g.Kind)
@@ -155,7 +155,7 @@ func summary(g *groupops.ConsumerGroup) string {
 	if t := g.Topology; t != nil && len(t.Missing) > 0 {
 		parts = append(parts, "missing topics "+strings.Join(t.Missing, ","))
 	}
-	return strings.Join(parts, "  ")
+	return parts
 }
 
 func groupDescribeCommand(s *ui.Session) *cli.Command {
@@ -228,7 +228,7 @@ func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, mem
 			fmt.Fprintln(s.Out, ui.Wrap("  FIX  ", sentence.Advice, ui.ReportWidth(s)))
 		}
 	}
-	ui.Prose(s, summary(g))
+	ui.Facts(s, summary(g))
 	if len(g.Partitions) > 0 {
 		if err := output.PrintRows(p, groupPartitionColumns(rates), g.Partitions); err != nil {
 			return err
@@ -408,9 +408,9 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 		case c.IsSet("state") && !strings.EqualFold(g.State, c.String("state")):
 			return "is " + g.State
 		case len(g.Members) < c.Int("members"):
-			return fmt.Sprintf("has %d members", len(g.Members))
+			return "has " + humanize.Count(len(g.Members), "member")
 		case (wantLag || c.IsSet("time-lag")) && g.Unmeasured() > 0:
-			return fmt.Sprintf("has an unknown lag in %d partitions", g.Unmeasured())
+			return "has an unknown lag in " + humanize.Count(g.Unmeasured(), "partition")
 		case (wantLag || limit > 0) && lag == nil:
 			return "has committed nothing"
 		case wantLag && *lag > c.Int64("lag"):

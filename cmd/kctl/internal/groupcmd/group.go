@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
@@ -36,7 +37,7 @@ func Command(s *ui.Session) *cli.Command {
 func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 	for _, g := range groups {
 		if n := g.Unmeasured(); n > 0 {
-			s.Warn("the lag of group %s leaves out %d partitions whose leader did not answer", g.ID, n)
+			s.Warn("the lag of group %s leaves out %s whose leader did not answer", g.ID, humanize.Count(n, "partition"))
 		}
 	}
 }

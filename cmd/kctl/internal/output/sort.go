@@ -59,7 +59,7 @@ func sorted[T any](p *Printer, cols []Column[T], rows []T) ([]T, error) {
 		if err != nil {
 			return nil, err
 		}
-		value = c.Value
+		value, p.sort = c.Value, c.Key // fit keeps that column
 	}
 	values := make([]any, len(rows))
 	for i, r := range rows {

@@ -3,6 +3,7 @@ package partitioncmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 
 	"github.com/urfave/cli/v2"
@@ -152,6 +153,14 @@ func (m *mover) sayPlan(plan partitionops.Plan) {
 	if plan.Partitions > 0 {
 		admin.SayPlan(m.Session, plan.Plan, m.throttle)
 	}
+	if plan.Running == 0 {
+		return
+	}
+	rate := "any throttle stays"
+	if m.throttle > 0 {
+		rate = "--throttle applies there too"
+	}
+	m.Session.Say("%s moving already; %s", humanize.Count(plan.Running, "partition"), rate)
 }
 
 func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {
@@ -285,8 +294,11 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 
 func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.ReplicaMove, bytes int64) error {
 	bar := admin.NewMoveBar(l.Session, bytes)
-	defer bar.End()
-	return partitionops.WaitForMoves(ctx, l.Ops(), moves, func(left int) {
-		bar.Show(len(moves)-left, len(moves), func() int64 { return partitionops.BytesLeft(ctx, l.Ops(), moves) })
+	err := partitionops.WaitForMoves(ctx, l.Ops(), moves, func(left int) {
+		bar.Show(len(moves)-left, len(moves), func() (int64, bool) { return partitionops.BytesLeft(ctx, l.Ops(), moves) })
 	})
+	if bar.End(); errors.Is(err, context.Canceled) {
+		l.Session.Say("the moves go on; `kctl partition reassign --status` lists them")
+	}
+	return err
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/recordops"
 )
@@ -354,7 +355,7 @@ func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num 
 
 // waiting says why nothing is printed, and which flag would change that.
 func (o *recordOutput) waiting(spans []recordio.Span) string {
-	text := fmt.Sprintf("at the end of %d partitions, waiting for new records", len(spans))
+	text := fmt.Sprintf("at the end of %s, waiting for new records", humanize.Count(len(spans), "partition"))
 	if o.q.num > 0 {
 		text += fmt.Sprintf("; %d of %d so far, --exit stops at the end", o.written, o.q.num)
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
@@ -351,7 +352,7 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 			err = exit.KafkaError(t.ErrorCode, nil)
 			if err == nil && len(t.Partitions) > 0 &&
 				!slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }) {
-				l.Session.Say("the broker created topic %s with %d partitions", topic, len(t.Partitions))
+				l.Session.Say("the broker created topic %s with %s", topic, humanize.Count(len(t.Partitions), "partition"))
 				return resp.Topics, nil
 			}
 			if err != nil && !kerr.IsRetriable(err) {

@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -52,7 +53,7 @@ func own(s *ui.Session, owned bool) cli.ActionFunc {
 			return r.Own(ctx, owned, c.Bool("dry-run"))
 		})
 		if t.Skipped > 0 {
-			s.Warn("%d records of %s cannot be read; schemas may be missing", t.Skipped, t.Name)
+			s.Warn("%s of %s cannot be read; schemas may be missing", humanize.Count(t.Skipped, "record"), t.Name)
 		}
 		if !t.Changed {
 			return ownership{t, "unchanged"}, err

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
@@ -101,7 +102,7 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 	for _, r := range rows {
 		names = append(names, r.name)
 		details := output.Object{{Key: "partitions", Value: r.partitions}}
-		loss := fmt.Sprintf("%s: %d partitions", r.name, r.partitions)
+		loss := r.name + ": " + humanize.Count(r.partitions, "partition")
 		if r.size >= 0 {
 			details = append(details, output.Member{Key: "size_bytes", Value: r.size})
 			loss += ", " + units.FormatSize(r.size)

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -120,7 +121,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 		if i > 0 {
 			fmt.Fprintln(s.Out)
 		}
-		ui.Prose(s, d.summary())
+		ui.Facts(s, d.summary())
 		printArchive(s, d.archive)
 		if c.Bool("configs") {
 			if err := d.printConfigs(p); err != nil {
@@ -226,8 +227,9 @@ func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) 
 }
 
 // summary is the topic in one line.
-func (d topicDetail) summary() string {
-	parts := []string{d.name, "id " + d.id, fmt.Sprintf("%d partitions", d.topicRow.partitions), fmt.Sprintf("rf %d", d.replication)}
+func (d topicDetail) summary() []string {
+	partitions := strings.ReplaceAll(humanize.Count(d.topicRow.partitions, "partition"), ",", "") // scripts read it
+	parts := []string{d.name, "id " + d.id, partitions, fmt.Sprintf("rf %d", d.replication)}
 	for _, c := range d.configs {
 		if c.Key == "min.insync.replicas" && c.Value != nil {
 			parts = append(parts, "min.insync "+*c.Value)
@@ -254,7 +256,7 @@ func (d topicDetail) summary() string {
 	if d.underReplicated > 0 {
 		parts = append(parts, fmt.Sprintf("%d under-replicated", d.underReplicated))
 	}
-	return strings.Join(parts, "  ")
+	return parts
 }
 
 func (d topicDetail) printConfigs(p *output.Printer) error {

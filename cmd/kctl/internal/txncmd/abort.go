@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/txnops"
 )
 
@@ -86,8 +87,8 @@ func fenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 		return []txnEnded{{id, "planned"}}, nil
 	}
 	losses := []string{
-		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted",
-			id, t.Producer, t.State, t.Count),
+		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %s) is aborted",
+			id, t.Producer, t.State, humanize.Count(t.Count, "partition")),
 	}
 	if err := s.Confirm(c, losses, id); err != nil {
 		return nil, err

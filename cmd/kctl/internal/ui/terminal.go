@@ -3,6 +3,7 @@ package ui
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strconv"
@@ -125,4 +126,26 @@ func Prose(s *Session, text string) {
 		text = Wrap("", text, s.Width())
 	}
 	fmt.Fprintln(s.Out, text)
+}
+
+// Flow joins items with a gap, and breaks lines between items only.
+func Flow(width int, gap string, items ...string) string {
+	lines := []string{items[0]}
+	for _, item := range items[1:] {
+		if joined := lines[len(lines)-1] + gap + item; utf8.RuneCountInString(joined) <= width {
+			lines[len(lines)-1] = joined
+		} else {
+			lines = append(lines, item)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Facts prints short items on one line, or on a terminal on as many as they need.
+func Facts(s *Session, items []string) {
+	width := math.MaxInt
+	if s.OutTTY {
+		width = s.Width()
+	}
+	fmt.Fprintln(s.Out, Flow(width, "  ", items...))
 }
