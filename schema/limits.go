@@ -14,6 +14,7 @@ const (
 	MaxSteps        = 1_000_000 // of one comparison
 	MaxRefusals     = 20        // that one comparison returns
 	MaxCacheBytes   = 32 << 20  // of the parsed schemas that one process keeps
+	MaxValues       = 1 << 19   // in the JSON of a record that is encoded or validated
 )
 
 var (
@@ -32,4 +33,25 @@ func CheckSize(text string) error {
 		return fmt.Errorf("%w: it has %d bytes, and the limit is %d", ErrTooLarge, len(text), MaxBytes)
 	}
 	return nil
+}
+
+// CheckValues refuses JSON with more than MaxValues. Otherwise it returns about the memory that
+// encoding or validating takes, which follows the values and not the bytes: "1," becomes a node.
+func CheckValues(json []byte) (memory int, err error) {
+	const perValue, perByte = 256, 4
+	values, quoted := 1, false
+	for i := 0; i < len(json); i++ {
+		switch c := json[i]; {
+		case c == '"':
+			quoted = !quoted
+		case quoted && c == '\\':
+			i++
+		case !quoted && (c == ',' || c == ']' || c == '}'):
+			values++
+		}
+	}
+	if values > MaxValues {
+		return 0, fmt.Errorf("the JSON has more than %d values, which is the limit for one record", MaxValues)
+	}
+	return perValue*values + perByte*len(json), nil
 }

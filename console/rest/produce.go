@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/ops/schemaops"
@@ -24,8 +25,12 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// parsedSchemaBytes bounds the schemas that one request keeps.
-const parsedSchemaBytes = 256 << 10
+const (
+	// parsedSchemaBytes bounds the schemas that one request keeps.
+	parsedSchemaBytes = 256 << 10
+	// An encoding up to smallEncodingBytes never waits for memory.
+	smallEncodingBytes = 128 << 10
+)
 
 // registry reaches the schemas that the user may read.
 func (c *call) registry() *schemaops.Client {
@@ -37,6 +42,18 @@ func (c *call) registry() *schemaops.Client {
 func mediaType(r *http.Request) string {
 	name, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // one that cannot be read is none
 	return name
+}
+
+// encoder counts the memory of encoding, which can be a hundred times that of the JSON.
+func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.Choice) (*recordops.Encoder, error) {
+	codec := recordops.NewCodec(r)
+	codec.Claim = func(bytes int) (memory.Claim, error) {
+		if bytes <= smallEncodingBytes {
+			return memory.Claim{}, nil
+		}
+		return c.claim(c.s.o.Memory.HTTP.Reading, bytes)
+	}
+	return codec.Encoder(c.ctx, t.Name, choice)
 }
 
 // writableTopic makes the checks that precede the body.
@@ -75,7 +92,7 @@ func produce(c *call) error {
 	if err != nil {
 		return err
 	}
-	encoder, err := recordops.NewCodec(c.registry()).Encoder(c.ctx, t.Name, recordops.Choice{
+	encoder, err := c.encoder(c.registry(), t, recordops.Choice{
 		Key: c.query.Get("key_schema"), Value: c.query.Get("value_schema"), Message: c.query.Get("message"),
 	})
 	if err != nil {

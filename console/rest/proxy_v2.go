@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -89,9 +90,23 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// parseProxyJSON words the errors of package json for people who do not know Go.
-func parseProxyJSON(text []byte, into any) error {
-	err := json.Unmarshal(text, into)
+// parseProxyRecord refuses a field that it does not know. A record whose value is misspelt, or not
+// wrapped, would be written as a tombstone.
+func parseProxyRecord(object []byte, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(object))
+	decoder.DisallowUnknownFields()
+	return proxyJSONError(object, decoder.Decode(into))
+}
+
+// proxyJSONError words the errors of package json for people who do not know Go. It also refuses
+// bytes that are not UTF-8, which that package replaces without a word.
+func proxyJSONError(text []byte, err error) error {
+	if !utf8.Valid(text) {
+		return textfile.ErrNotUTF8
+	}
+	if name, ok := strings.CutPrefix(fmt.Sprint(err), "json: unknown field "); ok {
+		return fmt.Errorf("there is no field %.100s; put the content into \"value\", and in v3 into its \"data\"", name)
+	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return fmt.Errorf("%s cannot be this %s", cmp.Or(strings.ToLower(wrong.Field), "the request"), wrong.Value)
 	}
@@ -99,7 +114,7 @@ func parseProxyJSON(text []byte, into any) error {
 }
 
 func unprocessable(code int, err error) error {
-	if kind := kindOf(err); fault.IsDenied(err) || kind == fault.Timeout {
+	if kind := kindOf(err); fault.IsDenied(err) || kind == fault.Timeout || errors.Is(err, errNoMemory) {
 		return err
 	}
 	return &refusal{status: http.StatusUnprocessableEntity, code: code, text: err.Error()}
@@ -149,7 +164,7 @@ func produceV2(c *call) error {
 }
 
 func (q *requestV2) add(w *write, text []byte) error {
-	if err := parseProxyJSON(bytes.TrimPrefix(text, []byte("\ufeff")), q); err != nil {
+	if err := proxyJSONError(text, json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), q)); err != nil {
 		return invalid("the body cannot be read: %v", err)
 	}
 	encoder, err := q.encoder(w)
@@ -193,7 +208,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 	}
 	if err == nil {
 		choice := recordops.Choice{Key: byID(q.KeySchemaID), Value: byID(q.ValueSchemaID)}
-		e, err = recordops.NewCodec(registry).Encoder(w.c.ctx, w.topic.Name, choice)
+		e, err = w.c.encoder(registry, w.topic, choice)
 	}
 	if err != nil {
 		return nil, unprocessable(codeBadSchema, err)
@@ -221,7 +236,7 @@ func (q *requestV2) record(object []byte, encoder *recordops.Encoder) (*kgo.Reco
 		Timestamp  *int64
 		Headers    proxyHeaders
 	}{Partition: -1}
-	err := parseProxyJSON(object, &given)
+	err := parseProxyRecord(object, &given)
 	key, badKey := q.format.bytes(given.Key)
 	value, badValue := q.format.bytes(given.Value)
 	if err := cmp.Or(err, fault.About("key", badKey), fault.About("value", badValue)); err != nil {

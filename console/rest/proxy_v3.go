@@ -159,7 +159,7 @@ func (s *streamV3) admit() error {
 
 func (s *streamV3) write(object []byte) (result *resultV3, err error) {
 	given := recordV3{PartitionID: -1}
-	if err := parseProxyJSON(object, &given); err != nil || object[0] != '{' {
+	if err := parseProxyRecord(object, &given); err != nil || object[0] != '{' {
 		return nil, invalid("the record cannot be read: %v", cmp.Or(err, errors.New("it is no object")))
 	}
 	result = &resultV3{ErrorCode: http.StatusOK, ClusterID: s.cluster, TopicName: s.topic.Name}
@@ -217,7 +217,7 @@ func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
 		return nil, nil, err
 	}
 	r := &kgo.Record{Value: data}
-	encoder, err := recordops.NewCodec(s.registry).Encoder(s.c.ctx, s.topic.Name, recordops.Choice{Value: byID(v.ID)})
+	encoder, err := s.c.encoder(s.registry, s.topic, recordops.Choice{Value: byID(v.ID)})
 	if err == nil {
 		err = errors.Unwrap(encoder.Encode(r)) // it would call a key the value
 	}

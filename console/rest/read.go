@@ -122,7 +122,10 @@ func locate(f *fetcher) error {
 		}
 		start = "start"
 	case group != "":
-		err = committedPlaces(c, group, t, f.at.places)
+		// As with a cursor, the group has read nothing of a partition that was added after its commit.
+		if err = committedPlaces(c, group, t, f.at.places); len(f.at.places) > 0 {
+			start = cmp.Or(c.query.Get("start"), "start")
+		}
 	}
 	if f.at.only = wanted != nil; f.at.only {
 		maps.DeleteFunc(f.at.places, func(p int32, _ place) bool { return !slices.Contains(wanted, p) })

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -128,7 +129,7 @@ func TestStalledStreamsAreCountedAndCutAfterAMinute(t *testing.T) {
 		for range r.service.o.Readers {
 			r.response(r.begin("GET "+recordsPath, 0, acceptEvents))
 		}
-		time.Sleep(stallLimit - time.Second)
+		time.Sleep(stall.Limit - time.Second)
 		r.expect("GET "+recordsPath, "", 429, "already serves 4")
 		r.expect("GET "+recordsPath, "", 200, "retry: 1000", acceptEvents, "Last-Event-ID: x")
 		time.Sleep(2 * time.Second)
@@ -148,7 +149,7 @@ func TestStalledStreamsGiveWayWhenMemoryIsShort(t *testing.T) {
 			t.Errorf("%d wait, and %d of %d bytes are used", pages.Waiting(), pages.Used(), pages.Size())
 		}
 		r.expect("POST "+recordsPath, "writes have their own pool", 200, "offset")
-		if _, took := r.expect("GET "+recordsPath, "", 200, `"offset":0`); took > 3*slowGrace {
+		if _, took := r.expect("GET "+recordsPath, "", 200, `"offset":0`); took > 3*stall.Grace {
 			t.Errorf("a page has waited %v", took)
 		}
 	})
@@ -156,19 +157,19 @@ func TestStalledStreamsGiveWayWhenMemoryIsShort(t *testing.T) {
 
 func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
 	withRig(t, func(r *rig) {
-		stall := func(sent int) net.Conn {
+		hang := func(sent int) net.Conn {
 			c := r.begin("POST "+recordsPath, maxBodyBytes)
 			_, err := c.Write(make([]byte, sent))
 			r.must(err)
 			return c
 		}
-		hardlyBegun, large := stall(10), stall(100_000)
+		hardlyBegun, large := hang(10), hang(100_000)
 		time.Sleep(10 * time.Second)
 		if _, took := r.expect("POST "+recordsPath, "small", 200, "offset"); took != 0 {
 			t.Errorf("a small body has waited %v", took)
 		}
 		_, took := r.expect("POST "+recordsPath, strings.Repeat("x", 100_000), 200, "offset")
-		if took == 0 || took > paceCheck {
+		if took == 0 || took > stall.Interval {
 			t.Errorf("a large body has waited %v", took)
 		}
 		for _, c := range []net.Conn{large, hardlyBegun} {

@@ -6,12 +6,10 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/stall"
 )
 
 const (
@@ -22,68 +20,22 @@ const (
 	bodyCost    = 3
 	bodyTimeout = 2 * time.Minute
 	pieceBytes  = 32 << 10
-
-	// A client is cut off after stallLimit without progress. While others wait for its memory, it
-	// must keep up minRate after slowGrace, as on the Kafka port.
-	stallLimit = time.Minute
-	slowGrace  = 2 * time.Second
-	minRate    = 256 << 10 // bytes per second
-	paceCheck  = 500 * time.Millisecond
 )
 
-// watchdog interrupts a transfer that is too slow, or whose request has ended.
-type watchdog struct {
-	moved atomic.Int64
-
-	mu    sync.Mutex
-	timer *time.Timer // nil: stopped
-}
-
-// watch takes the pool in which the transfer holds a claim, or nil.
-func watch(ctx context.Context, pool *memory.Pool, setDeadline func(time.Time) error) *watchdog {
-	d, begun := &watchdog{}, time.Now()
-	seen, progress := int64(0), begun
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.timer = time.AfterFunc(paceCheck, func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.timer == nil {
-			return
-		}
-		if moved := d.moved.Load(); moved > seen {
-			seen, progress = moved, time.Now()
-		}
-		slow := time.Since(begun) > slowGrace+time.Duration(seen)*time.Second/minRate
-		if ctx.Err() != nil || time.Since(progress) >= stallLimit || slow && pool != nil && pool.Waiting() > 0 {
-			_ = setDeadline(time.Now()) // a closed connection has ended the transfer too
-		}
-		d.timer.Reset(paceCheck)
-	})
-	return d
-}
-
-func (d *watchdog) stop() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.timer != nil {
-		d.timer.Stop()
-		d.timer = nil
-	}
-}
-
 // send writes a part of the response, and flushes it.
-func (c *call) send(text []byte) error {
-	control := http.NewResponseController(c.w)
-	d := watch(c.ctx, c.s.o.Memory.HTTP.Pages, control.SetWriteDeadline)
-	defer d.stop()
-	for piece := range slices.Chunk(text, pieceBytes) {
-		if _, err := c.w.Write(piece); err != nil {
-			return err
-		}
-		d.moved.Add(int64(len(piece)))
+func (c *call) send(text []byte) error { return stall.Send(c.ctx, c.w, text, c.s.o.Memory.HTTP.Pages) }
+
+var errNoMemory = &refusal{status: http.StatusServiceUnavailable, text: "the broker has no memory for this request now"}
+
+// claim waits for memory as long as a write waits for its leader.
+func (c *call) claim(pool *memory.Pool, bytes int) (memory.Claim, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, writeTimeout)
+	defer cancel()
+	claim, err := pool.Wait(ctx, bytes)
+	if err != nil {
+		return claim, errNoMemory
 	}
-	return control.Flush()
+	return claim, nil
 }
 
 var errBodyTooLarge = &refusal{
@@ -95,7 +47,7 @@ type body struct {
 	c     *call
 	read  int
 	claim memory.Claim
-	dog   *watchdog
+	dog   *stall.Watchdog
 	large bool // the claim is for a large one
 	ended bool
 }
@@ -113,7 +65,7 @@ func (b *body) start() {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
 	b.claim.Release()
 	b.read, b.large = 0, false
-	b.dog = watch(b.c.ctx, nil, control.SetReadDeadline)
+	b.dog = stall.Watch(b.c.ctx, control.SetReadDeadline)
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -128,7 +80,7 @@ func (b *body) Read(p []byte) (int, error) {
 	p = p[:min(len(p), pieceBytes)] // so that little is read beyond an object
 	n, err := b.c.r.Body.Read(p)
 	b.read += n
-	b.dog.moved.Add(int64(n))
+	b.dog.Moved(n)
 	if b.ended = errors.Is(err, io.EOF); err != nil && !b.ended {
 		err = refuse(http.StatusRequestTimeout, "the body has not arrived in time: %v", err)
 	}
@@ -141,19 +93,17 @@ func (b *body) grow() (err error) {
 	if told := b.c.r.ContentLength; told > 0 {
 		size = min(size, told)
 	}
-	b.dog.stop()
-	ctx, cancel := context.WithTimeout(b.c.ctx, writeTimeout)
-	defer cancel()
-	if b.claim, err = pool.Wait(ctx, bodyCost*int(size)); err != nil {
-		return refuse(http.StatusServiceUnavailable, "the broker has no memory for this request now")
+	b.dog.Stop()
+	if b.claim, err = b.c.claim(pool, bodyCost*int(size)); err != nil {
+		return err
 	}
-	b.large, b.dog = true, watch(b.c.ctx, pool, http.NewResponseController(b.c.w).SetReadDeadline)
+	b.large, b.dog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
 	return nil
 }
 
 // finish ends the reading. The claim stays until it is released.
 func (b *body) finish() error {
-	b.dog.stop()
+	b.dog.Stop()
 	if b.large {
 		b.claim.Shrink(bodyCost * b.read)
 	} else {

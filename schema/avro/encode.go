@@ -16,6 +16,9 @@ import (
 // Encode reads what Decode prints. It also takes a union's value as {"branch": value}, a decimal as
 // a number, and a date or a timestamp as RFC 3339 text. A field that is left out gets its default.
 func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
+	if _, err := schema.CheckValues(json); err != nil {
+		return schema.Payload{}, err
+	}
 	v, err := jsontree.Parse(json, jsontree.MaxRecordDepth)
 	if err != nil {
 		return schema.Payload{}, err
@@ -283,8 +286,8 @@ func (e *encoder) block(n *node, v *jsontree.Value) fault {
 	return nil
 }
 
-// union takes the branch that v names. Otherwise it takes the first branch that can hold v, and
-// prefers those that Decode shows as that kind of JSON.
+// union takes the branch that v names. Otherwise it takes the first branch of the best rank that
+// can hold v.
 func (e *encoder) union(n *node, v *jsontree.Value) fault {
 	var faults []fault
 	try := func(i int, v *jsontree.Value) bool {
@@ -302,9 +305,9 @@ func (e *encoder) union(n *node, v *jsontree.Value) fault {
 		}
 	}
 	e.steps -= len(n.branches) / 16
-	for _, usual := range []bool{true, false} {
+	for wanted := range ranks {
 		for i, branch := range n.branches {
-			if e.steps >= 0 && e.fits(branch, v) && (branch.shape() == v.Kind) == usual && try(i, v) {
+			if e.steps >= 0 && e.fits(branch, v) && e.rank(branch, v) == wanted && try(i, v) {
 				return nil
 			}
 		}
@@ -316,4 +319,31 @@ func (e *encoder) union(n *node, v *jsontree.Value) fault {
 		return jsontree.Faultf("%s does not fit the type %s", v.Brief(), n)
 	}
 	return slices.MaxFunc(faults, func(a, b fault) int { return a.Depth() - b.Depth() })
+}
+
+// The ranks of a union's branch for a value, the best first.
+const (
+	rankUsual = iota // Decode shows it as that kind of JSON
+	rankOther
+	rankRoundedDouble
+	rankRoundedFloat
+	ranks
+)
+
+// rank keeps a number out of a branch that would round it, if another branch would not.
+func (e *encoder) rank(branch *node, v *jsontree.Value) int {
+	rounds := func(bits int) bool {
+		f, err := strconv.ParseFloat(v.Text, bits)
+		kept := jsontree.Value{Text: strconv.FormatFloat(f, 'e', -1, bits)}
+		return e.mode == userValue && (err != nil || kept.Decimal() != v.Decimal())
+	}
+	switch {
+	case branch.shape() != v.Kind:
+		return rankOther
+	case branch.kind == kindFloat && rounds(32):
+		return rankRoundedFloat
+	case branch.kind == kindDouble && rounds(64):
+		return rankRoundedDouble
+	}
+	return rankUsual
 }

@@ -144,3 +144,26 @@ func TestIndent(t *testing.T) {
 		t.Errorf("a deep text grows to %d bytes", len(got))
 	}
 }
+
+// Two bytes of JSON become a hundred in memory.
+func TestARecordHasALimitOfValues(t *testing.T) {
+	record := func(value string) []byte { return []byte(`{"a":[` + value + `]}`) }
+	many := record(strings.Repeat(`"",`, schema.MaxValues) + `""`)
+	oneText := record(`"\"` + strings.Repeat(",", schema.MaxValues) + `"`)
+	for kind, text := range map[schema.Type]string{
+		schema.Avro:     `{"type":"map","values":{"type":"array","items":"string"}}`,
+		schema.Protobuf: `syntax = "proto3"; message M { repeated string a = 1; }`,
+		schema.JSON:     `{}`,
+	} {
+		s, err := Parse(schema.Source{Type: kind, Text: text})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Encode(many, ""); err == nil || !strings.Contains(err.Error(), "more than 524288 values") {
+			t.Errorf("%s: %v", kind, err)
+		}
+		if _, err := s.Encode(oneText, ""); err != nil {
+			t.Errorf("%s counts the commas of a string: %v", kind, err)
+		}
+	}
+}

@@ -148,7 +148,7 @@ func (s *parsed) Encode(text []byte, _ string) (schema.Payload, error) {
 
 // Decode shows any JSON, also if it does not match: serializers do not validate by default.
 func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
-	if _, err := jsontree.Parse(p.Bytes, jsontree.MaxRecordDepth); err != nil {
+	if err := jsontree.Check(p.Bytes, jsontree.MaxRecordDepth); err != nil {
 		return nil, err
 	}
 	return compact(p.Bytes)

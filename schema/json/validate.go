@@ -25,6 +25,9 @@ type fault = *jsontree.Fault
 
 // Validate enforces all keywords but format and content*, which are annotations.
 func (s *parsed) Validate(p schema.Payload) error {
+	if _, err := schema.CheckValues(p.Bytes); err != nil {
+		return err
+	}
 	v, err := jsontree.Parse(p.Bytes, jsontree.MaxRecordDepth)
 	if err != nil {
 		return err

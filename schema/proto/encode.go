@@ -19,6 +19,9 @@ import (
 // Encode reads Protobuf's own JSON mapping. A field has its name in the schema or its JSON name.
 func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) {
 	defer contain(&err)
+	if _, err := schema.CheckValues(text); err != nil {
+		return schema.Payload{}, err
+	}
 	path, err := s.pathOf(name)
 	if err != nil {
 		return schema.Payload{}, err

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema/registry/routes"
@@ -65,10 +67,11 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 			return
 		}
 		defer body.Release()
-		r.Body = countedBody{r.Body, &u.bodyBytes}
-		u.bodyBytes = 0
+		dog := stall.Watch(r.Context(), http.NewResponseController(w).SetReadDeadline, s.o.Memory.HTTP.Bodies)
+		defer dog.Stop()
+		r.Body, u.bodyBytes = countedBody{r.Body, u, &body, dog}, 0
 	}
-	routes.ServeHTTP(w, r, u)
+	routes.ServeHTTP(pacedAnswer{w, r, s.o.Memory}, r, u)
 }
 
 func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *user {
@@ -118,14 +121,31 @@ func errNoMemory() error {
 	return state.Errorf(state.CodeNoLeader, "The registry is busy with other large requests: try again")
 }
 
-// countedBody tells the size of a body that came without a length.
+// countedBody is a body that holds memory. One that came without a length tells it at its end.
 type countedBody struct {
 	io.ReadCloser
-	bytes *int
+	user  *user
+	claim *memory.Claim
+	dog   *stall.Watchdog
 }
 
 func (b countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	*b.bytes += n
+	b.user.bodyBytes += n
+	if b.dog.Moved(n); err != nil {
+		b.dog.Stop()
+		b.claim.Shrink(b.user.bodyBytes)
+	}
 	return n, err
+}
+
+// pacedAnswer makes a client that does not read give way to the calls that wait for its memory.
+type pacedAnswer struct {
+	http.ResponseWriter
+	request *http.Request
+	memory  *memory.Budget
+}
+
+func (a pacedAnswer) Write(p []byte) (int, error) {
+	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }

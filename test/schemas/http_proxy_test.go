@@ -46,6 +46,8 @@ func proxyV2(c caller) {
 	c.v2("binary").expect("POST /topics/v2/partitions/2", one, 404, `"error_code":40402`)
 	c.v2("binary").expect("POST /topics/v2", `{"records":[{},{"value":"*"}]}`, 422, "records[1]: value: not base64")
 	c.v2("binary").expect("POST /topics/v2", `{"records":[{"partition":"x"}]}`, 422, "partition cannot be this string")
+	c.v2("json").expect("POST /topics/v2", `{"records":[{"key":"k","total":7}]}`, 422, `there is no field \"total\"`)
+	c.v2("text").expect("POST /topics/v2", `{"records":[{"value":"M`+"\xfc"+`ller"}]}`, 400, "not UTF-8")
 	c.v2("binary").expect("POST /topics/v2", `{"records":[]}`, 422, "at least one")
 	c.v2("binary").expect("POST /topics/v2", `{"records":`, 400)
 	c.expect("GET /v1/topics/v2", "", 200, `"end":4}`, `"end":1}`)
@@ -102,6 +104,9 @@ func proxyV3(c caller) {
 		{"", `"partition_id":0,"offset":0`},
 		{`{"partition_id":0,"value":{"type":"STRING","data":"` + strings.Repeat("x", 50_000) + `"}}`, `"size":50000`},
 		{`{"value":{"type":"BINARY","data":"*"}}`, `{"error_code":400,"message":"value: not base64`},
+		{`{"value":{"total":7}}`, `there is no field \"total\"`},
+		{`{"valeu":{"type":"STRING","data":"x"}}`, `there is no field \"valeu\"`},
+		{`{"value":{"type":"STRING","data":"M` + "\xfc" + `ller"}}`, "not UTF-8"},
 		{`{"partition_id":2} {"partition_id":0}` + "\n", `{"error_code":40402,`},
 		{"", `"partition_id":0,"offset":2`},
 		{`{"value":{"data":{"f":"latest"}}}`, `"value":{"type":"AVRO","subject":"v3-value","schema_id":`},

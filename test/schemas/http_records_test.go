@@ -301,6 +301,14 @@ func groupsKeepCursors(c caller) {
 		c.t.Errorf("a member reads %v", got)
 	}
 	c.expect(commit, body, 409, "NON_EMPTY_GROUP", "has members")
+
+	_, err := c.admin.UpdatePartitions(c.ctx(), 2, "groups")
+	c.must(err)
+	c.expectSoon("POST "+path+"?partition=1", "in the new partition", 200)
+	stream := c.events(read + "&partitions=1")
+	defer stream.close()
+	c.expect("POST "+path+"?partition=1", "later", 200)
+	stream.expect("", "in the new partition")
 }
 
 func streamsResume(c caller) {

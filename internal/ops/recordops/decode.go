@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -22,6 +23,9 @@ import (
 // Codec decodes and encodes records by their schemas. It asks the registry only when a record
 // names one, and is for one goroutine. A nil Codec decodes nothing.
 type Codec struct {
+	// Claim, if set, is asked for the memory that encoding one key or value takes.
+	Claim func(bytes int) (memory.Claim, error)
+
 	registry *schemaops.Client
 	failures map[schemaName]failure
 	guesses  map[string]int // by topic: ids that numbers seemed to name

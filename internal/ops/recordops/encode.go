@@ -79,18 +79,35 @@ func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
 // The error is fault.Invalid, and names the field.
 func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	if e.key.schema != nil && r.Key != nil {
-		if r.Key, err = e.key.encodeKey(r.Key); err != nil {
+		if r.Key, err = e.counted(e.key.encodeKey, r.Key); err != nil {
 			return fault.About("key", err)
 		}
 		keyPart.dropHeader(r)
 	}
 	if e.value.schema != nil && r.Value != nil {
-		if r.Value, err = e.value.encode(r.Value); err != nil {
+		if r.Value, err = e.counted(e.value.encode, r.Value); err != nil {
 			return fault.About("value", err)
 		}
 		valuePart.dropHeader(r)
 	}
 	return nil
+}
+
+// counted encodes under a claim. The registry is not asked meanwhile, because it claims memory too.
+func (e *Encoder) counted(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
+	if e.codec.Claim == nil {
+		return encode(doc)
+	}
+	need, err := schema.CheckValues(doc)
+	if err != nil {
+		return nil, fault.Invalidf("%s", err)
+	}
+	claim, err := e.codec.Claim(need)
+	if err != nil {
+		return nil, err
+	}
+	defer claim.Release()
+	return encode(doc)
 }
 
 // dropHeader removes what would win over a new prefix.
@@ -186,7 +203,7 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g given) (
 		return nil, err
 	}
 	t.message = cmp.Or(t.message, g.message)
-	return t.encode(g.json)
+	return e.counted(t.encode, g.json)
 }
 
 // namedByLine finds the schema as a consumer will: a header wins.

@@ -77,18 +77,26 @@ func (v *Value) Strings() ([]string, bool) {
 
 // Parse reads one value. Of two members with one name, the later counts.
 func Parse(text []byte, maxDepth int) (*Value, error) {
-	if !utf8.Valid(text) {
-		return nil, errors.New("not valid JSON: the text is not UTF-8")
-	}
-	if nestsDeeper(text, maxDepth) {
-		return nil, fmt.Errorf("the JSON is nested deeper than %d levels", maxDepth)
-	}
-	if !json.Valid(text) {
-		return nil, syntaxError(text)
+	if err := Check(text, maxDepth); err != nil {
+		return nil, err
 	}
 	p := parser{rest: string(text)}
 	v := p.value()
 	return &v, p.err
+}
+
+// Check says why a text is not JSON, and builds no tree.
+func Check(text []byte, maxDepth int) error {
+	if !utf8.Valid(text) {
+		return errors.New("not valid JSON: the text is not UTF-8")
+	}
+	if nestsDeeper(text, maxDepth) {
+		return fmt.Errorf("the JSON is nested deeper than %d levels", maxDepth)
+	}
+	if !json.Valid(text) {
+		return syntaxError(text)
+	}
+	return nil
 }
 
 func nestsDeeper(text []byte, limit int) bool {

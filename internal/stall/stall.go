@@ -1,0 +1,83 @@
+// Package stall cuts off HTTP clients that hold memory and do not move.
+package stall
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/memory"
+)
+
+// A client is cut off after Limit without progress. While others wait for its memory, it must
+// keep up minRate after Grace, as on the Kafka port. That is checked once in each Interval.
+const (
+	Limit      = time.Minute
+	Grace      = 2 * time.Second
+	Interval   = 500 * time.Millisecond
+	minRate    = 256 << 10 // bytes per second
+	pieceBytes = 32 << 10
+)
+
+// Watchdog interrupts a transfer that is too slow, or whose request has ended.
+type Watchdog struct {
+	moved atomic.Int64
+
+	mu    sync.Mutex
+	timer *time.Timer // nil: stopped
+}
+
+// Watch takes the pools in which the transfer holds a claim.
+func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*memory.Pool) *Watchdog {
+	d, begun := &Watchdog{}, time.Now()
+	seen, progress := int64(0), begun
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.timer = time.AfterFunc(Interval, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.timer == nil {
+			return
+		}
+		if moved := d.moved.Load(); moved > seen {
+			seen, progress = moved, time.Now()
+		}
+		slow := time.Since(begun) > Grace+time.Duration(seen)*time.Second/minRate
+		wanted := slices.ContainsFunc(pools, func(p *memory.Pool) bool { return p.Waiting() > 0 })
+		if ctx.Err() != nil || time.Since(progress) >= Limit || slow && wanted {
+			_ = setDeadline(time.Now()) // a closed connection has ended the transfer too
+		}
+		d.timer.Reset(Interval)
+	})
+	return d
+}
+
+// Moved counts bytes that were read or written.
+func (d *Watchdog) Moved(bytes int) { d.moved.Add(int64(bytes)) }
+
+// Stop may be called more than once.
+func (d *Watchdog) Stop() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.timer != nil {
+		d.timer.Stop()
+		d.timer = nil
+	}
+}
+
+// Send writes a part of a response under a Watchdog, and flushes it.
+func Send(ctx context.Context, w http.ResponseWriter, text []byte, pools ...*memory.Pool) error {
+	control := http.NewResponseController(w)
+	d := Watch(ctx, control.SetWriteDeadline, pools...)
+	defer d.Stop()
+	for piece := range slices.Chunk(text, pieceBytes) {
+		if _, err := w.Write(piece); err != nil {
+			return err
+		}
+		d.Moved(len(piece))
+	}
+	return control.Flush()
+}
