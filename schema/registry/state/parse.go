@@ -43,14 +43,15 @@ func (c *cache) keep(e *entry, p *parsed) {
 	}
 }
 
-// Parse returns the schema of a stored version with its references, from the cache if it can. The
-// subject is that of a Version, or one that Find returned.
-func (s *State) Parse(subject string, version int32) (schema.Schema, error) {
+// Parse returns the schema of a stored version with its references, from the cache if it can, and
+// about the memory that it takes. The subject is that of a Version, or one that Find returned.
+func (s *State) Parse(subject string, version int32) (_ schema.Schema, bytes int, _ error) {
 	e := find(s.versions(subject, true), version)
 	if e == nil {
-		return nil, noVersion(subject, version)
+		return nil, 0, noVersion(subject, version)
 	}
-	return s.parse(e)
+	p := s.load(e)
+	return p.schema, p.bytes, p.err
 }
 
 // Print returns the text of a version in a form.
@@ -68,15 +69,20 @@ func (s *State) Print(v Version, form schema.Form) (string, error) {
 }
 
 func (s *State) parse(e *entry) (schema.Schema, error) {
+	p := s.load(e)
+	return p.schema, p.err
+}
+
+func (s *State) load(e *entry) *parsed {
 	if p := e.parsed.Load(); p != nil {
-		return p.schema, p.err
+		return p
 	}
 	unusable := func(err error) error {
 		return Errorf(CodeInvalidSchema, "Version %d of subject '%s' cannot be parsed: %v", e.version, e.subject, err)
 	}
 	source, err := s.source(e.subject, e.Schema)
 	if err != nil {
-		return nil, unusable(err) // not cached: the reference may yet arrive
+		return &parsed{err: unusable(err)} // not cached: the reference may yet arrive
 	}
 	p := &parsed{bytes: parsedBytes + parsedBytesPerByte*len(source.Text)}
 	for _, i := range source.Imports {
@@ -86,7 +92,7 @@ func (s *State) parse(e *entry) (schema.Schema, error) {
 		p.err = unusable(err)
 	}
 	s.cache.keep(e, p)
-	return p.schema, p.err
+	return p
 }
 
 // source collects what the parser needs for a schema of a subject.

@@ -17,6 +17,10 @@ import (
 // payloadRatio is about what decoding allocates for each byte of a payload.
 const payloadRatio = 16
 
+// maxHeldBytes bounds the parsed schemas of one batch, beyond a first key and value. It stands for
+// about 8 MiB of text.
+const maxHeldBytes = 128 << 20
+
 // Registry is a broker's copy of the registry.
 type Registry interface {
 	// Current returns the copy as it is, or nil. due asks this caller for a CatchUp, so that
@@ -35,10 +39,19 @@ type Check struct {
 	topic      string
 	payload    bool
 	key, value side
+	// held has the batch's schemas. If the registry's cache is too small for them all, each record
+	// with another id than the last would be parsed anew.
+	held      map[version]schema.Schema
+	heldBytes int
 
 	due      bool  // the periodic refresh comes first
 	caughtUp bool  // so a miss is final
 	failure  error // of the catch-up
+}
+
+type version struct {
+	subject string
+	number  int32
 }
 
 // side is the keys or the values. It remembers the last schema that passed, which is nearly always
@@ -74,6 +87,7 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 		c.caughtUp, c.failure = err == nil, err
 	}
 	c.state, _ = c.registry.Current()
+	c.held, c.heldBytes = nil, 0
 	c.due, c.key.known, c.value.known = false, false, false
 	return true
 }
@@ -159,10 +173,14 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	if !c.payload {
 		return nil
 	}
-	if err := s.parsed.Validate(p); err != nil {
+	switch err := s.parsed.Validate(p); {
+	case err == nil:
+		return nil
+	case s.Strategy == config.RecordNameStrategy: // any user's schema will do, and err names its fields
+		return fmt.Errorf("it does not match schema %s", nameOf(f))
+	default:
 		return fmt.Errorf("it does not match schema %s: %w", nameOf(f), err)
 	}
-	return nil
 }
 
 // find makes a frame's schema the side's. With the record name strategies, the subject follows from
@@ -187,12 +205,30 @@ func (c *Check) find(s *side, f schema.Frame) (err error) {
 		return c.miss("the registry has no schema %s", nameOf(f))
 	}
 	if c.needs(s) == batch.NeedsAll {
-		if s.parsed, err = c.state.Parse(v.Subject, v.Version); err != nil {
-			return c.miss("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
+		if s.parsed, err = c.hold(version{v.Subject, v.Version}, f); err != nil {
+			return err
 		}
 	}
 	s.known, s.id, s.guid = true, f.ID, f.GUID
 	return nil
+}
+
+func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
+	if parsed := c.held[v]; parsed != nil {
+		return parsed, nil
+	}
+	if len(c.held) >= 2 && c.heldBytes > maxHeldBytes {
+		return nil, errors.New("its batch names too many large schemas; send smaller batches")
+	}
+	parsed, bytes, err := c.state.Parse(v.subject, v.number)
+	if err != nil {
+		return nil, c.miss("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
+	}
+	if c.held == nil {
+		c.held = map[version]schema.Schema{}
+	}
+	c.held[v], c.heldBytes = parsed, c.heldBytes+bytes
+	return parsed, nil
 }
 
 // checkRecordName names no subject, because the producer may have no right to know it.

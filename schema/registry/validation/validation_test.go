@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -135,5 +136,42 @@ func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
 		if got != c.want || c.lagging.catchUps != c.catchUps {
 			t.Errorf("%s: %s after %d catch-ups, want %s after %d", c.name, got, c.lagging.catchUps, c.want, c.catchUps)
 		}
+	}
+}
+
+func TestARefusalShowsNothingOfAnotherTopicsSchema(t *testing.T) {
+	s, _ := registry(t)
+	rules := config.TopicSchemas{Payload: true, Value: config.SchemaRule{Strategy: config.RecordNameStrategy}}
+	err := verdict(&lagging{copy: s}, rules, nil, "\x00\x00\x00\x00\x02\x02\x02\x0a\x00")
+	if err == nil || !strings.HasSuffix(err.Error(), "it does not match schema 2") {
+		t.Error(err)
+	}
+}
+
+func TestABatchParsesEachSchemaOnce(t *testing.T) {
+	// alternate checks records that take turns among schemas, with a cache that holds only one.
+	alternate := func(schemas, docBytes, records int) (allocations float64, err error) {
+		s := state.New(0)
+		for id := 1; id <= schemas; id++ {
+			s.Apply(state.Record{
+				Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":"t-value","version":%d}`, id),
+				Value: fmt.Appendf(nil, `{"id":%d,"schema":%q,"deleted":false}`,
+					id, `{"type":"null","doc":"`+strings.Repeat("d", docBytes)+`"}`),
+			})
+		}
+		var values []string
+		for i := range records {
+			values = append(values, string(schema.Join(int32(1+i%schemas), schema.Payload{})))
+		}
+		allocations = testing.AllocsPerRun(1, func() {
+			err = verdict(&lagging{copy: s}, config.TopicSchemas{Payload: true}, nil, values...)
+		})
+		return allocations, err
+	}
+	if allocations, err := alternate(2, 1, 1000); err != nil || allocations > 5000 {
+		t.Errorf("1000 records took %v allocations: %v", allocations, err)
+	}
+	if _, err := alternate(10, schema.MaxBytes-100, 10); err == nil || !strings.Contains(err.Error(), "smaller batches") {
+		t.Error(err)
 	}
 }
