@@ -63,6 +63,11 @@ type Schema interface {
 	Validate(Payload) error
 }
 
+// Standard is a Schema whose format defines a JSON encoding that Encode reads differently.
+type Standard interface {
+	EncodeStandard(json []byte) (Payload, error)
+}
+
 // Form is a way to print a schema. The values of Resolved and Serialized are those of the API's
 // parameter "format".
 type Form string

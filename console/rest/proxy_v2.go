@@ -207,7 +207,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 		q.ValueSchemaID, err = register(w.c, registry, w.topic.Name+"-value", kind, q.ValueSchema)
 	}
 	if err == nil {
-		choice := recordops.Choice{Key: byID(q.KeySchemaID), Value: byID(q.ValueSchemaID)}
+		choice := recordops.Choice{Key: byID(q.KeySchemaID), Value: byID(q.ValueSchemaID), Standard: true}
 		e, err = w.c.encoder(registry, w.topic, choice)
 	}
 	if err != nil {

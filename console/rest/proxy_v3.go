@@ -217,7 +217,7 @@ func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
 		return nil, nil, err
 	}
 	r := &kgo.Record{Value: data}
-	encoder, err := s.c.encoder(s.registry, s.topic, recordops.Choice{Value: byID(v.ID)})
+	encoder, err := s.c.encoder(s.registry, s.topic, recordops.Choice{Value: byID(v.ID), Standard: true})
 	if err == nil {
 		err = errors.Unwrap(encoder.Encode(r)) // it would call a key the value
 	}

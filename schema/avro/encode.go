@@ -15,7 +15,12 @@ import (
 
 // Encode reads what Decode prints. It also takes a union's value as {"branch": value}, a decimal as
 // a number, and a date or a timestamp as RFC 3339 text. A field that is left out gets its default.
-func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
+func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) { return s.encode(json, false) }
+
+// EncodeStandard implements schema.Standard: text for a decimal is its bytes, so "12" is 0x3132.
+func (s *parsed) EncodeStandard(json []byte) (schema.Payload, error) { return s.encode(json, true) }
+
+func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
 	if _, err := schema.CheckValues(json); err != nil {
 		return schema.Payload{}, err
 	}
@@ -23,7 +28,7 @@ func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) {
 	if err != nil {
 		return schema.Payload{}, err
 	}
-	e := encoder{out: []byte{}, steps: schema.MaxSteps + valuesPerByte*len(json)}
+	e := encoder{out: []byte{}, standard: standard, steps: schema.MaxSteps + valuesPerByte*len(json)}
 	if f := e.value(s.root, v); f != nil {
 		return schema.Payload{}, f.Err()
 	}
@@ -47,6 +52,8 @@ type encoder struct {
 	mode  mode
 	steps int // how many more are allowed: trying the branches of nested unions multiplies them
 	depth int
+
+	standard bool // see EncodeStandard
 }
 
 func (e *encoder) long(v int64) { e.out = binary.AppendVarint(e.out, v) }
@@ -180,7 +187,7 @@ func (e *encoder) bytes(n *node, v *jsontree.Value) (f fault) {
 	switch {
 	case e.mode == checkDefault:
 		return nil
-	case e.mode == userValue && n.precision > 0:
+	case e.mode == userValue && n.precision > 0 && (!e.standard || v.Kind == jsontree.Number):
 		b, f = decimalBytes(n, v)
 	default:
 		b, f = latin1(v.Text)

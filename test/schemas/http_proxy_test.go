@@ -80,6 +80,15 @@ func proxyV2Schemas(c caller) {
 		c.ok("GET", "/subjects/"+format+"-value/versions/1", "")
 		c.wantValues(c.page(path+"?decode=true"), r.shown+" "+r.shown)
 	}
+
+	// In Avro's own JSON, the text of a decimal is its bytes.
+	path := c.newTopic("prices", 1)
+	id := c.register("prices-value", "", `{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}`)
+	c.v2("avro").expect("POST /topics/prices",
+		fmt.Sprintf(`{"value_schema_id":%d,"records":[{"value":"\u0004\u00d2"},{"value":"7"},{"value":7}]}`, id), 200)
+	c.expect("POST "+c.v3Path("prices"), `{"value":{"data":"7"}}`, 200, `"offset":3`)
+	c.expect("POST "+path+"?value_schema=latest", `"7"`, 200)
+	c.wantValues(c.page(path+"?decode=true"), "12.34 0.55 7.00 0.55 7.00")
 }
 
 func proxyV3(c caller) {

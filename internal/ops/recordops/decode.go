@@ -257,6 +257,7 @@ type target struct {
 	schema   schema.Schema
 	message  string
 	inHeader bool // the record has a header for it, and no prefix
+	standard bool // see Choice
 }
 
 // decode notes the message and the way of naming in t.

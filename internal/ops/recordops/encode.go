@@ -26,6 +26,7 @@ type Choice struct {
 	Key, Value string
 	Message    string // of a Protobuf value; empty: the first
 	KeyMessage string
+	Standard   bool // the JSON is the format's own, as clients of the REST Proxy send it
 }
 
 // Encoder turns JSON into records of one topic. It is for one goroutine.
@@ -44,6 +45,7 @@ func (c *Codec) Encoder(ctx context.Context, topic string, choice Choice) (e *En
 	if e.value, err = e.choose(ctx, valuePart, choice.Value, choice.Message); err != nil {
 		return nil, fault.About("value schema", err)
 	}
+	e.key.standard, e.value.standard = choice.Standard, choice.Standard
 	return e, nil
 }
 
@@ -115,8 +117,13 @@ func (p part) dropHeader(r *kgo.Record) {
 	r.Headers = slices.DeleteFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == p.header })
 }
 
-func (t target) encode(doc []byte) ([]byte, error) {
-	payload, err := t.schema.Encode(doc, t.message)
+func (t target) encode(doc []byte) (_ []byte, err error) {
+	var payload schema.Payload
+	if s, ok := t.schema.(schema.Standard); ok && t.standard {
+		payload, err = s.EncodeStandard(doc)
+	} else {
+		payload, err = t.schema.Encode(doc, t.message)
+	}
 	switch {
 	case err != nil:
 		return nil, fault.Invalidf("%s", err)
