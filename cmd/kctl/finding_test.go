@@ -69,7 +69,8 @@ func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
 	w.says("topic create orders -p 3 -c min.insync.replicas=1 -c cleanup.policy=compact,delete", 0)
 	w.says("topic create payments -p 1", 0)
 	w.fill("payments", "value", 12345)
-	w.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"), kgo.DisableAutoCommit()).PollRecords(t.Context(), 1)
+	member := w.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"), kgo.DisableAutoCommit())
+	member.PollRecords(t.Context(), 1)
 	shows := map[string]string{
 		"cluster members":                             "(-o wide also shows UPTIME, ",
 		"cluster members --sort uptime":               "  UPTIME",

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestSchemasPage follows docs/schemas.md on the administrator's machine, where Karst also stands in
+// TestSchemasPage follows docs/schemas.md on the administrator's machine. Karst also stands in
 // for the old cluster and its registry.
 func TestSchemasPage(t *testing.T) {
 	t.Parallel()
