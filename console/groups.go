@@ -76,6 +76,7 @@ func groupsPage(v *visit) error {
 	}
 	t := v.Table("Groups", "Group, State, Type, Members, Topics, Lag, Time lag, Progress, Why", rows)
 	t.Hide("Why")
+	t.Empty = unlessGroupsMissing(v, "None.")
 	if v.Format() != "" {
 		return nil
 	}

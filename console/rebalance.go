@@ -36,6 +36,18 @@ func movesTabs(v *visit, current string) {
 	v.Tab, v.Tabs = current, []page.Link{link("Running", "/moves"), link("Rebalance", "/moves/rebalance")}
 }
 
+// leadWithPlan gives no good news while a broker is away: the plan leaves its replicas alone.
+func leadWithPlan(v *visit, moves int, description string) {
+	switch {
+	case moves > 0:
+		v.Lead(page.Info, description+".")
+	case len(v.view.Silent) > 0:
+		v.Lead(page.Warn, "Nothing to move among the brokers that answer.")
+	default:
+		v.Lead(page.Good, "Nothing to move.")
+	}
+}
+
 // rebalancePage shows the plan of `kctl partition rebalance`, and starts it.
 func rebalancePage(v *visit) error {
 	v.Live, v.Command = false, "kctl partition rebalance"
@@ -59,11 +71,7 @@ func rebalancePage(v *visit) error {
 	for _, m := range plan.Moves {
 		moves = append(moves, []any{topicLink(m.Topic), page.ID(m.Partition), m.From, m.To})
 	}
-	if len(moves) == 0 {
-		v.Lead(page.Good, "Nothing to move.")
-	} else {
-		v.Lead(page.Info, partitionops.Describe(plan.Plan, throttle)+".")
-	}
+	leadWithPlan(v, len(moves), partitionops.Describe(plan.Plan, throttle))
 	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
 	v.Table("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
 	if len(moves) == 0 && v.input("do") == "" {

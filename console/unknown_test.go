@@ -45,3 +45,14 @@ func TestExportsSayWhatIsMissing(t *testing.T) {
 		}
 	}
 }
+
+func TestPagesClaimNothingAboutAbsentBrokers(t *testing.T) {
+	v := &visit{Page: new(page.Page), view: &readmodel.View{Silent: []int32{3}}}
+	v.URL = &url.URL{RawQuery: "format=json"}
+	if err := groupsPage(v); err != nil || !strings.HasPrefix(v.Tables[0].Empty, "Unknown") {
+		t.Errorf("groups: %q, %v", v.Tables[0].Empty, err)
+	}
+	if leadWithPlan(v, 0, ""); v.Leading.Tone != page.Warn {
+		t.Errorf("rebalance: %+v", v.Leading)
+	}
+}

@@ -27,12 +27,14 @@ const (
 	NoMembers     Reason = "no-members"
 	Behind        Reason = "behind"
 	CatchingUp    Reason = "catching-up"
+	KeepsUp       Reason = "keeps-up"
 	UpToDate      Reason = "up-to-date"
 )
 
 // Reasons in the order in which they are told, if they are equally urgent.
 var reasonOrder = [...]Reason{
-	Lost, WillLose, Held, Rebalancing, Stuck, FallingBehind, NotKnown, NoMembers, Behind, CatchingUp, UpToDate,
+	Lost, WillLose, Held, Rebalancing, Stuck, FallingBehind, NotKnown, NoMembers, Behind, CatchingUp,
+	KeepsUp, UpToDate,
 }
 
 const (
@@ -98,9 +100,9 @@ func oneIf(yes bool) int {
 func untroubled(p private.GroupProgress) Sentence {
 	s := Sentence{Reason: UpToDate, Text: "Up to date"}
 	var lag int64
-	rated := true
+	shown := true
 	for _, t := range p.Topics {
-		lag, rated = lag+t.Lag, rated && (t.Lag == 0 || t.SpanMs > 0)
+		lag, shown = lag+t.Lag, shown && followsArrivals(t)
 	}
 	switch {
 	case len(p.Topics) == 0 && p.Hidden:
@@ -109,16 +111,22 @@ func untroubled(p private.GroupProgress) Sentence {
 		return Sentence{Reason: NotKnown, Severity: Info, Text: "Has members, but no offsets in any topic."}
 	case p.Members == 0 && lag == 0:
 		s = Sentence{Reason: NoMembers, Severity: Info, Text: "Has no members, and nothing to read"}
-	case !rated:
+	case !shown:
 		s = Sentence{Reason: Behind, Severity: Info, Text: "Has " + humanize.Count(lag, "new record") + " to read"}
 	case lag > 0:
-		s.Text = "Keeps up, with " + humanize.Count(lag, "record") + " to read"
+		s.Reason, s.Text = KeepsUp, "Keeps up, with "+humanize.Count(lag, "record")+" to read"
 	}
 	if p.Hidden {
 		s.Text += " in the topics that you may describe"
 	}
 	s.Text += "."
 	return s
+}
+
+// followsArrivals reports whether the rates show that a short lag is being read. Half is enough,
+// because commits come some seconds after the records.
+func followsArrivals(t private.TopicProgress) bool {
+	return t.Lag == 0 || t.SpanMs > 0 && 2*t.Read >= t.Arrived
 }
 
 // topicProgress is what the sentences about one topic are made of.
@@ -319,9 +327,10 @@ func PaceOf(p private.GroupProgress) (pace Pace, known bool) {
 		pace.Read += 1000 * float64(t.Read) / float64(t.SpanMs)
 		pace.Arrive += 1000 * float64(t.Arrived) / float64(t.SpanMs)
 		x := topicProgress{TopicProgress: t}
-		if left := time.Duration(min(x.secondsLeft(), 1e9) * float64(time.Second)); !x.behind() || pace.Left < 0 {
+		if !x.behind() && followsArrivals(t) || pace.Left < 0 {
 			continue
-		} else if left < 0 || left > pace.Left {
+		}
+		if left := time.Duration(min(x.secondsLeft(), 1e9) * float64(time.Second)); left < 0 || left > pace.Left {
 			pace.Left = left
 		}
 	}

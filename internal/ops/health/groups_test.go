@@ -28,6 +28,11 @@ func late(read, arrived int64) topic {
 	return topic{Lag: 3600, TimeLagMs: 600_000, SpanMs: 60_000, Read: read, Arrived: arrived}
 }
 
+// recent had nothing to read a minute ago, and is a few seconds behind.
+func recent(read, arrived int64) topic {
+	return topic{Lag: arrived - read, TimeLagMs: 4000, SpanMs: 60_000, Read: read, Arrived: arrived}
+}
+
 func with(t topic, change func(*topic)) topic { change(&t); return t }
 
 func departing(n int, every, last time.Duration, r private.Rebalance) private.GroupProgress {
@@ -62,7 +67,8 @@ func TestExplain(t *testing.T) {
 		{private.GroupProgress{}, "info: Its coordinator is too old to tell its progress."},
 		{reading(), "info: Has members, but no offsets in any topic."},
 		{reading(topic{}), ": Up to date."},
-		{reading(topic{Lag: 9, TimeLagMs: 4000, SpanMs: 60_000, Arrived: 9}), ": Keeps up, with 9 records to read."},
+		{reading(recent(81, 90)), ": Keeps up, with 9 records to read."},
+		{reading(recent(46, 1800)), "info: Has 1,754 new records to read."},
 		{reading(topic{Lag: 9, TimeLagMs: 4000}), "info: Has 9 new records to read."},
 		{reading(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: no leader answers."},
 		{reading(topic{Lag: 4, Uncommitted: 4}), "info: Has committed no offset yet in partitions with 4 records."},
@@ -181,5 +187,15 @@ func TestLiveReplicaThatCannotLeadFollowsFromTheLostQuorum(t *testing.T) {
 	last := found[len(found)-1]
 	if Causes(found) != 2 || last.ID != "leaderless" || last.Fix != "start brokers 2 and 3" {
 		t.Errorf("%+v", found)
+	}
+}
+
+func TestOnlyAGroupWithoutLagIsUpToDate(t *testing.T) {
+	for read, want := range map[int64]Reason{1800: UpToDate, 1700: KeepsUp, 46: Behind} {
+		p := reading(recent(read, 1800))
+		pace, _ := PaceOf(p)
+		if got := Explain(p)[0].Reason; got != want || (pace.Left == 0) == (want == Behind) {
+			t.Errorf("%d of 1800 read: %s and caught up in %v, want %s", read, got, pace.Left, want)
+		}
 	}
 }
