@@ -42,6 +42,9 @@ func (s *Snapshot) unlisted(n int, severity Severity, what, fix string) []Findin
 		Severity: severity, Subject: theCluster, unhealthy: true, Fix: fix + "; `kctl partition list` shows them",
 		Evidence: fmt.Sprintf("%d of %d partitions %s", n, s.Partitions.Total, what),
 	}
+	if s.Controller < 0 {
+		f.Evidence = "as last known, " + f.Evidence + "; without a controller the present number is unknown"
+	}
 	for _, m := range s.Members() {
 		if m.State == "dead" && m.Replicas > 0 {
 			f.brokers, n = append(f.brokers, m.ID), n-m.Replicas
@@ -90,8 +93,8 @@ func leaderless(s *Snapshot) []Finding {
 	return append(out, s.unlisted(others, Critical, "have no leader", "start the brokers that hold them")...)
 }
 
-// The brokers count leaderless partitions as under-replicated and below the minimum too. Here those
-// have their own finding only.
+// The brokers may count leaderless partitions as under-replicated and below the minimum too. Alone,
+// those make only their own finding.
 
 func underMinISR(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.MinISR }
@@ -125,8 +128,13 @@ func (s *Snapshot) outOfSync() map[int32][]place {
 	return out
 }
 
+// countedOutOfSync is the brokers' count, unless it may be of leaderless partitions alone. Those
+// cannot be subtracted: one with a single replica is not under-replicated.
 func (s *Snapshot) countedOutOfSync() int {
-	return s.Partitions.UnderReplicated - s.Partitions.Leaderless
+	if s.Partitions.UnderReplicated <= s.Partitions.Leaderless {
+		return 0
+	}
+	return s.Partitions.UnderReplicated
 }
 
 func underReplicatedPause(s *Snapshot) time.Duration {
