@@ -6,9 +6,9 @@
 // Requests, then Validation or Reading, then Responses, for which nobody waits. A claim is thus
 // never held while waiting for the same or an earlier stage, and every line moves.
 //
-// The pools add up to at most three quarters of the limit, or five sixths with an object store.
-// The HTTP API adds a sixteenth, up to 64 MiB, and the schema registry a sixty-fourth. The rest is
-// for connections, partitions, schemas and the garbage collector.
+// The pools and the cache of parsed schemas add up to at most three quarters of the limit, or five
+// sixths with an object store. A full schema registry adds a twenty-fourth. The rest is for
+// connections, partitions and the garbage collector.
 package memory
 
 import (
@@ -23,6 +23,12 @@ const (
 	// Without a limit, the pools are those of defaultLimit, or of limitPerCore if that is more.
 	defaultLimit = 1 << 30
 	limitPerCore = 256 << 20
+
+	maxHTTP   = 64 << 20
+	maxParsed = 32 << 20
+	// The registry's schemas may take defaultStored without a limit, and never more than maxStored.
+	defaultStored = 128 << 20
+	maxStored     = 1 << 30
 )
 
 // Options configures a Budget. The zero value gives the defaults.
@@ -104,24 +110,31 @@ type Requests struct {
 func New(o Options) *Budget {
 	cores := int64(runtime.GOMAXPROCS(0))
 	limit := max(o.Limit, minLimit)
-	b := &Budget{ParkedBytes: limit / 32, SessionBytes: limit / 32, Console: NewPool("console", limit/16)}
 	if o.Limit <= 0 {
 		limit = max(defaultLimit, cores*limitPerCore)
+	}
+	http, calls, parsed := min(limit/16, maxHTTP), limit/64, min(limit/64, maxParsed)
+	// The other pools take three quarters of rest, which leaves just enough for these three.
+	rest := limit - (http+calls+parsed)/3*4
+	b := &Budget{
+		ParkedBytes: rest / 32, SessionBytes: rest / 32, Console: NewPool("console", rest/16),
+		HTTP:    HTTP{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)},
+		Schemas: Schemas{NewPool("schemas", calls), int(parsed), int(min(limit/24, maxStored))},
+	}
+	if o.Limit <= 0 {
+		rest, b.Console.size = limit, limit/4
 		b.ParkedBytes, b.SessionBytes = math.MaxInt64, math.MaxInt64
-		b.Console.size = limit / 4
+		b.Schemas.ParsedBytes, b.Schemas.StoredBytes = maxParsed, defaultStored
 	}
 	clients, brokers := o.Requests, o.Requests
 	if o.Requests <= 0 {
-		clients, brokers = limit/4, limit/16
+		clients, brokers = rest/4, rest/16
 	}
-	b.Clients, b.Brokers = newConnections("", clients, limit), newConnections("cluster_", brokers, limit/4)
-	b.Validation = newWork("validation", limit/16, cores)
-	b.SmallValidation = newWork("small_validation", limit/64, cores)
-	b.Reading = newWork("reading", limit/16, cores)
-	b.Mirror = NewPool("mirror", limit/64)
-	http := min(limit/16, 64<<20)
-	b.HTTP = HTTP{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)}
-	b.Schemas = Schemas{NewPool("schemas", limit/64), int(min(limit/32, 32<<20)), int(min(limit/8, 1<<30))}
+	b.Clients, b.Brokers = newConnections("", clients, rest), newConnections("cluster_", brokers, rest/4)
+	b.Validation = newWork("validation", rest/16, cores)
+	b.SmallValidation = newWork("small_validation", rest/64, cores)
+	b.Reading = newWork("reading", rest/16, cores)
+	b.Mirror = NewPool("mirror", rest/64)
 	if o.Cache > 0 {
 		b.StoreCache, b.StoreUpload = NewPool("store_cache", o.Cache), NewPool("store_upload", limit/64)
 		if o.Limit > 0 {

@@ -101,16 +101,27 @@ func TestAccountChargesOnlyWhatIsNotFree(t *testing.T) {
 }
 
 func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
-	for _, limit := range []int64{256 << 20, 512 << 20, 16 << 30} {
-		b := New(Options{Limit: limit})
-		sum := b.ParkedBytes + b.SessionBytes
-		for _, u := range b.Usage() {
-			sum += u.Size
+	for _, limit := range []int64{128 << 20, 256 << 20, 512 << 20, 1 << 30, 2 << 30, 16 << 30} {
+		for cache, bound := range map[int64]int64{0: limit / 4 * 3, 1 << 40: limit / 6 * 5} {
+			b := New(Options{Limit: limit, Cache: cache})
+			sum := b.ParkedBytes + b.SessionBytes + int64(b.Schemas.ParsedBytes)
+			for _, u := range b.Usage() {
+				sum += u.Size
+			}
+			if sum > bound {
+				t.Errorf("the pools of %d MiB add up to %d MiB (store: %v)", limit>>20, sum>>20, cache > 0)
+			}
+			if sum += int64(b.Schemas.StoredBytes); sum > CollectorLimit(limit) {
+				t.Errorf("a full registry makes that %d MiB of %d (store: %v)", sum>>20, limit>>20, cache > 0)
+			}
 		}
-		http := b.HTTP.Bodies.Size() + b.HTTP.Reading.Size() + b.HTTP.Pages.Size()
-		schemas := b.Schemas.Calls.Size()
-		if sum-http-schemas > limit/4*3 || http > min(limit/16, 64<<20) || schemas > limit/64 {
-			t.Errorf("the pools of %d MiB add up to %d MiB, %d of them for HTTP", limit>>20, sum>>20, http>>20)
+	}
+}
+
+func TestHTTPHas64MiBWithoutALimitAndFrom1GiB(t *testing.T) {
+	for _, limit := range []int64{0, 1 << 30, 16 << 30} {
+		if h := New(Options{Limit: limit}).HTTP; h.Bodies.Size()+h.Reading.Size()+h.Pages.Size() != 64<<20 {
+			t.Errorf("with a limit of %d MiB, its pages have %d MiB", limit>>20, h.Pages.Size()>>20)
 		}
 	}
 }

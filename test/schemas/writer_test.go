@@ -377,7 +377,7 @@ func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, options("karst.memory.limit=128MiB")...)
 	large := func(i int) string { return fmt.Sprintf(`{"title":"%s%d"}`, strings.Repeat("x", 1_000_000), i) }
-	for i := range 17 {
+	for i := range 6 {
 		s.register(fmt.Sprint("s", i), "JSON", large(i))
 	}
 	s.refused("POST", "/subjects/more/versions", registration("JSON", "{}"), state.CodeTooLarge, "karst.memory.limit")
