@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -49,9 +50,9 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 		if i == 0 {
 			o.config.Settings["karst.bootstrap"] = "true"
 		} else {
-			o.config.Settings["karst.join"] = c.brokers[0].broker.GossipAddr()
+			o.config.Settings["karst.join"] = c.brokers[0].Broker().GossipAddr()
 		}
-		b := &Broker{t: t, config: o.config}
+		b := &Broker{t: t, config: o.config, cluster: c}
 		b.start()
 		t.Cleanup(b.stopOnce)
 		c.brokers, topics = append(c.brokers, b), o.topics
@@ -66,6 +67,39 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 		}))
 	}
 	return c
+}
+
+// rejoin starts a stopped broker. Its first settings no longer fit: the first broker would begin a
+// cluster of its own, and each start has another gossip port.
+func (c *Cluster) rejoin(b *Broker) {
+	c.t.Helper()
+	var others []string
+	for _, other := range c.brokers {
+		if !other.stopped() {
+			others = append(others, other.Broker().GossipAddr())
+		}
+	}
+	b.config.Settings["karst.join"] = strings.Join(others, ",")
+	b.config.Settings["karst.bootstrap"] = strconv.FormatBool(len(others) == 0)
+	b.start()
+	if n := len(c.brokers); b.config.InMemory && len(others) == n-1 {
+		c.await(hasVoters(metadata.Voters(n)))
+		c.await(lists(func(m *kmsg.MetadataResponse) bool {
+			return len(m.Brokers) == n && inSync(m, int32(slices.Index(c.brokers, b)+1))
+		}))
+	}
+}
+
+// inSync reports whether a broker has caught up in all of its partitions that have a leader.
+func inSync(m *kmsg.MetadataResponse, id int32) bool {
+	for _, t := range m.Topics {
+		for _, p := range t.Partitions {
+			if p.Leader >= 0 && slices.Contains(p.Replicas, id) && !slices.Contains(p.ISR, id) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // condition asks one broker whether it knows something yet.

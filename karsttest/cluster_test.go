@@ -1,12 +1,14 @@
 package karsttest_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -80,4 +82,40 @@ func TestNewClusterOutlivesItsFirstBroker(t *testing.T) {
 		_, err := kadm.NewClient(client).CreateTopic(t.Context(), 1, 2, nil, "t")
 		return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
 	})
+}
+
+func TestBrokersRestartInTurn(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	for _, place := range []string{"memory", "disk"} {
+		t.Run(place, func(t *testing.T) {
+			t.Parallel()
+			options := []karsttest.Option{karsttest.Topic("t", 1)}
+			if place == "disk" {
+				options = append(options, karsttest.OnDisk(t.TempDir()))
+			}
+			c := karsttest.StartCluster(t, 3, options...)
+			connect := func(seeds []string, opts ...kgo.Opt) *kgo.Client {
+				client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(seeds...), kgo.MetadataMinAge(10*time.Millisecond))...)
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(client.Close)
+				return client
+			}
+			written := connect(c.Bootstrap()).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("kept")})
+			if err := written.FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+			for id := 1; id <= 3; id++ {
+				c.Broker(id).Restart()
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			fetches := connect(c.Broker(1).Bootstrap(), kgo.ConsumeTopics("t")).PollFetches(ctx)
+			if records := fetches.Records(); len(records) != 1 || string(records[0].Value) != "kept" {
+				t.Errorf("%d records, %v", len(records), fetches.Err())
+			}
+		})
+	}
 }

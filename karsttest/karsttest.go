@@ -13,6 +13,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,9 +29,10 @@ const startLimit = time.Minute
 
 // Broker is a running broker.
 type Broker struct {
-	t      testing.TB
-	config karst.Config
-	broker *karst.Broker
+	t       testing.TB
+	config  karst.Config
+	broker  atomic.Pointer[karst.Broker]
+	cluster *Cluster // nil: it runs alone
 }
 
 type options struct {
@@ -116,7 +118,7 @@ func (b *Broker) start() {
 	if err := broker.Start(ctx); err != nil {
 		b.t.Fatalf("karsttest: start: %v", err)
 	}
-	b.broker = broker
+	b.broker.Store(broker)
 }
 
 func (b *Broker) create(topics []topic) {
@@ -137,10 +139,10 @@ func (b *Broker) create(topics []topic) {
 }
 
 // Bootstrap returns the bootstrap servers for clients.
-func (b *Broker) Bootstrap() []string { return []string{b.broker.Addr()} }
+func (b *Broker) Bootstrap() []string { return []string{b.Broker().Addr()} }
 
 // Broker returns the underlying broker.
-func (b *Broker) Broker() *karst.Broker { return b.broker }
+func (b *Broker) Broker() *karst.Broker { return b.broker.Load() }
 
 // Stop stops the broker before the test ends. It may be called more than once.
 func (b *Broker) Stop() {
@@ -148,26 +150,40 @@ func (b *Broker) Stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
 	// A decommissioned broker stops by itself, which may coincide with this call.
-	if err := b.broker.Shutdown(ctx); err != nil && !errors.As(err, new(*quorum.RemovedError)) {
+	if err := b.Broker().Shutdown(ctx); err != nil && !errors.As(err, new(*quorum.RemovedError)) {
 		b.t.Errorf("karsttest: stop: %v", err)
 	}
 }
 
 // stopOnce is Stop for brokers of a cluster, of which a test may have stopped some.
 func (b *Broker) stopOnce() {
-	select {
-	case <-b.broker.Done():
-	default:
+	if !b.stopped() {
 		b.Stop()
 	}
 }
 
+func (b *Broker) stopped() bool {
+	select {
+	case <-b.Broker().Done():
+		return true
+	default:
+		return false
+	}
+}
+
 // Restart stops the broker and starts it again on the same address. In-memory data is lost; see OnDisk.
+//
+// In a cluster the broker joins the others again, so a majority must be able to form with it. If it
+// lost its data and all others run, Restart returns once it has caught up: the next one may follow.
 func (b *Broker) Restart() {
 	b.t.Helper()
-	b.config.Listen = b.broker.Addr()
+	b.config.Listen = b.Broker().Addr()
 	b.Stop()
-	b.start()
+	if b.cluster != nil {
+		b.cluster.rejoin(b)
+	} else {
+		b.start()
+	}
 }
 
 // testWriter writes log lines into the test's output.
