@@ -108,15 +108,19 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	if t.ID != c.topic {
 		c.restart(t.ID)
 	}
+	// The pages of a load share their buffers. Garbage would let the heap grow to twice the state.
+	var batches []byte
+	var pending pendingRecords
 	for {
-		page, err := c.leader.read(ctx, t, &wire.PbSchemaRead{Topic: t.ID[:], From: c.at, Strict: strict})
+		page, err := c.leader.read(ctx, t, &wire.PbSchemaRead{Topic: t.ID[:], From: c.at, Strict: strict}, batches[:0])
 		if err != nil {
 			return err
 		}
 		if page.GetRestart() {
 			c.restart(t.ID)
 		}
-		if err := c.replay(page.GetBatches()); err != nil {
+		batches = page.GetBatches()
+		if err := c.replay(batches, &pending); err != nil {
 			c.restart(t.ID)
 			return fmt.Errorf("its topic cannot be read: %w", err)
 		}
@@ -137,10 +141,9 @@ func (c *localCopy) restart(topic uuid.UUID) {
 }
 
 // replay applies whole batches. Like other registries, it does not care about transactions.
-func (c *localCopy) replay(batches []byte) error {
+func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 	r := batch.NewReader(0)
 	defer r.Close()
-	var records []state.Record
 	for len(batches) > 0 {
 		b, rest, err := batch.Next(batches)
 		if err != nil {
@@ -150,23 +153,43 @@ func (c *localCopy) replay(batches []byte) error {
 			continue
 		}
 		_ = r.Reset(b) // Err has it too
-		size := 0
-		for records = records[:0]; r.NextWithin(maxRecordBytes); {
+		for r.NextWithin(maxRecordBytes) {
 			key, value := r.Record().Key, r.Record().Value
 			if b.Codec() != batch.None { // the next record replaces them
-				key, value = slices.Clone(key), slices.Clone(value)
+				key, value = pending.clone(key), pending.clone(value)
 			}
-			records = append(records, state.Record{Key: key, Value: value})
-			if size += 64 + len(key) + len(value); size > maxRecordBytes { // only a foreign batch is so large
-				c.building.Apply(records...)
-				records, size = records[:0], 0
+			pending.records = append(pending.records, state.Record{Key: key, Value: value})
+			if 64*len(pending.records)+len(pending.clones) > maxRecordBytes { // only a foreign batch is so large
+				pending.applyTo(c.building)
 			}
 		}
 		if r.Err() != nil { // karst.record.validation=header lets a malformed record in
-			records = append(records, state.Record{}) // counts as skipped
+			pending.records = append(pending.records, state.Record{}) // counts as skipped
 		}
-		c.building.Apply(records...)
+		pending.applyTo(c.building)
 		c.epoch = metadata.LeaderEpoch(b.LeaderEpoch())
 	}
 	return nil
+}
+
+// pendingRecords are those of one batch, which take effect at once.
+type pendingRecords struct {
+	records []state.Record
+	clones  []byte
+}
+
+func (p *pendingRecords) clone(b []byte) []byte {
+	if b == nil {
+		return nil
+	}
+	if len(b) >= cap(p.clones)-len(p.clones) {
+		p.clones = slices.Grow(p.clones, max(len(b), len(p.clones))+1) // doubling leaves the least garbage
+	}
+	p.clones = append(p.clones, b...)
+	return p.clones[len(p.clones)-len(b):]
+}
+
+func (p *pendingRecords) applyTo(s *state.State) {
+	s.Apply(p.records...)
+	p.records, p.clones = p.records[:0], p.clones[:0]
 }

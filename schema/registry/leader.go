@@ -17,7 +17,8 @@ import (
 
 const (
 	// pageBytes is the size above which a page gets no more batches.
-	pageBytes = 1 << 20
+	pageBytes = 256 << 10
+	scanBytes = 32 << 10
 	// idGap is how many ids are left out after a restore or the end of a mirror. The old cluster may
 	// have given them out later, and its clients have cached them.
 	idGap = 10_000
@@ -63,22 +64,22 @@ func (l *leader) prove(ctx context.Context, p *replica.Partition, epoch metadata
 	return err
 }
 
-func (l *leader) read(ctx context.Context, q *wire.PbSchemaRead) *wire.PbSchemaPage {
-	page, err := l.page(ctx, q)
+func (l *leader) read(ctx context.Context, q *wire.PbSchemaRead, buf []byte) *wire.PbSchemaPage {
+	page, err := l.page(ctx, q, buf)
 	if err != nil {
 		return &wire.PbSchemaPage{Failure: err.Error()}
 	}
 	return page
 }
 
-func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead) (*wire.PbSchemaPage, error) {
+func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*wire.PbSchemaPage, error) {
 	p, ends, err := l.partition(q.GetTopic())
 	if err != nil {
 		return nil, err
 	}
 	removedBelow, removals := replica.RemovalsOf(p)
 	from := q.GetFrom().GetNext()
-	page := &wire.PbSchemaPage{Owned: p.Settings().Topic.Schemas.Owner}
+	page := &wire.PbSchemaPage{Owned: p.Settings().Topic.Schemas.Owner, Batches: buf}
 	// An unclean election or a mirror may have taken back what the copy has read.
 	diverged := from > ends.HighWatermark || int32(p.EpochAt(from-1)) != q.GetFrom().GetEpoch()
 	missedTombstone := from < removedBelow && removals != q.GetFrom().GetRemovals()
@@ -86,7 +87,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead) (*wire.PbSchema
 		from, page.Restart = 0, true
 	}
 	next := ends.HighWatermark
-	err = replica.Scan(ctx, p, ends.Epoch, from, next, pageBytes, func(b batch.Batch) error {
+	err = replica.Scan(ctx, p, ends.Epoch, from, next, scanBytes, func(b batch.Batch) error {
 		if len(page.Batches) >= pageBytes {
 			next, page.More = b.BaseOffset(), true
 			return errPageFull
@@ -148,8 +149,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 		return none, err
 	}
 	if !w.base.owned {
-		return none, state.Errorf(state.CodeNotPermitted, "The topic %s belongs to another registry or to a mirror, "+
-			"so Karst only reads it. Once they have stopped, `kctl schema adopt` lets Karst write.", w.o.Topic)
+		return none, state.NotOwned(w.o.Topic)
 	}
 	if w.epoch-w.base.epoch >= metadata.EpochGap { // a copy has ended
 		if err := w.append(ctx, w.base.state.SkipIDs(idGap)...); err != nil {
@@ -176,7 +176,7 @@ func (w *attempt) decide(c state.Change) (state.Decision, error) {
 	if limit := w.o.Memory.Schemas.StoredBytes; err == nil && len(d.Records) > 0 && c.Kind == state.Register &&
 		storedBytes(w.base.state) > limit {
 		err = state.Errorf(state.CodeTooLarge, "The registry is full: its schemas take more than %d MiB, which is "+
-			"an eighth of the memory limit. Delete some permanently, or raise karst.memory.limit.", limit>>20)
+			"their share of the broker's memory. Delete some permanently, or raise karst.memory.limit.", limit>>20)
 	}
 	return d, err
 }

@@ -36,10 +36,11 @@ func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 	return t, nil
 }
 
-func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaRead,
+// read may append the page's batches to buf.
+func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaRead, buf []byte,
 ) (page *wire.PbSchemaPage, err error) {
 	if t.Partitions[0].Leader == c.o.Self {
-		page = c.local.read(ctx, q)
+		page = c.local.read(ctx, q, buf)
 	} else {
 		err = c.call(ctx, t, func(ctx context.Context, to metadata.BrokerID) (err error) {
 			page, err = wire.ReadSchemas.Call(ctx, c.o.Peers, to, q)

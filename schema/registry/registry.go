@@ -96,7 +96,7 @@ func (s *Service) PeerAPIs() []protocol.API {
 			c.ReleaseBody()
 			ctx, cancel := context.WithTimeout(c.Ctx(), patience)
 			defer cancel()
-			wire.ReadSchemas.Reply(c, l.read(ctx, q))
+			wire.ReadSchemas.Reply(c, l.read(ctx, q, nil))
 		}),
 		wire.WriteSchemas.Route(func(c *protocol.Call, q *wire.PbSchemaWrite) {
 			c.ReleaseBody()

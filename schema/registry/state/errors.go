@@ -82,3 +82,9 @@ func invalid(err error) error {
 	}
 	return Errorf(CodeInvalidSchema, "Invalid schema: %v", err)
 }
+
+// NotOwned refuses a change while the registry's topic is not Karst's.
+func NotOwned(topic string) error {
+	return Errorf(CodeNotPermitted, "The topic %s belongs to another registry or to a mirror, "+
+		"so Karst only reads it. Once they have stopped, `kctl schema adopt` lets Karst write.", topic)
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -33,19 +34,38 @@ type key struct {
 }
 
 // bytes spells a key as Confluent's registry does. Compaction compares these bytes.
-func (k key) bytes() []byte {
-	b := append([]byte(`{"keytype":"`), k.Type...)
+func (k key) bytes() []byte { return k.appendTo(nil) }
+
+func (k key) appendTo(b []byte) []byte {
+	b = append(append(b, `{"keytype":"`...), k.Type...)
 	b = append(b, '"')
 	if k.Subject != "" {
 		b = appendQuoted(append(b, `,"subject":`...), k.Subject)
 	}
 	switch k.Type {
 	case keySchema:
-		return fmt.Appendf(b, `,"version":%d,"magic":1}`, k.Version)
+		return append(strconv.AppendInt(append(b, `,"version":`...), int64(k.Version), 10), `,"magic":1}`...)
 	case keyContext:
 		b = appendQuoted(append(b, `,"tenant":"default","context":`...), k.Context)
 	}
 	return append(b, `,"magic":0}`...)
+}
+
+// spells reports whether b is what bytes returns.
+func (k key) spells(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
+
+// readKey decodes a key. Nearly all name a version in our spelling, so it tries that guess first.
+func readKey(b []byte) (key, error) {
+	rest := bytes.TrimPrefix(b, []byte(`{"keytype":"SCHEMA","subject":"`))
+	quoted, rest, _ := bytes.Cut(rest, []byte(`","version":`))
+	subject, ok := unquote(quoted)
+	version, err := strconv.ParseInt(string(bytes.TrimSuffix(rest, []byte(`,"magic":1}`))), 10, 32)
+	if guess := (key{Type: keySchema, Subject: subject, Version: int32(version)}); ok && err == nil && guess.spells(b) {
+		return guess, nil
+	}
+	var k key
+	err = json.Unmarshal(b, &k)
+	return k, err
 }
 
 // appendQuoted escapes as Jackson does, which differs from encoding/json.
@@ -93,7 +113,7 @@ func readSchemaValue(value []byte) (schemaValue, error) {
 
 // unquote reads the inside of a JSON string, if it is valid and has only the common escapes.
 func unquote(b []byte) (string, bool) {
-	text := make([]byte, 0, len(b))
+	text := slices.Grow(make([]byte, 0, 4<<10), len(b)) // on the stack, if it fits
 	for i := 0; i < len(b); i++ {
 		c := b[i]
 		if c == '"' || c < ' ' {

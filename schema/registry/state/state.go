@@ -111,8 +111,8 @@ func (s *State) Counts() Counts {
 }
 
 func (t *tables) apply(r Record) bool {
-	var k key
-	if json.Unmarshal(r.Key, &k) != nil {
+	k, err := readKey(r.Key)
+	if err != nil {
 		return false
 	}
 	k.Subject = canonical(k.Subject)
@@ -136,7 +136,7 @@ func (t *tables) apply(r Record) bool {
 		}
 		return ok
 	}
-	if ok && string(r.Key) != string(k.bytes()) {
+	if ok && !k.spells(r.Key) {
 		remove(t.spellings, k, string(r.Key))
 		if r.Value != nil {
 			t.spellings[k] = append(t.spellings[k], string(r.Key))

@@ -101,6 +101,23 @@ func FuzzSchemaValueReadsAsEncodingJSONDoes(f *testing.F) {
 	})
 }
 
+func FuzzKeyReadsAsEncodingJSONDoes(f *testing.F) {
+	for _, subject := range []string{"s", "", "a\"\\\né\t😀", `","version":2`} {
+		f.Add(key{Type: keySchema, Subject: subject, Version: 1}.bytes())
+	}
+	for _, version := range []string{"01", "+1", "-1", "2147483648", `1,"version":2`} {
+		f.Add([]byte(`{"keytype":"SCHEMA","subject":"s","version":` + version + `,"magic":1}`))
+	}
+	f.Add([]byte(`s","version":1`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var want key
+		wantErr := json.Unmarshal(b, &want)
+		if got, err := readKey(b); (err == nil) != (wantErr == nil) || got != want {
+			t.Errorf("got %+v, %v; want %+v, %v", got, err, want, wantErr)
+		}
+	})
+}
+
 func BenchmarkLoad10000(b *testing.B) {
 	var records []Record
 	for i := range int32(10_000) {

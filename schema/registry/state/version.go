@@ -67,7 +67,7 @@ type Rule struct {
 // must be the same in every registry. It has no separators and omits the type, so two schemas with
 // one GUID need not be equal.
 func (s Schema) guid() [16]byte {
-	b := []byte(s.Text)
+	b := append(make([]byte, 0, 4<<10), s.Text...) // on the stack, if it fits
 	for _, r := range s.References {
 		b = binary.BigEndian.AppendUint32(appendAll(b, r.Name, r.Subject), uint32(r.Version))
 	}
