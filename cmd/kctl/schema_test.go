@@ -120,10 +120,18 @@ func TestSchemaCommands(t *testing.T) {
 	w.says("schema delete refunds-value --permanent --yes", 0)
 	api("/schemas/ids/3", "40403")
 
+	w.says("topic delete _schemas --yes", exit.Failed, "kctl schema release")
+	w.says("topic delete _schemas --dry-run", exit.Failed, "kctl schema release")
 	w.says("schema release --dry-run", 0, "planned")
 	w.says("schema adopt", 0, "unchanged")
 	w.says("schema release", 0, "done")
 	w.says("schema register other -f "+first, exit.Precondition, "kctl schema adopt")
+	for _, change := range []string{
+		"register other -f " + first, "delete orders-value", "config --compatibility NONE", "mode --set READONLY",
+	} {
+		w.says("schema "+change+" --dry-run", exit.Precondition, "kctl schema adopt")
+	}
+	w.says("topic delete _schemas --dry-run", 0, "planned")
 	w.says("schema adopt -o jsonl", 0, `"owned":true,"subjects":2`)
 	w.says("schema register other -f "+first, 0)
 }

@@ -64,8 +64,20 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 	return d, c.checkUnreferenced(ctx, d)
 }
 
-// CheckWritable gives a dry run the refusal that the mode READONLY would give the change.
+// CheckOwned gives a dry run the refusal that any change gets while the topic is not adopted. It
+// passes where the topic cannot be seen: in another registry, or without Describe on the cluster.
+func (c *Client) CheckOwned(ctx context.Context) error {
+	if t, err := c.Topic(ctx); err == nil && t.Exists && !t.Owned {
+		return &fault.Error{Kind: fault.Precondition, Err: state.NotOwned(t.Name)}
+	}
+	return nil
+}
+
+// CheckWritable is CheckOwned, and adds the refusal that the mode READONLY would give.
 func (c *Client) CheckWritable(ctx context.Context, subject string) error {
+	if err := c.CheckOwned(ctx); err != nil {
+		return err
+	}
 	mode, _, err := c.ModeInForce(ctx, subject)
 	if err != nil || mode != state.ReadOnly {
 		return err

@@ -91,6 +91,9 @@ func (r registry) planRegistration(ctx context.Context, v state.Version, normali
 	if found, ok, err := r.Existing(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
 		return row{found, "unchanged"}, err
 	}
+	if err := r.CheckOwned(ctx); err != nil {
+		return row{}, err
+	}
 	needed, planned := state.ReadWrite, row{v, cmdline.Status(true)}
 	if v.ID != 0 {
 		needed = state.Import

@@ -166,8 +166,9 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 		switch now.status = cmdline.Status(c.Bool("dry-run")); {
 		case c.Bool("dry-run") && mode == "":
 			s.Say("this mode would be removed")
+			err = r.CheckOwned(ctx)
 		case c.Bool("dry-run"):
-			if mode == state.Import && now.mode != mode && !c.Bool("force") {
+			if err = r.CheckOwned(ctx); err == nil && mode == state.Import && now.mode != mode && !c.Bool("force") {
 				err = r.checkEmpty(ctx, subject)
 			}
 			now.mode, now.Own = mode, true

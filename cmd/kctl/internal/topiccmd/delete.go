@@ -70,7 +70,14 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 		return unchanged(missing, "delete"), err
 	}
 	if c.Bool("dry-run") {
-		return slices.Concat(plan, unchanged(missing, "delete")), nil
+		refused, err := ops.Undeletable(ctx, l.Ops(), topics)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range refused {
+			plan = slices.DeleteFunc(plan, func(p change) bool { return p.topic == t.Topic })
+		}
+		return slices.Concat(plan, unchanged(missing, "delete")), exit.Each(refused, ops.TopicOutcome.Failure)
 	}
 	name := plan[0].topic
 	if len(plan) > 1 {
