@@ -9,7 +9,8 @@ import (
 )
 
 // admitWithSchemas is admit for a topic that validates schemas. If this broker's copy of the
-// registry may be out of date, it catches up, with no lock and no claim for a decoder.
+// registry may be out of date, it catches up, with no lock and no claim for a decoder. A
+// record that needs more memory than was claimed goes the same way, to a larger claim.
 func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admit admitFunc) (batch.Admitted, error) {
 	rules := &part.Settings().Topic.Schemas
 	if !rules.Key.Validate && !rules.Value.Validate {

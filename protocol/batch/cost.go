@@ -36,9 +36,9 @@ func AdmitBytes(set []byte, r *Rules) int {
 	}
 	codec, target := b.Codec(), r.target(b.Codec())
 	if codec == target && (codec == None || r.skipsRecords()) {
-		return r.checkBytes(codec, len(set))
+		return r.checkBytes(codec)
 	}
-	n := decodeBytes(codec, set[HeaderSize:], limitOr(r.MaxDecompressedBytes)) + r.checkBytes(codec, len(set))
+	n := decodeBytes(codec, set[HeaderSize:], limitOr(r.MaxDecompressedBytes)) + r.checkBytes(codec)
 	if codec != target {
 		n += r.rebuildBytes(codec, len(set))
 	}
@@ -51,7 +51,7 @@ func admitLegacyBytes(set []byte, r *Rules) int {
 		return 0
 	}
 	codec := Codec(set[posAttributes] & maskCodec)
-	n := r.rebuildBytes(codec, len(set)) + r.checkBytes(codec, len(set))
+	n := r.rebuildBytes(codec, len(set)) + r.checkBytes(codec)
 	if codec == None {
 		return n
 	}

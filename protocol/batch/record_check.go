@@ -10,8 +10,9 @@ type RecordCheck interface {
 	// Check returns why a record is refused, or nil. The arguments are valid during the call. An
 	// error that wraps ErrUndecided ends the batch's validation and is returned as it is.
 	Check(key, value []byte, headers []Header) error
-	// Ratio is about how many bytes Check allocates for each byte of a record.
-	Ratio() int
+	// Bytes bounds what Check holds at a time. If a record needs more, Check raises it and is
+	// undecided.
+	Bytes() int
 	// Needs says how much of keys and values decides for a record without headers. One that agrees
 	// in that much with the last one that passed need not be shown to Check.
 	Needs() (key, value Need)
@@ -53,16 +54,14 @@ const (
 func (r *Rules) checkedRecordLimit() int { return max(checkedRecordBytes, r.MaxBytes) }
 
 // checkBytes is about what a RecordCheck and the records for it take.
-func (r *Rules) checkBytes(c Codec, size int) int {
+func (r *Rules) checkBytes(c Codec) int {
 	if r.Check == nil {
 		return 0
 	}
 	if c == None {
-		return r.Check.Ratio() * size
+		return r.Check.Bytes()
 	}
-	const usualRatio = 8
-	record := min(r.checkedRecordLimit(), limitOr(r.MaxDecompressedBytes))
-	return record + r.Check.Ratio()*min(record, usualRatio*size)
+	return r.Check.Bytes() + min(r.checkedRecordLimit(), limitOr(r.MaxDecompressedBytes))
 }
 
 // walkWhole is walk for a topic with a RecordCheck.

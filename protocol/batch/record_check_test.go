@@ -16,7 +16,7 @@ type witness struct {
 	prefixes bool
 }
 
-func (w *witness) Ratio() int { return 0 }
+func (w *witness) Bytes() int { return 0 }
 
 func (w *witness) Needs() (key, value Need) {
 	if w.prefixes {

@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// payloadRatio is about what decoding allocates for each byte of a payload.
-const payloadRatio = 16
+// payloadBytes is the first claim for validating payloads. Only JSON is built up as a tree, and
+// only a record with thousands of values needs more.
+const payloadBytes = 1 << 20
 
 // maxHeldBytes bounds the parsed schemas of one batch, beyond a first key and value. It stands for
 // about 8 MiB of text.
@@ -43,6 +44,9 @@ type Check struct {
 	// with another id than the last would be parsed anew.
 	held      map[version]schema.Schema
 	heldBytes int
+	// claimed is the memory of this attempt, and wanted that of the next if it was too little.
+	claimed, wanted int
+	manyBytes       int // the part of heldBytes beyond a first key and value
 
 	due      bool  // the periodic refresh comes first
 	caughtUp bool  // so a miss is final
@@ -74,12 +78,20 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 		key:   side{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
 		value: side{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
 	}
-	c.state, c.due = r.Current()
+	if c.state, c.due = r.Current(); c.payload {
+		c.claimed = payloadBytes
+	}
 	return c
 }
 
 // CatchUp follows batch.ErrUndecided. It reports whether another attempt may end otherwise.
 func (c *Check) CatchUp(ctx context.Context) bool {
+	// Nothing is held while the caller waits.
+	c.held, c.heldBytes, c.manyBytes, c.key.known, c.value.known = nil, 0, 0, false, false
+	if c.wanted > c.claimed {
+		c.claimed = c.wanted
+		return true
+	}
 	if c.caughtUp || c.failure != nil {
 		return false
 	}
@@ -87,17 +99,20 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 		c.caughtUp, c.failure = err == nil, err
 	}
 	c.state, _ = c.registry.Current()
-	c.held, c.heldBytes = nil, 0
-	c.due, c.key.known, c.value.known = false, false, false
+	c.due = false
 	return true
 }
 
-// Ratio implements batch.RecordCheck.
-func (c *Check) Ratio() int {
-	if c.payload {
-		return payloadRatio
+// Bytes implements batch.RecordCheck.
+func (c *Check) Bytes() int { return c.claimed }
+
+// fit checks that the claim covers the batch's schemas and a tree. Doubling keeps the attempts few.
+func (c *Check) fit(treeBytes int) error {
+	if need := c.manyBytes + treeBytes; need > c.claimed {
+		c.wanted = max(need, 2*c.claimed)
+		return batch.ErrUndecided
 	}
-	return 0
+	return nil
 }
 
 // Needs implements batch.RecordCheck.
@@ -173,6 +188,12 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	if !c.payload {
 		return nil
 	}
+	if s.parsed.Type() == schema.JSON {
+		tree, _ := schema.CheckValues(p.Bytes) // Validate refuses the same, and builds no tree
+		if err := c.fit(tree); err != nil {
+			return err
+		}
+	}
 	switch err := s.parsed.Validate(p); {
 	case err == nil:
 		return nil
@@ -228,7 +249,10 @@ func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
 		c.held = map[version]schema.Schema{}
 	}
 	c.held[v], c.heldBytes = parsed, c.heldBytes+bytes
-	return parsed, nil
+	if len(c.held) > 2 {
+		c.manyBytes += bytes
+	}
+	return parsed, c.fit(0)
 }
 
 // checkRecordName names no subject, because the producer may have no right to know it.

@@ -175,3 +175,21 @@ func TestABatchParsesEachSchemaOnce(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestTheClaimCoversTheTreeOfAJSONRecord(t *testing.T) {
+	s := state.New(0)
+	s.Apply(state.Record{
+		Key:   []byte(`{"keytype":"SCHEMA","subject":"t-value","version":1}`),
+		Value: []byte(`{"id":1,"schemaType":"JSON","schema":"{}","deleted":false}`),
+	})
+	const values, nodeBytes = 50_000, 64
+	record := schema.Join(1, schema.Payload{Bytes: []byte("[" + strings.Repeat("1,", values) + "1]")})
+	r := &lagging{copy: s}
+	c := New(r, "t", &config.TopicSchemas{Payload: true, Value: config.SchemaRule{Validate: true}})
+	if err := c.Check(nil, record, nil); !errors.Is(err, batch.ErrUndecided) || !c.CatchUp(t.Context()) {
+		t.Fatalf("with a claim of %d bytes: %v", c.Bytes(), err)
+	}
+	if err := c.Check(nil, record, nil); err != nil || c.Bytes() < 3*values*nodeBytes || r.catchUps > 0 {
+		t.Errorf("with a claim of %d bytes and %d catch-ups: %v", c.Bytes(), r.catchUps, err)
+	}
+}
