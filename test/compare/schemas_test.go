@@ -94,12 +94,13 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 			must(t, err)
 			b := c.Broker(int(topics["_schemas"].Partitions[0].Leader)%brokers + 1) // not the leader, if it can
 
-			before := process(b.PID()).residentMiB(t)
+			before, busy := process(b.PID()).residentMiB(t), process(b.PID()).cpu(t)
 			var load time.Duration
 			await(t, "the registry answers", func() (ok bool) {
 				load, ok = timeRegistry(t, b, "GET", "/schemas/ids/1", "")
 				return ok
 			})
+			t.Logf("ms of CPU to load: %.0f", ms(process(b.PID()).cpu(t)-busy))
 			check(t, "ms to load", ms(load), 200)
 			check(t, "MiB more", process(b.PID()).residentMiB(t)-before, 30)
 			medianCall(t, b, 1, func(int) (_, _, _ string) { return "POST", private.RegistryTopicPath, "" })
