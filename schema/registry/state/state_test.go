@@ -19,8 +19,8 @@ func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
 	s := New(10 * parsedBytes)
 	for i := range int32(50) {
 		s.Apply(version("s", i+1, i+1))
-		first, err := s.Parse("s", i+1)
-		if again, _ := s.Parse("s", i+1); err != nil || again != first {
+		first, _, err := s.Parse("s", i+1)
+		if again, _, _ := s.Parse("s", i+1); err != nil || again != first {
 			t.Fatalf("version %d was parsed twice: %v", i+1, err)
 		}
 	}
@@ -29,7 +29,7 @@ func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
 		t.Errorf("%d schemas are cached", len(kept))
 	}
 	s.Apply(schemaRecord(Version{Subject: "s", Version: 50, ID: 51, Schema: Schema{Text: `"int"`}}))
-	if p, err := s.Parse("s", 50); err != nil || p.Text(schema.Stored) != `"int"` {
+	if p, _, err := s.Parse("s", 50); err != nil || p.Text(schema.Stored) != `"int"` {
 		t.Errorf("a replaced version is still cached: %v", err)
 	}
 }
