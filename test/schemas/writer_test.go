@@ -115,9 +115,10 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 	}
 
 	// The largest schema crosses to the leader, and several pages come back.
-	for i := range 3 {
-		large := `{"type":"string","doc":"` + strings.Repeat("x", 900<<10) + fmt.Sprint(i) + `"}`
-		texts[s.at(i).register(fmt.Sprint("large", i), "JSON", large)] = large
+	follower := s.at((s.leaderOf() + 1) % 3)
+	for i, size := range []int{900 << 10, 130 << 10, 1} {
+		large := `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}`
+		texts[follower.register(fmt.Sprint("large", i), "JSON", large)] = large
 	}
 	s.at(0).ok("DELETE", "/subjects/w0_0", "")
 	s.at(1).ok("DELETE", "/subjects/w0_0?permanent=true", "")
@@ -376,12 +377,15 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, options("karst.memory.limit=128MiB")...)
-	large := func(i int) string { return fmt.Sprintf(`{"title":"%s%d"}`, strings.Repeat("x", 1_000_000), i) }
-	for i := range 6 {
-		s.register(fmt.Sprint("s", i), "JSON", large(i))
+	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
+	s.createTopic(schemasTopic, 1, "cleanup.policy=compact")
+	for i := range 6 { // nearly all that fits; to register them would take several times as long
+		s.must(s.writeForeign(fmt.Sprint("old", i), int32(i+1), large(915_000+i)))
 	}
+	s.adopt()
+	s.register("s0", "JSON", large(150_000))
 	s.refused("POST", "/subjects/more/versions", registration("JSON", "{}"), state.CodeTooLarge, "karst.memory.limit")
-	s.register("s0", "JSON", large(0))
+	s.register("s0", "JSON", large(150_000))
 	s.ok("DELETE", "/subjects/s0", "")
 	s.ok("DELETE", "/subjects/s0?permanent=true", "")
 	s.register("more", "JSON", "{}")
