@@ -50,8 +50,8 @@ func groupColumns() []output.Column[groupops.ConsumerGroup] {
 func whyColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{
-			Key: "progress", Doc: "up-to-date, catching-up, behind, no-members, unknown, falling-behind, stuck, " +
-				"rebalancing, held, will-lose or lost",
+			Key: "progress", Doc: "up-to-date, keeps-up, catching-up, behind, no-members, unknown, " +
+				"falling-behind, stuck, rebalancing, held, will-lose or lost",
 			Value: func(g groupops.ConsumerGroup) any { return string(g.Why[0].Reason) },
 		},
 		{
