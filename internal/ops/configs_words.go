@@ -30,7 +30,10 @@ type unit struct {
 
 var (
 	timeUnits = []unit{
-		{"day", "d", 86_400_000}, {"hour", "h", 3_600_000}, {"minute", "m", 60_000}, {"second", "s", 1000},
+		{"day", "d", 86_400_000},
+		{"hour", "h", 3_600_000},
+		{"minute", "m", 60_000},
+		{"second", "s", 1000},
 		{"millisecond", "ms", 1},
 	}
 	sizeUnits = []unit{{"TiB", "", 1 << 40}, {"GiB", "", 1 << 30}, {"MiB", "", 1 << 20}, {"KiB", "", 1 << 10}}

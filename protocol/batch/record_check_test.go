@@ -52,9 +52,12 @@ func checkedBatch(t testing.TB, c Codec, records []Record) Batch {
 
 func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 	records := []Record{
-		{Value: []byte("v")}, {Key: []byte{}, Value: []byte{}}, {Key: []byte("tombstone")},
+		{Value: []byte("v")},
+		{Key: []byte{}, Value: []byte{}},
+		{Key: []byte("tombstone")},
 		{Value: []byte("h"), Headers: []Header{{[]byte("a"), nil}, {[]byte("b"), []byte("c")}}},
-		{Key: []byte("spans chunks"), Value: bytes.Repeat([]byte("x"), 300<<10)}, {Value: []byte("bad")},
+		{Key: []byte("spans chunks"), Value: bytes.Repeat([]byte("x"), 300<<10)},
+		{Value: []byte("bad")},
 	}
 	for _, c := range allCodecs {
 		r, w := open(), &witness{}
@@ -79,9 +82,15 @@ func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 func TestRecordCheckIsSparedOnlyRepetitions(t *testing.T) {
 	header := []Header{{[]byte("h"), nil}}
 	records := []Record{
-		{Value: []byte("12345")}, {Key: []byte("spared"), Value: []byte("12345+")}, {Value: []byte("1234+")},
-		{Value: []byte("1234+"), Headers: header}, {Value: []byte("other"), Headers: header}, {Value: []byte("other")},
-		{}, {Value: []byte("bad")}, {Value: []byte("bad")},
+		{Value: []byte("12345")},
+		{Key: []byte("spared"), Value: []byte("12345+")},
+		{Value: []byte("1234+")},
+		{Value: []byte("1234+"), Headers: header},
+		{Value: []byte("other"), Headers: header},
+		{Value: []byte("other")},
+		{},
+		{Value: []byte("bad")},
+		{Value: []byte("bad")},
 	}
 	r, w := open(), &witness{prefixes: true, bad: errors.New("no")}
 	r.Check = w
