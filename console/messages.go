@@ -2,9 +2,11 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/console/recordview"
+	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -106,6 +109,10 @@ func (b browser) plan() (s *search, err error) {
 
 // run goes on in the other partitions if a key is not in its own.
 func (s *search) run() (err error) {
+	if s.filter.IsSet() {
+		s.Direct = &records.Direct{ClientID: relay.ClientID, Dial: s.dial}
+		defer s.Direct.Close()
+	}
 	s.found, s.rest, err = s.scan(s.cursor, s.backward, scanBytes)
 	if len(s.found)+len(s.rest) == 0 && len(s.others) > 0 {
 		s.where, s.narrow = "all partitions, because the key was not found where producers put it", false
@@ -113,6 +120,10 @@ func (s *search) run() (err error) {
 		s.found, s.rest, err = s.scan(s.others, s.backward, scanBytes)
 	}
 	return err
+}
+
+func (s *search) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
+	return s.v.Relay.Dial(ctx, s.v.principal, s.v.host, to)
 }
 
 func (s *search) summary() string {

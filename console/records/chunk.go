@@ -133,6 +133,15 @@ func (s *sieve) excludesAll(b batch.Batch) bool {
 
 // cutField takes a length and its bytes off p. A malformed one leaves nothing.
 func cutField(p []byte) (field, rest []byte) {
+	if len(p) > 1 && p[0]&1 == 0 { // most lengths are not negative and take one or two bytes
+		size, n := int(p[0]>>1), 1
+		if p[0] >= 0x80 {
+			size, n = size&0x3f|int(p[1])<<6, 2
+		}
+		if p[n-1] < 0x80 && n+size <= len(p) {
+			return p[n : n+size], p[n+size:]
+		}
+	}
 	size, n := binary.Varint(p)
 	if size = max(size, 0); n <= 0 || size > int64(len(p)-n) {
 		return nil, nil

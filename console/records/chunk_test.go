@@ -2,6 +2,7 @@ package records
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"testing"
@@ -142,4 +143,16 @@ func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
 				len(chunk.Records), want, chunk.Next, offset, asked, err)
 		}
 	})
+}
+
+func TestFieldsOfEveryLengthAreCut(t *testing.T) {
+	for size := -1; size < 9000; size++ {
+		p := append(binary.AppendVarint(nil, int64(size)), make([]byte, max(size, 0)+1)...)
+		if field, rest := cutField(p); len(field) != max(size, 0) || len(rest) != 1 {
+			t.Fatalf("length %d: %d bytes and %d more", size, len(field), len(rest))
+		}
+		if field, rest := cutField(p[:len(p)-2]); field != nil || rest != nil {
+			t.Fatalf("length %d: a field that ends early is accepted", size)
+		}
+	}
 }

@@ -33,8 +33,9 @@ const (
 type Topic struct {
 	*metadata.Topic
 	Client    *kgo.Client
-	Only      int32 // a partition, or -1 for all
-	Committed bool  // read_committed
+	Direct    *Direct // fetches in the client's place, if set
+	Only      int32   // a partition, or -1 for all
+	Committed bool    // read_committed
 	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
 	MaxBatchBytes int
 	// Wants chooses records by key, value and headers, which it must not keep; nil: all records.
@@ -49,6 +50,9 @@ func (t Topic) ask(ctx context.Context, leader metadata.BrokerID, req kmsg.Reque
 	}
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
+	if fetch, ok := req.(*kmsg.FetchRequest); ok && t.Direct != nil {
+		return t.Direct.fetch(ctx, leader, fetch)
+	}
 	return t.Client.Broker(int(leader)).Request(ctx, req)
 }
 

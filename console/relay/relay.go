@@ -32,6 +32,9 @@ const (
 	headerTimeout = 5 * time.Second
 )
 
+// ClientID is the console's client id.
+const ClientID = "karst-console"
+
 // Options names the parts of a broker that the relay uses.
 type Options struct {
 	ID      metadata.BrokerID
@@ -129,7 +132,7 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 		return r.open(ctx, b.ID, text)
 	}
 	// more may name an advertised address as the seed, and another client id.
-	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID("karst-console")}, more...)
+	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID(ClientID)}, more...)
 	return kgo.NewClient(append(opts,
 		kgo.Dialer(dial), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "console"), kgo.MaxVersions(nil), // for the private requests
