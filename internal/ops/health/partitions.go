@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 )
 
@@ -34,9 +35,13 @@ func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool,
 
 // unlisted is the finding about n partitions that the brokers count and Topics does not have: they
 // were not gathered, or the user may not describe them.
-func (s *Snapshot) unlisted(n int, severity Severity, what, fix string) []Finding {
+func (s *Snapshot) unlisted(n int, severity Severity, one, many, fix string) []Finding {
 	if n <= 0 {
 		return nil
+	}
+	what := many
+	if n == 1 {
+		what = one
 	}
 	f := Finding{
 		Severity: severity, Subject: theCluster, unhealthy: true, Fix: fix + "; `kctl partition list` shows them",
@@ -90,7 +95,8 @@ func leaderless(s *Snapshot) []Finding {
 		return f
 	})
 	others := s.Partitions.Leaderless - n
-	return append(out, s.unlisted(others, Critical, "have no leader", "start the brokers that hold them")...)
+	const fix = "start the brokers that hold them"
+	return append(out, s.unlisted(others, Critical, "has no leader", "have no leader", fix)...)
 }
 
 // The brokers may count leaderless partitions as under-replicated and below the minimum too. Alone,
@@ -104,8 +110,22 @@ func underMinISR(s *Snapshot) []Finding {
 			Fix: "bring brokers back; `kctl partition list " + t.Name + "` shows who is missing", brokers: missingFrom(t, ids),
 		}
 	})
-	others := s.Partitions.UnderMinISR - s.Partitions.Leaderless - n
-	return append(out, s.unlisted(others, Critical, "refuse acks=all", "bring brokers back")...)
+	// Only of a listed leaderless partition is it known whether the brokers' count has it.
+	others, doubtful := s.Partitions.UnderMinISR-n, s.Partitions.Leaderless
+	for _, t := range s.Topics {
+		for _, p := range t.Partitions {
+			if p.Leader >= 0 || t.MinISR == 0 && len(p.ISR) > 0 { // 0: the setting is hidden
+				continue
+			}
+			if doubtful--; len(p.ISR) < metadata.MinISR(t.MinISR, len(p.Replicas)) {
+				others--
+			}
+		}
+	}
+	if others <= max(0, doubtful) {
+		return out
+	}
+	return append(out, s.unlisted(others, Critical, "refuses acks=all", "refuse acks=all", "bring brokers back")...)
 }
 
 type place struct {
@@ -146,7 +166,8 @@ func underReplicated(s *Snapshot) (out []Finding) {
 	first, second := s.outOfSync(), s.latest().outOfSync()
 	if len(first) == 0 {
 		n := min(s.countedOutOfSync(), s.latest().countedOutOfSync())
-		return s.unlisted(n, Warning, "have replicas out of sync", "check the followers' disks and network")
+		return s.unlisted(n, Warning, "has replicas out of sync", "have replicas out of sync",
+			"check the followers' disks and network")
 	}
 	for _, id := range slices.Sorted(maps.Keys(first)) {
 		still := map[place]bool{}

@@ -24,3 +24,25 @@ func TestFindingsGiveTheBrokersCountsAndSayWhenTheyAreOld(t *testing.T) {
 		t.Error("a leaderless partition has two findings")
 	}
 }
+
+func TestLeaderlessPartitionsHideNoneThatRefusesWrites(t *testing.T) {
+	for _, c := range []struct {
+		listed             []Partition
+		leaderless, counts int
+		want               string
+	}{
+		{nil, 2, 5, "5 of 30 partitions refuse"},
+		{nil, 2, 2, ""}, // these may be the same two
+		{[]Partition{{Leader: -1, Replicas: all[:1], ISR: all[:1]}}, 1, 1, "1 of 30 partitions refuses"},
+		{[]Partition{{Leader: -1, Replicas: all}}, 1, 1, ""},
+		{[]Partition{{Leader: -1, Replicas: all}}, 1, 3, "2 of 30 partitions refuse"},
+	} {
+		s := sound()
+		s.Topics[0].Partitions = c.listed
+		s.Partitions = private.Partitions{Total: 30, Leaderless: c.leaderless, UnderMinISR: c.counts}
+		got := strings.Join(texts(s, "under-min-isr"), "\n")
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
