@@ -111,6 +111,9 @@ func brokerPage(v *visit) error {
 	certificatesTable(v, b)
 	var rows [][]any
 	for _, r := range b.Requests {
+		if v.Format() == "" { // exports keep the label of the metrics
+			r.API = v.RequestName(r.API)
+		}
 		rows = append(rows, []any{r.API, r.Total, latency(r.P50), latency(r.P99)})
 	}
 	v.Table("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."

@@ -65,7 +65,8 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 	}
 	u.await(200, messages+"&from=time&at=-1h", ">reachable<")
 	u.await(200, messages+"&format=json", `"incomplete":true`)
-	u.await(200, "/topic/producers?name=t", "1 of 3 partitions have no leader")
+	u.await(200, "/topic/producers?name=t", "partitions without a leader: 1 of 3")
+	u.await(200, "/transactions", "Unknown: some partitions cannot be reached.")
 	u.await(200, "/topic/producers?name=t&format=json", `"partition":0`)
 
 	// A move to the stopped broker cannot finish.

@@ -45,6 +45,8 @@ type Backend struct {
 	Memory *memory.Pool // for reading records; nil: not counted
 	// FencedFor is how long this broker has known another to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
+	// RequestName returns what people call the API that metrics know by this label.
+	RequestName func(label string) string
 }
 
 // PageOptions says who may see and change what.

@@ -212,7 +212,7 @@ func producersPage(v *visit, t *metadata.Topic) error {
 		}
 	}
 	if away := len(t.Partitions) - len(set[t.Name]); away > 0 {
-		v.partial(fmt.Errorf("%d of %d partitions have no leader", away, len(t.Partitions)))
+		v.partial(fmt.Errorf("partitions without a leader: %d of %d", away, len(t.Partitions)))
 	}
 	var rows [][]any
 	for _, p := range producersOf(v, set) {

@@ -37,7 +37,11 @@ func transactionsPage(v *visit) error {
 			})
 		}
 	}
+	empty := "None."
 	for topic, p := range visiblePartitions(v) {
+		if !p.Stable.Known() {
+			empty = "Unknown: some partitions cannot be reached."
+		}
 		if p.Stable.Known() && p.Stable < p.HighWatermark {
 			waiting = append(waiting, waitingPartition{topic, p})
 			producers := link(topic, named("/topic/producers", topic))
@@ -45,8 +49,9 @@ func transactionsPage(v *visit) error {
 		}
 	}
 	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
-	v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held)
-	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome", hanging(v, waiting))
+	v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held).Empty = empty
+	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome", hanging(v, waiting)).
+		Empty = empty
 	v.Command = "kctl txn find-hanging"
 	return nil
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"net/http"
 
+	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/console/relay"
@@ -37,6 +38,7 @@ func portHandler(n *Node) http.Handler {
 			return &console.Backend{
 				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.guard.Decide, Audit: n.audit,
 				Memory: n.server.Memory().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
+				RequestName: broker.RequestName,
 			}
 		default:
 			return nil
