@@ -170,7 +170,30 @@ func used(d private.Directory) page.Percent {
 	return page.Percent(100 * float64(d.Total-d.Usable) / float64(d.Total))
 }
 
+// showQuickFindings runs the checks that need no look at every partition or group.
+func showQuickFindings(v *visit) {
+	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
+	addMirrors(v, snapshot)
+	snapshot.Archive = archiveStatus(v)
+	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
+}
+
+// doctorPage waits to be asked for all checks where they take seconds.
 func doctorPage(v *visit) error {
+	checks := v.param("checks")
+	if checks == "" && v.Format() == "" && v.view.Health.Partitions >= readmodel.ManyPartitions {
+		checks = "quick"
+	}
+	v.Command = "kctl doctor"
+	if checks == "quick" {
+		v.Query = &page.Form{Title: "Run the checks", Fields: []page.Field{
+			{Name: "checks", Label: "Checks", Options: []string{"all", "quick"}},
+		}}
+		showQuickFindings(v)
+		v.Note(page.Info, "These are the quick checks. The others look at every partition, transaction and group, "+
+			"which takes some seconds in a large cluster.")
+		return nil
+	}
 	client := v.ops()
 	cluster, err := client.Survey(v.ctx)
 	if err != nil {
@@ -185,6 +208,5 @@ func doctorPage(v *visit) error {
 	showFindings(v, cluster, health.Examine(snapshot, health.Checks()))
 	v.Note(page.Info, "The command below has the same findings. "+
 		"It also checks addresses and clocks from where it runs, and the host.")
-	v.Command = "kctl doctor"
 	return nil
 }

@@ -47,10 +47,7 @@ func stored(v *visit, size readmodel.Count) any {
 
 func overviewPage(v *visit) error {
 	view := v.view
-	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
-	addMirrors(v, snapshot)
-	snapshot.Archive = archiveStatus(v)
-	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
+	showQuickFindings(v)
 	up, all := len(reporting(v)), len(view.Brokers)
 	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
 	v.Tile("Partitions", view.Health.Partitions)

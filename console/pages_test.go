@@ -256,6 +256,10 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	ops.await(200, "/quorum", ">leader<")
 	ops.post(200, "/moves", "do=Move partition&topic=salaries&partition=0&brokers=2")
 	ops.await(200, "/doctor", "single-replica")
+	if quick := ops.await(200, "/doctor?checks=quick", "Run the checks"); strings.Contains(quick, "single-replica") {
+		t.Error("the quick checks have looked at every topic")
+	}
+	ops.await(200, "/doctor?checks=all", "single-replica")
 	ops.post(200, "/acls", "do=Remove ACL&"+read)
 	ops.post(404, "/acls", "do=Remove ACL&principal=User:nobody&operation=READ&type=TOPIC&resource=t")
 	app.await(403, messages, "")

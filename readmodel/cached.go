@@ -96,3 +96,10 @@ func (c *cached[T]) recent(ctx context.Context, wait time.Duration) *T {
 	value, _ := c.since(ctx, time.Now().Add(-age))
 	return value
 }
+
+// last returns the newest value, however old; nil if there is none.
+func (c *cached[T]) last() *T {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.value
+}

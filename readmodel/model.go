@@ -115,7 +115,7 @@ func (m *Model) gather(ctx context.Context, since time.Time) (*View, time.Time) 
 // Lags answers kctl from fresh measurements. The caller removes from Progress what ACLs hide within
 // a group.
 func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, seesTopic func(string) bool) private.Lags {
-	groups, complete := m.freshGroups(ctx, q.Groups, seesGroup)
+	groups, complete := m.freshGroups(ctx, q, seesGroup)
 	a := private.Lags{Groups: map[string]private.TotalLag{}, Partial: !complete}
 	for _, g := range groups {
 		var total private.TotalLag
@@ -137,8 +137,13 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 // fewGroups is the number of groups up to which asking for each is cheaper than a view.
 const fewGroups = 3
 
+// ManyPartitions is the size of a cluster from which a look at every partition takes a noticeable time.
+const ManyPartitions = 10_000
+
 // freshGroups measures the named groups, or all.
-func (m *Model) freshGroups(ctx context.Context, ids []string, sees func(string) bool) (all []Group, complete bool) {
+func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees func(string) bool) ([]Group, bool) {
+	var all []Group
+	ids := q.Groups
 	if len(ids) > 0 && len(ids) <= fewGroups {
 		for _, id := range ids {
 			if !sees(id) {
@@ -150,7 +155,11 @@ func (m *Model) freshGroups(ctx context.Context, ids []string, sees func(string)
 		}
 		return all, len(all) == len(ids)
 	}
-	v, err := m.Fresh(ctx)
+	read := m.Fresh
+	if last := m.view.last(); q.Trouble && last != nil && last.Health.Partitions >= ManyPartitions {
+		read = m.View
+	}
+	v, err := read(ctx)
 	if err != nil {
 		return nil, false
 	}

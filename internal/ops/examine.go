@@ -260,7 +260,7 @@ func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	lags, err := private.GroupLags.Call(ctx, c.ask(s), private.LagsRequest{Progress: true})
+	lags, err := private.GroupLags.Call(ctx, c.ask(s), private.LagsRequest{Progress: true, Trouble: true})
 	switch s.Groups = lags.Progress; {
 	case err != nil && s.Level() > 1:
 		s.Gaps = append(s.Gaps, health.Gap{What: "groups", Why: err.Error()})

@@ -2,6 +2,7 @@ package kctlapi
 
 import (
 	"context"
+	"slices"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/group"
@@ -68,6 +69,11 @@ func (h *Handlers) GroupLags(
 		a := measure(ctx, q, sees(acl.Group), sees(acl.Topic))
 		for i, p := range a.Progress {
 			a.Progress[i] = health.Visible(p, sees(acl.Topic), sees(acl.TransactionalID))
+		}
+		if q.Trouble {
+			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p private.GroupProgress) bool {
+				return health.Explain(p)[0].Severity != health.Warning
+			})
 		}
 		return a
 	}

@@ -7,6 +7,9 @@ var GroupLags = Method[LagsRequest, Lags]{10044}
 type LagsRequest struct {
 	Progress bool     `json:"progress,omitempty"` // also fill in Lags.Progress
 	Groups   []string `json:"groups,omitempty"`   // only these; empty: all
+	// Trouble asks only for the progress of the groups in trouble. In a large cluster that may be some
+	// seconds old.
+	Trouble bool `json:"trouble,omitempty"`
 }
 
 // Lags leaves out the groups that could not be measured completely.

@@ -44,7 +44,7 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	}
 	measureRest(t, c)
 	crawl(t, c.Broker(1))
-	for _, path := range []string{"/metrics", "/metrics?scope=cluster"} {
+	for _, path := range []string{"/doctor?checks=all", "/metrics", "/metrics?scope=cluster"} {
 		began := time.Now()
 		_, body := getPage(t, c.Broker(1), path)
 		t.Logf("%s: %v, %d lines", path, time.Since(began), strings.Count(body, "\n"))
