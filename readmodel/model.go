@@ -137,7 +137,7 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 // fewGroups is the number of groups up to which asking for each is cheaper than a view.
 const fewGroups = 3
 
-// ManyPartitions is the size of a cluster from which a look at every partition takes a noticeable time.
+// ManyPartitions is the number from which a look at every partition takes a noticeable time.
 const ManyPartitions = 10_000
 
 // freshGroups measures the named groups, or all.

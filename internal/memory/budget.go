@@ -131,6 +131,11 @@ func New(o Options) *Budget {
 		clients, brokers = rest/4, rest/16
 	}
 	b.Clients, b.Brokers = newConnections("", clients, rest), newConnections("cluster_", brokers, rest/4)
+	if o.Requests <= 0 { // small requests keep their eighth, so that slow senders do not fill it sooner
+		more := (limit - rest) / 8
+		b.Clients.Requests.Small.size += more
+		b.Console.size -= more
+	}
 	b.Validation = newWork("validation", rest/16, cores)
 	b.SmallValidation = newWork("small_validation", rest/64, cores)
 	b.Reading = newWork("reading", rest/16, cores)

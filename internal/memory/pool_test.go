@@ -118,6 +118,12 @@ func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
 	}
 }
 
+func TestAThousandSmallRequestsFitInto512MiB(t *testing.T) {
+	if size := New(Options{Limit: 512 << 20}).Clients.Requests.Small.Size(); size < 1000*64<<10 {
+		t.Errorf("small requests have %d MiB", size>>20)
+	}
+}
+
 func TestHTTPHas64MiBWithoutALimitAndFrom1GiB(t *testing.T) {
 	for _, limit := range []int64{0, 1 << 30, 16 << 30} {
 		if h := New(Options{Limit: limit}).HTTP; h.Bodies.Size()+h.Reading.Size()+h.Pages.Size() != 64<<20 {
