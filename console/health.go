@@ -171,11 +171,12 @@ func used(d private.Directory) page.Percent {
 }
 
 // showQuickFindings runs the checks that need no look at every partition or group.
-func showQuickFindings(v *visit) {
+func showQuickFindings(v *visit) *health.Snapshot {
 	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
 	addMirrors(v, snapshot)
 	snapshot.Archive = archiveStatus(v)
 	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
+	return snapshot
 }
 
 // doctorPage waits to be asked for all checks where they take seconds.

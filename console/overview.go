@@ -47,7 +47,7 @@ func stored(v *visit, size readmodel.Count) any {
 
 func overviewPage(v *visit) error {
 	view := v.view
-	showQuickFindings(v)
+	snapshot := showQuickFindings(v)
 	up, all := len(reporting(v)), len(view.Brokers)
 	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
 	v.Tile("Partitions", view.Health.Partitions)
