@@ -143,7 +143,7 @@ memoryload: build ## 1,000 slow and greedy clients, mixed and kind by kind, with
 consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
 	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
 
-compare: build ## the mirror and tiering beside Apache Kafka's; needs a quiet machine and 50 GiB of disk
+compare: build ## the mirror and tiering beside Apache Kafka's, the registry and HTTP; needs a quiet machine and 50 GiB of disk
 	go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/mirror -args -timed
 	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh
 
