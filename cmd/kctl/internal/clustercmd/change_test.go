@@ -39,7 +39,7 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			}
 			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
-		e := evacuation{ask: ask, remove: remove, bytesLeft: func(private.Progress) int64 { return 0 }}
+		e := evacuation{ask: ask, remove: remove, bytesLeft: func(private.Progress) (int64, bool) { return 0, true }}
 		if err := evacuate(s, c, 4, e); err != nil {
 			t.Fatal(err)
 		}
