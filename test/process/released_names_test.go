@@ -78,7 +78,12 @@ func namesOf(t *testing.T, binary string) map[string]bool {
 		if strings.Contains(help, "or schema for") {
 			add("key "+command, firstWord, output(append(slices.Clip(path), "-o", "schema")...))
 		}
-		for _, m := range listedName.FindAllStringSubmatch(commandList.FindString(help), -1) {
+		list := commandList.FindString(help)
+		if len(path) == 0 && list == "" { // it has headings, and leaves Kafka's tools to a command
+			list, _, _ = strings.Cut(help, "\nKafka's tools:")
+			list += "\n  kafka-tools\n" + wholeLine.ReplaceAllString(output("kafka-tools"), "  $1")
+		}
+		for _, m := range listedName.FindAllStringSubmatch(list, -1) {
 			walk(append(slices.Clip(path), m[1])...)
 		}
 	}
