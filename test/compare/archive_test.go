@@ -35,6 +35,7 @@ func startWith(t *testing.T, settings ...string) (*proc.Cluster, *kgo.Client) {
 }
 
 func TestTieringFromADistantStore(t *testing.T) {
+	f := report(t, "distant-store")
 	store, settings := s3test.Start(t), []string{"log.retention.check.interval.ms=1000"}
 	for name, value := range store.Settings() {
 		settings = append(settings, name+"="+value)
@@ -46,15 +47,15 @@ func TestTieringFromADistantStore(t *testing.T) {
 	store.SetFault(objectstest.Fault{Delay: 30 * time.Millisecond})
 	before := store.Requests(objects.Get)
 	rate := readRate(t, c, "bulk", 1, *distantMiB<<20*2/3)
-	t.Logf("one reader of one partition gets %.0f MB/s, in %d requests", rate, store.Requests(objects.Get)-before)
-	if rate < 100 {
-		t.Error("want 100 MB/s")
-	}
+	t.Logf("%d requests", store.Requests(objects.Get)-before)
+	f.add("one reader of one partition, from a store that answers after 30 ms", rate, "MB/s").atLeast(100)
 }
 
 // The producer writes 32 MB/s, so a piece is uploaded every two seconds. Spans with and without
 // uploads alternate. The store shares the broker's disk.
 func TestTieringBesideAProducer(t *testing.T) {
+	f := report(t, "uploads")
+	f.rival = "without uploads"
 	cluster, c := startWith(t, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=1000")
 	createOnFirst(t, c, "plain", 1)
 	createOnFirst(t, c, "tiered", 1, "remote.storage.enable=true")
@@ -69,11 +70,9 @@ func TestTieringBesideAProducer(t *testing.T) {
 		}
 	}
 	plain, tiered := percentile99(latencies["plain"]), percentile99(latencies["tiered"])
-	uploaded := cluster.Broker(1).Metric(`karst_store_bytes_total{op="put"}`)
-	t.Logf("produce p99 is %v with %.0f MB of uploads, and %v without: %.2f times", tiered, uploaded/1e6, plain,
-		tiered.Seconds()/plain.Seconds())
-	if tiered.Seconds() >= 1.2*plain.Seconds() || uploaded == 0 {
-		t.Error("want under 1.2 times, with uploads")
+	f.beside("produce p99 at 32 MB/s, with uploads", millis(tiered), millis(plain), "ms").atMost(1.2)
+	if cluster.Broker(1).Metric(`karst_store_bytes_total{op="put"}`) == 0 {
+		t.Error("nothing was uploaded")
 	}
 }
 
@@ -106,6 +105,7 @@ func percentile99(d []time.Duration) time.Duration {
 // One partition in a hundred has records. A producer commits all the time.
 func TestBackupHoldsCommitsBriefly(t *testing.T) {
 	const backups, perTopic = 5, 1000
+	f := report(t, "backup")
 	cluster, c := startWith(t, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")
 	var records []*kgo.Record
 	for i := range *cutPartitions / perTopic {
@@ -141,9 +141,10 @@ func TestBackupHoldsCommitsBriefly(t *testing.T) {
 		}
 		longestHold = max(longestHold, held()-before)
 	}
-	t.Logf("in %d backups of %d partitions, the longest hold took %.0f ms, and the longest commit %.0f ms",
-		backups, *cutPartitions, 1000*longestHold, 1000*longestCommit)
-	if longestHold >= 0.1 || longestHold == 0 {
-		t.Error("want a hold under 100 ms")
+	f.add("longest hold of commits in five backups of "+thousands(int64(*cutPartitions))+" partitions",
+		1000*longestHold, "ms").atMost(100)
+	f.add("longest commit meanwhile", 1000*longestCommit, "ms")
+	if longestHold == 0 {
+		t.Error("no hold was counted")
 	}
 }

@@ -36,7 +36,8 @@ func (c cost) String() string {
 // and CPU count from the first copied record, without its start, and without the broker that it
 // writes to. Karst's count from the command on, and are those of the whole broker.
 func TestMirrorBesideMirrorMaker(t *testing.T) {
-	kafka := startKafka(t)
+	f, kafka := report(t, "mirror"), startKafka(t)
+	f.rival = "MirrorMaker 2"
 	source := connect(t, kafka)
 	createTopics(t, source, bulkPartitions, "bulk")
 	createTopics(t, source, livePartitions, "live", "live-karst", "live-mm2")
@@ -65,26 +66,14 @@ func TestMirrorBesideMirrorMaker(t *testing.T) {
 		theirs.p50, theirs.p99 = lag(t, kafka, k.addr, "live-mm2", *lagFor)
 		t.Logf("%v", theirs)
 	})
-	t.Run("cutover", func(t *testing.T) { timeCutOver(t, kafka, source) })
-	if ours.seconds == 0 || theirs.seconds == 0 {
-		return
+	if ours.seconds > 0 && theirs.seconds > 0 {
+		f.beside("catching up with "+thousands(*backlogMiB)+" MiB", ours.seconds, theirs.seconds, "s").atMost(0.33)
+		f.beside("CPU for that", ours.cpuSeconds, theirs.cpuSeconds, "s").atMost(0.2)
+		f.beside("peak memory without pages of files", ours.peakMiB, theirs.peakMiB, "MiB").atMost(0.1)
+		f.beside("lag p50 at 10,000 records/s", millis(ours.p50), millis(theirs.p50), "ms")
+		f.beside("lag p99", millis(ours.p99), millis(theirs.p99), "ms").oursAtMost(50)
 	}
-	t.Logf("%d MiB, %d records      Karst  MirrorMaker 2  ratio", *backlogMiB, records)
-	compare(t, "catching up, s", ours.seconds, theirs.seconds, 3)
-	compare(t, "CPU, s", ours.cpuSeconds, theirs.cpuSeconds, 5)
-	compare(t, "peak memory, MiB", ours.peakMiB, theirs.peakMiB, 10)
-	compare(t, "lag p50, ms", ours.p50.Seconds()*1000, theirs.p50.Seconds()*1000, 0)
-	compare(t, "lag p99, ms", ours.p99.Seconds()*1000, theirs.p99.Seconds()*1000, 0)
-	if ours.p99 >= 50*time.Millisecond {
-		t.Errorf("lag p99 is %v, want under 50 ms", ours.p99)
-	}
-}
-
-func compare(t *testing.T, what string, ours, theirs, wantRatio float64) {
-	t.Logf("%-24s %10.1f %14.1f %6.1f", what, ours, theirs, theirs/ours)
-	if theirs/ours < wantRatio {
-		t.Errorf("%s: the ratio is %.1f, want %.0f", what, theirs/ours, wantRatio)
-	}
+	t.Run("cutover", func(t *testing.T) { timeCutOver(t, f, kafka, source) })
 }
 
 func catchUp(t *testing.T, addr string, copier process, records int64, begin func()) cost {
@@ -129,24 +118,23 @@ func mirrorAll(t *testing.T, from string, topics []string) karst {
 	return k
 }
 
-func timeCutOver(t *testing.T, kafka string, source *kgo.Client) {
+func timeCutOver(t *testing.T, f *figures, kafka string, source *kgo.Client) {
 	topics := spread(t, kafka, source, *cutOver)
 	k := mirrorAll(t, kafka, topics)
 	began := time.Now()
 	k.MustKctl("mirror", "cutover", "old", "--freeze")
-	took := time.Since(began)
-	t.Logf("the cut-over of %d partitions took %.1f s", *cutOver, took.Seconds())
+	f.add("cut-over of "+thousands(int64(*cutOver))+" partitions", time.Since(began).Seconds(), "s").atMost(5)
 	record := &kgo.Record{Topic: topics[len(topics)-1], Value: []byte("new")}
 	must(t, connect(t, k.addr).ProduceSync(t.Context(), record).FirstErr())
-	if took >= 5*time.Second || record.Offset < 1 {
-		t.Errorf("want under 5 s, and the next record after the copied one, not at %d", record.Offset)
+	if record.Offset < 1 {
+		t.Errorf("want the next record after the copied one, not at %d", record.Offset)
 	}
 }
 
 // The source is Karst, because Kafka takes minutes to create as many partitions. The figure is that
 // of the whole copying broker, which is also the controller that polls the source.
 func TestIdleMirror(t *testing.T) {
-	from := startKarst(t)
+	f, from := report(t, "idle-mirror"), startKarst(t)
 	k := mirrorAll(t, from.addr, spread(t, from.addr, connect(t, from.addr), *idle))
 	share := func(span time.Duration) float64 {
 		before := k.cpu(t)
@@ -158,9 +146,5 @@ func TestIdleMirror(t *testing.T) {
 			break
 		}
 	}
-	percent := share(*idleFor)
-	t.Logf("%d idle partitions take %.2f %% of a core", *idle, percent)
-	if percent >= 2 {
-		t.Error("want under 2 %")
-	}
+	f.add("CPU of "+thousands(int64(*idle))+" idle mirrored partitions", share(*idleFor), "% of a core").atMost(2)
 }

@@ -31,6 +31,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
+func millis(d time.Duration) float64 { return d.Seconds() * 1000 }
+
 // await polls until ok.
 func await(t testing.TB, what string, ok func() bool) {
 	t.Helper()

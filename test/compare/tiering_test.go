@@ -36,6 +36,7 @@ type tiering struct{ inSync, readMBps float64 }
 // Both run two brokers and tier to a directory. Kafka has its defaults, but for shorter intervals
 // and segments, which only shorten the preparation.
 func TestTieringBesideKafka(t *testing.T) {
+	f := report(t, "tiering")
 	var ours, theirs tiering
 	t.Run("karst", func(t *testing.T) {
 		store := t.TempDir()
@@ -44,7 +45,7 @@ func TestTieringBesideKafka(t *testing.T) {
 		c.Start()
 		c.Add(2, settings...).Start()
 		ours = measureTiering(t, c.Broker(1).Addr, store)
-		timeTakeOver(t, c, settings)
+		timeTakeOver(t, f, c, settings)
 	})
 	t.Run("kafka", func(t *testing.T) {
 		store := t.TempDir()
@@ -53,12 +54,9 @@ func TestTieringBesideKafka(t *testing.T) {
 	if ours.inSync == 0 || theirs.inSync == 0 {
 		return
 	}
-	t.Logf("%6d MiB archived           Karst          Kafka  ratio", *archivedMiB)
-	compare(t, "empty broker in sync, s", ours.inSync, theirs.inSync, 5)
-	compare(t, "remote reads, s per GB", 1000/ours.readMBps, 1000/theirs.readMBps, 1)
-	if ours.inSync >= 5 {
-		t.Errorf("an empty broker is in sync after %.1f s, want under 5", ours.inSync)
-	}
+	f.beside("a new replica of "+thousands(*archivedMiB)+" MiB is in sync", ours.inSync, theirs.inSync, "s").
+		atMost(0.2).oursAtMost(5)
+	f.beside("one reader of archived records, best of three", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
 }
 
 func measureTiering(t *testing.T, addr, store string) (m tiering) {
@@ -197,7 +195,7 @@ func readRate(t *testing.T, c *kgo.Client, topic string, partitions int32, size 
 }
 
 // timeTakeOver replaces a cluster, and measures until a client has read from it and written to it.
-func timeTakeOver(t *testing.T, lost *proc.Cluster, settings []string) {
+func timeTakeOver(t *testing.T, f *figures, lost *proc.Cluster, settings []string) {
 	lost.MustKctl("topic", "alter", "bulk", "-c", "karst.backup=true")
 	lost.MustKctl("backup", "create")
 	records, _ := ends(t, connect(t, lost.Broker(1).Addr), "bulk")
@@ -212,10 +210,9 @@ func timeTakeOver(t *testing.T, lost *proc.Cluster, settings []string) {
 	c.MustKctl("backup", "restore", "--take-over", "--yes")
 	readRate(t, client, "bulk", tieredPartitions, 1)
 	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "bulk", Value: []byte("new")}).FirstErr())
-	took := time.Since(began)
-	t.Logf("after --take-over, the topic serves in %.1f s", took.Seconds())
-	if now, _ := ends(t, client, "bulk"); took >= 10*time.Second || now != records+1 {
-		t.Errorf("want under 10 s, and %d records, not %d", records+1, now)
+	f.add("a new cluster serves after `--take-over`", time.Since(began).Seconds(), "s").atMost(10)
+	if now, _ := ends(t, client, "bulk"); now != records+1 {
+		t.Errorf("want %d records, not %d", records+1, now)
 	}
 }
 

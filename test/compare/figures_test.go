@@ -1,0 +1,212 @@
+package compare
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
+
+// figures is one table of the performance page.
+type figures struct {
+	rival string // heads the column of what beside is given
+	rows  []*figure
+}
+
+// report returns the table between the page's markers "<!-- compare:NAME -->" and
+// "<!-- /compare -->". It is written when the test ends, and only then does a missed goal fail the
+// test. Its methods are for one goroutine.
+func report(t testing.TB, name string) *figures {
+	f := &figures{rival: "Kafka"}
+	t.Cleanup(func() {
+		if t.Skipped() {
+			return
+		}
+		text := f.table()
+		if t.Failed() {
+			text += "\nThis measurement ended with an error.\n"
+		}
+		publish(t, name, text)
+		for _, r := range f.rows {
+			if r.missed {
+				t.Errorf("%s misses its goal of %s", r.what, r.goal)
+			}
+		}
+	})
+	return f
+}
+
+// figure is a row.
+type figure struct {
+	what, unit   string
+	ours, theirs float64
+	hasRival     bool
+	goal         string
+	missed       bool
+}
+
+// add adds a figure of Karst alone. The unit may be empty.
+func (f *figures) add(what string, value float64, unit string) *figure {
+	f.rows = append(f.rows, &figure{what: what, unit: unit, ours: value})
+	return f.rows[len(f.rows)-1]
+}
+
+// beside adds a figure of Karst and of the rival. Its goal is one for the ratio ours/theirs.
+func (f *figures) beside(what string, ours, theirs float64, unit string) *figure {
+	r := f.add(what, ours, unit)
+	r.theirs, r.hasRival = theirs, true
+	return r
+}
+
+func (r *figure) atMost(goal float64) *figure {
+	return r.aim(goalText("≤", goal, r.judgedUnit()), r.judged() <= goal)
+}
+
+func (r *figure) atLeast(goal float64) *figure {
+	return r.aim(goalText("≥", goal, r.judgedUnit()), r.judged() >= goal)
+}
+
+// oursAtMost is a goal for Karst's own figure in a row with a rival.
+func (r *figure) oursAtMost(goal float64) *figure {
+	return r.aim(goalText("≤", goal, r.unit), r.ours <= goal)
+}
+
+func (r *figure) judged() float64 {
+	if r.hasRival {
+		return r.ours / r.theirs
+	}
+	return r.ours
+}
+
+func (r *figure) judgedUnit() string {
+	if r.hasRival {
+		return ""
+	}
+	return r.unit
+}
+
+func (r *figure) aim(goal string, met bool) *figure {
+	r.goal, r.missed = strings.TrimPrefix(r.goal+"; "+goal, "; "), r.missed || !met
+	return r
+}
+
+func goalText(sign string, goal float64, unit string) string {
+	text := digits(goal)
+	if strings.Contains(text, ".") {
+		text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".")
+	}
+	return strings.TrimSpace(sign + " " + text + " " + unit)
+}
+
+func verdict(goal string, missed bool) string {
+	if missed {
+		return goal + ": **missed**"
+	}
+	return goal
+}
+
+func (f *figures) table() string {
+	rival := slices.ContainsFunc(f.rows, func(r *figure) bool { return r.hasRival })
+	lines := [][]string{{"figure", "Karst", f.rival, "ratio", "goal"}}
+	for _, r := range f.rows {
+		line := []string{r.what, quantity(r.ours, r.unit), "", "", verdict(r.goal, r.missed)}
+		if r.hasRival {
+			line[2], line[3] = quantity(r.theirs, r.unit), digits(r.judged())
+		}
+		lines = append(lines, line)
+	}
+	if !rival {
+		for i := range lines {
+			lines[i] = slices.Delete(lines[i], 2, 4)
+		}
+	}
+	return markdown(lines)
+}
+
+// markdown writes a table, whose first line is the head.
+func markdown(lines [][]string) string {
+	var text strings.Builder
+	for i, line := range lines {
+		text.WriteString(strings.ReplaceAll("| "+strings.Join(line, " | ")+" |\n", "  ", " "))
+		if i == 0 {
+			text.WriteString(strings.Repeat("|---", len(line)) + "|\n")
+		}
+	}
+	return text.String()
+}
+
+func quantity(v float64, unit string) string { return strings.TrimSpace(digits(v) + " " + unit) }
+
+// digits rounds to three digits, or two below 1, and groups thousands.
+func digits(v float64) string {
+	switch {
+	case v == 0 || math.IsNaN(v) || math.IsInf(v, 0):
+		return fmt.Sprint(v)
+	case v < 0:
+		return "-" + digits(-v)
+	}
+	precision := 2
+	if v < 1 {
+		precision = 1
+	}
+	v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'e', precision, 64), 64) // it is a number
+	if v >= 1000 {
+		return thousands(int64(v))
+	}
+	return strconv.FormatFloat(v, 'f', precision-int(math.Floor(math.Log10(v)+1e-9)), 64)
+}
+
+// thousands writes a count that is not negative, with commas.
+func thousands(n int64) string {
+	text := strconv.FormatInt(n, 10)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// publish logs a block, and with -page writes it.
+func publish(t testing.TB, name, text string) {
+	t.Logf("%s:\n%s", name, text)
+	if *pagePath != "" {
+		if err := rewrite(*pagePath, name, text); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func rewrite(path, name, text string) error {
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	changed, err := replaceBlock(string(page), name, text)
+	if err != nil {
+		return fmt.Errorf("%s, block %s: %w", path, name, err)
+	}
+	return os.WriteFile(path, []byte(changed), 0o644)
+}
+
+const blockEnd = "<!-- /compare -->\n"
+
+func blockStart(name string) string { return "<!-- compare:" + name + " -->\n" }
+
+// replaceBlock puts a block that has no place yet at the end, so that no measurement is lost.
+func replaceBlock(page, name, text string) (string, error) {
+	before, rest, found := strings.Cut(page, blockStart(name))
+	if !found {
+		before, rest = page+"\n", blockEnd
+	}
+	old, after, closed := strings.Cut(rest, blockEnd)
+	if !closed || strings.Contains(old, "<!-- compare:") {
+		return "", errors.New("its end marker is missing")
+	}
+	return before + blockStart(name) + "\n" + text + "\n" + blockEnd + after, nil
+}
