@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/maphash"
 	"math"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,10 +22,11 @@ type checkpointer struct {
 	*env
 	dir      *directory
 	progress syncProgress
+	seed     maphash.Seed // of listed
 
 	mu     sync.Mutex                    // guards the fields below; held during I/O, never by an append
 	stale  map[files.TopicPartition]bool // in a checkpoint on disk, but not in the directory
-	listed []dirstate.ManifestEntry      // what this run last wrote to the manifest
+	listed uint64                        // hash of what this run last wrote to the manifest; 0 for nothing
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
@@ -78,23 +81,23 @@ func (c *checkpointer) write(kind int) error {
 	return c.writeLocked(kind, false)
 }
 
+// outdated reports whether a checkpoint needs to be written. It leaves no garbage on an idle broker.
+func (c *checkpointer) outdated(kind int) bool {
+	slots := c.table.slotsOf(c.dir)
+	c.table.mu.RLock()
+	defer c.table.mu.RUnlock()
+	return slices.ContainsFunc(slots, func(s *slot) bool { return s.checkpointOffset(s.log, kind) != s.checkpointed[kind] })
+}
+
 func (c *checkpointer) writeLocked(kind int, always bool) error {
-	slots, logs := c.table.openIn(c.dir)
-	now := make([]int64, len(slots))
-	changed, lines := always, 0
-	for i, s := range slots {
-		now[i] = s.checkpointOffset(logs[i], kind)
-		changed = changed || now[i] != s.checkpointed[kind]
-		if now[i] >= 0 {
-			lines++
-		}
-	}
-	if !changed {
+	if !always && !c.outdated(kind) {
 		return nil
 	}
-	entries := make([]files.CheckpointEntry, 0, lines)
+	slots, logs := c.table.openIn(c.dir)
+	now := make([]int64, len(slots))
+	entries := make([]files.CheckpointEntry, 0, len(slots))
 	for i, s := range slots {
-		if now[i] >= 0 {
+		if now[i] = s.checkpointOffset(logs[i], kind); now[i] >= 0 {
 			entries = append(entries, files.CheckpointEntry{Partition: s.tp, Offset: now[i]})
 		}
 	}

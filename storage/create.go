@@ -13,8 +13,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// create makes the directory of a new partition.
-func (d *Dirs) create(s *slot, r OpenRequest) error {
+// create makes the directory of a new partition. As one of many, it syncs nothing if syncDisks can
+// do that for all.
+func (d *Dirs) create(j *openJob, many bool) error {
+	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
 		return fmt.Errorf("%q is not a valid partition name", r.TopicPartition)
 	}
@@ -33,20 +35,35 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 	if err := dir.checkpoints.purgeStale(r.TopicPartition); err != nil {
 		return err
 	}
-	path := filepath.Join(dir.path, r.TopicPartition.String())
 	if err := dir.makePartitionDir(r); err != nil {
 		return err
 	}
-	if !r.TopicID.IsZero() {
-		// The first segment makes the name durable. If it is lost before that, the next open writes it again.
-		m := files.PartitionMetadata{TopicID: r.TopicID}
-		if err := files.Replace(dir.fs, filepath.Join(path, files.PartitionMetadataFile), m.Encode()); err != nil {
-			return err
-		}
+	together := many && dir.disk != nil
+	if err := dir.writeTopicID(r, together); err != nil {
+		return err
 	}
+	j.together = together
 	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
 	d.table.assign(s, dir, r.TopicID)
 	return nil
+}
+
+// writeTopicID writes partition.metadata into a new directory. If a crash loses or tears the file
+// before the log is used, the next open writes it again.
+func (dir *directory) writeTopicID(r OpenRequest, together bool) error {
+	if r.TopicID.IsZero() {
+		return nil
+	}
+	path := filepath.Join(dir.path, r.TopicPartition.String(), files.PartitionMetadataFile)
+	content := files.PartitionMetadata{TopicID: r.TopicID}.Encode()
+	if !together {
+		return files.Replace(dir.fs, path, content) // the first segment makes the name durable
+	}
+	err := files.WriteUnsynced(dir.fs, path, content)
+	if err != nil {
+		_ = dir.fs.Remove(path) // or the next attempt would take it for that of an earlier log
+	}
+	return err
 }
 
 // place chooses the directory for a new log: the first writable one with the fewest logs.
@@ -91,7 +108,7 @@ func (d *Dirs) syncNames(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {
 		j := &jobs[i]
-		if !j.made || j.err != nil {
+		if !j.made || j.together || j.err != nil {
 			continue
 		}
 		dir := j.slot.dir

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"hash/maphash"
 	"io"
 	"path/filepath"
 	"runtime"
@@ -46,7 +47,15 @@ type directory struct {
 	preallocator preallocator
 	reaper       reaper
 	trims        trimQueue
+	hooks        logHooks
 	naming       sync.Mutex // held from the check that a name is free until its directory is made
+}
+
+// logHooks are made once for all logs of a directory; see commitlog.Options.
+type logHooks struct {
+	offline func(error)
+	trimmed func(*commitlog.Log)
+	damaged func(*commitlog.Log, commitlog.Damage)
 }
 
 func newDirectory(d *Dirs, path string) *directory {
@@ -56,11 +65,12 @@ func newDirectory(d *Dirs, path string) *directory {
 		key = filepath.Clean(path)
 	}
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
-	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]bool{}}
+	dir.checkpoints = checkpointer{env: &d.env, dir: dir, seed: maphash.MakeSeed(), stale: map[files.TopicPartition]bool{}}
 	dir.syncs = syncScheduler{env: &d.env, dir: dir, steps: commitlog.NewSyncSteps(syncStepBytes, max(1, runtime.GOMAXPROCS(0)/2))}
 	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.preallocator.mu.watched = map[*slot]*writeRate{}
 	w.notify = func() { d.failures <- dir } // never blocks: one place per directory
+	dir.hooks = logHooks{func(err error) { d.takeOffline(dir, err) }, dir.trims.add, d.reportDamage}
 	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)
 	dir.free.Store(-1)

@@ -21,6 +21,7 @@ import (
 type Dirs struct {
 	env
 	cache   *commitlog.FileCache
+	configs commitlog.ConfigPool
 	cleaner cleaner
 	mover   mover
 

@@ -211,7 +211,7 @@ func (f watchedFS) OpenDisk(name string) (vfs.Disk, error) {
 	if err != nil {
 		return nil, f.w.failOnDiskFault(err)
 	}
-	return watchedDisk{disk, f.w, f}, nil
+	return watchedDisk{disk, f.w, f, make(chan struct{}, 1)}, nil
 }
 
 // watchedDisk passes syncs of the whole file system through a diskWatch. Their duration counts as a stall only at
@@ -220,9 +220,13 @@ type watchedDisk struct {
 	vfs.Disk
 	w  *diskWatch
 	fs watchedFS
+	// turn admits one sync at a time. Linux reports an error to only one of two that overlap.
+	turn chan struct{}
 }
 
 func (d watchedDisk) Sync() error {
+	d.turn <- struct{}{}
+	defer func() { <-d.turn }()
 	if err := d.w.refuse(); err != nil {
 		return err
 	}

@@ -1,7 +1,7 @@
 package storage
 
 import (
-	"slices"
+	"hash/maphash"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -16,13 +16,29 @@ const largeManifest = 1000
 func (c *checkpointer) writeManifest() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.listed == c.eachListed(func(dirstate.ManifestEntry) {}) {
+		return nil
+	}
 	m := dirstate.Manifest{Runs: [2]uuid.UUID{c.incarnation}}
 	if before := c.dir.start.Previous; before != nil {
 		m.Runs[1] = before.Incarnation
 	}
+	m.Logs = make([]dirstate.ManifestEntry, 0, len(c.table.slotsOf(c.dir)))
+	hash := c.eachListed(func(e dirstate.ManifestEntry) { m.Logs = append(m.Logs, e) })
+	if err := c.dir.writeRoot(dirstate.ManifestFile, m.Encode()); err != nil {
+		return err
+	}
+	c.listed = hash
+	return nil
+}
+
+// eachListed visits the entries that the manifest should have, and returns their hash, which is not 0.
+func (c *checkpointer) eachListed(visit func(dirstate.ManifestEntry)) uint64 {
+	var h maphash.Hash
+	h.SetSeed(c.seed)
 	slots := c.table.slotsOf(c.dir)
-	m.Logs = make([]dirstate.ManifestEntry, 0, len(slots))
 	c.table.mu.RLock()
+	defer c.table.mu.RUnlock()
 	for _, s := range slots {
 		e := dirstate.ManifestEntry{Partition: s.tp, ID: s.id, Trust: s.hint.Trust}
 		switch l := s.log; {
@@ -33,17 +49,10 @@ func (c *checkpointer) writeManifest() error {
 		case l != nil && max(s.checkpointed[dirstate.RecoveryPoint], s.checkpointed[dirstate.HighWatermark]) <= l.End():
 			e.Trust = dirstate.Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}
 		}
-		m.Logs = append(m.Logs, e)
+		maphash.WriteComparable(&h, e)
+		visit(e)
 	}
-	c.table.mu.RUnlock()
-	if c.listed != nil && slices.Equal(c.listed, m.Logs) {
-		return nil
-	}
-	if err := c.dir.writeRoot(dirstate.ManifestFile, m.Encode()); err != nil {
-		return err
-	}
-	c.listed = m.Logs
-	return nil
+	return max(1, h.Sum64())
 }
 
 // recordOpened brings checkpoints and manifests up to date with logs that were just created or recovered. The checkpointer

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -33,12 +35,13 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 
 // openJob is one request in progress.
 type openJob struct {
-	r       OpenRequest
-	slot    *slot // claimed from prepare to the end
-	made    bool
-	durable bool // syncDisks has synced the log's files
-	log     *commitlog.Log
-	err     error
+	r        *OpenRequest
+	slot     *slot // claimed from prepare to the end
+	made     bool
+	together bool // it was made without a sync: log must not be used before syncDisks
+	durable  bool // syncDisks has synced the log's files
+	log      *commitlog.Log
+	err      error
 }
 
 // OpenAll opens logs in parallel and passes every log or its error to each, on the caller's goroutine. Recovery uses
@@ -47,19 +50,23 @@ type openJob struct {
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
+	fresh := 0
 	for i, r := range rs {
-		jobs[i] = openJob{r: r}
+		jobs[i] = openJob{r: &rs[i]}
+		if r.New {
+			fresh++
+		}
 		if seen[r.TopicPartition] {
 			jobs[i].err = fmt.Errorf("%s is requested twice", r.TopicPartition)
 		}
 		seen[r.TopicPartition] = true
 	}
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
-	inParallel(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i]) })
+	inParallel(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
 	d.syncNames(jobs)
 	d.syncDisks(jobs)
 	gates := d.recoveryGates()
-	done := make(chan int, workers)
+	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		inParallel(workers, len(jobs), func(i int) {
@@ -83,7 +90,11 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 		var ask []*slot
 		for i := range jobs {
 			j := &jobs[i]
-			if j.durable && j.log != nil && j.slot.dir == dir && !j.log.OldestUnsynced().IsZero() && j.slot.wantsSync() {
+			switch {
+			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
+			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushReview:
+				j.slot.markDirty() // nobody waits for it, and it would slow the start down
+			case j.slot.wantsSync():
 				ask = append(ask, j.slot)
 			}
 		}
@@ -94,24 +105,20 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 // inParallel calls f with 0 to n-1 on that many goroutines and returns when all calls have.
 func inParallel(workers, n int, f func(i int)) {
 	var wg sync.WaitGroup
-	next := make(chan int)
+	var taken atomic.Int64
 	for range min(workers, n) {
 		wg.Go(func() {
-			for i := range next {
-				f(i)
+			for i := int(taken.Add(1)); i <= n; i = int(taken.Add(1)) {
+				f(i - 1)
 			}
 		})
 	}
-	for i := range n {
-		next <- i
-	}
-	close(next)
 	wg.Wait()
 }
 
 // prepare claims the slot and ensures that the partition's directory and partition.metadata exist. New ones are not
 // durable yet.
-func (d *Dirs) prepare(ctx context.Context, j *openJob) {
+func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
 	}
@@ -143,7 +150,11 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	switch {
 	case s.dir == nil:
 		j.made = true
-		j.err = d.create(s, j.r)
+		if j.err = d.create(j, many); j.together {
+			o := d.logOptions(s, j.r.Config)
+			o.Empty = true
+			j.log, j.err = commitlog.Open(o)
+		}
 	case s.dir.offline() != nil:
 		j.err = s.dir.offline()
 	case s.hint.Missing:
@@ -175,7 +186,7 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// syncDisks syncs the file system once before many logs are recovered, which saves several syncs per log.
+// syncDisks syncs the file system once before many logs are recovered, or after many were made, which saves several syncs per log.
 //
 // A killed process may have left records and file names only in the page cache, where a power cut could still lose them.
 // Nothing writes to a log before it is opened, so this sync covers all that recovery reads. Recovery syncs its own
@@ -185,12 +196,13 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 func (d *Dirs) syncDisks(jobs []openJob) {
 	of := map[*directory][]*openJob{}
 	for i := range jobs {
-		if j := &jobs[i]; j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
+		if j := &jobs[i]; j.together || j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
 			of[j.slot.dir] = append(of[j.slot.dir], j)
 		}
 	}
 	for _, dir := range d.dirs {
-		if len(of[dir]) < dir.sharedSyncThreshold() {
+		made := slices.ContainsFunc(of[dir], func(j *openJob) bool { return j.together })
+		if !made && len(of[dir]) < dir.sharedSyncThreshold() {
 			continue
 		}
 		err := dir.disk.Sync()
@@ -198,7 +210,7 @@ func (d *Dirs) syncDisks(jobs []openJob) {
 			err = dir.offline()
 		}
 		for _, j := range of[dir] {
-			j.err, j.durable = err, err == nil
+			j.err, j.durable = cmp.Or(j.err, err), err == nil
 		}
 	}
 }
@@ -223,26 +235,20 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 			j.slot.doubtUnopened(j.err)
 		}
 	}()
-	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
-		return
-	}
 	s := j.slot
-	if s.log != nil {
+	switch j.err = errors.Join(j.err, ctx.Err()); {
+	case j.err != nil:
+	case s.log != nil:
 		j.log = s.log
 		return
+	case !j.together:
+		j.log, j.err = d.openLog(j, gates)
 	}
-	if !s.hint.Clean {
-		for _, gate := range []chan struct{}{gates[s.dir], gates[nil]} {
-			gate <- struct{}{}
-			defer func() { <-gate }()
+	if j.err != nil {
+		if j.log != nil {
+			j.log.Abandon()
+			j.log = nil
 		}
-	}
-	if j.err = s.doubtLateRecovery(); j.err != nil {
-		return
-	}
-	o := d.logOptions(s, j.r.Config)
-	o.Named, o.Durable = j.made, j.durable
-	if j.log, j.err = commitlog.Open(o); j.err != nil {
 		return
 	}
 	d.table.mu.Lock()
@@ -251,16 +257,47 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	d.table.slotOf.Store(j.log, s)
 }
 
+// openLog opens or recovers the log of a job. Among many logs, the small ones pass no gate.
+func (d *Dirs) openLog(j *openJob, gates map[*directory]chan struct{}) (*commitlog.Log, error) {
+	s := j.slot
+	if err := s.doubtLateRecovery(); err != nil {
+		return nil, err
+	}
+	o := d.logOptions(s, j.r.Config)
+	o.Named, o.Durable = j.made, j.durable
+	if s.hint.Clean {
+		return commitlog.Open(o)
+	}
+	var passed []chan struct{}
+	defer func() {
+		for _, gate := range passed {
+			<-gate
+		}
+	}()
+	pass := func() {
+		passed = []chan struct{}{gates[s.dir], gates[nil]}
+		for _, gate := range passed {
+			gate <- struct{}{}
+		}
+	}
+	if j.durable {
+		o.BeforeLongRecovery = pass
+	} else {
+		pass()
+	}
+	return commitlog.Open(o)
+}
+
 // logOptions returns the options with which a slot's log is opened.
 func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	dir := s.dir
 	return s.hint.Apply(commitlog.Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
-		Cache: d.cache, Steps: dir.syncs.steps, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
+		Cache: d.cache, Configs: &d.configs, Steps: dir.syncs.steps, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
-		Offline:        func(err error) { d.takeOffline(dir, err) },
-		OnDoubt:        dir.doubt, OnTrimmed: dir.trims.add, OnDamaged: d.reportDamage,
+		Offline:        dir.hooks.offline,
+		OnDoubt:        dir.doubt, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
 	})
 }

@@ -59,6 +59,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		return nil, err
 	}
 	dir.clean, last.Failed = last.Shutdown.Clean, last.Failed || dir.markedInDataDir()
+	var found []*slot
 	for _, e := range last.Entries {
 		if !vfs.IsDir(dir.fs, dir.path, e) {
 			continue
@@ -74,28 +75,36 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 				dir.reaper.add(dir.scheduleStray(path))
 			}
 		case "":
-			if err := st.addFound(dir, tp, last); err != nil {
-				return nil, err
-			}
+			found = append(found, &slot{tp: tp, dir: dir})
 		}
+	}
+	errs := make([]error, len(found))
+	inParallel(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].describe(last) })
+	for i, s := range found {
+		if errs[i] != nil {
+			return nil, errs[i]
+		}
+		st.addFound(s, last)
 	}
 	return last, nil
 }
 
-// addFound makes the slot of a partition that is on disk.
-func (st *startup) addFound(dir *directory, tp files.TopicPartition, last *dirstate.State) error {
-	s := &slot{tp: tp, dir: dir, hint: last.Hints(tp), checkpointed: last.Offsets(tp)}
-	if known, ok := last.Shutdown.Logs[tp]; ok {
+// describe fills in what is recorded about a partition that is on disk.
+func (s *slot) describe(last *dirstate.State) (err error) {
+	s.hint, s.checkpointed = last.Hints(s.tp), last.Offsets(s.tp)
+	if known, ok := last.Shutdown.Logs[s.tp]; ok {
 		s.id = known.ID
-	} else {
-		id, err := dir.topicIDOf(tp)
-		if err != nil {
-			return err
-		}
-		if _, listed := last.Listed[tp]; id.IsZero() && !listed && dir.fs.Remove(s.path()) == nil {
-			return nil // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
-		}
-		s.id = id
+		return nil
+	}
+	s.id, err = s.dir.topicIDOf(s.tp)
+	return err
+}
+
+// addFound puts the slot of a partition that is on disk into the table.
+func (st *startup) addFound(s *slot, last *dirstate.State) {
+	dir, tp := s.dir, s.tp
+	if s.id.IsZero() && !last.Records(s.path()) && dir.fs.Remove(s.path()) == nil {
+		return // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
 	}
 	if first := st.table.mu.slots[tp]; first != nil {
 		base, _ := lastFile(first)
@@ -111,11 +120,10 @@ func (st *startup) addFound(dir *directory, tp files.TopicPartition, last *dirst
 		}
 		st.o.Logger.Error("partition is in two log directories; using the longer log with the right topic id",
 			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
-		return nil
+		return
 	}
 	dir.count++
 	st.table.mu.slots[tp] = s
-	return nil
 }
 
 // longerThan reports whether the log of a is longer than that of b, by file names and sizes.

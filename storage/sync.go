@@ -246,6 +246,9 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 			ask = append(ask, e.slot)
 		}
 	}
+	if len(*due) == 0 {
+		*due = nil // it may have held every log
+	}
 	sc.queue.push(ask...)
 	return wait
 }

@@ -14,6 +14,10 @@ func (dir *directory) sharedSyncThreshold() int {
 	return dir.o.ManyLogs
 }
 
+// leastRead is what a recovery reads of a log at least, if it has anything above its recovery
+// point. Counting that much records the points of many small logs early.
+const leastRead = 4096
+
 // syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.
 func (sc *syncScheduler) syncMany(slots []*slot) {
 	began := sc.o.Mono()
@@ -50,7 +54,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		}
 		for i, m := range members { // no log is locked now
 			if shares[i].Notify() == nil {
-				sc.dir.checkpoints.progress.add(m.wrote)
+				sc.dir.checkpoints.progress.add(max(m.wrote, leastRead))
 			}
 			m.slot.afterSync(m.log)
 		}

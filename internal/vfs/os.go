@@ -5,6 +5,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -15,15 +17,7 @@ func OS() FS { return osFS{} }
 type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	perm &^= others
-	quiet := noAccessTime
-	if flag&os.O_EXCL != 0 { // could not be retried
-		quiet = 0
-	}
-	f, err := os.OpenFile(name, flag|quiet, perm)
-	if errors.Is(err, syscall.EPERM) { // only the file's owner may use noAccessTime
-		f, err = os.OpenFile(name, flag, perm)
-	}
+	f, err := openQuietly(name, flag, perm&^others)
 	if err != nil {
 		return nil, err
 	}
@@ -35,16 +29,42 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	return &osFile{File: f, raw: raw}, nil
 }
 
-func (osFS) Stat(name string) (fs.FileInfo, error)        { return os.Stat(name) }
-func (osFS) ReadDir(name string) ([]fs.DirEntry, error)   { return os.ReadDir(name) }
-func (osFS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm&^others) }
-func (osFS) Rename(from, to string) error                 { return os.Rename(from, to) }
-func (osFS) SetModTime(name string, t time.Time) error    { return os.Chtimes(name, time.Time{}, t) }
-func (osFS) Remove(name string) error                     { return os.Remove(name) }
-func (osFS) RemoveAll(name string) error                  { return os.RemoveAll(name) }
+// openQuietly opens a file whose reads do not change its access time, if that is allowed.
+func openQuietly(name string, flag int, perm fs.FileMode) (*os.File, error) {
+	if flag&os.O_EXCL == 0 { // otherwise it could not be retried
+		if f, err := open(name, flag|noAccessTime, perm); !errors.Is(err, syscall.EPERM) { // only the owner may
+			return f, err
+		}
+	}
+	return open(name, flag, perm)
+}
+
+func (osFS) ReadDir(name string) ([]fs.DirEntry, error) {
+	d, err := openQuietly(name, os.O_RDONLY|onlyDirectory, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = d.Close() }()
+	entries, err := d.ReadDir(-1)
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	return entries, err
+}
+
+func (osFS) MkdirAll(name string, perm fs.FileMode) error {
+	if os.Mkdir(name, perm&^others) == nil { // the usual case, without a look at the parents
+		return nil
+	}
+	return os.MkdirAll(name, perm&^others)
+}
+
+func (osFS) Stat(name string) (fs.FileInfo, error)     { return os.Stat(name) }
+func (osFS) Rename(from, to string) error              { return os.Rename(from, to) }
+func (osFS) SetModTime(name string, t time.Time) error { return os.Chtimes(name, time.Time{}, t) }
+func (osFS) Remove(name string) error                  { return os.Remove(name) }
+func (osFS) RemoveAll(name string) error               { return os.RemoveAll(name) }
 
 func (osFS) SyncDir(name string) error {
-	d, err := os.Open(name)
+	d, err := open(name, os.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}

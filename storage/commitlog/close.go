@@ -50,9 +50,7 @@ func (sy *syncer) closeFiles() error {
 		}
 		active.unsynced.Store(true)
 	}
-	if x := active.mem.Load(); x != nil {
-		x.addTime()
-	}
+	active.completeIndex()
 	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := errors.Join(s.flushIndex(), s.sync(), s.syncIndex()); err != nil {
 			return err

@@ -12,12 +12,13 @@ import (
 
 // layout is what the names and sizes of a partition's files say.
 type layout struct {
-	Bases    []int64 // of the .log files, ascending
-	orphans  []int64 // bases of indexes without a .log file, ascending
-	Size     int64   // of all .log files
-	used     bool    // there is an epoch file: the log has held records
-	disputed bool    // see disputedFile
-	repaired bool    // Repair has replaced a file
+	Bases    []int64       // of the .log files, ascending
+	orphans  []int64       // bases of indexes without a .log file, ascending
+	Size     int64         // of all .log files
+	infos    []fs.FileInfo // of each of them
+	used     bool          // there is an epoch file: the log has held records
+	disputed bool          // see disputedFile
+	repaired bool          // Repair has replaced a file
 }
 
 func readLayout(entries []fs.DirEntry) (layout, error) {
@@ -33,6 +34,7 @@ func readLayout(entries []fs.DirEntry) (layout, error) {
 				return y, err
 			}
 			y.Bases, y.Size = append(y.Bases, base), y.Size+info.Size()
+			y.infos = append(y.infos, info)
 		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
 			y.orphans = append(y.orphans, base)
 		case suffix == files.SuffixLog+files.SuffixDamaged:

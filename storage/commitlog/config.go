@@ -122,7 +122,11 @@ type Options struct {
 	// Durable says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
 	// own changes.
 	Durable bool
+	// Empty says that Dir was just made, and that the caller syncs the whole file system before it
+	// uses the log. Open then reads nothing and syncs nothing.
+	Empty bool
 
+	Configs *ConfigPool                       // shared by the logs of a process; may be nil
 	Cache   *FileCache                        // cap on open files and maps, shared by the logs of a process; nil for one of its own
 	Steps   *SyncSteps                        // shared by the logs of a directory; nil for syncs at one go
 	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
@@ -135,6 +139,9 @@ type Options struct {
 	// BeforeTruncate is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
 	// watermark must not lie above it when BeforeTruncate returns; an error keeps the log as it is.
 	BeforeTruncate func(l *Log, to int64) error
+	// BeforeLongRecovery is called before a log that is not small is recovered from a crash. It may
+	// wait.
+	BeforeLongRecovery func()
 	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
 	// recovery removes these signs; an error fails Open.
 	OnDoubt func(reason string) error

@@ -29,22 +29,30 @@ type gapMarks struct {
 // gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes
 // atomically and needs no space on a full disk. No file means 0. A mark is raised before its gap is made.
 type gapMark struct {
-	prefix  string
+	kind    gapKind
 	offset  atomic.Int64
 	raising sync.Mutex
 }
 
-func newGapMarks() *gapMarks {
-	return &gapMarks{
-		deleted:   gapMark{prefix: "karst.deleted-below-"},
-		archived:  gapMark{prefix: "karst.archived-below-"},
-		lost:      gapMark{prefix: "karst.lost-below-"},
-		compacted: gapMark{prefix: "karst.compacted-below-"},
-		skipped:   gapMark{prefix: "karst.skipped-below-"},
-		rewound:   gapMark{prefix: "karst.rewound-in-epoch-"},
-	}
+// gapKind tells the marks apart, in less space than their names would take.
+type gapKind uint8
+
+func (k gapKind) prefix() string {
+	return [...]string{
+		"karst.deleted-below-", "karst.archived-below-", "karst.lost-below-", "karst.compacted-below-",
+		"karst.skipped-below-", "karst.rewound-in-epoch-",
+	}[k]
 }
 
+func newGapMarks() *gapMarks {
+	g := &gapMarks{}
+	for i, m := range g.all() {
+		m.kind = gapKind(i)
+	}
+	return g
+}
+
+// all lists the marks in the order of their prefixes.
 func (g *gapMarks) all() []*gapMark {
 	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound}
 }
@@ -53,7 +61,7 @@ func (g *gapMarks) all() []*gapMark {
 func (g *gapMarks) read(entries []fs.DirEntry) {
 	for _, m := range g.all() {
 		for _, e := range entries {
-			if digits, ok := strings.CutPrefix(e.Name(), m.prefix); ok {
+			if digits, ok := strings.CutPrefix(e.Name(), m.kind.prefix()); ok {
 				if offset, err := files.ParseNumber(digits, 64); err == nil && offset > m.get() {
 					m.offset.Store(offset)
 				}
@@ -71,7 +79,7 @@ func (g *gapMarks) allowsJump(base int64) bool {
 func (g *gapMarks) copyTo(fsys vfs.FS, dir string) error {
 	var err error
 	for _, m := range g.all() {
-		err = errors.Join(err, (&gapMark{prefix: m.prefix}).set(fsys, dir, m.get()))
+		err = errors.Join(err, (&gapMark{kind: m.kind}).set(fsys, dir, m.get()))
 	}
 	return err
 }
@@ -132,5 +140,5 @@ func (m *gapMark) commit(fsys vfs.FS, dir string, offset int64) error {
 }
 
 func (m *gapMark) path(dir string, offset int64) string {
-	return filepath.Join(dir, m.prefix+strconv.FormatInt(offset, 10))
+	return filepath.Join(dir, m.kind.prefix()+strconv.FormatInt(offset, 10))
 }

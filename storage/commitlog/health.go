@@ -14,8 +14,10 @@ func (l *Log) Err() error { return l.health.check() }
 // health holds the error that ended a log's service, and decides which I/O errors do so.
 type health struct {
 	failed atomic.Pointer[failure]
-	dir    func() *partitionDir
+	of     *state
 }
+
+func (h *health) dir() *partitionDir { return h.of.dir() }
 
 // failure is why a log refuses all calls: damage, a failed sync, or Close.
 type failure struct {

@@ -37,10 +37,10 @@ type Log struct {
 
 // SetConfig replaces the settings.
 func (l *Log) SetConfig(c Config) {
-	old := l.config.Swap(c.filled())
+	old := l.config.Swap(l.o.Configs.get(c))
 	// After an outage of the store, producers should not wait for the next round of retention.
 	if d := l.dir(); c.Archive.Tiered && c.Archive.End > old.Archive.End && d.fullError() != nil && d.trimmed != nil {
-		d.trimmed()
+		d.trimmed(l)
 	}
 }
 

@@ -2,7 +2,6 @@ package commitlog
 
 import (
 	"fmt"
-	"io"
 	"log/slog"
 	"sync"
 	"time"
@@ -15,9 +14,9 @@ import (
 // point on and truncates a torn tail. Damage is a *files.CorruptError and is left untouched. With o.CleanEnd it only lists
 // the directory: if the sizes match, it opens no file until the log is used.
 func Open(o Options) (*Log, error) {
-	l := newLog(o)
-	if l.o.Clean && l.o.CleanEnd != nil {
-		l.loader.restoreEnds(*l.o.CleanEnd)
+	l := newLog(&o)
+	if o.Clean && o.CleanEnd != nil {
+		l.loader.restoreEnds(*o.CleanEnd)
 		if l.loader.unchangedSinceStop() {
 			return l, nil
 		}
@@ -33,7 +32,7 @@ func Open(o Options) (*Log, error) {
 	return l, nil
 }
 
-func newLog(o Options) *Log {
+func newLog(o *Options) *Log {
 	if o.Cache == nil {
 		o.Cache = NewFileCache(1024)
 	}
@@ -41,15 +40,19 @@ func newLog(o Options) *Log {
 		o.Wall = time.Now
 	}
 	if o.Logger == nil {
-		o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
+		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	o.Logger = o.Logger.With("topic", o.Topic, "partition", o.Partition)
-	l := &Log{state: state{o: o, gaps: newGapMarks()}}
+	l := &Log{state: state{gaps: newGapMarks()}}
+	o.Logger = slog.New(namingHandler{o.Logger.Handler(), &l.o})
+	l.o = surroundings{
+		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Logger: o.Logger, Configs: o.Configs,
+		OnSynced: o.OnSynced, OnDamaged: o.OnDamaged,
+	}
 	st := &l.state
-	l.health.dir = l.dir
+	l.health.of = st
 	l.removals = &Removals{log: l}
 	l.removals.change(func() {})
-	l.loader = loader{log: l}
+	l.loader = loader{log: l, o: o}
 	l.writer = writer{state: st}
 	l.reader = reader{state: st, onDamaged: func(d Damage) { l.o.OnDamaged(l, d) }}
 	l.trash = Trash{state: st}
@@ -60,8 +63,8 @@ func newLog(o Options) *Log {
 
 	l.gaps.tracked.Store(o.Tracked)
 	l.truncator.ceiling.Store(noLimit)
-	l.config.Store(o.Config.filled())
-	l.home.Store(newPartitionDir(l, &l.o))
+	l.config.Store(o.Configs.get(o.Config))
+	l.home.Store(newPartitionDir(l, o))
 	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: -1})
 	l.txns.Store(producer.NewTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
@@ -72,6 +75,7 @@ func newLog(o Options) *Log {
 type loader struct {
 	log *Log
 	mu  sync.Mutex // the first user loads; the others wait
+	o   *Options   // nil once the log is loaded
 }
 
 // restoreEnds takes the ends from the marker of a clean shutdown.
@@ -88,7 +92,7 @@ func (ld *loader) restoreEnds(e Ends) {
 
 // unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.
 func (ld *loader) unchangedSinceStop() bool {
-	o := &ld.log.o
+	o := ld.o
 	entries, err := o.FS.ReadDir(o.Dir)
 	if err != nil {
 		return false
@@ -131,17 +135,21 @@ func (ld *loader) loadOnce() error {
 // load recovers the log and publishes the result.
 func (ld *loader) load() error {
 	l := ld.log
-	r, err := recoverLog(&l.o, l.dir(), l.gaps, &l.health)
+	r, err := recoverLog(ld.o, l.dir(), l.gaps, &l.health)
 	if err != nil {
 		return err
 	}
-	return ld.install(r)
+	if err := ld.install(r); err != nil {
+		return err
+	}
+	ld.o = nil
+	return nil
 }
 
 // install publishes the recovered state.
 func (ld *loader) install(r *recovery) error {
-	l := ld.log
-	epochsDirty := r.epochsNew && l.o.Durable // left to the next sync, which many logs share
+	l, o := ld.log, ld.o
+	epochsDirty := r.epochsNew && o.Durable // left to the next sync, which many logs share
 	if r.epochsNew && !epochsDirty {
 		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
 		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without space the recovery point stays where it was
@@ -157,18 +165,18 @@ func (ld *loader) install(r *recovery) error {
 	l.segments.bytes.Store(totalSize(r.segs))
 	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
 	l.epochs.Store(&epochList{starts: r.epochs, lead: l.epochs.Load().lead, last: r.tail.epoch})
-	if l.o.CleanEnd == nil || !l.o.Clean {
+	if o.CleanEnd == nil || !o.Clean {
 		start := r.logStart()
 		l.start.Store(start)
 		l.setEnd(r.tail.next)
-		l.hw.Store(min(max(l.o.HighWatermark, start, r.segs[0].base), r.tail.next))
+		l.hw.Store(min(max(o.HighWatermark, start, r.segs[0].base), r.tail.next))
 		l.synced.Store(r.tail.next)
 		if epochsDirty {
 			l.synced.Store(min(r.fromPoint, r.tail.next))
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}
-	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, l.o.Tracked)); err != nil {
+	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, o.Tracked)); err != nil {
 		return err
 	}
 	r.producers.Txns.Replicated(l.hw.Load())

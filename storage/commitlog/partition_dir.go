@@ -20,34 +20,34 @@ type partitionDir struct {
 	config *atomic.Pointer[Config]
 	logger *slog.Logger
 	wall   func() time.Time
-	fail   func(error) // takes the log offline
+	log    *Log
 
 	// From Options; each may be nil.
 	steps          *SyncSteps
 	full           *atomic.Bool
 	stalled        *atomic.Pointer[files.StallError]
-	beforeTruncate func(to int64) error
-	trimmed        func()
+	beforeTruncate func(l *Log, to int64) error
+	trimmed        func(*Log)
 	offline        func(error)
 }
 
 func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
-		fs: o.FS, path: o.Dir, cache: l.o.Cache, config: &l.config, logger: l.o.Logger, wall: l.o.Wall,
-		steps: o.Steps, full: o.Full, stalled: o.Stalled, offline: o.Offline,
+		fs: o.FS, path: o.Dir, cache: o.Cache, config: &l.config, logger: l.o.Logger, wall: l.o.Wall, log: l,
+		steps: o.Steps, full: o.Full, stalled: o.Stalled,
+		beforeTruncate: o.BeforeTruncate, trimmed: o.OnTrimmed, offline: o.Offline,
 	}
-	d.fail = func(err error) {
-		if l.dir() == d { // otherwise the log has moved away
-			_ = l.health.fail(err)
-		}
-	}
-	if hook := o.BeforeTruncate; hook != nil {
-		d.beforeTruncate = func(to int64) error { return hook(l, to) }
-	}
-	if hook := o.OnTrimmed; hook != nil {
-		d.trimmed = func() { hook(l) }
+	if before := l.dir(); before != nil { // a move
+		d.cache = before.cache
 	}
 	return d
+}
+
+// fail takes the log offline, unless it has moved away.
+func (d *partitionDir) fail(err error) {
+	if d.log.dir() == d {
+		_ = d.log.health.fail(err)
+	}
 }
 
 func (d *partitionDir) stallError() error {

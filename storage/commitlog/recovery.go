@@ -26,6 +26,7 @@ type recovery struct {
 	producers *producer.State
 	epochs    []files.EpochStart
 
+	indexFiles      []int64 // the base of each offset index and each time index, ascending
 	strayTxnIndexes []int64 // bases of those whose segment a power cut has taken
 
 	removedBelow int64 // from the name of the file of Removals; -1 for none
@@ -55,6 +56,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := findEnd(); err != nil {
 		return nil, err
 	}
+	r.keepIndexFiles()
 	err := r.track()
 	if files.IgnoreDiskFull(err) != nil {
 		return nil, err
@@ -76,6 +78,13 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 
 // list finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
 func (r *recovery) list() error {
+	if r.o.Empty {
+		s, err := createSegment(r.dir, 0)
+		if err == nil {
+			s.created, r.segs = r.dir.wall().UnixMilli(), []*segment{s}
+		}
+		return err
+	}
 	entries, err := r.dir.fs.ReadDir(r.dir.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = r.dir.fs.MkdirAll(r.dir.path, 0o755)
@@ -104,16 +113,17 @@ func (r *recovery) list() error {
 			r.snapshots = append(r.snapshots, base)
 		case suffix == files.SuffixTxn:
 			aborted[base] = true
-		case suffix == files.SuffixLog:
-			s, serr := r.dir.existingSegment(base, e)
-			err = errors.Join(err, serr)
-			r.segs = append(r.segs, s)
+		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
+			r.indexFiles = append(r.indexFiles, base)
 		}
+	}
+	for i, base := range r.Bases {
+		s, serr := r.dir.existingSegment(base, r.infos[i])
+		r.segs, err = append(r.segs, s), errors.Join(err, serr)
 	}
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(r.segs, func(a, b *segment) int { return int(min(1, max(-1, a.base-b.base))) })
 	slices.Sort(r.snapshots)
 	for _, s := range r.segs {
 		s.hasAborted.Store(aborted[s.base])
@@ -144,12 +154,8 @@ func leftover(suffix string) bool {
 		strings.HasSuffix(suffix, files.SuffixCleaned)
 }
 
-func (d *partitionDir) existingSegment(base int64, e fs.DirEntry) (*segment, error) {
+func (d *partitionDir) existingSegment(base int64, i fs.FileInfo) (*segment, error) {
 	s := newSegment(d, base)
-	i, err := e.Info()
-	if err != nil {
-		return s, err
-	}
 	s.size.Store(i.Size())
 	s.created = i.ModTime().UnixMilli()
 	if i.Size() > files.MaxSegmentBytes {
@@ -158,6 +164,13 @@ func (d *partitionDir) existingSegment(base int64, e fs.DirEntry) (*segment, err
 		}
 	}
 	return s, nil
+}
+
+// keepIndexFiles spares the syncs of a small log the opening of index files that exist and get no
+// entry.
+func (r *recovery) keepIndexFiles() {
+	s, n := r.segs[len(r.segs)-1], len(r.indexFiles)
+	s.mem.Load().written.found = n >= 2 && r.indexFiles[n-2] == s.base && r.indexFiles[n-1] == s.base
 }
 
 // tail describes the end of a segment.
@@ -263,7 +276,10 @@ func (r *recovery) loadEpochs() error {
 	if err != nil {
 		return err
 	}
-	stored, readErr := files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
+	stored, readErr := []files.EpochStart(nil), fs.ErrNotExist
+	if r.used {
+		stored, readErr = files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
+	}
 	if readErr != nil && !files.IsCorrupt(readErr) && !errors.Is(readErr, fs.ErrNotExist) {
 		return readErr
 	}

@@ -13,9 +13,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// smallLog is the size up to which a recovery mostly waits for the disk.
+const smallLog = 1 << 20
+
 // recoverFromCrash reads the log from the recovery point on. Records below it were synced and are never truncated. Above
 // it, bytes that never reached the disk are truncated, and bytes that changed on the disk are damage; see badTail.
 func (r *recovery) recoverFromCrash() error {
+	if r.Size > smallLog && r.o.BeforeLongRecovery != nil {
+		r.o.BeforeLongRecovery()
+	}
 	point := max(r.o.RecoveryPoint, r.segs[0].base)
 	r.fromPoint = point
 	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {

@@ -37,7 +37,7 @@ func (l *Log) AdvanceStart(to int64) error {
 	l.writer.raiseStartLocked(to)
 	first := l.segments.all()[0]
 	if trimmed := l.dir().trimmed; trimmed != nil && to > first.base && to >= l.segments.endOf(first, l.End()) {
-		trimmed()
+		trimmed(l)
 	}
 	return nil
 }

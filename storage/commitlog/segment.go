@@ -6,7 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -56,14 +56,14 @@ type diskIndex struct {
 }
 
 func newSegment(dir *partitionDir, base int64) *segment {
-	s := &segment{dir: dir, base: base, stem: filepath.Join(dir.path, files.SegmentName(base)), firstTime: -1}
-	s.path = s.stem + files.SuffixLog
-	s.file = newResource(dir.cache, func() (vfs.File, error) { return dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
+	s := &segment{dir: dir, base: base, path: files.SegmentPath(dir.path, base, files.SuffixLog), firstTime: -1}
+	s.stem = strings.TrimSuffix(s.path, files.SuffixLog)
+	s.file = newResource(dir.cache, func() (vfs.File, error) { return s.dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
 	s.file.beforeEvict = func(f vfs.File) {
 		if s.unsynced.Load() { // a write-back error would be lost with the descriptor
 			if err := s.side.sync(f); err != nil {
-				dir.fail(fmt.Errorf("sync before closing: %w", err))
+				s.dir.fail(fmt.Errorf("sync before closing: %w", err))
 			}
 		}
 	}

@@ -116,7 +116,7 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 // recovery point, are used; otherwise point is noLimit.
 func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, error) {
 	x := newMemIndex()
-	if point <= s.base {
+	if point <= s.base || size <= int64(s.dir.config.Load().IndexIntervalBytes) { // too small for an entry
 		return x, 0, nil
 	}
 	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixIndex)
@@ -260,6 +260,7 @@ func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
 type writtenEntries struct {
 	offsets, times int
 	made           bool
+	found          bool // the files are from an earlier run, and are rewritten with the first entry
 }
 
 // flushIndex writes the entries of the active segment that are only in memory. The files are not synced: after a crash
@@ -267,10 +268,21 @@ type writtenEntries struct {
 func (s *segment) flushIndex() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if x := s.mem.Load(); x != nil {
-		return s.flushIndexLocked(x)
+	x := s.mem.Load()
+	if x == nil || x.written.found && len(x.offsets.view())+len(x.times.view()) == 0 {
+		return nil
 	}
-	return nil
+	return s.flushIndexLocked(x)
+}
+
+// completeIndex makes the next flushIndex leave files that Kafka can use without a recovery.
+func (s *segment) completeIndex() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if x := s.mem.Load(); x != nil {
+		x.addTime()
+		x.written.found = false
+	}
 }
 
 func (s *segment) flushIndexLocked(x *memIndex) error {
@@ -288,7 +300,7 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 			return err
 		}
 	}
-	x.written = writtenEntries{len(offsets), len(times), true}
+	x.written = writtenEntries{offsets: len(offsets), times: len(times), made: true}
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 
 // state is what the parts of a Log share. All of it can be read without a lock.
 type state struct {
-	o      Options
+	o      surroundings
 	home   atomic.Pointer[partitionDir] // replaced by a move
 	config atomic.Pointer[Config]
 	health health

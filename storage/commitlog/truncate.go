@@ -148,7 +148,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 		}
 	}()
 	if before := t.dir().beforeTruncate; before != nil && to < t.end.Load() {
-		if err := before(to); err != nil {
+		if err := before(t.dir().log, to); err != nil {
 			return err
 		}
 	}

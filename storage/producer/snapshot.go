@@ -98,7 +98,8 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 		if ps.byID[e.id] != nil {
 			return nil, false, false
 		}
-		order[i], ps.byID[e.id] = e, e
+		order[i] = e
+		ps.put(e)
 	}
 	ps.reopen()
 	if p, earlier = decodeEarlier(p[n*snapshotEntrySize:], order); earlier {

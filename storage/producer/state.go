@@ -74,7 +74,14 @@ type State struct {
 
 // NewState returns an empty state that keeps at most maxIDs producers.
 func NewState(maxIDs int) *State {
-	return &State{byID: map[int64]*entry{}, Txns: NewTxns(-1), max: maxIDs}
+	return &State{Txns: NewTxns(-1), max: maxIDs}
+}
+
+func (ps *State) put(p *entry) {
+	if ps.byID == nil { // many logs never have a producer
+		ps.byID = map[int64]*entry{}
+	}
+	ps.byID[p.id] = p
 }
 
 // Check decides whether the log accepts b. For a retry of one of the last five batches it returns that batch. It refuses
@@ -171,7 +178,7 @@ func (ps *State) get(id int64, epoch int16, nowMs int64) *entry {
 		ps.evict()
 		p = newEntry(id, epoch)
 		p.touched, p.ended = nowMs, 0
-		ps.byID[id] = p
+		ps.put(p)
 	}
 	if epoch > p.epoch {
 		p.epoch, p.n, p.ended = epoch, 0, 0

@@ -70,6 +70,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 		return err
 	case <-n.Ready():
 	}
+	releasing, stopReleasing := context.WithCancel(ctx)
+	defer stopReleasing()
+	go releaseAfterGrowth(releasing, releaseAfter, releaseMemory)
 	b := newBanner(n, loaded.Broker, s.Build.Version, typedName(os.Args[0], os.Executable))
 	if asKafka {
 		b.kafkaLines = kafkaReadyLines(n.ID())

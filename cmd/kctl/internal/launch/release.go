@@ -1,0 +1,59 @@
+package launch
+
+import (
+	"context"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+const (
+	// releaseAfter is how long no collection must have run before memory is released.
+	releaseAfter = 5 * time.Second
+	// leastGrowth is the growth of the live heap that makes a release worth its two collections.
+	leastGrowth = 8 << 20
+)
+
+// releaseAfterGrowth calls release when the live heap has grown and the process has been quiet
+// since. Making or recovering many partitions leaves as much garbage as they need themselves, and
+// Go would keep that memory. The function sleeps between collections, and returns when ctx ends.
+func releaseAfterGrowth(ctx context.Context, quietFor time.Duration, release func()) {
+	var settled uint64 // the live heap after the last release
+	for collected := nextCollection(); ; {
+		var quiet <-chan time.Time
+		live := liveHeap()
+		if settled = min(settled, live); live-settled > max(leastGrowth, settled/8) {
+			quiet = time.After(quietFor)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-collected:
+			collected = nextCollection()
+		case <-quiet:
+			release()
+			settled = liveHeap()
+		}
+	}
+}
+
+// releaseMemory returns all unused memory to the system.
+func releaseMemory() {
+	runtime.GC() // a sync.Pool is empty only after two collections
+	debug.FreeOSMemory()
+}
+
+// nextCollection returns a channel that is closed after the next garbage collection.
+func nextCollection() <-chan struct{} {
+	done := make(chan struct{})
+	runtime.AddCleanup(new([32]byte), func(c chan struct{}) { close(c) }, done)
+	return done
+}
+
+// liveHeap is the bytes that the last collection found in use.
+func liveHeap() uint64 {
+	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
