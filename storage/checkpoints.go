@@ -81,12 +81,14 @@ func (c *checkpointer) write(kind int) error {
 	return c.writeLocked(kind, false)
 }
 
-// outdated reports whether a checkpoint needs to be written. It leaves no garbage on an idle broker.
+// outdated reports whether a checkpoint needs to be written. It leaves no garbage.
 func (c *checkpointer) outdated(kind int) bool {
 	slots := c.table.slotsOf(c.dir)
 	c.table.mu.RLock()
 	defer c.table.mu.RUnlock()
-	return slices.ContainsFunc(slots, func(s *slot) bool { return s.checkpointOffset(s.log, kind) != s.checkpointed[kind] })
+	return slices.ContainsFunc(slots, func(s *slot) bool {
+		return s.checkpointOffset(s.log, kind) != s.checkpointed[kind]
+	})
 }
 
 func (c *checkpointer) writeLocked(kind int, always bool) error {

@@ -65,7 +65,8 @@ func newDirectory(d *Dirs, path string) *directory {
 		key = filepath.Clean(path)
 	}
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
-	dir.checkpoints = checkpointer{env: &d.env, dir: dir, seed: maphash.MakeSeed(), stale: map[files.TopicPartition]bool{}}
+	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]bool{}}
+	dir.checkpoints.seed = maphash.MakeSeed()
 	dir.syncs = syncScheduler{env: &d.env, dir: dir, steps: commitlog.NewSyncSteps(syncStepBytes, max(1, runtime.GOMAXPROCS(0)/2))}
 	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.preallocator.mu.watched = map[*slot]*writeRate{}

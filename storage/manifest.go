@@ -32,7 +32,7 @@ func (c *checkpointer) writeManifest() error {
 	return nil
 }
 
-// eachListed visits the entries that the manifest should have, and returns their hash, which is not 0.
+// eachListed visits the entries that the manifest should have, and returns their hash, never 0.
 func (c *checkpointer) eachListed(visit func(dirstate.ManifestEntry)) uint64 {
 	var h maphash.Hash
 	h.SetSeed(c.seed)

@@ -186,7 +186,8 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// syncDisks syncs the file system once before many logs are recovered, or after many were made, which saves several syncs per log.
+// syncDisks syncs the file system once before many logs are recovered, or after many were made.
+// That saves several syncs per log.
 //
 // A killed process may have left records and file names only in the page cache, where a power cut could still lose them.
 // Nothing writes to a log before it is opened, so this sync covers all that recovery reads. Recovery syncs its own
@@ -294,7 +295,8 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	return s.hint.Apply(commitlog.Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
-		Cache: d.cache, Configs: &d.configs, Steps: dir.syncs.steps, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
+		Cache: d.cache, Configs: &d.configs, Steps: dir.syncs.steps, Full: &dir.watch.full, Stalled: &dir.watch.stalled,
+		Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
 		Offline:        dir.hooks.offline,
