@@ -175,7 +175,7 @@ func (f *fetch) read() (bytes int, due bool) {
 			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), Committed: f.committed,
 			WholeFirst:   whole || bytes == 0 && f.wantsMore(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
-			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(),
+			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(), Reader: f.call.Conn().ID,
 			LocalOnly: held > 0 && held >= bytesInMemory(f.call.Memory()),
 		})
 		due = due || it.err != nil || it.res.Diverging != nil || it.res.HasPreferred

@@ -112,6 +112,7 @@ type Storage struct {
 	DiskStall              time.Duration // karst.disk.stall.ms: a slower write stalls its directory; 0: never
 	MetadataStall          time.Duration // karst.metadata.stall.ms: a slower write to the metadata log ends the process
 	DiskReserve            Reserve       // karst.disk.reserve
+	PageWindow             int64         // karst.page.cache.window.bytes; -1: by the size of the memory
 	Cordoned               []string      // cordoned.log.dirs
 	MoveBytesPerSecond     int64         // replica.alter.log.dirs.io.max.bytes.per.second
 	Cleaner                Cleaner

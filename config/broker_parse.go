@@ -205,6 +205,7 @@ func (p *brokerParser) storage() Storage {
 		DiskStall:              p.duration("karst.disk.stall.ms"),
 		MetadataStall:          p.duration("karst.metadata.stall.ms"),
 	}
+	s.PageWindow = p.int64("karst.page.cache.window.bytes")
 	s.Cordoned = p.list("cordoned.log.dirs")
 	s.MoveBytesPerSecond = p.int64("replica.alter.log.dirs.io.max.bytes.per.second")
 	s.Cleaner = Cleaner{

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/node/migrate"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -52,7 +54,13 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 }
 
 func dirsLimits(c config.Storage) storage.DirsLimits {
-	return storage.DirsLimits{FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: reserve(c.DiskReserve), Cordoned: c.Cordoned}
+	if c.PageWindow < 0 {
+		c.PageWindow = storage.PageWindowFor(memory.Total(os.DirFS("/")))
+	}
+	return storage.DirsLimits{
+		FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: reserve(c.DiskReserve), Cordoned: c.Cordoned,
+		PageWindow: c.PageWindow,
+	}
 }
 
 func cleaner(c config.Cleaner) storage.CleanerOptions {

@@ -33,7 +33,7 @@ func TestUnitIsHardenedAndAllowsTheBrokersCalls(t *testing.T) {
 	// Those that not every service makes. The broker would hide the refusal of some, and only be
 	// slower.
 	for call := range strings.FieldsSeq(`mlock mmap msync madvise sendfile syncfs fdatasync fallocate fadvise64 flock
-		pwritev fstatfs prlimit64 sched_getaffinity ioctl uname utimensat`) {
+		mincore pwritev fstatfs prlimit64 sched_getaffinity ioctl uname utimensat`) {
 		if !allowed[call] {
 			t.Errorf("the unit forbids %s", call)
 		}

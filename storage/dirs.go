@@ -41,6 +41,7 @@ type env struct {
 	dirs        []*directory
 	table       slotTable
 	replaced    replacedLogs
+	pages       *pageWindow
 }
 
 // FoundLog is a partition's directory that was there at start.
@@ -88,7 +89,8 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
 	d.mover.pacer = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
-	d.limits.Store(&o.DirsLimits)
+	d.pages = newPageWindow(&d.env)
+	d.storeLimits(o.DirsLimits)
 	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1)}
 	d.cleaner.pacer = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
 	d.cleaner.configure(o.Cleaner.filled())
@@ -211,6 +213,7 @@ func (d *Dirs) Run(ctx context.Context) error {
 	wg.Go(func() { d.watchDisks(ctx) })
 	wg.Go(func() { d.cleaner.run(ctx) })
 	wg.Go(func() { d.mover.run(ctx) })
+	wg.Go(func() { d.pages.run(ctx) })
 	wg.Wait()
 	return nil
 }

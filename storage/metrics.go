@@ -183,6 +183,7 @@ func (m *dirsMetrics) Describe(out chan<- *prometheus.Desc) {
 	}
 	out <- openFilesDesc()
 	out <- dirtyRatioDesc()
+	out <- evictedDesc()
 }
 
 // Collect implements prometheus.Collector.
@@ -194,6 +195,16 @@ func (m *dirsMetrics) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- prometheus.MustNewConstMetric(openFilesDesc(), prometheus.GaugeValue, float64(m.d.cache.Open()))
 	out <- prometheus.MustNewConstMetric(dirtyRatioDesc(), prometheus.GaugeValue, math.Float64frombits(m.d.cleaner.dirty.Load()))
+	evicted := &m.d.cache.Evictions
+	for behind, n := range map[string]int64{"appends": evicted.Written.Load(), "readers": evicted.Stale.Load()} {
+		out <- prometheus.MustNewConstMetric(evictedDesc(), prometheus.CounterValue, float64(n), behind)
+	}
+}
+
+func evictedDesc() *prometheus.Desc {
+	return prometheus.NewDesc("karst_storage_evicted_bytes_total",
+		"Bytes that the broker took out of the page cache, behind appends or behind readers of old records.",
+		[]string{"behind"}, nil)
 }
 
 func openFilesDesc() *prometheus.Desc {

@@ -72,12 +72,18 @@ type DirsLimits struct {
 	Stall         time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 never
 	Reserve       DiskReserve   // karst.disk.reserve
 	Cordoned      []string      // cordoned.log.dirs: paths that get no new logs
+	PageWindow    int64         // karst.page.cache.window.bytes; 0 leaves the page cache to the kernel
 }
 
 // SetLimits replaces the limits at run time. A new reserve applies within two seconds, a new flush interval within ten.
 func (d *Dirs) SetLimits(l DirsLimits) {
-	d.limits.Store(&l)
+	d.storeLimits(l)
 	notify(d.limitsChanged)
+}
+
+func (d *Dirs) storeLimits(l DirsLimits) {
+	d.limits.Store(&l)
+	d.cache.Evictions.On.Store(l.PageWindow > 0)
 }
 
 // DiskReserve is the disk space that appends must leave free: Percent of the disk, at most MaxBytes, or MaxBytes if

@@ -72,6 +72,7 @@ func (p *preallocator) grew(s *slot, n int64) {
 	if total%noticeBytes >= n {
 		return
 	}
+	p.pages.grew(s, max(n, noticeBytes))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.watched[s] == nil {

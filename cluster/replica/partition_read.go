@@ -26,6 +26,7 @@ type ReadRequest struct {
 	Rack         string               // the client's, if it asks which replica to read from; empty: it does not
 	Asked        time.Time            // when the request arrived; zero: now
 	LocalOnly    bool                 // the response has no more room for archived records, which take memory
+	Reader       uint64               // the client's connection; see commitlog.ReadOptions
 }
 
 // ReadResult is one partition of a fetch response. Release Slice after sending it.
@@ -189,7 +190,9 @@ func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) 
 	if q.MaxBytes <= 0 && !q.WholeFirst {
 		return commitlog.Slice{}, nil
 	}
-	o := commitlog.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst}
+	o := commitlog.ReadOptions{
+		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
+	}
 	s, err := p.log.Read(o)
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
 		return s, err

@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"sync"
@@ -280,13 +281,18 @@ func (f *memFile) SyncPrefix(n int64) (bool, error) {
 }
 
 // DropCache replaces the pages that a failed sync left in the cache by what the disk holds.
-func (f *memFile) DropCache(off int64) {
+func (f *memFile) DropCache(off int64) { f.Evict(off, math.MaxInt64-off) }
+
+func (f *memFile) Cached(int64) bool { return true }
+
+// Evict is DropCache for a range.
+func (f *memFile) Evict(off, n int64) {
 	i := f.node
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	size := int64(len(i.data))
 	for p, onDisk := range i.lost {
-		if p >= off/pageSize {
+		if p >= off/pageSize && p*pageSize < off+n {
 			page := i.data[min(p*pageSize, size):min((p+1)*pageSize, size)]
 			clear(page[copy(page, onDisk):])
 			delete(i.lost, p)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"os"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -75,6 +76,24 @@ const largestFolio = 2 << 20
 
 func (f *osFile) DropCache(off int64) {
 	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off-off%largestFolio, 0, unix.FADV_DONTNEED) })
+}
+
+func (f *osFile) Evict(off, n int64) {
+	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off, n, unix.FADV_DONTNEED) })
+}
+
+// Cached is mincore on a mapping that is never touched.
+func (f *osFile) Cached(off int64) bool {
+	resident := [1]byte{1}
+	_ = f.control("mincore", func(fd int) error {
+		b, err := unix.Mmap(fd, off-off%int64(os.Getpagesize()), 1, unix.PROT_READ, unix.MAP_SHARED)
+		if err != nil {
+			return err
+		}
+		_, _, _ = unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&b[0])), 1, uintptr(unsafe.Pointer(&resident)))
+		return unix.Munmap(b)
+	})
+	return resident[0]&1 != 0
 }
 
 func (f *osFile) Writev(bufs [][]byte, off int64) (int, error) {

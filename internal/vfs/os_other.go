@@ -21,6 +21,10 @@ func (*osFile) SyncPrefix(int64) (bool, error) { return false, nil }
 
 func (*osFile) DropCache(int64) {}
 
+func (*osFile) Evict(_, _ int64) {}
+
+func (*osFile) Cached(int64) bool { return true }
+
 func (*osFile) GainsFromReserve() bool { return false }
 
 func (*osFile) CacheBlock() int64 { return 0 }

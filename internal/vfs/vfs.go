@@ -70,6 +70,10 @@ type File interface {
 	// DropCache evicts the clean cached pages from off on, so that the next read shows what the disk holds. It is advice,
 	// which a file system may ignore.
 	DropCache(off int64)
+	// Evict asks the page cache to free its clean, unmapped pages in n bytes from off on.
+	Evict(off, n int64)
+	// Cached reports whether the byte at off is in the page cache. It says yes if it cannot know.
+	Cached(off int64) bool
 	// Reserve allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
 	Reserve(off, n int64) error
 	// GainsFromReserve reports whether appends should go to reserved space. btrfs would store them uncompressed there.

@@ -11,6 +11,8 @@ import (
 // reopens them on demand, so that ten thousand partitions run with a thousand descriptors. It exceeds the limit while all
 // entries are in use.
 type FileCache struct {
+	Evictions Evictions // of the files' pages from the page cache
+
 	max  int
 	used atomic.Int64 // entries in use, which cannot be closed
 	mu   struct {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"github.com/karstlog/karst/storage/files"
 )
@@ -14,6 +15,8 @@ type ReadOptions struct {
 	Before     int64 // exclusive; a batch that crosses it is left out
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
+
+	Reader uint64 // tells readers at the same offset apart, for the page cache; 0 will do
 }
 
 // Read returns bytes from the batch that holds o.From on, all from one segment. It is empty when there is nothing to read
@@ -43,6 +46,7 @@ type reader struct {
 	*state
 	hints     hints
 	repeats   repeatedReads
+	positions atomic.Pointer[positions] // nil until the first read
 	onDamaged func(Damage)
 }
 
@@ -103,6 +107,7 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	if _, err := s.file.acquire(); err != nil {
 		return Slice{}, err
 	}
+	r.noteRead(o.Reader, s, b.pos, n)
 	if n == limit-b.pos { // read to the end: the reader comes back here
 		r.hints.put(s, before, limit)
 	}

@@ -36,7 +36,12 @@ func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 		if s.mem.Load() != nil && s == l.segments.active() {
 			break
 		}
-		dmg, err := s.scrub(l.segments.endOf(s, l.End()), w)
+		var pos int64
+		dmg, err := s.scrub(l.segments.endOf(s, l.End()), ScrubHooks{Verified: w.Verified, Pace: func(n int64) error {
+			l.reader.noteRead(0, s, pos, n)
+			pos += n
+			return w.Pace(n)
+		}})
 		switch {
 		case dmg != nil && !s.file.retired():
 			return dmg, nil

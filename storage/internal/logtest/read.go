@@ -26,6 +26,7 @@ type readOptions interface {
 		From, Before int64
 		MaxBytes     int
 		WholeFirst   bool
+		Reader       uint64
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/fstest"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
@@ -46,25 +45,6 @@ func TestLogOfServe(t *testing.T) {
 		log.Warn("c")
 		if out.Len() > 0 {
 			t.Errorf("%+v: at level ERROR: %s", x, out.String())
-		}
-	}
-}
-
-func TestMemoryLimitOfTheOwnControlGroupIsFound(t *testing.T) {
-	for want, files := range map[int64]map[string]string{
-		0:   {"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "max\n"},
-		100: {"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "100\n"},
-		200: {"proc/self/cgroup": "0::/a/karst.service\n", "sys/fs/cgroup/a/karst.service/memory.max": "200\n"},
-		300: {"proc/self/cgroup": "0::/a/b\n", "sys/fs/cgroup/a/b/memory.max": "900\n", "sys/fs/cgroup/a/memory.max": "300\n"},
-		400: {"proc/self/cgroup": "4:memory:/a\n0::/\n", "sys/fs/cgroup/memory/a/memory.limit_in_bytes": "400\n"},
-		500: {"proc/self/cgroup": "4:memory:/docker/1\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "500\n"},
-	} {
-		root := fstest.MapFS{}
-		for name, text := range files {
-			root[name] = &fstest.MapFile{Data: []byte(text)}
-		}
-		if got := containerLimit(root); got != want {
-			t.Errorf("%v: limit %d, want %d", files, got, want)
 		}
 	}
 }

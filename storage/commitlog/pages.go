@@ -1,0 +1,133 @@
+package commitlog
+
+import (
+	"cmp"
+	"sync/atomic"
+)
+
+// A log takes its pages out of the page cache in two places: behind its newest records
+// (pages_window.go) and behind a reader of old ones (pages_readers.go). Both go through evict,
+// which holds the rule that protects records: only synced pages go, and none after a failure. The
+// kernel marks a page clean although its write failed, so the cache may have the only good copy.
+
+// evictUnit aligns evictions. The page cache has blocks up to that size, and keeps one that a range
+// covers only in part.
+const evictUnit = 2 << 20
+
+// Evictions switches the eviction of pages on for all logs of a FileCache, and counts it.
+type Evictions struct {
+	On             atomic.Bool
+	Written, Stale atomic.Int64 // bytes evicted behind appends, and behind readers of old records
+}
+
+// place is a position in a log's bytes. It does not keep its segment alive, and after a truncation
+// or a compaction it is only near its records.
+type place struct{ base, pos int64 }
+
+func (p place) compare(q place) int {
+	return cmp.Or(cmp.Compare(p.base, q.base), cmp.Compare(p.pos, q.pos))
+}
+
+func (p place) before(q place) bool { return p.compare(q) < 0 }
+
+func earlier(p, q place) place {
+	if p.before(q) {
+		return p
+	}
+	return q
+}
+
+func later(p, q place) place {
+	if p.before(q) {
+		return q
+	}
+	return p
+}
+
+func endPlace(segs []*segment) place {
+	last := segs[len(segs)-1]
+	return place{last.base, last.size.Load()}
+}
+
+// in returns the position of p in s: 0 if p lies before s, and its size if p lies after it.
+func (p place) in(s *segment) int64 {
+	switch size := s.size.Load(); {
+	case p.base < s.base:
+		return 0
+	case p.base > s.base:
+		return size
+	default:
+		return min(p.pos, size)
+	}
+}
+
+// bytesBetween is 0 unless from lies before to.
+func bytesBetween(segs []*segment, from, to place) (n int64) {
+	for _, s := range segs[segmentOf(segs, from.base) : max(segmentOf(segs, from.base), segmentOf(segs, to.base))+1] {
+		n += max(0, to.in(s)-from.in(s))
+	}
+	return n
+}
+
+// advance returns the place n bytes after p, at most the log's end.
+func advance(segs []*segment, p place, n int64) place {
+	for _, s := range segs[segmentOf(segs, p.base):] {
+		pos := p.in(s)
+		left := s.size.Load() - pos
+		if n < left {
+			return place{s.base, pos + n}
+		}
+		n -= left
+	}
+	return endPlace(segs)
+}
+
+// placeBelow returns a place before which all batches lie below offset. It reads only the index.
+func placeBelow(segs []*segment, offset int64) place {
+	s := segs[segmentOf(segs, offset)]
+	if e, ok, err := s.lookup(offset - 1 - s.base); ok && err == nil {
+		return place{s.base, int64(e.Pos)}
+	}
+	return place{s.base, 0}
+}
+
+// evict takes the synced bytes between from and to out of the page cache, in whole units. It
+// returns how far it came, and the number of bytes. segs must be older than this call: a
+// truncation then has either lowered the recovery point or retired the segment.
+func (st *state) evict(segs []*segment, from, to place) (reached place, n int64) {
+	if st.health.check() != nil {
+		return from, 0
+	}
+	to = earlier(to, placeBelow(segs, st.synced.Load()))
+	to.pos -= to.pos % evictUnit
+	for _, s := range segs[segmentOf(segs, from.base):] {
+		if s.base > to.base {
+			break
+		}
+		if start, end := from.in(s), to.in(s); start < end && s.evict(start-start%evictUnit, end) {
+			n += end - start
+		}
+	}
+	return later(from, to), n
+}
+
+func (s *segment) evict(from, to int64) bool {
+	f, err := s.file.acquire()
+	if err != nil {
+		return false
+	}
+	defer s.file.release()
+	f.Evict(from, to-from)
+	return true
+}
+
+// cached reports whether the byte at p is in the page cache. It says yes if it cannot know.
+func cached(segs []*segment, p place) bool {
+	s := segs[segmentOf(segs, p.base)]
+	f, err := s.file.acquire()
+	if err != nil {
+		return true
+	}
+	defer s.file.release()
+	return p.pos >= s.size.Load() || f.Cached(p.pos)
+}

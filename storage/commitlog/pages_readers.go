@@ -1,0 +1,170 @@
+package commitlog
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+const (
+	// activeFor is how long a reader counts after its last read. It covers a restart.
+	activeFor = time.Minute
+	// maxPositions bounds the readers that a log follows. It prefers those furthest behind.
+	maxPositions = 16
+	// checkEvery is how far a reader goes between two looks at the page cache.
+	checkEvery = 4 << 20
+	// lookAhead lies beyond the kernel's read-ahead: a page there was not loaded for this reader.
+	lookAhead = 16 << 20
+	// closeBehind is the distance within which a reader leaves its pages to the next one.
+	closeBehind = 128 << 20
+)
+
+// positions follows the active readers of a log. A read continues an earlier one of the same
+// ReadOptions.Reader if it begins within its bytes, so readers without a name are told apart too.
+// A wrong guess changes only which pages are cached.
+type positions struct {
+	mu  sync.Mutex
+	all []position
+}
+
+// position is one reader.
+type position struct {
+	reader uint64
+	at     place // where its last read began; it has passed what lies before
+	end    int64 // of that read, in the same segment
+	readAt int64 // wall clock, ms
+
+	unchecked int64 // bytes read since its last look at the page cache
+	// It loads the bytes from coldFrom to coldTo from the disk, and evicts them when it has passed.
+	coldFrom, coldTo place
+}
+
+func (p *position) active(nowMillis int64) bool {
+	return (time.Duration(nowMillis-p.readAt) * time.Millisecond).Abs() < activeFor
+}
+
+// passed lowers to to the place that all active readers have passed. A nil positions has none.
+func (ps *positions) passed(to place, now time.Time) place {
+	if ps == nil {
+		return to
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for i := range ps.all {
+		if p := &ps.all[i]; p.active(now.UnixMilli()) {
+			to = earlier(to, p.at)
+		}
+	}
+	return to
+}
+
+// noteRead records that n bytes of s are being read. A reader of records that are not in the page
+// cache evicts them behind itself, or it would push out the records that everybody else needs.
+// Records that it finds in the cache stay there.
+func (r *reader) noteRead(reader uint64, s *segment, pos, n int64) {
+	evictions := &r.o.Cache.Evictions
+	if n <= batch.HeaderSize || !evictions.On.Load() { // a look at one header is no reader
+		return
+	}
+	if r.positions.Load() == nil {
+		r.positions.CompareAndSwap(nil, new(positions))
+	}
+	ps, segs, at := r.positions.Load(), r.segments.all(), place{s.base, pos}
+	read := position{reader: reader, at: at, end: pos + n, readAt: r.o.Wall().UnixMilli()}
+	if !ps.move(segs, read) {
+		return
+	}
+	ahead := advance(segs, at, n+lookAhead)
+	if cached(segs, ahead) {
+		ahead = at
+	}
+	if from, ok := ps.takeCold(segs, read, ahead); ok {
+		_, evicted := r.evict(segs, from, at)
+		evictions.Stale.Add(evicted)
+	}
+}
+
+// move records a read, and reports whether its reader is due for a look at the page cache.
+func (ps *positions) move(segs []*segment, read position) (due bool) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	p := ps.continuedLocked(segs, read)
+	if p == nil {
+		ps.addLocked(read)
+		return true
+	}
+	if p.at == read.at {
+		read.end = max(read.end, p.end)
+	}
+	p.unchecked += bytesBetween(segs, p.at, read.at)
+	p.at, p.end, p.readAt = read.at, read.end, read.readAt
+	if p.unchecked < checkEvery {
+		return false
+	}
+	p.unchecked = 0
+	return true
+}
+
+// continuedLocked returns the reader that read continues, or else one that it repeats.
+func (ps *positions) continuedLocked(segs []*segment, read position) (found *position) {
+	at := read.at
+	seam := at // the same place, as the end of the segment before
+	if i := segmentOf(segs, at.base); at.pos == 0 && i > 0 {
+		seam = place{segs[i-1].base, segs[i-1].size.Load()}
+	}
+	for i := range ps.all {
+		p := &ps.all[i]
+		within := p.at == at || p.at.base == seam.base && p.at.pos < seam.pos && seam.pos <= p.end
+		if within && p.reader == read.reader && (found == nil || p.at.before(found.at)) {
+			found = p
+		}
+	}
+	return found
+}
+
+// addLocked adds a new reader, unless enough others are behind it.
+func (ps *positions) addLocked(read position) {
+	ps.all = slices.DeleteFunc(ps.all, func(p position) bool { return !p.active(read.readAt) })
+	if len(ps.all) < maxPositions {
+		ps.all = append(ps.all, read)
+		return
+	}
+	first := &ps.all[0]
+	for i := range ps.all {
+		if first.at.before(ps.all[i].at) {
+			first = &ps.all[i]
+		}
+	}
+	if read.at.before(first.at) {
+		*first = read
+	}
+}
+
+// takeCold notes that a reader loads the bytes up to ahead from the disk. It returns from
+// where that reader is to evict, unless another is close behind and takes that over.
+func (ps *positions) takeCold(segs []*segment, read position, ahead place) (from place, ok bool) {
+	at := read.at
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	i := slices.IndexFunc(ps.all, func(p position) bool { return p.at == at && p.reader == read.reader })
+	if i < 0 {
+		return from, false
+	}
+	p := &ps.all[i]
+	from, ok = p.coldFrom, p.coldFrom.before(p.coldTo)
+	p.coldFrom, p.coldTo = at, later(p.coldTo, ahead)
+	for i := range ps.all {
+		q := &ps.all[i]
+		if !ok || !q.active(read.readAt) || !q.at.before(at) || advance(segs, q.at, closeBehind).before(from) {
+			continue
+		}
+		if !q.coldFrom.before(q.coldTo) {
+			q.coldFrom = from
+		}
+		q.coldTo = later(q.coldTo, p.coldTo)
+		return from, false
+	}
+	return from, ok
+}

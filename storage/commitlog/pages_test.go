@@ -1,0 +1,263 @@
+package commitlog
+
+import (
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+// pagesRig is a log whose batches have 1 MiB each, so that an offset is also a position in MiB. Its
+// file system records which batches are out of the page cache.
+type pagesRig struct {
+	*vfs.Faulty
+	t       *testing.T
+	l       *Log
+	w       *Window
+	now     time.Time
+	mib     batch.Batch
+	reader  uint64
+	evicted [64]bool
+}
+
+func newPagesRig(t *testing.T, segmentMiB int32) *pagesRig {
+	r := &pagesRig{Faulty: vfs.NewFaulty(vfs.NewMem(1)), t: t, now: fixture.T0}
+	r.mib = fixture.Spec{Size: 1<<20 - 100}.Build()
+	r.mib = fixture.Spec{Size: 2<<20 - 100 - len(r.mib)}.Build()
+	r.l = openTest(t, r, func(o *Options) {
+		o.Config.SegmentBytes, o.Wall = segmentMiB<<20, func() time.Time { return r.now }
+	})
+	r.l.o.Cache.Evictions.On.Store(true)
+	r.w = NewWindow(r.l, r.now)
+	return r
+}
+
+type pagesFile struct {
+	vfs.File
+	evicted []bool // from the segment's base on
+}
+
+func (r *pagesRig) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := r.Faulty.OpenFile(name, flag, perm)
+	stem, isLog := strings.CutSuffix(name, files.SuffixLog)
+	if err != nil || !isLog {
+		return f, err
+	}
+	base, err := strconv.Atoi(stem[len(stem)-2:])
+	return &pagesFile{f, r.evicted[base:]}, err
+}
+
+func (f *pagesFile) Cached(off int64) bool { return !f.evicted[off>>20] }
+
+func (f *pagesFile) Evict(off, n int64) {
+	for i := off >> 20; i<<20 < off+n; i++ {
+		f.evicted[i] = true
+	}
+}
+
+// write appends n batches, and commits and syncs them.
+func (r *pagesRig) write(n int) {
+	r.append(n)
+	r.l.SetHighWatermark(r.l.End())
+	r.must(r.l.Sync())
+}
+
+func (r *pagesRig) append(n int) {
+	for range n {
+		_, err := r.l.Append(r.mib, inEpoch(0))
+		r.must(err)
+	}
+}
+
+// read fetches the offsets from one to before, one at a time.
+func (r *pagesRig) read(from, before int64) {
+	for ; from < before; from++ {
+		s, err := r.l.Read(ReadOptions{From: from, Before: noLimit, MaxBytes: 1 << 20, Reader: r.reader})
+		r.must(err)
+		s.Release()
+		r.evicted[from] = false
+	}
+}
+
+func (r *pagesRig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// trimsTo trims all that may go. That must be the offsets before end, less the rounding.
+func (r *pagesRig) trimsTo(end int) {
+	r.t.Helper()
+	size, _ := r.w.Measure(r.now)
+	r.w.Trim(size)
+	r.evictedUpTo(end-2, end)
+}
+
+// evictedUpTo checks that the offsets before least are evicted, and none from most on.
+func (r *pagesRig) evictedUpTo(least, most int) {
+	r.t.Helper()
+	if slices.Contains(r.evicted[:max(0, least)], false) || slices.Contains(r.evicted[most:r.l.End()], true) {
+		r.t.Fatalf("want the first %d to %d evicted, got %v", least, most, r.evicted[:r.l.End()])
+	}
+}
+
+func TestWindowEvictsItsOldestBytes(t *testing.T) {
+	r := newPagesRig(t, 5)
+	r.write(12)
+	if n := r.w.Trim(8 << 20); n != 7<<20 { // a whole segment, and a whole unit of the next
+		t.Errorf("trimmed %d bytes", n)
+	}
+	r.evictedUpTo(7, 7)
+	if size, alive := r.w.Measure(r.now); size != 5<<20 || !alive || r.l.o.Cache.Evictions.Written.Load() != 7<<20 {
+		t.Errorf("%d bytes are left, alive %t", size, alive)
+	}
+}
+
+func TestOnlySyncedPagesAreEvicted(t *testing.T) {
+	r := newPagesRig(t, 4)
+	r.write(7)
+	r.append(6)
+	r.l.SetHighWatermark(r.l.End())
+	r.trimsTo(7)
+	r.must(r.l.Sync())
+	r.trimsTo(13)
+}
+
+func TestNothingIsEvictedAfterAFailedSync(t *testing.T) {
+	r := newPagesRig(t, 64)
+	r.write(6)
+	r.append(1)
+	r.FailNth(1, syscall.EIO, vfs.Sync)
+	if r.l.Sync() == nil {
+		t.Fatal("the sync did not fail")
+	}
+	r.trimsTo(0)
+}
+
+func TestRecordsThatReplaceTruncatedOnesAreNotEvictedBeforeTheirSync(t *testing.T) {
+	r := newPagesRig(t, 64)
+	r.write(9)
+	r.trimsTo(9)
+	r.must(r.l.TruncateTo(0, 3))
+	clear(r.evicted[2:])
+	r.trimsTo(3)
+	r.append(6)
+	r.l.SetHighWatermark(r.l.End())
+	r.trimsTo(3)
+	r.must(r.l.Sync())
+	r.trimsTo(9)
+}
+
+func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
+	configured := func(change func(*Config)) func(*pagesRig) {
+		return func(r *pagesRig) {
+			r.write(6)
+			c := r.l.Config()
+			change(&c)
+			r.l.SetConfig(c)
+		}
+	}
+	for _, c := range []struct {
+		name string
+		then func(*pagesRig)
+		want int
+	}{
+		{"followers in the ISR", func(r *pagesRig) { r.append(6); r.must(r.l.Sync()) }, 3},
+		{"readers of an open transaction", func(r *pagesRig) {
+			mustAppend(t, r.l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
+			r.write(6)
+		}, 3},
+		{"an upload", configured(func(c *Config) { c.Archive = Archive{Exists: true, End: 5} }), 5},
+		{"the first upload", configured(func(c *Config) { c.Archive.Tiered = true }), 0},
+		{"the cleaner", configured(func(c *Config) { c.Compact = true }), 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newPagesRig(t, 64)
+			r.t = t
+			r.write(3)
+			c.then(r)
+			r.trimsTo(c.want)
+		})
+	}
+}
+
+func TestWindowWaitsAMinuteForAReaderThatStopped(t *testing.T) {
+	r := newPagesRig(t, 4)
+	r.write(14)
+	for offset := range int64(6) { // two readers in step, across a roll; one repeats its reads
+		for _, r.reader = range []uint64{1, 2, 2} {
+			r.read(offset, offset+1)
+		}
+	}
+	r.read(6, 11)
+	r.now = r.now.Add(activeFor - time.Second)
+	r.read(11, 12)
+	r.trimsTo(5)
+	r.now = r.now.Add(time.Second)
+	r.trimsTo(11)
+}
+
+func TestSlowestOfManyReadersIsFollowed(t *testing.T) {
+	r := newPagesRig(t, 64)
+	r.write(2*maxPositions + 8)
+	for offset := r.l.End() - 1; offset >= 3; offset -= 2 {
+		r.read(offset, offset+1)
+	}
+	r.trimsTo(3)
+	if n := len(r.l.reader.positions.Load().all); n != maxPositions {
+		t.Errorf("%d positions", n)
+	}
+}
+
+func TestOldBytesAreLeftToTheKernel(t *testing.T) {
+	r := newPagesRig(t, 64)
+	r.write(4)
+	for _, want := range []struct {
+		size  int64
+		alive bool
+	}{{4 << 20, true}, {0, false}} {
+		r.now = r.now.Add(recentFor)
+		if size, alive := r.w.Measure(r.now); size != want.size || alive != want.alive {
+			t.Fatalf("%d bytes, alive %t; want %+v", size, alive, want)
+		}
+	}
+	r.trimsTo(0)
+}
+
+func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
+	r := newPagesRig(t, 10)
+	r.write(60)
+	restart := func(cold int) {
+		r.now = r.now.Add(activeFor)
+		for i := range r.evicted {
+			r.evicted[i] = i < cold
+		}
+	}
+	r.read(0, 60)
+	r.evictedUpTo(0, 0)
+
+	restart(40)
+	r.read(0, 60)
+	r.evictedUpTo(40-checkEvery>>20, 40)
+
+	restart(40)
+	r.read(0, 2)
+	r.read(0, 30) // the first reader is close behind
+	r.evictedUpTo(0, 2)
+	r.read(2, 60)
+	r.evictedUpTo(40-checkEvery>>20, 40)
+
+	restart(40)
+	r.l.o.Cache.Evictions.On.Store(false)
+	r.read(0, 60)
+	r.evictedUpTo(0, 0)
+}

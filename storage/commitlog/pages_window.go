@@ -1,0 +1,55 @@
+package commitlog
+
+import "time"
+
+// recentFor is how long written bytes stay in a Window: at least that, and less than twice as long.
+// Older ones are left to the kernel, so a slow log keeps its pages for as long as there is memory.
+const recentFor = time.Minute
+
+// Window is the newest bytes of a busy log that are still in the page cache. Its owner trims it, so
+// that appends reuse those pages instead of taking fresh ones. It is for one goroutine.
+type Window struct {
+	l        *Log
+	from     place
+	mark     place // the log's end at markedAt
+	markedAt time.Time
+}
+
+// NewWindow returns an empty window at the end of a log that has been written to.
+func NewWindow(l *Log, now time.Time) *Window {
+	end := endPlace(l.segments.all())
+	return &Window{l: l, from: end, mark: end, markedAt: now}
+}
+
+// Measure forgets old bytes and returns how many are left. The window of a log that is idle,
+// has failed or is closed is no longer alive.
+func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
+	segs := w.l.segments.all()
+	end := endPlace(segs)
+	alive = w.l.health.check() == nil
+	if now.Sub(w.markedAt) >= recentFor {
+		alive = alive && w.mark != end
+		w.from, w.mark, w.markedAt = later(w.from, w.mark), end, now
+	}
+	w.from, w.mark = earlier(w.from, end), earlier(w.mark, end) // after a truncation
+	return bytesBetween(segs, w.from, end), alive
+}
+
+// Trim evicts up to n of the window's oldest bytes and returns how many. It stops at the first
+// record that is unsynced or that somebody is going to read.
+func (w *Window) Trim(n int64) int64 {
+	l, c := w.l, w.l.config.Load()
+	if c.Compact { // the cleaner reads it all
+		return 0
+	}
+	needed := l.stableOffset() // by the followers in the ISR, and by readers at read_committed
+	if c.Archive.Exists || c.Archive.Tiered {
+		needed = min(needed, c.Archive.End)
+	}
+	segs := l.segments.all()
+	to := earlier(advance(segs, w.from, n), placeBelow(segs, needed))
+	to = l.reader.positions.Load().passed(to, l.o.Wall())
+	w.from, n = l.evict(segs, w.from, to)
+	l.o.Cache.Evictions.Written.Add(n)
+	return n
+}

@@ -1,0 +1,112 @@
+package storage
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+const (
+	trimEvery  = 8 << 20  // bytes of appends between two rounds
+	trimPerLog = 64 << 10 // the same for each busy log, if that is more, because a round visits all
+	leastShare = 4 << 20  // of the window, that every log keeps
+)
+
+// pageWindow keeps the records of the last minute within DirsLimits.PageWindow bytes of the page
+// cache. Appends then reuse the pages that it has just freed. Fresh pages cost more: the kernel
+// must reclaim them, or a hypervisor must supply them.
+//
+// The largest logs give way first, so a slow log keeps everything. It runs only after appends.
+type pageWindow struct {
+	*env
+	wake    chan struct{}
+	windows map[*slot]*commitlog.Window // only run uses it
+
+	mu struct {
+		sync.Mutex
+		grown   map[*slot]struct{} // since the last round
+		written int64              // bytes, likewise
+		dueAt   int64              // the value of written that starts a round
+	}
+}
+
+func newPageWindow(e *env) *pageWindow {
+	p := &pageWindow{env: e, wake: make(chan struct{}, 1), windows: map[*slot]*commitlog.Window{}}
+	p.mu.grown, p.mu.dueAt = map[*slot]struct{}{}, trimEvery
+	return p
+}
+
+// grew counts about n new bytes of a slot's log. It runs under the append lock.
+func (p *pageWindow) grew(s *slot, n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.grown[s] = struct{}{}
+	if p.mu.written += n; p.mu.written >= p.mu.dueAt {
+		notify(p.wake)
+	}
+}
+
+func (p *pageWindow) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.wake:
+			p.round(p.o.Mono())
+		}
+	}
+}
+
+// round trims the logs that exceed their share. It frees at most twice what was written, because
+// a hypervisor takes back pages that stay free for a second or two.
+func (p *pageWindow) round(now time.Time) {
+	p.mu.Lock()
+	grown, budget := p.mu.grown, 2*p.mu.written
+	p.mu.grown, p.mu.written = map[*slot]struct{}{}, 0
+	p.mu.dueAt = max(trimEvery, int64(len(p.windows))*trimPerLog)
+	p.mu.Unlock()
+	total := p.limits.Load().PageWindow
+	if total <= 0 {
+		clear(p.windows)
+		return
+	}
+	for s := range grown {
+		if l := p.table.logOf(s); l != nil && p.windows[s] == nil && l.Load() == nil {
+			p.windows[s] = commitlog.NewWindow(l, now)
+		}
+	}
+	var windows []*commitlog.Window
+	var sizes []int64
+	for s, w := range p.windows {
+		if size, alive := w.Measure(now); alive && s.dir.offline() == nil {
+			windows, sizes = append(windows, w), append(sizes, size)
+		} else {
+			delete(p.windows, s)
+		}
+	}
+	share := max(leastShare, fairShare(total, sizes))
+	for i, w := range windows {
+		if over := sizes[i] - share; over > 0 && budget > 0 {
+			budget -= w.Trim(min(over, budget))
+		}
+	}
+}
+
+// fairShare returns the size to which the larger sizes must be cut so that all fit into total.
+func fairShare(total int64, sizes []int64) int64 {
+	left := total
+	for i, size := range slices.Sorted(slices.Values(sizes)) {
+		if share := left / int64(len(sizes)-i); size > share {
+			return share
+		}
+		left -= size
+	}
+	return total
+}
+
+// PageWindowFor is the default of DirsLimits.PageWindow for a machine or container with that much
+// memory: a twentieth, but at least 1 GiB or half of it.
+func PageWindowFor(memory int64) int64 { return max(memory/20, min(memory/2, 1<<30)) }
