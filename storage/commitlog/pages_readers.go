@@ -64,7 +64,7 @@ func (ps *positions) passed(to place, now time.Time) place {
 // cache evicts them behind itself, or it would push out the records that everybody else needs.
 // Records that it finds in the cache stay there.
 func (r *reader) noteRead(reader uint64, s *segment, pos, n int64) {
-	evictions := &r.o.Cache.Evictions
+	evictions := &r.dir().cache.Evictions
 	if n <= batch.HeaderSize || !evictions.On.Load() { // a look at one header is no reader
 		return
 	}

@@ -35,7 +35,7 @@ func newPagesRig(t *testing.T, segmentMiB int32) *pagesRig {
 	r.l = openTest(t, r, func(o *Options) {
 		o.Config.SegmentBytes, o.Wall = segmentMiB<<20, func() time.Time { return r.now }
 	})
-	r.l.o.Cache.Evictions.On.Store(true)
+	r.l.dir().cache.Evictions.On.Store(true)
 	r.w = NewWindow(r.l, r.now)
 	return r
 }
@@ -117,7 +117,7 @@ func TestWindowEvictsItsOldestBytes(t *testing.T) {
 		t.Errorf("trimmed %d bytes", n)
 	}
 	r.evictedUpTo(7, 7)
-	if size, alive := r.w.Measure(r.now); size != 5<<20 || !alive || r.l.o.Cache.Evictions.Written.Load() != 7<<20 {
+	if size, alive := r.w.Measure(r.now); size != 5<<20 || !alive || r.l.dir().cache.Evictions.Written.Load() != 7<<20 {
 		t.Errorf("%d bytes are left, alive %t", size, alive)
 	}
 }
@@ -257,7 +257,7 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 	r.evictedUpTo(40-checkEvery>>20, 40)
 
 	restart(40)
-	r.l.o.Cache.Evictions.On.Store(false)
+	r.l.dir().cache.Evictions.On.Store(false)
 	r.read(0, 60)
 	r.evictedUpTo(0, 0)
 }

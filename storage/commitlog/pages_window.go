@@ -50,6 +50,6 @@ func (w *Window) Trim(n int64) int64 {
 	to := earlier(advance(segs, w.from, n), placeBelow(segs, needed))
 	to = l.reader.positions.Load().passed(to, l.o.Wall())
 	w.from, n = l.evict(segs, w.from, to)
-	l.o.Cache.Evictions.Written.Add(n)
+	l.dir().cache.Evictions.Written.Add(n)
 	return n
 }
