@@ -38,7 +38,7 @@ var (
 	// They run against a broker of their own, with a store.
 	needsStore = regexp.MustCompile(`^kctl (backup|store) `)
 	// A person ends them with Ctrl-C.
-	runsLong = regexp.MustCompile(`--follow|--watch|group watch|bench (produce|e2e)|console-consumer.*--group`)
+	runsLong = regexp.MustCompile(`--follow|--watch|group watch|bench (produce|e2e|tail)|console-consumer.*--group`)
 	// They remove topics, records or offsets that later examples need.
 	destroys = regexp.MustCompile(`topic (create|delete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
 	// Their documented exit status reports a finding.

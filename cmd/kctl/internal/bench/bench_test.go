@@ -1,17 +1,69 @@
 package bench
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"runtime"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestImpossibleLoadsAreRefused(t *testing.T) {
 	testkit.Tree(Command).Refuses(t, map[string]string{
-		"bench produce":               "missing topic",
-		"bench produce t --size 0":    "--size is between",
-		"bench produce t --size 65M":  "--size is between",
-		"bench produce t --clients 0": "--clients is between",
-		"bench e2e t --rate fast":     "not a rate",
+		"bench produce":                            "missing topic",
+		"bench produce t --size 0":                 "--size is between",
+		"bench produce t --size 65M":               "--size is between",
+		"bench produce t --batch-size 0":           "--batch-size is between",
+		"bench produce t --clients 0":              "--clients is between",
+		"bench produce t --transaction 0":          "--transaction is at least 1",
+		"bench produce t --raw --transaction 1":    "cannot be idempotent",
+		"bench produce t --warm-up 1s --records 5": "not with --records",
+		"bench tail t --raw --idempotent":          "cannot be idempotent",
+		"bench tail t --broker-cpu kafka":          "want a process id",
+		"bench consume t --repeat":                 "needs --duration",
+		"bench consume t --warm-up 1s":             "needs --repeat",
+		"bench e2e t --rate fast":                  "not a rate",
 	})
+}
+
+func TestCPUOfSeveralBrokersAddsUp(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/metrics" {
+			fmt.Fprint(w, "# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total 1.25e+01\n")
+		}
+	}))
+	defer server.Close()
+	sources, err := parseCPUSources(t.Context(), []string{server.URL + "/metrics", server.URL + "/metrics"})
+	if sum, _ := cpuTime(t.Context(), sources); err != nil || sum != 25*time.Second {
+		t.Errorf("%v, %v", sum, err)
+	}
+	_, err = parseCPUSources(t.Context(), []string{strings.Replace(server.URL, "//", "//me:secret@", 1)})
+	if text := fmt.Sprint(err); !strings.Contains(text, "without process_cpu") || strings.Contains(text, "secret") {
+		t.Errorf("a page without the metric: %s", text)
+	}
+	b := benchResult{elapsed: time.Second, bytes: 4 << 30, brokerCPU: new(2 * time.Second)}
+	if !strings.Contains(b.String(), "broker CPU 0.50 s/GiB") {
+		t.Error(b)
+	}
+}
+
+func TestCPUOfAProcessGrowsWithItsWork(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("it needs /proc")
+	}
+	for deadline, first := time.Now().Add(time.Minute), time.Duration(-1); ; {
+		used, err := processTime(uint64(os.Getpid()))
+		if err != nil || time.Now().After(deadline) {
+			t.Fatalf("%v after %v: %v", used, first, err)
+		} else if first < 0 {
+			first = used
+		} else if used > first {
+			return
+		}
+	}
 }

@@ -2,11 +2,7 @@ package bench
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
-	"math"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
@@ -14,11 +10,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
 func benchConsumeCommand(s *ui.Session) *cli.Command {
@@ -26,202 +20,154 @@ func benchConsumeCommand(s *ui.Session) *cli.Command {
 		Name:      "consume",
 		Usage:     "read a topic as fast as it comes",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Reads what is there now, once.",
+		Description: cmdline.Describe("Reads what is there now, once or with --repeat again and again.",
 			"kctl bench consume load",
-			"kctl bench consume load --clients 4 --duration 10s -o json"),
+			"kctl bench consume load --clients 4 --duration 10s -o json",
+			"kctl bench consume load --raw"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.IntFlag{Name: "clients", Value: 1, Usage: "`N` consumers that share the partitions"},
 			&cli.StringFlag{Name: "duration", Usage: "stop after `DURATION` (default: at the end)"},
 			&cli.IntFlag{Name: "records", Usage: "stop after `N` records"},
 			&cli.StringFlag{Name: "isolation", Usage: "`LEVEL`: read_uncommitted (default) or read_committed"},
-		}, output.Flags(), admin.Flags()),
+			&cli.BoolFlag{Name: "raw", Usage: "look only at the heads of batches, so that this program costs less"},
+			&cli.BoolFlag{Name: "repeat", Usage: "start again at the end, until --duration is over"},
+		}, windowFlags(), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchConsume),
 	}
 }
 
+// consumers are what the flags of a reading workload ask for.
+type consumers struct {
+	clients     int
+	records     int64 // 0: all
+	isolation   kgo.IsolationLevel
+	raw, repeat bool
+}
+
 func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
-	clients, limit := c.Int("clients"), int64(c.Int("records"))
-	if clients < 1 || clients > 1000 {
-		return benchResult{}, exit.Usagef("--clients is between 1 and 1000")
+	q := consumers{
+		clients: c.Int("clients"), records: int64(c.Int("records")), raw: c.Bool("raw"), repeat: c.Bool("repeat"),
 	}
-	duration := time.Duration(math.MaxInt64 / 2)
-	if d := c.String("duration"); d != "" {
-		var err error
-		if duration, err = units.ParseDuration(d); err != nil {
-			return benchResult{}, err
-		}
+	switch {
+	case q.clients < 1 || q.clients > 1000:
+		return benchResult{}, exit.Usagef("--clients is between 1 and 1000")
+	case q.repeat && c.String("duration") == "":
+		return benchResult{}, exit.Usagef("--repeat needs --duration")
+	case !q.repeat && c.String("warm-up") != "":
+		return benchResult{}, exit.Usagef("--warm-up needs --repeat")
+	}
+	w, err := parseWindow(c, forever)
+	if err != nil {
+		return benchResult{}, err
 	}
 	l, err := admin.Connect(s, c)
 	if err != nil {
 		return benchResult{}, err
 	}
 	defer l.Close()
-	isolation, err := recordio.IsolationLevel(c, l.Props)
-	if err != nil {
+	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
 		return benchResult{}, err
 	}
-	topic := c.Args().First()
-	logs, err := l.Logs(c.Context, []string{topic}, isolation)
-	if err != nil {
-		return benchResult{}, err
+	if q.raw && q.isolation == kgo.ReadCommitted() {
+		return benchResult{}, exit.Usagef("--raw counts aborted records too, so it cannot be read_committed")
 	}
-	shares := make([][]recordio.Span, clients)
-	for i, g := range logs {
-		shares[i%clients] = append(shares[i%clients], recordio.Span{Log: g, From: g.Start, End: g.End})
-	}
-	m := &meter{}
-	begin := time.Now()
-	ctx, cancel := context.WithTimeout(c.Context, duration)
-	defer cancel()
-	go report(ctx, s, m, begin)
-	results := make(chan error, clients)
-	for _, share := range shares {
-		go func() {
-			results <- recordio.Read(ctx, l, recordio.Reading{Spans: share, Isolation: isolation},
-				func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
-					m.bytes.Add(int64(len(r.Key) + len(r.Value)))
-					n := m.records.Add(1)
-					return limit == 0 || n < limit, nil
-				}, func() error { return nil })
-		}()
-	}
-	for range clients {
-		err = errors.Join(err, <-results)
-	}
-	elapsed := time.Since(begin)
-	if errors.Is(err, context.DeadlineExceeded) && c.Context.Err() == nil {
-		err = nil // --duration is over
-	}
-	return m.result("consume", topic, elapsed), err
-}
-
-func benchE2ECommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
-		Name:      "e2e",
-		Usage:     "measure the way of records from a producer to a consumer",
-		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Sends at --rate (1000/s unless it says otherwise) and reads along at the end of the topic. Records "+
-			"that others write meanwhile are not counted.",
-			"kctl bench e2e ping --create",
-			"kctl bench e2e ping --create --rate 100/s --size 100 --acks all -o json"),
-		Flags:  cmdline.FlagSet(loadFlags(), output.Flags(), admin.Flags()),
-		Action: benchAction(s, benchE2E),
-	}
-}
-
-// e2eHeader names the records of one run; its value is when it was sent, on this process's clock.
-const e2eHeader = "kctl-bench-e2e"
-
-func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
-	q, err := parseLoad(c, 1)
-	if err != nil {
-		return benchResult{}, err
-	}
-	if c.String("rate") == "" {
-		q.limit = units.Rate{RecordsPerSecond: 1000}
-	}
-	l, remove, err := benchTopic(s, c)
-	if err != nil {
-		return benchResult{}, err
-	}
-	defer remove()
-	opts, err := recordio.ProducerOptions(c, l.Props)
-	if err != nil {
-		return benchResult{}, err
-	}
-	logs, err := l.Logs(c.Context, []string{q.topic}, kgo.ReadUncommitted())
+	logs, err := l.Logs(c.Context, []string{c.Args().First()}, q.isolation)
 	if err != nil {
 		return benchResult{}, err
 	}
 	var spans []recordio.Span
 	for _, g := range logs {
-		spans = append(spans, recordio.Span{Log: g, From: g.End, End: recordio.NoEnd})
-	}
-	r := &e2e{l: l, q: q, begin: time.Now(), m: &meter{latency: &histogram.Histogram{}}}
-	reporting, stop := context.WithCancel(c.Context)
-	defer stop()
-	go report(reporting, s, r.m, r.begin)
-	reading, cancel := context.WithCancel(c.Context)
-	received := make(chan error, 1)
-	go func() { received <- r.receive(reading, spans) }()
-	elapsed, err := r.send(c.Context, l, slices.Concat(opts, []kgo.Opt{kgo.ProducerLinger(0)}))
-	if err == nil {
-		r.waitForRest(c.Context)
-	}
-	cancel()
-	if e := <-received; !errors.Is(e, context.Canceled) {
-		err = errors.Join(err, e)
-	}
-	if lost := r.sent - r.m.records.Load(); lost > 0 && err == nil {
-		err = &exit.Error{Status: exit.Failed, Text: units.FormatCount(lost) + " records were acknowledged and did not come"}
-	}
-	return r.m.result("e2e", q.topic, elapsed), errors.Join(c.Context.Err(), err)
-}
-
-// e2e is a run with one producer and one consumer.
-type e2e struct {
-	l     *admin.Client
-	q     load
-	begin time.Time
-	m     *meter
-	sent  int64 // acknowledged; written by send only
-}
-
-func (r *e2e) receive(ctx context.Context, spans []recordio.Span) error {
-	reading := recordio.Reading{Spans: spans}
-	return recordio.Read(ctx, r.l, reading, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
-		if h := len(rec.Headers); h != 1 || rec.Headers[0].Key != e2eHeader || len(rec.Headers[0].Value) != 8 {
-			return true, nil
+		if g.Start < g.End {
+			spans = append(spans, recordio.Span{Log: g, From: g.Start, End: g.End})
 		}
-		sent := time.Duration(binary.BigEndian.Uint64(rec.Headers[0].Value))
-		r.m.latency.Add(time.Since(r.begin) - sent)
-		r.m.records.Add(1)
-		r.m.bytes.Add(int64(len(rec.Value)))
-		return true, nil
-	}, func() error { return nil })
+	}
+	m := newMeter()
+	workers, err := q.workers(c.Context, l, spans, m)
+	if err != nil {
+		return benchResult{}, err
+	}
+	return w.measure(s, c, m, workers)
 }
 
-func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (time.Duration, error) {
-	cl, err := l.Derive(opts...)
-	if err != nil {
-		return 0, exit.Usagef("%s", err)
+func (q consumers) workers(ctx context.Context, l *admin.Client, spans []recordio.Span, m *meter) ([]worker, error) {
+	shares := make([][]recordio.Span, min(q.clients, len(spans)))
+	for i, span := range spans {
+		shares[i%q.clients] = append(shares[i%q.clients], span)
 	}
-	defer cl.Close()
-	g, err := recordio.NewGenerator("size=" + output.PlainText(r.q.size))
-	if err != nil {
-		return 0, err
+	if q.raw && len(spans) > 0 {
+		return q.rawWorkers(ctx, l, shares, m)
 	}
-	ctx, cancel := context.WithTimeout(parent, r.q.duration)
-	defer cancel()
-	sending, stop := sendingTime(parent, r.q, r.l.Timeout)
-	defer stop()
-	begin := time.Now()
-	pace := recordio.NewPacer(r.q.limit)
-	handed := int64(0)
-	for ; r.q.records == 0 || handed < r.q.records; handed++ {
-		if pace.Wait(ctx, r.q.size) != nil {
-			break
-		}
-		rec, _ := g.Next()
-		rec.Topic = r.q.topic
-		rec.Headers = []kgo.RecordHeader{{Key: e2eHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(time.Since(r.begin)))}}
-		cl.Produce(sending, rec, func(_ *kgo.Record, err error) {
-			if err != nil {
-				r.m.fail(err)
-			}
+	var workers []worker
+	for _, share := range shares {
+		reading := recordio.Reading{Spans: share, Isolation: q.isolation}
+		workers = append(workers, func(ctx context.Context) error {
+			return q.passes(ctx, m, func() error {
+				return recordio.Read(ctx, l, reading, func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+					return q.wantsMore(m.count(1, int64(len(r.Key)+len(r.Value)))), nil
+				}, func() error { return nil })
+			})
 		})
 	}
-	elapsed := time.Since(begin)
-	err = cl.Flush(sending)
-	r.sent = handed - r.m.failed.Load()
-	return elapsed, err
+	return workers, nil
 }
 
-// waitForRest gives the last records time to arrive.
-func (r *e2e) waitForRest(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, r.l.Timeout)
-	defer cancel()
-	for r.m.records.Load() < r.sent && ctx.Err() == nil {
-		time.Sleep(5 * time.Millisecond)
+func (q consumers) wantsMore(read int64) bool { return q.records == 0 || read < q.records }
+
+// passes calls read once, or with --repeat until the end.
+func (q consumers) passes(ctx context.Context, m *meter, read func() error) error {
+	for {
+		if err := read(); err != nil || !q.repeat || ctx.Err() != nil || !q.wantsMore(m.records.Load()) {
+			return err
+		}
 	}
+}
+
+func benchTailCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "tail",
+		Usage:     "write as fast as possible while a consumer reads along",
+		ArgsUsage: "TOPIC",
+		Description: cmdline.Describe("Writes as bench produce does, and reports its latency. The records and bytes "+
+			"are those that one consumer has read at the end of the topic meanwhile.",
+			"kctl bench tail ping --create -p 6 --rate 10MiB/s",
+			"kctl bench tail ping --create --raw --rate 10MiB/s -o json"),
+		Flags:  cmdline.FlagSet(producerFlags(), output.Flags(), admin.Flags()),
+		Action: benchAction(s, benchTail),
+	}
+}
+
+func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
+	q, err := parseLoad(c, c.Int("clients"))
+	if err != nil {
+		return benchResult{}, err
+	}
+	q.readersCount = true
+	l, remove, err := benchTopic(s, c)
+	if err != nil {
+		return benchResult{}, err
+	}
+	defer remove()
+	spans, err := future(c.Context, l, q.topic)
+	if err != nil {
+		return benchResult{}, err
+	}
+	m := newMeter()
+	readers, err := consumers{clients: 1, raw: q.raw}.workers(c.Context, l, spans, m)
+	if err != nil {
+		return benchResult{}, err
+	}
+	writers, err := producers(c, l, q, m)
+	if err != nil {
+		return benchResult{}, err
+	}
+	return q.measure(s, c, m, slices.Concat(readers, writers))
+}
+
+// future returns the spans of the records that a topic will get.
+func future(ctx context.Context, l *admin.Client, topic string) (spans []recordio.Span, _ error) {
+	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
+	for _, g := range logs {
+		spans = append(spans, recordio.Span{Log: g, From: g.End, End: recordio.NoEnd})
+	}
+	return spans, err
 }

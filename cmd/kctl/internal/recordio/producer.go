@@ -19,9 +19,9 @@ import (
 
 // ProducerOptions reads acks, idempotence and codec from flags or client properties.
 func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
-	opts := []kgo.Opt{
-		kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20),
-		kgo.AllowIdempotentProduceCancellation(), // safe because nothing is sent after a cancellation
+	opts := []kgo.Opt{kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20)}
+	if !c.IsSet("transaction") { // safe because nothing is sent after a cancellation
+		opts = append(opts, kgo.AllowIdempotentProduceCancellation())
 	}
 	idempotent := strings.EqualFold(cmp.Or(p.Values["enable.idempotence"], "true"), "true")
 	if c.IsSet("idempotent") {

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"runtime"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// bench runs a workload, and returns the figures that are not null.
+func (w witness) bench(line string) map[string]float64 {
+	w.Helper()
+	var result map[string]any
+	w.check(json.Unmarshal([]byte(w.says("bench "+line+" -o json", 0)), &result))
+	figures := map[string]float64{}
+	for key, value := range result {
+		if number, ok := value.(float64); ok {
+			figures[key] = number
+		}
+	}
+	return figures
+}
+
+func (w witness) endsOf(topic string) (sum float64) {
+	ends, err := w.adm.ListEndOffsets(w.Context(), topic)
+	w.check(err)
+	for _, end := range ends[topic] {
+		sum += float64(end.Offset)
+	}
+	return sum
+}
+
+func TestRawBenchCountsWhatAClientReads(t *testing.T) {
+	w := newWitness(t, karsttest.StartCluster(t, 2, karsttest.Topic("t", 10)).Bootstrap()[0])
+	// A request holds three such batches, so each leader gets two different ones.
+	sent := w.bench("produce t --raw -z lz4 --size 100KiB --batch-size 320KiB --records 1")["records"]
+	sent += w.bench("produce t --raw --size 10 --batch-size 200 --clients 2 --acks 1 --records 500")["records"]
+	w.until("all records are committed", func() bool { return w.endsOf("t") == sent })
+	for _, flags := range []string{"", "--raw", "--raw --clients 3 -X fetch.max.bytes=300"} {
+		if read := w.bench("consume t " + flags)["records"]; read != sent || sent < 506 {
+			t.Errorf("consume %s: %v records of %v", flags, read, sent)
+		}
+	}
+	if read := w.bench("consume t --raw --repeat --duration 5m --records 5000")["records"]; read < 5000 {
+		t.Errorf("--repeat has read %v records", read)
+	}
+	w.says("bench produce t --raw --size 2MiB --records 1", exit.Failed, "partition")
+	w.says("bench produce t --raw --acks 0", exit.Usage, "--acks 1 or all")
+	w.says("bench consume t --raw --isolation read_committed", exit.Usage, "aborted")
+}
+
+func TestBenchOfTransactions(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	if got := w.bench("produce t --transaction 2 --clients 2 --records 10"); got["records"] != 10 ||
+		got["transactions_per_second"] == 0 {
+		t.Error(got)
+	}
+	// Each client commits 2, 2 and 1 records.
+	w.until("six markers follow the records", func() bool { return w.endsOf("t") == 16 })
+	for _, flags := range []string{"--raw", "--isolation read_committed"} {
+		if read := w.bench("consume t " + flags)["records"]; read != 10 {
+			t.Errorf("consume %s: %v records", flags, read)
+		}
+	}
+}
+
+func TestBenchLeavesOutTheWarmUp(t *testing.T) {
+	w, cpu := witnessOfOne(t, karsttest.Topic("t", 2)), ""
+	if runtime.GOOS == "linux" {
+		cpu = fmt.Sprint(" --broker-cpu ", os.Getpid())
+	}
+	for _, workload := range []string{"produce t --raw", "produce t", "tail t --raw", "tail t"} {
+		w.until(workload+" has counted some records, and not all", func() bool {
+			before := w.endsOf("t")
+			got := w.bench(workload + " --size 10 --batch-size 1KiB --rate 5000/s --warm-up 150ms --duration 100ms" + cpu)
+			after := w.endsOf("t")
+			_, hasCPU := got["broker_cpu_seconds_per_gib"]
+			return got["records"] > 0 && got["records"] < 0.8*(after-before) && hasCPU == (cpu != "")
+		})
+	}
+}
+
+func TestRawBenchLogsIn(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.says("topic create t", 0)
+	s.says("user create app --password-file "+s.file("pw"), 0)
+	s.says("acl create --allow app --op read --topic t", 0)
+	sent := s.bench("produce t --raw --records 1")["records"]
+	for _, mechanism := range []string{"PLAIN", "SCRAM-SHA-512"} {
+		app := s.on("SASL_SSL", "sasl.mechanism="+mechanism, "sasl.username=app", "sasl.password=pw")
+		if read := app.bench("consume t --raw")["records"]; read != sent || sent == 0 {
+			t.Errorf("%s: %v records of %v", mechanism, read, sent)
+		}
+		app.says("bench produce t --raw --records 1", exit.Denied)
+	}
+}

@@ -1,0 +1,85 @@
+package bench
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// cpuSource tells the user and system time that a broker has used so far.
+type cpuSource func(context.Context) (time.Duration, error)
+
+// parseCPUSources reads each source once, so that a wrong one is known before the load begins.
+func parseCPUSources(ctx context.Context, names []string) (sources []cpuSource, _ error) {
+	for _, name := range names {
+		if pid, err := strconv.ParseUint(name, 10, 31); err == nil {
+			sources = append(sources, func(context.Context) (time.Duration, error) { return processTime(pid) })
+		} else if u, err := url.Parse(name); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
+			sources = append(sources, func(ctx context.Context) (time.Duration, error) { return scrapedTime(ctx, u) })
+		} else {
+			return nil, exit.Usagef("--broker-cpu: want a process id, or a URL such as http://localhost:9644/metrics")
+		}
+	}
+	_, err := cpuTime(ctx, sources)
+	return sources, err
+}
+
+func cpuTime(ctx context.Context, sources []cpuSource) (sum time.Duration, _ error) {
+	for _, read := range sources {
+		used, err := read(ctx)
+		if err != nil {
+			return 0, fmt.Errorf("--broker-cpu: %w", err)
+		}
+		sum += used
+	}
+	return sum, nil
+}
+
+func processTime(pid uint64) (time.Duration, error) {
+	const tick = 10 * time.Millisecond // USER_HZ
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return 0, fmt.Errorf("process %d: %w", pid, err)
+	}
+	// The program's name comes before these fields, and may hold spaces and parentheses.
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	if len(fields) < 13 {
+		return 0, fmt.Errorf("process %d: its status has no times", pid)
+	}
+	var user, system int64
+	_, err = fmt.Sscan(fields[11]+" "+fields[12], &user, &system)
+	return time.Duration(user+system) * tick, err
+}
+
+func scrapedTime(ctx context.Context, u *url.URL) (time.Duration, error) {
+	const metric = "process_cpu_seconds_total"
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return 0, err
+	}
+	answer, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = answer.Body.Close() }() // it was only read
+	lines := bufio.NewScanner(answer.Body)
+	for lines.Scan() {
+		if value, ok := strings.CutPrefix(lines.Text(), metric+" "); ok {
+			seconds, err := strconv.ParseFloat(value, 64)
+			return time.Duration(seconds * float64(time.Second)), err
+		}
+	}
+	return 0, errors.Join(lines.Err(), fmt.Errorf("%s answers %s, without %s", u.Redacted(), answer.Status, metric))
+}

@@ -1,0 +1,310 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
+)
+
+func loadFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "size", Usage: "`SIZE` of each value (default: 1KiB)"},
+		&cli.StringFlag{Name: "duration", Usage: "`DURATION` of the run (default: 10s)"},
+		&cli.StringFlag{Name: "rate", Usage: "at most `RATE` in all: 1000/s, 10MiB/s, max"},
+		&cli.StringFlag{Name: "acks", Usage: "`ACKS`: all (default), 1 or 0"},
+		&cli.StringFlag{Name: "compression", Aliases: []string{"z"}, Usage: "`CODEC`: none (default), gzip, snappy, lz4, zstd"},
+		&cli.BoolFlag{Name: "idempotent", Usage: "--idempotent=false switches idempotence off"},
+		&cli.BoolFlag{Name: "create", Usage: "create the topic first, and delete it at the end"},
+		&cli.IntFlag{Name: "partitions", Aliases: []string{"p"}, Usage: "`N` partitions with --create"},
+		&cli.IntFlag{Name: "replication-factor", Aliases: []string{"r"}, Usage: "`N` replicas with --create"},
+	}
+}
+
+func recordsFlag() cli.Flag {
+	return &cli.IntFlag{Name: "records", Usage: "stop after `N` records, whatever the time"}
+}
+
+// producerFlags are those of produce and tail.
+func producerFlags() []cli.Flag {
+	return slices.Concat(loadFlags(), windowFlags(), []cli.Flag{
+		&cli.IntFlag{Name: "clients", Value: 1, Usage: "`N` producers with connections of their own"},
+		&cli.BoolFlag{Name: "raw", Usage: "send prepared batches, so that this program costs next to nothing"},
+		&cli.StringFlag{
+			Name: "batch-size", Usage: "largest `SIZE` of a batch (default: the topic's limit; 16KiB with --raw)",
+		},
+	})
+}
+
+func benchProduceCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "produce",
+		Usage:     "write generated records as fast as possible, or at a rate",
+		ArgsUsage: "TOPIC",
+		Description: cmdline.Describe("Latency counts from handing a record to the client to its acknowledgement, so at "+
+			"full speed it is mostly waiting in the client's buffer. With --transaction it is that of a whole "+
+			"transaction. With --raw it is that of a request: five are in flight, each with a batch for every "+
+			"partition, up to 1 MiB. --raw is not idempotent, rounds --records up to whole requests, and ends when "+
+			"a leader changes.",
+			"kctl bench produce load --create -p 6",
+			"kctl bench produce load --size 100 --clients 4 -z lz4 --duration 30s",
+			"kctl bench produce load --rate 5000/s --acks 1 -o json",
+			"kctl bench produce load --raw --rate 10MiB/s --warm-up 2s"),
+		Flags: cmdline.FlagSet(append(producerFlags(), recordsFlag(),
+			&cli.IntFlag{Name: "transaction", Usage: "commit a transaction after each `N` records"},
+		), output.Flags(), admin.Flags()),
+		Action: benchAction(s, benchProduce),
+	}
+}
+
+// load is what the flags of a producing workload ask for.
+type load struct {
+	window
+	topic           string
+	clients         int
+	size, batchSize int64      // batchSize 0: the default
+	records         int64      // 0: until the time is over
+	transaction     int64      // its records; 0: none
+	limit           units.Rate // of each client
+	raw             bool
+	readersCount    bool // and the producers only add their latency
+}
+
+func parseLoad(c *cli.Context, clients int) (load, error) {
+	q := load{
+		topic: c.Args().First(), clients: clients, records: int64(c.Int("records")),
+		transaction: int64(c.Int("transaction")), raw: c.Bool("raw"),
+	}
+	var err error
+	if q.size, err = parseSize(c, "size", 1<<10); err != nil {
+		return q, err
+	}
+	if q.batchSize, err = parseSize(c, "batch-size", 0); err != nil {
+		return q, err
+	}
+	if q.limit, err = units.ParseRate(c.String("rate")); err != nil {
+		return q, err
+	}
+	switch {
+	case q.clients < 1 || q.clients > 1000:
+		return q, exit.Usagef("--clients is between 1 and 1000")
+	case c.IsSet("transaction") && q.transaction < 1:
+		return q, exit.Usagef("--transaction is at least 1")
+	case q.raw && (q.transaction > 0 || c.Bool("idempotent")):
+		return q, exit.Usagef("--raw repeats its batches, so it cannot be idempotent or write transactions")
+	}
+	n := float64(q.clients)
+	q.limit.RecordsPerSecond, q.limit.BytesPerSecond = q.limit.RecordsPerSecond/n, q.limit.BytesPerSecond/n
+	duration := 10 * time.Second
+	if q.records > 0 {
+		duration = forever
+	}
+	q.window, err = parseWindow(c, duration)
+	return q, err
+}
+
+func parseSize(c *cli.Context, flag string, otherwise int64) (int64, error) {
+	if c.String(flag) == "" {
+		return otherwise, nil
+	}
+	size, err := units.ParseSize(c.String(flag))
+	if err == nil && (size < 1 || size > 64<<20) {
+		err = exit.Usagef("--%s is between 1 and 64MiB", flag)
+	}
+	return size, err
+}
+
+// share is how many of --records a client sends.
+func (q load) share(client int) int64 {
+	if q.records == 0 {
+		return recordio.NoEnd
+	}
+	return (q.records + int64(q.clients-1-client)) / int64(q.clients)
+}
+
+func (q load) acknowledged(m *meter, records int64, sent time.Time) {
+	m.took(time.Since(sent))
+	if !q.readersCount {
+		m.count(records, records*q.size)
+	}
+}
+
+func benchProduce(s *ui.Session, c *cli.Context) (benchResult, error) {
+	q, err := parseLoad(c, c.Int("clients"))
+	if err != nil {
+		return benchResult{}, err
+	}
+	l, remove, err := benchTopic(s, c)
+	if err != nil {
+		return benchResult{}, err
+	}
+	defer remove()
+	m := newMeter()
+	workers, err := producers(c, l, q, m)
+	if err != nil {
+		return benchResult{}, err
+	}
+	return q.measure(s, c, m, workers)
+}
+
+func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []worker, _ error) {
+	opts, err := recordio.ProducerOptions(c, l.Props)
+	if err != nil {
+		return nil, err
+	}
+	if q.raw {
+		return rawProducers(c, l, q, m)
+	}
+	if q.batchSize == 0 {
+		q.batchSize = int64(recordio.BatchLimit(c.Context, l, q.topic, 1<<20))
+	}
+	opts = append(opts, kgo.ProducerBatchMaxBytes(int32(q.batchSize)), kgo.DefaultProduceTopic(q.topic))
+	for i := range q.clients {
+		p := &producer{load: q, m: m, left: q.share(i), pace: recordio.NewPacer(q.limit)}
+		if p.values, err = recordio.NewGenerator(fmt.Sprintf("size=%d seed=%d", q.size, i+1)); err != nil {
+			return nil, err
+		}
+		workers = append(workers, func(ctx context.Context) error { return p.run(c.Context, ctx, l, opts) })
+	}
+	return workers, nil
+}
+
+// producer is one client that sends until the time is over or its share is sent.
+type producer struct {
+	load
+	m      *meter
+	left   int64
+	pace   *recordio.Pacer
+	values *recordio.Generator
+}
+
+// next waits until a record is due. It returns nil at the end.
+func (p *producer) next(ctx context.Context) *kgo.Record {
+	if p.left <= 0 || p.pace.Wait(ctx, p.size) != nil {
+		return nil
+	}
+	p.left--
+	r, _ := p.values.Next() // it never fails
+	return r
+}
+
+func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.Opt) error {
+	if p.transaction > 0 {
+		opts = slices.Concat(opts, []kgo.Opt{
+			kgo.TransactionalID("kctl-bench-" + rand.Text()), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+		})
+	}
+	cl, err := l.Derive(opts...)
+	if err != nil {
+		return exit.Usagef("%s", err)
+	}
+	defer cl.Close()
+	if p.transaction > 0 {
+		return p.transact(ctx, cl, l.Timeout)
+	}
+	sending, cancel := sendingTime(parent, p.load, l.Timeout)
+	defer cancel()
+	for r := p.next(ctx); r != nil; r = p.next(ctx) {
+		sent := time.Now()
+		cl.Produce(sending, r, func(_ *kgo.Record, err error) {
+			if err != nil {
+				p.m.fail(err)
+				return
+			}
+			p.acknowledged(p.m, 1, sent)
+		})
+	}
+	return cl.Flush(sending)
+}
+
+// transact ends its last transaction also after Ctrl-C: an open one would hold up readers.
+func (p *producer) transact(ctx context.Context, cl *kgo.Client, timeout time.Duration) error {
+	for first := p.next(ctx); first != nil; first = p.next(ctx) {
+		began, records := time.Now(), []*kgo.Record{first}
+		for int64(len(records)) < p.transaction {
+			r := p.next(ctx)
+			if r == nil {
+				break
+			}
+			records, began = append(records, r), time.Now()
+		}
+		if err := commit(context.WithoutCancel(ctx), cl, records, timeout); err != nil {
+			return err
+		}
+		p.m.transactions.Add(1)
+		p.acknowledged(p.m, int64(len(records)), began)
+	}
+	return nil
+}
+
+func commit(ctx context.Context, cl *kgo.Client, records []*kgo.Record, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, cl.Close)() // nothing else ends the wait for a record in flight
+	if err := cl.BeginTransaction(); err != nil {
+		return err
+	}
+	err := cl.ProduceSync(ctx, records...).FirstErr()
+	return cmp.Or(err, cl.EndTransaction(ctx, kgo.TransactionEndTry(err == nil)))
+}
+
+// sendingTime limits how long records may stay in flight: the run's duration plus --timeout.
+func sendingTime(parent context.Context, q load, timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(parent, q.warmUp+q.duration+timeout)
+}
+
+// benchTopic ensures that the topic exists. remove deletes a topic made by --create and closes the client.
+func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), err error) {
+	if l, err = admin.Connect(s, c); err != nil {
+		return nil, nil, err
+	}
+	topic := c.Args().First()
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	if !c.Bool("create") {
+		if _, err := l.Topics(ctx, []string{topic}, true); err != nil {
+			l.Close()
+			if errors.Is(err, kerr.UnknownTopicOrPartition) {
+				err = &exit.Error{Err: err, Advice: "add --create to create the topic for the run"}
+			}
+			return nil, nil, err
+		}
+		return l, l.Close, nil
+	}
+	t, err := admin.NewTopic(c)
+	if err == nil {
+		t.Topic = topic
+		err = ops.AllTopics(l.CreateTopics(ctx, false, t))
+	}
+	if err == nil {
+		err = l.WaitForTopics(ctx, []string{topic}, 1)
+	}
+	if err != nil {
+		l.Close()
+		return nil, nil, err
+	}
+	return l, func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), l.Timeout)
+		defer cancel()
+		if err := ops.AllTopics(l.DeleteTopics(ctx, topic)); err != nil {
+			s.Say("%s topic %s is still there: %s", s.Paint("33", "warning:"), topic, err)
+		}
+		l.Close()
+	}, nil
+}

@@ -1,0 +1,101 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]recordio.Span, m *meter,
+) (workers []worker, _ error) {
+	for _, share := range shares {
+		leaders, err := leadersOf(ctx, l, share)
+		if err != nil {
+			return nil, err
+		}
+		for _, from := range leaders {
+			workers = append(workers, func(ctx context.Context) error {
+				return withWire(ctx, l, from.addr, func(w *wire) error {
+					return q.passes(ctx, m, func() error { return q.skim(w, l.Kafka, from, m) })
+				})
+			})
+		}
+	}
+	return workers, nil
+}
+
+// skim fetches the leader's spans with the limits of the client, one request at a time.
+func (q consumers) skim(w *wire, limits *kgo.Client, from leader, m *meter) error {
+	request, answer := kmsg.NewPtrFetchRequest(), &kmsg.FetchResponse{}
+	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
+	request.MinBytes, _ = limits.OptValue(kgo.FetchMinBytes).(int32)
+	request.MaxBytes, _ = limits.OptValue(kgo.FetchMaxBytes).(int32)
+	wanted := kmsg.NewFetchRequestTopicPartition()
+	wanted.PartitionMaxBytes, _ = limits.OptValue(kgo.FetchMaxPartitionBytes).(int32)
+
+	order, spans := slices.Clone(from.spans), map[int32]*recordio.Span{}
+	var queue []*recordio.Span
+	for i := range order {
+		spans[order[i].Log.Partition], queue = &order[i], append(queue, &order[i])
+	}
+	for progress := time.Now(); len(queue) > 0 && q.wantsMore(m.records.Load()); {
+		topic := kmsg.FetchRequestTopic{Topic: from.topic, TopicID: from.topicID}
+		for _, s := range queue {
+			wanted.Partition, wanted.FetchOffset = s.Log.Partition, s.From
+			topic.Partitions = append(topic.Partitions, wanted)
+		}
+		request.Topics = []kmsg.FetchRequestTopic{topic}
+		if err := cmp.Or(w.ask(request, answer), kerr.ErrorForCode(answer.ErrorCode)); err != nil {
+			return err
+		}
+		served := 0
+		for _, t := range answer.Topics {
+			for _, p := range t.Partitions {
+				if s := spans[p.Partition]; s != nil && (p.ErrorCode != 0 || len(p.RecordBatches) > 0) {
+					if err := cmp.Or(kerr.ErrorForCode(p.ErrorCode), countBatches(p.RecordBatches, s, m)); err != nil {
+						return fmt.Errorf("partition %d: %w", p.Partition, err)
+					}
+					served, progress = served+1, time.Now()
+				}
+			}
+		}
+		if s := queue[0]; s.End != recordio.NoEnd && time.Since(progress) > w.timeout {
+			return fmt.Errorf("partition %d sends nothing from offset %d on", s.Log.Partition, s.From)
+		}
+		// Those at the back of a full answer got nothing, and come first next time.
+		served %= len(queue)
+		queue = slices.DeleteFunc(slices.Concat(queue[served:], queue[:served]),
+			func(s *recordio.Span) bool { return s.From >= s.End })
+	}
+	return nil
+}
+
+// countBatches counts the whole batches of a span, and moves its start behind them.
+func countBatches(data []byte, s *recordio.Span, m *meter) error {
+	var records, bytes int64
+	for s.From < s.End {
+		b, rest, err := batch.Next(data)
+		if errors.Is(err, batch.ErrShort) {
+			break
+		} else if err != nil {
+			return err
+		}
+		if !b.Control() {
+			records, bytes = records+int64(b.RecordCount()), bytes+int64(len(b))
+		}
+		data, s.From = rest, b.NextOffset()
+	}
+	m.count(records, bytes)
+	return nil
+}

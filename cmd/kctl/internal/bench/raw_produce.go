@@ -1,0 +1,160 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// The defaults of Kafka's Java producer.
+const (
+	rawBatchSize   = 16 << 10
+	rawRequestSize = 1 << 20
+	rawInFlight    = 5
+)
+
+// rawLoad is what all connections of --raw send.
+type rawLoad struct {
+	load
+	m     *meter
+	acks  int16
+	batch batch.Batch
+	sent  atomic.Int64 // records
+}
+
+func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []worker, err error) {
+	r := &rawLoad{load: q, m: m, acks: -1}
+	switch cmp.Or(c.String("acks"), l.Props.Values["acks"]) {
+	case "0":
+		return nil, exit.Usagef("--raw counts acknowledgements: it needs --acks 1 or all")
+	case "1":
+		r.acks = 1
+	}
+	codec, _ := batch.ParseCodec(cmp.Or(c.String("compression"), l.Props.Values["compression.type"], "none"))
+	if r.batch, err = prepareBatch(q.size, cmp.Or(q.batchSize, rawBatchSize), codec); err != nil {
+		return nil, err
+	}
+	spans, err := future(c.Context, l, q.topic)
+	if err != nil {
+		return nil, err
+	}
+	leaders, err := leadersOf(c.Context, l, spans)
+	if err != nil {
+		return nil, err
+	}
+	for _, to := range slices.Repeat(leaders, q.clients) {
+		perSecond := cmp.Or(q.limit.BytesPerSecond, q.limit.RecordsPerSecond*float64(q.size))
+		pace := recordio.NewPacer(units.Rate{BytesPerSecond: perSecond * float64(len(to.spans)) / float64(len(spans))})
+		workers = append(workers, func(ctx context.Context) error {
+			return withWire(c.Context, l, to.addr, func(w *wire) error { return r.run(ctx, w, to, pace) })
+		})
+	}
+	return workers, nil
+}
+
+// prepareBatch has at least one record, and at most limit bytes before compression.
+func prepareBatch(size, limit int64, codec batch.Codec) (batch.Batch, error) {
+	const framing = 12 // of a record, at most
+	values, err := recordio.NewGenerator(fmt.Sprint("size=", size))
+	if err != nil {
+		return nil, err
+	}
+	w, now := batch.NewBuilder(batch.BuilderOptions{Codec: codec, LeaderEpoch: -1}), time.Now().UnixMilli()
+	for range max(1, (limit-batch.HeaderSize)/(size+framing)) {
+		r, _ := values.Next()                                      // it never fails
+		_ = w.Append(batch.Record{Timestamp: now, Value: r.Value}) // Build returns the error
+	}
+	return w.Build()
+}
+
+// prepared is an encoded request.
+type prepared struct {
+	bytes   []byte
+	records int64
+}
+
+// prepare spreads the leader's partitions evenly over as few requests as fit.
+func (r *rawLoad) prepare(w *wire, to leader) (requests []prepared, version int16) {
+	divideUp := func(a, b int) int { return (a + b - 1) / b }
+	n := divideUp(len(to.spans), max(1, rawRequestSize/len(r.batch)))
+	for spans := range slices.Chunk(to.spans, divideUp(len(to.spans), n)) {
+		topic := kmsg.ProduceRequestTopic{Topic: to.topic, TopicID: to.topicID}
+		for _, s := range spans {
+			topic.Partitions = append(topic.Partitions,
+				kmsg.ProduceRequestTopicPartition{Partition: s.Log.Partition, Records: r.batch})
+		}
+		q := &kmsg.ProduceRequest{
+			Acks: r.acks, TimeoutMillis: int32(w.timeout.Milliseconds()), Topics: []kmsg.ProduceRequestTopic{topic},
+		}
+		requests = append(requests, prepared{w.encode(q), int64(len(spans)) * int64(r.batch.RecordCount())})
+		version = q.Version
+	}
+	return requests, version
+}
+
+// flight is a request that waits for its answer.
+type flight struct {
+	records int64
+	sent    time.Time
+}
+
+// run sends until ctx ends, and then waits for the answers.
+func (r *rawLoad) run(ctx context.Context, w *wire, to leader, pace *recordio.Pacer) error {
+	requests, version := r.prepare(w, to)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	room, flights := make(chan struct{}, rawInFlight), make(chan flight, rawInFlight)
+	answered := make(chan error, 1)
+	go func() {
+		defer cancel()
+		answered <- r.await(w, version, flights, room)
+	}()
+	var err error
+	for i := 0; err == nil; i = (i + 1) % len(requests) {
+		q := requests[i]
+		select {
+		case room <- struct{}{}:
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil || pace.Wait(ctx, q.records*r.size) != nil ||
+			r.records > 0 && r.sent.Add(q.records)-q.records >= r.records {
+			break
+		}
+		flights <- flight{q.records, time.Now()}
+		err = w.send(q.bytes)
+	}
+	close(flights)
+	return cmp.Or(<-answered, err)
+}
+
+func (r *rawLoad) await(w *wire, version int16, flights <-chan flight, room <-chan struct{}) error {
+	a := &kmsg.ProduceResponse{Version: version}
+	for f := range flights {
+		if err := w.receive(a); err != nil {
+			return err
+		}
+		for _, t := range a.Topics {
+			for _, p := range t.Partitions {
+				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+					return fmt.Errorf("partition %d: %w", p.Partition, err)
+				}
+			}
+		}
+		r.acknowledged(r.m, f.records, f.sent)
+		<-room
+	}
+	return nil
+}

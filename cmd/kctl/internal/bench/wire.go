@@ -1,0 +1,165 @@
+package bench
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+)
+
+// leader is a broker and the spans of one topic that it leads.
+type leader struct {
+	addr    string
+	topic   string
+	topicID [16]byte
+	spans   []recordio.Span
+}
+
+// leadersOf groups spans, of which there is at least one.
+func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (leaders []leader, _ error) {
+	topic := spans[0].Log.Topic
+	cluster, err := l.Metadata(ctx, []string{topic})
+	if err != nil {
+		return nil, err
+	}
+	led := 0
+	for _, b := range cluster.Brokers {
+		own := slices.DeleteFunc(slices.Clone(spans), func(s recordio.Span) bool { return s.Log.Leader != b.NodeID })
+		if led += len(own); len(own) > 0 && len(cluster.Topics) == 1 {
+			addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
+			leaders = append(leaders, leader{addr, topic, cluster.Topics[0].TopicID, own})
+		}
+	}
+	if led < len(spans) || len(leaders) == 0 {
+		return nil, fmt.Errorf("topic %s: %w", topic, kerr.LeaderNotAvailable)
+	}
+	return leaders, nil
+}
+
+// wire is a connection of --raw. A client library would encode each request anew, and allocate
+// each response. One goroutine may send while another receives.
+type wire struct {
+	conn      net.Conn
+	timeout   time.Duration
+	formatter *kmsg.RequestFormatter
+	versions  []kmsg.ApiVersionsResponseApiKey
+	in        []byte
+}
+
+// withWire connects and logs in as l does, and calls use. The end of ctx closes the connection.
+func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire) error) error {
+	dial, _ := l.Kafka.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
+	logins, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)
+	id, _ := l.Kafka.OptValue(kgo.ClientID).(string)
+	conn, err := dial(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	hangUp := func() { _ = conn.Close() } // what counts has been answered
+	defer hangUp()
+	defer context.AfterFunc(ctx, hangUp)()
+	w := &wire{conn: conn, timeout: l.Timeout, formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID(id))}
+	var offered kmsg.ApiVersionsResponse
+	err = w.ask(&kmsg.ApiVersionsRequest{}, &offered)
+	if w.versions = offered.ApiKeys; err == nil && len(logins) > 0 {
+		err = w.logIn(ctx, addr, logins[0])
+	}
+	if err == nil {
+		err = use(w)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("broker %s: %w", addr, err)
+	}
+	return nil
+}
+
+func (w *wire) logIn(ctx context.Context, addr string, how sasl.Mechanism) error {
+	var greeted kmsg.SASLHandshakeResponse
+	if err := w.ask(&kmsg.SASLHandshakeRequest{Mechanism: how.Name()}, &greeted); err != nil {
+		return err
+	}
+	if err := kerr.ErrorForCode(greeted.ErrorCode); err != nil {
+		return err
+	}
+	session, say, err := how.Authenticate(ctx, addr)
+	for done := false; err == nil && (!done || len(say) > 0); {
+		var said kmsg.SASLAuthenticateResponse
+		if err := w.ask(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: say}, &said); err != nil {
+			return err
+		}
+		if err := kerr.ErrorForCode(said.ErrorCode); err != nil || done {
+			return err
+		}
+		done, say, err = session.Challenge(said.SASLAuthBytes)
+	}
+	return err
+}
+
+// encode gives q the newest version that both sides know. Answers come in order, so all requests
+// have the same correlation id.
+func (w *wire) encode(q kmsg.Request) []byte {
+	for _, v := range w.versions {
+		if v.ApiKey == q.Key() {
+			q.SetVersion(min(v.MaxVersion, q.MaxVersion()))
+		}
+	}
+	return w.formatter.AppendRequest(nil, q, 0)
+}
+
+func (w *wire) send(request []byte) error {
+	if err := w.conn.SetWriteDeadline(time.Now().Add(w.timeout)); err != nil {
+		return err
+	}
+	_, err := w.conn.Write(request)
+	return err
+}
+
+// receive reads into a, which has its version. Its bytes are valid until the next call.
+func (w *wire) receive(a kmsg.Response) error {
+	if err := w.conn.SetReadDeadline(time.Now().Add(w.timeout)); err != nil {
+		return err
+	}
+	var head [8]byte // size and correlation id
+	if _, err := io.ReadFull(w.conn, head[:]); err != nil {
+		return err
+	}
+	size := int64(binary.BigEndian.Uint32(head[:])) - 4
+	if size < 1 || size > recordio.MaxRecordsBytes {
+		return fmt.Errorf("an answer claims to have %d bytes", size)
+	}
+	w.in = slices.Grow(w.in[:0], int(size))[:size]
+	if _, err := io.ReadFull(w.conn, w.in); err != nil {
+		return err
+	}
+	if !a.IsFlexible() {
+		return a.ReadFrom(w.in)
+	}
+	if w.in[0] != 0 {
+		return errors.New("the head of an answer has tagged fields")
+	}
+	return a.ReadFrom(w.in[1:])
+}
+
+func (w *wire) ask(q kmsg.Request, a kmsg.Response) error {
+	if err := w.send(w.encode(q)); err != nil {
+		return err
+	}
+	a.SetVersion(q.GetVersion())
+	return w.receive(a)
+}
