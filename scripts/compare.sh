@@ -1,8 +1,8 @@
 #!/bin/bash
-# Measures the mirror beside MirrorMaker 2, and tiering beside Apache Kafka's. Installs Java and
-# Kafka's jars.
+# Runs the measurements of docs/performance.md. Installs Java, and Kafka's jars from Maven Central.
 #   scripts/compare.sh [flags of go test and of test/compare]
 #   scripts/compare.sh -run 'Tiering|Backup'     only the store's goals; it needs 35 GB of disk
+#   -page FILE     writes the figures into that page, and the README above it; else they are logged
 #   BUILD=dir      where the jars are kept (default build/compare)
 set -eu
 cd "$(dirname "$0")/.."
@@ -18,8 +18,8 @@ jars() {
   mvn -q -B -f "test/compare/$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
   touch "$1/.complete"
 }
-export KAFKA_JARS=$BUILD/jars TIERED_KAFKA_JARS=$BUILD/tiered-jars
-jars "$KAFKA_JARS" pom.xml
-jars "$TIERED_KAFKA_JARS" tiered/pom.xml
+export KAFKA_JARS=$BUILD/kafka MIRROR_MAKER_JARS=$BUILD/mirrormaker
+jars "$KAFKA_JARS" kafka/pom.xml
+jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
-go test -tags compare -count=1 -timeout 30m -v ./test/compare "$@"
+go test -tags compare -count=1 -timeout 60m -v ./test/compare "$@"

@@ -13,7 +13,7 @@ import (
 
 var (
 	backlogMiB = flag.Int64("backlog", 2048, "MiB of lz4 to catch up with")
-	lagFor     = flag.Duration("lag", 8*time.Second, "how long the lag is measured")
+	lagFor     = flag.Duration("lag", 5*time.Second, "how long the lag is measured")
 	cutOver    = flag.Int("cutover", 1000, "partitions in the cut-over")
 	idle       = flag.Int("idle", 10_000, "idle partitions")
 	idleFor    = flag.Duration("idle-for", 20*time.Second, "how long their cost is measured")
@@ -42,7 +42,7 @@ func TestMirrorBesideMirrorMaker(t *testing.T) {
 	createTopics(t, source, bulkPartitions, "bulk")
 	createTopics(t, source, livePartitions, "live", "live-karst", "live-mm2")
 	records := fill(t, source, "bulk", bulkPartitions, *backlogMiB<<20)
-	p50, p99 := lag(t, kafka, kafka, "live", *lagFor) // it also warms Kafka up
+	p50, p99 := lag(t, kafka, kafka, "live", *lagFor/4) // it also warms Kafka up
 	t.Logf("a consumer of the source itself: lag p50 %v, p99 %v", p50, p99)
 
 	var ours, theirs cost

@@ -43,8 +43,8 @@ func await(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// freeAddrs returns three free addresses on loopback.
-func freeAddrs(t testing.TB) (addrs [3]string) {
+// freeAddrs returns six free addresses on loopback.
+func freeAddrs(t testing.TB) (addrs [6]string) {
 	for i := range addrs {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
@@ -54,11 +54,11 @@ func freeAddrs(t testing.TB) (addrs [3]string) {
 	return addrs
 }
 
-// java returns a command with the options of Kafka's scripts.
-func java(t testing.TB, args ...string) *exec.Cmd {
-	jars := os.Getenv("KAFKA_JARS")
+// java returns a command with the options of Kafka's scripts, and the jars that a variable names.
+func java(t testing.TB, variable string, args ...string) *exec.Cmd {
+	jars := os.Getenv(variable)
 	if jars == "" {
-		t.Fatal("KAFKA_JARS is not set: run make compare")
+		t.Fatal(variable, " is not set: run make compare")
 	}
 	return exec.Command("java", append([]string{
 		"-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
@@ -109,11 +109,19 @@ func startKafka(t testing.TB) string {
 }
 
 func launchKafka(t testing.TB, config string) {
-	format := java(t, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config)
+	formatKafka(t, config)
+	runKafka(t, config)
+}
+
+func formatKafka(t testing.TB, config string) {
+	format := java(t, "KAFKA_JARS", "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config)
 	if out, err := format.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	launch(t, java(t, "-Xms1g", "-Xmx1g", "kafka.Kafka", config))
+}
+
+func runKafka(t testing.TB, config string) process {
+	return launch(t, java(t, "KAFKA_JARS", "-Xms1g", "-Xmx1g", "kafka.Kafka", config))
 }
 
 func awaitKafka(t testing.TB, addr string, n int) {
@@ -154,7 +162,8 @@ config.storage.replication.factor=1
 // startMirrorMaker starts MirrorMaker 2 with the heap of connect-mirror-maker.sh.
 func startMirrorMaker(t testing.TB, from, to, topics string) process {
 	config := writeFile(t, mirrorMakerProperties, from, to, topics)
-	return launch(t, java(t, "-Xms256M", "-Xmx2G", "org.apache.kafka.connect.mirror.MirrorMaker", config))
+	return launch(t, java(t, "MIRROR_MAKER_JARS", "-Xms256M", "-Xmx2G",
+		"org.apache.kafka.connect.mirror.MirrorMaker", config))
 }
 
 // karst is one broker.
@@ -195,10 +204,12 @@ func (p process) cpu(t testing.TB) time.Duration {
 
 // residentMiB returns the resident size without pages of files, which is what a memory limit
 // counts.
-func (p process) residentMiB(t testing.TB) float64 {
+func (p process) residentMiB(t testing.TB) float64 { return p.statusMiB(t, "RssAnon") }
+
+func (p process) statusMiB(t testing.TB, field string) float64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p))
 	must(t, err)
-	_, rest, _ := strings.Cut(string(status), "RssAnon:")
+	_, rest, _ := strings.Cut(string(status), field+":")
 	kib, err := strconv.ParseFloat(strings.Fields(rest)[0], 64)
 	must(t, err)
 	return kib / 1024

@@ -25,7 +25,7 @@ import (
 
 var (
 	archivedMiB = flag.Int64("archived", 10240, "MiB in the store; the disk needs three times as much")
-	readMiB     = flag.Int64("read", 2048, "MiB that one reader takes from the store, three times")
+	readMiB     = flag.Int64("read", 512, "MiB that one reader takes from the store, six times")
 )
 
 const tieredPartitions = 2
@@ -34,7 +34,8 @@ const tieredPartitions = 2
 type tiering struct{ inSync, readMBps float64 }
 
 // Both run two brokers and tier to a directory. Kafka has its defaults, but for shorter intervals
-// and segments, which only shorten the preparation.
+// and segments, which only shorten the preparation. Its time to get in sync grows with the data,
+// and a tenth of that is enough for the goal.
 func TestTieringBesideKafka(t *testing.T) {
 	f := report(t, "tiering")
 	var ours, theirs tiering
@@ -44,29 +45,29 @@ func TestTieringBesideKafka(t *testing.T) {
 		c := proc.NewCluster(t, 1, settings...)
 		c.Start()
 		c.Add(2, settings...).Start()
-		ours = measureTiering(t, c.Broker(1).Addr, store)
+		ours = measureTiering(t, c.Broker(1).Addr, store, *archivedMiB<<20)
 		timeTakeOver(t, f, c, settings)
 	})
 	t.Run("kafka", func(t *testing.T) {
 		store := t.TempDir()
-		theirs = measureTiering(t, startTieredKafka(t, store), store)
+		theirs = measureTiering(t, startTieredKafka(t, store), store, *archivedMiB<<20/10)
 	})
 	if ours.inSync == 0 || theirs.inSync == 0 {
 		return
 	}
-	f.beside("a new replica of "+thousands(*archivedMiB)+" MiB is in sync", ours.inSync, theirs.inSync, "s").
-		atMost(0.2).oursAtMost(5)
-	f.beside("one reader of archived records, best of three", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
+	f.beside(fmt.Sprintf("a new replica is in sync: Karst's of %s MiB, Kafka's of %s MiB",
+		thousands(*archivedMiB), thousands(*archivedMiB/10)), ours.inSync, theirs.inSync, "s").atMost(0.2).oursAtMost(5)
+	f.beside("one reader of archived records, best of six", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
 }
 
-func measureTiering(t *testing.T, addr, store string) (m tiering) {
+func measureTiering(t *testing.T, addr, store string, archived int64) (m tiering) {
 	c := connect(t, addr)
-	admin, segment := kadm.NewClient(c), max(1<<20, min(1<<30, *archivedMiB<<20/40))
+	admin, segment := kadm.NewClient(c), max(1<<20, min(1<<30, archived/40))
 	createOnFirst(t, c, "bulk", tieredPartitions, "remote.storage.enable=true", fmt.Sprint("segment.bytes=", segment))
 	began := time.Now()
-	fill(t, c, "bulk", tieredPartitions, *archivedMiB<<20+tieredPartitions*(segment+1<<20))
+	fill(t, c, "bulk", tieredPartitions, archived+tieredPartitions*(segment+1<<20))
 	t.Logf("written after %.0f s", time.Since(began).Seconds())
-	await(t, "the records are archived", func() bool { return bytesBelow(store) >= *archivedMiB<<20 })
+	await(t, "the records are archived", func() bool { return bytesBelow(store) >= archived })
 	t.Logf("archived after %.0f s", time.Since(began).Seconds())
 	awaitIdleStore(t, store)
 	syscall.Sync()
@@ -77,10 +78,10 @@ func measureTiering(t *testing.T, addr, store string) (m tiering) {
 	answers, err := admin.AlterTopicConfigs(t.Context(), keepNone, "bulk")
 	must(t, err)
 	must(t, answers[0].Err)
-	size := min(*readMiB, *archivedMiB/2) << 20
+	size := min(*readMiB, *archivedMiB/20) << 20
 	awaitRemote(t, c, "bulk")
 	syscall.Sync()
-	for range 3 { // the first warms the JVM up
+	for range 6 { // the first ones warm the JVM up
 		m.readMBps = max(m.readMBps, readRate(t, c, "bulk", tieredPartitions, size))
 	}
 	t.Logf("in sync after %.2f s; remote reads at %.0f MB/s", m.inSync, m.readMBps)
@@ -240,7 +241,6 @@ rsm.config.dir=%[5]s
 
 // startTieredKafka starts two brokers, and returns the address of the first.
 func startTieredKafka(t *testing.T, store string) string {
-	t.Setenv("KAFKA_JARS", os.Getenv("TIERED_KAFKA_JARS"))
 	addrs := freeAddrs(t)
 	for i, own := range []string{
 		"process.roles=broker,controller\nlisteners=PLAINTEXT://" + addrs[0] + ",CONTROLLER://" + addrs[2],

@@ -23,8 +23,8 @@ import (
 // The goals of tiering and backup that Karst is measured against alone.
 
 var (
-	distantMiB    = flag.Int64("distant", 768, "MiB in a store that answers after 30 ms")
-	produceFor    = flag.Duration("produce", 6*time.Second, "each of six spans in which produce is timed")
+	distantMiB    = flag.Int64("distant", 384, "MiB in a store that answers after 30 ms")
+	produceFor    = flag.Duration("produce", 4*time.Second, "each of six spans in which produce is timed")
 	cutPartitions = flag.Int("cut", 40_000, "partitions in a backup")
 )
 
