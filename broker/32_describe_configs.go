@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -59,6 +60,9 @@ func configOwner(r metadata.Resource) (acl.ResourceType, string) {
 	return acl.Cluster, acl.ClusterName
 }
 
+// topicOptions is shared, because a request may name every topic.
+var topicOptions = sync.OnceValue(func() []config.Option { return config.Options(config.ScopeTopic) })
+
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig
 
 func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.DescribeConfigsRequest) ([]configEntry, error) {
@@ -75,7 +79,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 			return nil, &metadata.UnknownTopicError{Name: r.ResourceName}
 		}
 		layers.Topic = own
-		return entries(config.Options(config.ScopeTopic), r.ConfigNames, req, layers.TopicValue), nil
+		return entries(topicOptions(), r.ConfigNames, req, layers.TopicValue), nil
 	case resourceBroker:
 		if r.ResourceName == "" {
 			return clusterDefaults(own, r.ConfigNames, req), nil

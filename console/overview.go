@@ -131,21 +131,27 @@ func groupSentence(v *visit, g readmodel.Group) health.Sentence {
 }
 
 func slowestGroups(v *visit) {
-	var groups []readmodel.Group
-	for _, g := range v.view.Groups {
-		if g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
-			if g, _ = visiblePart(v, g); g.Lag != 0 {
+	var groups []*readmodel.Group
+	for i := range v.view.Groups {
+		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
+			if part, whole := visiblePart(v, *g); !whole {
+				g = new(part)
+			}
+			if g.Lag != 0 {
 				groups = append(groups, g)
 			}
 		}
 	}
-	slices.SortStableFunc(groups, func(a, b readmodel.Group) int { // as unsigned, the unknown come first
-		return cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag))
+	slices.SortFunc(groups, func(a, b *readmodel.Group) int { // as unsigned, the unknown come first
+		if order := cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag)); order != 0 {
+			return order
+		}
+		return strings.Compare(a.ID, b.ID)
 	})
 	for i, g := range groups {
-		warned := i < excerptRows && g.TimeLagMs.Known() && groupSentence(v, g).Severity == health.Warning
+		warned := i < excerptRows && g.TimeLagMs.Known() && groupSentence(v, *g).Severity == health.Warning
 		if warned || g.Members > 0 && g.TimeLagMs >= farBehind {
-			leadWithGroup(v, g)
+			leadWithGroup(v, *g)
 			break
 		}
 	}
@@ -157,7 +163,7 @@ func slowestGroups(v *visit) {
 	var rows [][]any
 	for _, g := range groups {
 		behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
-		name := page.Hinted{Value: groupLink(g.ID), Hint: groupSentence(v, g).Text}
+		name := page.Hinted{Value: groupLink(g.ID), Hint: groupSentence(v, *g).Text}
 		rows = append(rows, []any{name, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
 	}
 	empty := unlessGroupsMissing(v, "No group is behind.")

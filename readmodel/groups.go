@@ -67,14 +67,19 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		Coordinator: int32(m.o.ID), Members: len(members),
 	}}
 	topics := map[string]*TopicLag{}
+	var last *TopicLag // offsets come by topic
 	topic := func(name string) *TopicLag {
-		if topics[name] == nil {
-			topics[name] = &TopicLag{Group: s.ID, Topic: name}
-			if t, ok := im.Topic(name); ok {
-				topics[name].Positions = slices.Repeat([]Position{{Unknown, Unknown, Unknown, Unknown}}, len(t.Partitions))
-			}
+		if last != nil && last.Topic == name {
+			return last
 		}
-		return topics[name]
+		if last = topics[name]; last == nil {
+			last = &TopicLag{Group: s.ID, Topic: name}
+			if t, ok := im.Topic(name); ok {
+				last.Positions = slices.Repeat([]Position{{Unknown, Unknown, Unknown, Unknown}}, len(t.Partitions))
+			}
+			topics[name] = last
+		}
+		return last
 	}
 	s.subscribed, s.Progress.Rebalances = g.Subscriptions(), departures(g, m.o.Wall())
 	for _, name := range s.subscribed {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 	"sync"
@@ -37,13 +38,31 @@ func (m *Model) serveEnds(_ context.Context, topics []uuid.UUID) (ends, error) {
 	return led, nil
 }
 
-// leaderLog finds a partition among a broker's logs, if the broker leads it.
-func leaderLog(logs []replica.LogStats, index int) (replica.LogStats, bool) {
-	i, ok := slices.BinarySearchFunc(logs, int32(index), func(l replica.LogStats, index int32) int { return cmp.Compare(l.Index, index) })
-	if !ok {
-		return replica.LogStats{}, false
+// ledBy yields those of a broker's logs of which both it and the metadata say that it leads them.
+func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) iter.Seq[*replica.LogStats] {
+	return func(yield func(*replica.LogStats) bool) {
+		for i := range logs {
+			l := &logs[i]
+			if l.Leads && uint(l.Index) < uint(len(t.Partitions)) && t.Partitions[l.Index].Leader == id && !yield(l) {
+				return
+			}
+		}
 	}
-	return logs[i], logs[i].Leads
+}
+
+// leaderLogs returns a topic's logs by partition. Leads is false where the leader has not told.
+func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
+	logs := s.logs[t]
+	if logs == nil {
+		logs = slices.Repeat([]*replica.LogStats{{}}, len(t.Partitions))
+		for id, led := range s.ends {
+			for l := range ledBy(id, t, led[t.ID]) {
+				logs[l.Index] = l
+			}
+		}
+		s.logs[t] = logs
+	}
+	return logs
 }
 
 // place identifies a record. Below the high watermark, a record does not change within a leader epoch.
@@ -76,11 +95,12 @@ type measurement struct {
 	im          *metadata.Image
 	now         int64
 	ends        map[metadata.BrokerID]ends
+	logs        map[*metadata.Topic][]*replica.LogStats // as they are needed
 	failed      failures
 	known, used timestamps
 	probes      map[place]*probe
 	anyOpen     bool                        // a partition has an open transaction
-	limits      map[string]config.Retention // by topic, as they are needed
+	limits      map[string]config.Retention // by a topic's own settings, as they are needed
 	busy        map[int64]*metadata.Txn     // by producer id, once it is needed
 }
 
@@ -98,6 +118,7 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 	s := measurement{
 		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)),
 		probes: map[place]*probe{}, limits: map[string]config.Retention{},
+		logs: make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
 	}
 	if len(topics) > 0 {
 		s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
@@ -142,11 +163,10 @@ func (s *measurement) topic(g *groupState, lag TopicLag) {
 		return
 	}
 	t, _ := s.im.Topic(lag.Topic)
-	for i := range lag.Positions {
+	for i, log := range s.leaderLogs(t) {
 		p, meta := &lag.Positions[i], &t.Partitions[i]
 		next := place{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
-		log, ok := leaderLog(s.ends[meta.Leader][t.ID], i)
-		if !ok {
+		if !log.Leads {
 			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // it reports its end in the answer to a probe
 				s.ask(next, p)
 			}

@@ -137,8 +137,8 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 // fewGroups is the number of groups up to which asking for each is cheaper than a view.
 const fewGroups = 3
 
-// ManyPartitions is the number from which a look at every partition takes a noticeable time.
-const ManyPartitions = 10_000
+// manyPartitions is the number from which a look at every partition takes a noticeable time.
+const manyPartitions = 10_000
 
 // freshGroups measures the named groups, or all.
 func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees func(string) bool) ([]Group, bool) {
@@ -156,7 +156,7 @@ func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees fun
 		return all, len(all) == len(ids)
 	}
 	read := m.Fresh
-	if last := m.view.last(); q.Trouble && last != nil && last.Health.Partitions >= ManyPartitions {
+	if last := m.view.last(); q.Trouble && last != nil && last.Health.Partitions >= manyPartitions {
 		read = m.View
 	}
 	v, err := read(ctx)

@@ -1,6 +1,7 @@
 package readmodel
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -144,7 +145,7 @@ func (m *Model) progress(s *measurement, g *groupState) {
 // observe leaves the most unread bytes of a partition in BySize.Used.
 func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Position) {
 	o.sample.partitions = len(positions)
-	readsUncommitted := false
+	readsUncommitted, logs := false, s.leaderLogs(t)
 	for i, p := range positions {
 		if !p.Lag.Known() {
 			o.Unmeasured++
@@ -154,7 +155,7 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		if p.Lag == 0 && !s.anyOpen {
 			continue
 		}
-		log, _ := leaderLog(s.ends[t.Partitions[i].Leader][t.ID], i) // zero from an earlier release
+		log := logs[i] // zero from an earlier release
 		next := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
 		open := log.Stable < log.HighWatermark
 		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable
@@ -211,7 +212,11 @@ func (s *measurement) holder(at place, first head) private.Standing {
 
 // retentionOf returns the limits at which a topic's records are deleted; negative: none.
 func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
-	r, ok := s.limits[topic]
+	var own string // most topics have the same few settings, and parsing is slow
+	if set := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic}); len(set) > 0 {
+		own = fmt.Sprintf("%q", set)
+	}
+	r, ok := s.limits[own]
 	if !ok {
 		c, err := config.ParseTopic(m.o.Set.Layers(s.im, topic))
 		if r = c.Retention; err != nil || !r.Delete {
@@ -219,7 +224,7 @@ func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
 		} else if c.Archive.Tiered {
 			r.Bytes = -1 // the leader reports the size of the local part only
 		}
-		s.limits[topic] = r
+		s.limits[own] = r
 	}
 	return r
 }

@@ -1,7 +1,6 @@
 package readmodel
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -45,7 +44,7 @@ type report struct {
 }
 
 type topicReport struct {
-	Stats replica.TopicStats
+	Stats replica.TopicStats // see foldFollowers
 	Rates Rates
 }
 
@@ -93,7 +92,8 @@ func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time)
 
 // groups measures this broker's groups, in as few batches as memory allows.
 func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
-	im, used := r.o.Set.Image(), make(timestamps, len(r.timestamps))
+	im := r.o.Set.Image()
+	var used timestamps
 	var batch []*groupState
 	var later []string
 	var positions int // in the batch
@@ -111,7 +111,12 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	loading = r.o.Groups.Each(read) != nil
 	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
 	for len(batch) > 0 {
-		maps.Copy(used, r.measure(ctx, im, batch, r.timestamps))
+		if more := r.measure(ctx, im, batch, r.timestamps); len(used) == 0 {
+			used = more
+		} else {
+			maps.Copy(used, more)
+		}
+		all = slices.Grow(all, len(batch))
 		for _, g := range batch {
 			if !detailed {
 				for i := range g.Topics {
@@ -126,19 +131,37 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	}
 	r.timestamps = used
 	r.tracks.sweep()
-	slices.SortFunc(all, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
 	return all, loading
 }
 
 func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
-	topics, traffic := map[uuid.UUID]topicReport{}, map[uuid.UUID]replica.Traffic{}
+	n := len(r.traffic.newer)
+	topics, traffic := make(map[uuid.UUID]topicReport, n), make(map[uuid.UUID]replica.Traffic, n)
 	before, age := r.traffic.advance(now, rateWindow, traffic)
 	for t := range r.o.Set.Image().Topics() {
 		if stats, ok := replica.Stats(r.o.Set, t.ID); ok {
+			stats.Logs = foldFollowers(stats.Logs)
 			topics[t.ID], traffic[t.ID] = topicReport{stats, ratesBetween(before[t.ID], stats.Traffic, age)}, stats.Traffic
 		}
 	}
 	return topics
+}
+
+// foldFollowers replaces the logs that this broker does not lead by one at the end. A view needs
+// only the sum of their sizes, also in earlier releases.
+func foldFollowers(logs []replica.LogStats) []replica.LogStats {
+	led, rest := logs[:0], replica.LogStats{Index: math.MaxInt32}
+	for _, l := range logs {
+		if l.Leads {
+			led = append(led, l)
+		} else {
+			rest.Size += l.Size
+		}
+	}
+	if rest.Size > 0 {
+		led = append(led, rest)
+	}
+	return led
 }
 
 func ratesBetween(before, after replica.Traffic, age time.Duration) Rates {

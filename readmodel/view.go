@@ -3,6 +3,8 @@ package readmodel
 import (
 	"cmp"
 	"slices"
+	"sort"
+	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
 )
@@ -34,12 +36,14 @@ func join(im *metadata.Image, reports map[metadata.BrokerID]*report, failed fail
 			v.Brokers[i].Silent, v.Silent = err.Error(), append(v.Silent, int32(b.ID))
 		}
 	}
+	var partitions []Partition
 	for t := range im.Topics() {
 		need := 1
 		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
 			need = minISR(t.Name)
 		}
-		v.joinTopic(t, brokers, need)
+		partitions = v.appendPartitions(partitions[:0], t)
+		v.joinTopic(t, partitions, brokers, need)
 	}
 	v.joinGroups()
 	return v
@@ -73,14 +77,14 @@ func (t topicReport) size() (sum Count) {
 	return sum
 }
 
-func (v *View) joinTopic(t *metadata.Topic, brokers map[metadata.BrokerID]*Broker, minISR int) {
+func (v *View) joinTopic(t *metadata.Topic, partitions []Partition, brokers map[metadata.BrokerID]*Broker, minISR int) {
 	first := &t.Partitions[0]
 	out := Topic{Name: t.Name, Internal: metadata.IsInternal(t.Name), ReplicationFactor: len(first.Replicas) - len(first.Adding)}
 	for _, r := range v.reports {
-		out.Rates, out.DiskSize = out.plus(r.Topics[t.ID].Rates), out.DiskSize+r.Topics[t.ID].size()
+		part := r.Topics[t.ID]
+		out.Rates, out.DiskSize = out.plus(part.Rates), out.DiskSize+part.size()
 	}
-	for i := range t.Partitions {
-		p := v.partition(t, i)
+	for _, p := range partitions {
 		out.count(p.Partition, minISR)
 		v.count(p.Partition, minISR)
 		if out.Size = out.Size.Plus(p.Size); out.Size.Known() {
@@ -107,19 +111,23 @@ func (v *View) joinTopic(t *metadata.Topic, brokers map[metadata.BrokerID]*Broke
 
 func (v *View) joinGroups() {
 	v.GroupsComplete = true
-	if t, ok := v.Image.Topic(metadata.OffsetsTopic); ok {
-		for i, p := range t.Partitions {
-			if !v.partition(t, i).Size.Known() || v.reports[p.Leader].Loading {
-				v.GroupsComplete, v.Lag = false, Unknown
-			}
+	for _, p := range v.Partitions(metadata.OffsetsTopic) {
+		if !p.Size.Known() || v.reports[p.Leader].Loading {
+			v.GroupsComplete, v.Lag = false, Unknown
 		}
 	}
+	var groups []*Group // they are too large to sort
 	for _, r := range v.reports {
-		v.Groups = append(v.Groups, r.Groups...)
+		for i := range r.Groups {
+			groups = append(groups, &r.Groups[i])
+		}
 	}
-	slices.SortFunc(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
-	v.Groups = slices.CompactFunc(v.Groups, func(a, b Group) bool { return a.ID == b.ID }) // it moved between two reports
-	for _, g := range v.Groups {
+	slices.SortFunc(groups, func(a, b *Group) int { return strings.Compare(a.ID, b.ID) })
+	// A group may have moved between two reports.
+	groups = slices.CompactFunc(groups, func(a, b *Group) bool { return a.ID == b.ID })
+	v.Groups = slices.Grow(v.Groups, len(groups))
+	for _, g := range groups {
+		v.Groups = append(v.Groups, *g)
 		v.Lag = v.Lag.Plus(g.Lag)
 		for _, lag := range g.Topics {
 			if t, ok := v.Topic(lag.Topic); ok {
@@ -135,7 +143,7 @@ func (v *View) joinGroups() {
 
 // Topic finds a topic.
 func (v *View) Topic(name string) (*Topic, bool) {
-	i, ok := slices.BinarySearchFunc(v.Topics, name, func(t Topic, name string) int { return cmp.Compare(t.Name, name) })
+	i, ok := sort.Find(len(v.Topics), func(i int) int { return strings.Compare(name, v.Topics[i].Name) })
 	if !ok {
 		return nil, false
 	}
@@ -143,23 +151,27 @@ func (v *View) Topic(name string) (*Topic, bool) {
 }
 
 // Partitions lists a topic's partitions.
-func (v *View) Partitions(topic string) (all []Partition) {
-	if t, ok := v.Image.Topic(topic); ok {
-		for i := range t.Partitions {
-			all = append(all, v.partition(t, i))
+func (v *View) Partitions(topic string) []Partition {
+	t, ok := v.Image.Topic(topic)
+	if !ok {
+		return nil
+	}
+	return v.appendPartitions(make([]Partition, 0, len(t.Partitions)), t)
+}
+
+// appendPartitions needs an empty slice.
+func (v *View) appendPartitions(all []Partition, t *metadata.Topic) []Partition {
+	for i := range t.Partitions {
+		all = append(all, Partition{int32(i), &t.Partitions[i], Unknown, Unknown, Unknown, Unknown})
+	}
+	for id, r := range v.reports {
+		for l := range ledBy(id, t, r.Topics[t.ID].Stats.Logs) {
+			p := &all[l.Index]
+			p.Start, p.Stable = Count(l.Start), Count(l.Stable)
+			p.HighWatermark, p.Size = Count(l.HighWatermark), Count(l.Size)
 		}
 	}
 	return all
-}
-
-func (v *View) partition(t *metadata.Topic, i int) Partition {
-	p := &t.Partitions[i]
-	if r := v.reports[p.Leader]; r != nil {
-		if l, ok := leaderLog(r.Topics[t.ID].Stats.Logs, i); ok {
-			return Partition{int32(i), p, Count(l.Start), Count(l.Stable), Count(l.HighWatermark), Count(l.Size)}
-		}
-	}
-	return Partition{int32(i), p, Unknown, Unknown, Unknown, Unknown}
 }
 
 // Owner is the broker that keeps a topic's history and exports its totals: the leader of partition 0, else the controller.

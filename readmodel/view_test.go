@@ -62,6 +62,22 @@ func TestSilentBrokerGivesUnknownAndNeverZero(t *testing.T) {
 	}
 }
 
+func TestFollowersCountOnlyAsBytes(t *testing.T) {
+	v := viewOf(t, 0)
+	logs := foldFollowers([]replica.LogStats{{Size: 7}, {Index: 1, Leads: true, Size: 100}, {Index: 2, Size: 20}})
+	r := &report{Topics: map[uuid.UUID]topicReport{both: {Stats: replica.TopicStats{Logs: logs}}}}
+	v = join(v.Image, map[metadata.BrokerID]*report{1: r, 2: {}}, nil, nil)
+	topic, _ := v.Topic("both")
+	p := v.Partitions("both")
+	if topic.DiskSize != 127 || v.Brokers[0].Size != 127 || p[0].Size.Known() || p[1].Size != 100 {
+		t.Errorf("%+v with %+v", topic, p)
+	}
+	// Earlier releases search the logs by index.
+	if len(logs) != 2 || logs[0].Index > logs[1].Index {
+		t.Errorf("the report has %+v", logs)
+	}
+}
+
 func TestHistoryAveragesTheMinuteOfOwnedSeries(t *testing.T) {
 	before, after := viewOf(t, 1000), viewOf(t, 7000)
 	after.At = before.At.Add(time.Minute)

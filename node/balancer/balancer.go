@@ -126,8 +126,9 @@ func topicsOf(v *readmodel.View) map[uuid.UUID]controller.TopicMeasures {
 	for _, t := range v.Topics {
 		meta, _ := v.Image.Topic(t.Name)
 		measured := controller.TopicMeasures{Traffic: max(0, int64(t.BytesIn)) / int64(len(meta.Partitions))}
-		for _, p := range v.Partitions(t.Name) {
-			measured.Bytes = append(measured.Bytes, int64(p.Size))
+		measured.Bytes = make([]int64, len(meta.Partitions))
+		for i, p := range v.Partitions(t.Name) {
+			measured.Bytes[i] = int64(p.Size)
 		}
 		all[meta.ID] = measured
 	}
