@@ -179,20 +179,14 @@ func showQuickFindings(v *visit) *health.Snapshot {
 	return snapshot
 }
 
-// doctorPage waits to be asked for all checks where they take seconds.
 func doctorPage(v *visit) error {
-	checks := v.param("checks")
-	if checks == "" && v.Format() == "" && v.view.Health.Partitions >= readmodel.ManyPartitions {
-		checks = "quick"
-	}
 	v.Command = "kctl doctor"
-	if checks == "quick" {
+	if v.param("checks") == "quick" {
 		v.Query = &page.Form{Title: "Run the checks", Fields: []page.Field{
 			{Name: "checks", Label: "Checks", Options: []string{"all", "quick"}},
 		}}
 		showQuickFindings(v)
-		v.Note(page.Info, "These are the quick checks. The others look at every partition, transaction and group, "+
-			"which takes some seconds in a large cluster.")
+		v.Note(page.Info, "These are the quick checks. The others look at every partition, transaction and group.")
 		return nil
 	}
 	client := v.ops()

@@ -22,7 +22,7 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	for _, k := range checks {
 		needs |= k.Needs
 	}
-	s := &health.Snapshot{Cluster: cluster, Taken: time.Now()}
+	s := &health.Snapshot{Cluster: cluster, Taken: time.Now(), Growth: needs&health.Disks != 0}
 	if needs&^(health.Mirrors|health.Store|health.Balance|health.Groups) != 0 {
 		if err := c.gatherTopics(ctx, s); err != nil {
 			return nil, err
@@ -107,6 +107,7 @@ func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
 			continue
 		}
 		topic := health.Topic{Name: *t.Topic, Internal: t.IsInternal}
+		topic.Partitions = slices.Grow(topic.Partitions, len(t.Partitions))
 		for _, p := range t.Partitions {
 			topic.Partitions = append(topic.Partitions,
 				health.Partition{Index: p.Partition, Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR})

@@ -59,7 +59,10 @@ func addLed(led map[int32]kadm.TopicsSet, leader int32, topic string, partition 
 
 // gatherHanging leaves out the partitions without a leader that answers: they have other findings.
 func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
-	led, ids := map[int32]kadm.TopicsSet{}, responsive(s)
+	led := map[int32]kadm.TopicsSet{}
+	ids := slices.DeleteFunc(responsive(s), func(id int32) bool {
+		return slices.ContainsFunc(s.Logs, func(l private.Logs) bool { return l.Broker == id && l.TxnsSearched })
+	})
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
 			if slices.Contains(ids, p.Leader) {

@@ -130,9 +130,11 @@ func (h *Handlers) describeBroker(im *metadata.Image, b *metadata.Broker, listen
 func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
 	var n metadata.PartitionCounts
 	for t := range im.Topics() {
-		need := 1
-		if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
-			need = int(c.Replication.MinInsyncReplicas)
+		need := 1 // it matters only to a partition that lacks a replica, and parsing is slow
+		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
+			if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
+				need = int(c.Replication.MinInsyncReplicas)
+			}
 		}
 		for i := range t.Partitions {
 			n.Add(&t.Partitions[i], need)
@@ -178,5 +180,6 @@ func (h *Handlers) DescribeNode() private.Node {
 		}
 		out.Dirs = append(out.Dirs, dir)
 	}
+	h.growth.observe(time.Now(), out.Dirs)
 	return out
 }

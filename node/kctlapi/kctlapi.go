@@ -50,6 +50,7 @@ type Handlers struct {
 	MirrorWorkers *private.Workers
 	StoreWorkers  *private.Workers // nil without a store
 	o             Options
+	growth        growth
 }
 
 // New starts nothing; the caller runs the workers.

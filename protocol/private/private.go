@@ -136,6 +136,10 @@ type Directory struct {
 	Total  int64  `json:"total_bytes"`
 	Usable int64  `json:"usable_bytes"`
 	Error  string `json:"error,omitempty"` // it is offline
+	// Grown is by how much Usable has fallen in the last GrownInMs, which is one or two minutes. That
+	// is 0 in a broker's first minutes, and up to level 2.
+	Grown     int64 `json:"grown_bytes,omitempty"`
+	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 }
 
 // DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again; Undo takes it back.

@@ -44,7 +44,11 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	}
 	measureRest(t, c)
 	crawl(t, c.Broker(1))
-	for _, path := range []string{"/doctor?checks=all", "/metrics", "/metrics?scope=cluster"} {
+	for _, path := range []string{"/doctor", "/moves/rebalance", "/moves"} { // the dearest pages
+		time.Sleep(5 * time.Second) // so they must wait for a new view
+		timePage(t, c.Broker(1), path)
+	}
+	for _, path := range []string{"/metrics", "/metrics?scope=cluster"} {
 		began := time.Now()
 		_, body := getPage(t, c.Broker(1), path)
 		t.Logf("%s: %v, %d lines", path, time.Since(began), strings.Count(body, "\n"))
@@ -69,11 +73,11 @@ func populate(t *testing.T, c *proc.Cluster) {
 	}
 	c.AwaitHealth()
 	var wg sync.WaitGroup
-	for g := range loadGroups {
-		own := client(t, c.Broker(1).Addr)
+	for some := range slices.Chunk(topics, 100) {
 		wg.Go(func() {
-			for _, topic := range topics {
-				commitAt(t, own, fmt.Sprint(topic, "-group-", g), topic, loadPartitions, 0)
+			for i := range len(some) * loadGroups {
+				topic := some[i/loadGroups]
+				commitAt(t, cl, fmt.Sprint(topic, "-group-", i%loadGroups), topic, loadPartitions, 0)
 			}
 		})
 	}
@@ -109,18 +113,26 @@ func measureRest(t *testing.T, c *proc.Cluster) {
 	}
 }
 
+func timePage(t *testing.T, b *proc.Broker, path string) string {
+	began := time.Now()
+	status, body := getPage(t, b, path)
+	report, took := t.Logf, time.Since(began)
+	if status != http.StatusOK || took >= time.Second {
+		report = t.Errorf
+	}
+	report("%d %6d ms %8d bytes  %s", status, took.Milliseconds(), len(body), path)
+	return body
+}
+
 // crawl follows the links from the first page, one of each shape. It skips exports, which hold all rows.
 func crawl(t *testing.T, b *proc.Broker) {
 	links, digits := regexp.MustCompile(`<a [^>]*href="([^"#]+)`), regexp.MustCompile(`\d+`)
 	queue, seen := []*url.URL{{Path: "/"}}, map[string]bool{}
 	for i := 0; i < len(queue); i++ {
-		began := time.Now()
-		status, body := getPage(t, b, queue[i].String())
-		report, took := t.Logf, time.Since(began)
-		if status != http.StatusOK || took >= time.Second || i == 0 && len(body) >= 150_000 {
-			report = t.Errorf
+		body := timePage(t, b, queue[i].String())
+		if i == 0 && len(body) >= 150_000 {
+			t.Error("the first page is too large")
 		}
-		report("%d %6d ms %8d bytes  %s", status, took.Milliseconds(), len(body), queue[i])
 		for _, link := range links.FindAllStringSubmatch(body, -1) {
 			u, err := queue[i].Parse(html.UnescapeString(link[1]))
 			if err != nil || u.Host != "" || strings.HasPrefix(u.Path, "/debug") || len(u.Query()) > 2 || u.Query().Has("format") {

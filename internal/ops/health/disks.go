@@ -120,7 +120,11 @@ func diskSizeUnknown(s *Snapshot) (out []Finding) {
 }
 
 func diskPause(s *Snapshot) time.Duration {
-	if slices.ContainsFunc(s.disks(), func(d Disk) bool { return d.Used() > diskWatched }) {
+	unknown := func(d Disk) bool {
+		_, span := s.growth(d)
+		return d.Used() > diskWatched && span == 0
+	}
+	if slices.ContainsFunc(s.disks(), unknown) {
 		return time.Second
 	}
 	return 0
@@ -147,16 +151,30 @@ func disksFilling(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// fullIn extrapolates the growth between the two looks. soon is false beyond 12 hours.
-func (s *Snapshot) fullIn(d Disk) (left time.Duration, soon bool) {
-	later := s.latest()
-	for _, then := range later.disks() {
-		if then.Broker == d.Broker && then.Path == d.Path && then.Usable < d.Usable {
-			seconds := float64(then.Usable) / float64(d.Usable-then.Usable) * later.Taken.Sub(s.Taken).Seconds()
-			if seconds < (12 * time.Hour).Seconds() {
-				return time.Duration(seconds * float64(time.Second)), true
+// growth is what the broker says of a disk, or else the difference between the two looks. The span
+// is 0 if there is neither.
+func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
+	for _, told := range s.Nodes[d.Broker].Dirs {
+		if s.Growth && told.Path == d.Path && told.GrownInMs > 0 {
+			return told.Grown, time.Duration(told.GrownInMs) * time.Millisecond
+		}
+	}
+	if s.Later != nil {
+		for _, then := range s.Later.disks() {
+			if then.Broker == d.Broker && then.Path == d.Path {
+				return d.Usable - then.Usable, s.Later.Taken.Sub(s.Taken)
 			}
 		}
 	}
-	return 0, false
+	return 0, 0
+}
+
+// fullIn extrapolates the growth. soon is false beyond 12 hours.
+func (s *Snapshot) fullIn(d Disk) (left time.Duration, soon bool) {
+	bytes, span := s.growth(d)
+	seconds := float64(d.Usable) / float64(max(bytes, 1)) * span.Seconds()
+	if bytes <= 0 || seconds >= (12*time.Hour).Seconds() {
+		return 0, false
+	}
+	return time.Duration(seconds * float64(time.Second)), true
 }

@@ -220,6 +220,18 @@ func TestDiskThatGrowsFastIsReportedEarly(t *testing.T) {
 	}
 }
 
+func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
+	s := sound()
+	s.Growth = true
+	for id, grown := range map[int32]int64{1: 0, 2: 900 << 20, 3: -gib} {
+		s.Nodes[id].Dirs[0].Grown, s.Nodes[id].Dirs[0].GrownInMs = grown, 60_000
+	}
+	found, pause := texts(s, "disk-filling"), s.SecondLook(Checks())
+	if pause != 0 || len(found) != 1 || !strings.Contains(found[0], "full in 56m") {
+		t.Errorf("after %v: %q", pause, found)
+	}
+}
+
 func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 	for _, c := range []struct {
 		policy         string

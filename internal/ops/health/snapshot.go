@@ -14,7 +14,7 @@ type Parts uint8
 const (
 	Topics       Parts = 1 << iota // Listeners and Topics
 	Logs                           // Logs and Silent
-	Disks                          // Disks; Karst's brokers report them in the Cluster anyway
+	Disks                          // Disks and Growth; Karst's brokers report both in the Cluster
 	Transactions                   // Hanging
 	Mirrors                        // MirrorStatus
 	Store                          // Archive
@@ -31,6 +31,7 @@ type Snapshot struct {
 	Logs    []private.Logs
 	Silent  map[int32]string // why a live broker did not describe its logs
 	Disks   []Disk           // of Apache Kafka
+	Growth  bool             // the part Disks was asked for, so the brokers' reports of growth count
 	Hanging []private.OpenTxn
 	Groups  []private.GroupProgress // those that the user may describe
 	Gaps    []Gap

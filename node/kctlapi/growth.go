@@ -1,0 +1,40 @@
+package kctlapi
+
+import (
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// growthWindow is a little below a minute, because the read model describes the broker that often.
+const growthWindow = 55 * time.Second
+
+// growth remembers two earlier readings of the log directories, so that a doctor need not wait for
+// a second one to see how fast a disk fills.
+type growth struct {
+	mu           sync.Mutex
+	older, newer reading
+}
+
+type reading struct {
+	at     time.Time
+	usable map[string]int64 // by path
+}
+
+// observe compares directories with a reading that is at least growthWindow old, if there is one.
+func (g *growth) observe(now time.Time, dirs []private.Directory) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if now.Sub(g.newer.at) >= growthWindow {
+		g.older, g.newer = g.newer, reading{now, map[string]int64{}}
+		for _, d := range dirs {
+			g.newer.usable[d.Path] = d.Usable
+		}
+	}
+	for i, d := range dirs {
+		if before, ok := g.older.usable[d.Path]; ok {
+			dirs[i].Grown, dirs[i].GrownInMs = before-d.Usable, now.Sub(g.older.at).Milliseconds()
+		}
+	}
+}
