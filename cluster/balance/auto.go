@@ -165,6 +165,10 @@ func (s *step) look() {
 	if s.Paused = trouble; trouble != "" {
 		return
 	}
+	if _, full := s.fullIn(measures); goal == planner.Relieve && !full { // space was freed meanwhile
+		s.Status = Status{}
+		return
+	}
 	s.plan(measures, goal)
 	if s.sharing = goal == planner.Even; !s.sharing && len(s.queue) == 0 {
 		s.Paused = "no other broker has room for its replicas"
@@ -190,13 +194,21 @@ func (s *step) fullDisk() string {
 		return ""
 	}
 	measures, _ := s.Measure(false)
-	headroom := s.headroom(measures)
-	for _, id := range slices.Sorted(maps.Keys(headroom)) {
-		if headroom[id] < 0 {
-			return fmt.Sprintf("the disk of broker %d is nearly full", id)
-		}
+	if id, full := s.fullIn(measures); full {
+		return fmt.Sprintf("the disk of broker %d is nearly full", id)
 	}
 	return ""
+}
+
+// fullIn finds the first broker whose disk needs relief.
+func (s *step) fullIn(m controller.Measures) (broker int32, found bool) {
+	headroom := s.headroom(m)
+	for _, id := range slices.Sorted(maps.Keys(headroom)) {
+		if headroom[id] < 0 {
+			return id, true
+		}
+	}
+	return 0, false
 }
 
 // headroom is planner.Headroom of the brokers that have reported their disks.

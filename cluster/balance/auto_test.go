@@ -377,6 +377,26 @@ func TestFullDiskIsRelievedAndNothingGoesBack(t *testing.T) {
 	}
 }
 
+func TestDiskThatHasRoomAgainIsNoReasonToPause(t *testing.T) {
+	w := newWorld(t, "----")
+	w.pass(60)
+	w.other[1] = 7900 * mib
+	old, _ := w.measure(false)
+	w.other[1] = 0
+	w.auto.Step(Facts{
+		Now: w.now.Add(time.Hour), View: w.view(), Level: w.level,
+		Measure: func(fresh bool) (controller.Measures, string) {
+			if fresh {
+				return w.measure(true)
+			}
+			return old, ""
+		},
+	})
+	if w.auto.Status != (Status{}) {
+		t.Errorf("%+v", w.auto.Status)
+	}
+}
+
 // Brokers die and return, copies stall and controllers change. check sees every command. When all
 // is well again, the balancer comes to rest with every replica in sync.
 func TestBalancerIsSafeAndComesToRestAfterAnyFaults(t *testing.T) {
