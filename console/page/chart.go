@@ -11,7 +11,7 @@ import (
 type Chart struct {
 	Title, Line, Area string
 	Now, Peak         any
-	Scale             []any  // the labels of the vertical axis, from the top
+	Scale             []any  // the labels of the vertical axis, from the top; none if no point is known
 	Times             []tick // those of the horizontal one
 	Values            string // the text of each point, with | between them
 	Marks             []placedMark
@@ -52,7 +52,10 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 	peak := slices.Max(points)
 	_, binary := any(now).(Rate)
 	top := roundUp(peak, binary)
-	c := Chart{Title: title, Now: now, Peak: U(peak), Scale: []any{U(top), U(top / 2), U(0)}}
+	c := Chart{Title: title, Now: now, Peak: U(peak)}
+	if peak >= 0 {
+		c.Scale = []any{U(top), U(top / 2), U(0)}
+	}
 	c.Line, c.Area = paths(points, top)
 	values := make([]string, len(points))
 	for i, point := range points {

@@ -92,6 +92,10 @@ func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
 	if young := p.Charts[1]; len(young.Marks) != 1 || strings.Count(young.Values, "|") > 17 {
 		t.Errorf("a young series must begin with its first mark: %+v", young)
 	}
+	AddChart(p, "", now.Add(-time.Hour), []int64{-1, -1}, Rate(-1))
+	if unknown := p.Charts[2]; len(unknown.Scale) > 0 {
+		t.Errorf("a series without a known point has an axis: %v", unknown.Scale)
+	}
 	for _, n := range []int64{-1, 0, 1, 999, 1001, 1 << 56, 1 << 60, math.MaxInt64} {
 		if top := min(roundUp(n, true), roundUp(n, false)); top < max(n, 1) {
 			t.Errorf("the axis of %d ends at %d", n, top)

@@ -137,6 +137,7 @@ async function shoot(page, name, path, prepare) {
     await page.setViewportSize({ width, height: Math.min(height, width === 390 ? 1500 : 1150) });
     for (const colorScheme of ["light", "dark"]) {
       await page.emulateMedia({ colorScheme });
+      await page.evaluate("new Promise((painted) => requestAnimationFrame(() => requestAnimationFrame(painted)))");
       await page.screenshot({ path: `${out}/${name}-${colorScheme}-${width}.png` });
     }
   }
