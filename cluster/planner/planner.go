@@ -41,6 +41,8 @@ type Broker struct {
 	ID   int32
 	Rack string // empty: a rack of its own
 	Role Role
+	// Away says that it is down or draining, so it leads nothing. That changes only a plan's sums.
+	Away bool
 	// Capacity and Used are the bytes of its disks, with foreign files. Capacity 0 is unknown.
 	Capacity, Used int64
 }
@@ -182,11 +184,12 @@ func (s *state) improve() {
 func (s *state) plan() (plan Plan) {
 	shares := make([]Share, len(s.brokers))
 	count := func(p *part, on []int, load func(*Share) *Load) {
-		for i, b := range on {
+		led := false
+		for _, b := range on {
 			l := load(&shares[b])
 			l.Replicas, l.Bytes = l.Replicas+1, l.Bytes+p.size
-			if i == 0 {
-				l.Leaders++
+			if !led && !s.brokers[b].Away {
+				l.Leaders, led = l.Leaders+1, true
 			}
 		}
 	}

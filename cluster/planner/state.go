@@ -106,7 +106,7 @@ func (s *state) numberBrokers() func(id int32) int {
 		if at, ok := places[id]; ok {
 			return at
 		}
-		return add(Broker{ID: id})
+		return add(Broker{ID: id, Away: true})
 	}
 }
 

@@ -4,12 +4,14 @@ import (
 	"html"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -35,6 +37,8 @@ func newScene(t *testing.T, opts ...karsttest.Option) scene {
 	s.cluster = karsttest.StartCluster(t, 3, quickGroups(append(opts, karsttest.Clock(s.now),
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"), karsttest.Setting("karst.console", "true"),
 		karsttest.Setting("group.consumer.session.timeout.ms", "1h"),
+		karsttest.Setting("group.streams.session.timeout.ms", "1h"),
+		karsttest.Setting("group.streams.initial.rebalance.delay.ms", "0"),
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)...)
 	s.witness = newWitness(t, s.cluster.Broker(1).Broker().Addr())
 	s.asker = s.asKctl()
@@ -145,6 +149,30 @@ func (w witness) joinConsumer(group, topic string) member {
 	return m
 }
 
+func (w witness) joinStreams(group, topic string) member {
+	m, none := member{witness: w, group: group, topic: topic, id: "m"}, []kmsg.TaskIDs{}
+	w.until("the member has tasks", func() bool {
+		coordinator := w.adm.FindGroupCoordinators(w.Context(), group)[group] // kgo does not route this
+		if coordinator.Err != nil {
+			return false
+		}
+		joined, err := (&kmsg.StreamsGroupHeartbeatRequest{
+			Group: group, MemberID: m.id, RebalanceTimeoutMillis: 600_000, ProcessID: new("p"),
+			ActiveTasks: none, StandbyTasks: none, WarmupTasks: none,
+			Topology: &kmsg.StreamsGroupHeartbeatRequestTopology{
+				Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{
+					{SubtopologyID: "0", SourceTopics: []string{topic}},
+				},
+			},
+		}).RequestWith(w.Context(), w.cl.Broker(int(coordinator.NodeID)))
+		if err == nil {
+			m.generation = joined.MemberEpoch
+		}
+		return err == nil && len(joined.ActiveTasks) > 0
+	})
+	return m
+}
+
 func (m member) commitAt(offset int64) {
 	topics, err := m.adm.ListTopics(m.Context(), m.topic)
 	m.check(err)
@@ -206,14 +234,21 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	s.joinConsumer("held", "held")
 	s.joinClassic("done", "done")
 	s.joinClassic("dirty", "held")
+	slowApp, fastApp := s.joinStreams("slow-app", "slow"), s.joinStreams("fast-app", "fast")
+	slowApp.commitAt(0)
+	fastApp.commitAt(0)
+	s.joinStreams("held-app", "held").commitAt(2)
+	s.joinStreams("stuck-app", "lost").commitAt(7)
 	s.measure()
 	s.explains("slow", "behind", "Has 1,000 new records to read.")
 	s.passMinute()
 	for minute := range int64(2) {
 		s.write(s.cl, "slow", 0, 480)
 		slow.commitAt(240 * (minute + 1))
+		slowApp.commitAt(240 * (minute + 1))
 		s.write(s.cl, "fast", 0, 120)
 		fast.commitAt(1020 * (minute + 1))
+		fastApp.commitAt(1020 * (minute + 1))
 		polls.missPoll()
 		polls = s.joinClassic("polls", "polls")
 		s.passMinute()
@@ -221,17 +256,20 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	polls.missPoll()
 	s.joinClassic("polls", "polls")
 
-	s.explains("held", "held", "Held by transaction payments for 3 minutes, at offset 3 of partition 0.")
+	for _, kind := range []string{"", "-app"} { // consumers, and Kafka Streams
+		s.explains("held"+kind, "held", "Held by transaction payments for 3 minutes, at offset 3 of partition 0.")
+		s.explains("slow"+kind, "falling-behind", "Reads 4/s while 8/s arrive, and is 1,480 records behind.")
+		s.explains("fast"+kind, "catching-up", "Catches up in 4 minutes: reads 17/s while 2/s arrive.")
+	}
 	s.explains("stuck", "stuck", "Partition 4 has not moved since "+began.Format("15:04")+" UTC.")
-	s.explains("slow", "falling-behind", "Reads 4/s while 8/s arrive, and is 1,480 records behind.")
-	s.explains("fast", "catching-up", "Catches up in 4 minutes: reads 17/s while 2/s arrive.")
+	s.explains("stuck-app", "stuck", "Partition 0 has not moved since "+began.Format("15:04")+" UTC.")
 	s.explains("idle", "will-lose", "Will lose records to retention in 2 hours.")
 	s.explains("polls", "rebalancing", "Rebalances every minute because member kgo misses its poll.")
 	s.explains("lost", "lost", "Has lost 6 records, which were deleted beyond its committed offsets.")
 	s.explains("jobs", "no-members", "Has no members, and 1,960 records to read.")
 	s.explains("done", "up-to-date", "Up to date.")
 	s.explains("dirty", "up-to-date", "Up to date.")
-	s.says("doctor --only group-trouble", exit.Unhealthy, "4 findings", "warning +group-trouble +group held +Held by",
+	s.says("doctor --only group-trouble", exit.Unhealthy, "7 findings", "warning +group-trouble +group held +Held by",
 		"group stuck +Partition 4", "group slow +Reads", "group polls +Rebalances", "info +group-trouble +group idle",
 		"!group (fast|done|dirty|jobs)")
 	for path, want := range map[string][]string{
@@ -316,6 +354,11 @@ func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	s.says("cluster health", exit.Unhealthy, "^"+block)
 	s.says("cluster status", 0, "\n"+block)
 	s.says("topic list", 0, `scratch +2 +1 +unknown `)
+	s.until("the plan gives the dead broker no leaders", func() bool {
+		_, plan, _ := execute(t, "", s.argv("partition reassign orders --away-from 2 -r 2")...)
+		return regexp.MustCompile(`\n2 +[1-9]\d* -> \d+ +0 -> 0 `).MatchString(plan) &&
+			regexp.MustCompile(`\n2,[1-9]\d*,\d+,0,0,`).MatchString(s.page("/moves/rebalance?format=csv"))
+	})
 	for _, path := range []string{"/", "/doctor"} {
 		s.until(path+" shows the consequences below the broker", func() bool {
 			_, below, _ := strings.Cut(s.page(path), ">broker-down<")
@@ -335,4 +378,13 @@ func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 		_, stderr, status := execute(t, "", s.argv("group list --timeout 10m")...)
 		return status == exit.Timeout && strings.Contains(stderr, "the groups are unknown: the metadata log has no leader")
 	})
+	s.until("a plan names the cause", func() bool {
+		_, stderr, status := execute(t, "", s.argv("partition rebalance --timeout 10m")...)
+		return status == exit.Timeout && strings.Contains(stderr, "unknown: the metadata log has no leader")
+	})
+	// A client that does not retry fails as kctl's does after some seconds.
+	_, err := kadm.NewClient(s.client(kgo.RequestRetries(0))).CreateTopic(t.Context(), 1, 1, nil, "new")
+	if status, _ := exit.Classify(err); status != exit.Timeout || exit.Text(err) != "the cluster has no controller" {
+		t.Errorf("a change fails with status %d: %v", status, err)
+	}
 }

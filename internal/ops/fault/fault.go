@@ -57,9 +57,17 @@ func About(thing string, err error) error {
 	return &Error{Text: thing, Err: err}
 }
 
+// clientLacksController is the text of an error whose type franz-go does not export.
+const clientLacksController = "broker replied that the controller broker is not available"
+
+// LacksController reports whether a request was not sent because no broker knew a controller.
+func LacksController(err error) bool {
+	return err != nil && strings.Contains(err.Error(), clientLacksController)
+}
+
 // Text is the error with Kafka's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
 func Text(err error) string {
-	text := err.Error()
+	text := strings.Replace(err.Error(), clientLacksController, "the cluster has no controller", 1)
 	k, ok := errors.AsType[*kerr.Error](err)
 	if !ok {
 		return text

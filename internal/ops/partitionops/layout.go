@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sort"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -40,45 +42,65 @@ func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r plann
 	if rows, err = PartitionRows(ctx, c, nil, true); err != nil {
 		return nil, r, err
 	}
-	slices.SortFunc(rows, func(a, b PartitionRow) int { return a.Compare(b.TopicPartition) })
-	sizes, dirs, err := readSizes(ctx, c, nil)
-	if err != nil {
-		c.Warn("some sizes are unknown: %s", fault.Text(err))
-	}
 	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
 	if err != nil && !errors.Is(err, ops.ErrNoBalancer) {
 		c.Warn("the plan does not know the traffic: %s", fault.Text(err))
 	}
 	for _, away := range inputs.Away {
 		r.Brokers = slices.DeleteFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == away.ID })
-		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.Closed})
+		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.Closed, Away: true})
 	}
-	for i, b := range r.Brokers {
-		for _, d := range dirs[b.ID] {
-			if d.TotalBytes > 0 {
-				r.Brokers[i].Capacity += d.TotalBytes
-				r.Brokers[i].Used += d.TotalBytes - d.UsableBytes
-			}
+	r.Partitions = make([]planner.Partition, len(rows))
+	for i, row := range rows {
+		r.Partitions[i] = planner.Partition{
+			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: planner.Unknown,
+			Traffic: inputs.Traffic[row.Topic],
 		}
 	}
-	for _, row := range rows {
-		size, ok := sizes[ReplicaPlace{row.TopicPartition, row.Leader}]
-		if !ok {
-			size = planner.Unknown
-		}
-		r.Partitions = append(r.Partitions, planner.Partition{
-			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: size, Traffic: inputs.Traffic[row.Topic],
-		})
+	if err := readSizes(ctx, c, rows, r); err != nil {
+		c.Warn("some sizes are unknown: %s", fault.Text(err))
 	}
 	return rows, r, nil
 }
 
-// readSizes returns the sizes of the replicas of some partitions, or all, as far as brokers answer.
-func readSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet,
-) (map[ReplicaPlace]int64, kadm.DescribedAllLogDirs, error) {
+// readSizes fills in the disks and the sizes of the leaders' logs, as far as brokers answer. kadm
+// would put every replica into a map.
+func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner.Request) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
-	dirs, err := c.Admin.DescribeAllLogDirs(ctx, of)
+	for _, shard := range c.Kafka.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
+		if shard.Err != nil {
+			err = cmp.Or(err, fault.About(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
+			continue
+		}
+		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
+		err = cmp.Or(err, fault.Kafka(resp.ErrorCode, nil))
+		at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == shard.Meta.NodeID })
+		for _, d := range resp.Dirs {
+			if at >= 0 && d.TotalBytes > 0 {
+				r.Brokers[at].Capacity += d.TotalBytes
+				r.Brokers[at].Used += d.TotalBytes - d.UsableBytes
+			}
+			for _, t := range d.Topics {
+				first := sort.Search(len(rows), func(i int) bool { return rows[i].Topic >= t.Topic })
+				for _, p := range t.Partitions {
+					i := first + int(p.Partition)
+					if i >= first && i < len(rows) && rows[i].Leader == shard.Meta.NodeID && rows[i].Topic == t.Topic &&
+						rows[i].Partition == p.Partition && !p.IsFuture {
+						r.Partitions[i].Bytes = p.Size
+					}
+				}
+			}
+		}
+	}
+	return err
+}
+
+// replicaSizes returns the sizes of the replicas of some partitions, as far as brokers answer.
+func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[ReplicaPlace]int64 {
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	dirs, _ := c.Admin.DescribeAllLogDirs(ctx, of)
 	sizes := map[ReplicaPlace]int64{}
 	dirs.Each(func(d kadm.DescribedLogDir) {
 		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
@@ -87,7 +109,7 @@ func readSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet,
 			}
 		})
 	})
-	return sizes, dirs, err
+	return sizes
 }
 
 // BytesLeft is what the new replicas of running moves still lack. A replica that cannot be measured
@@ -102,7 +124,7 @@ func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int
 	if len(running) == 0 {
 		return 0, false
 	}
-	sizes, _, _ := readSizes(ctx, c, running)
+	sizes := replicaSizes(ctx, c, running)
 	for _, m := range moves {
 		var whole int64
 		for _, id := range m.From {

@@ -38,7 +38,7 @@ func (p PartitionRow) Target() []int32 { return Without(p.Replicas, p.Removing) 
 // PartitionRows lists the partitions of topics, all when none are named, with the reassignments that run. It asks for those
 // first: in the other order, a move that ends in between would leave its old and new replicas looking permanent.
 func PartitionRows(ctx context.Context, c ops.Client, names []string, internal bool) ([]PartitionRow, error) {
-	moving, err := ListReassignments(ctx, c)
+	moving, err := reassignmentsUnlessLost(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,11 @@ func PartitionRows(ctx context.Context, c ops.Client, names []string, internal b
 }
 
 func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
-	var rows []PartitionRow
+	n := 0
+	for _, t := range topics {
+		n += len(t.Partitions)
+	}
+	rows := slices.Grow([]PartitionRow(nil), n)
 	for _, t := range topics {
 		for _, p := range t.Partitions {
 			rows = append(rows, PartitionRow{
@@ -84,11 +88,21 @@ func KnownReassignments(ctx context.Context,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout/2, ops.FailoverTimeout))
 	defer cancel()
-	moving, err := ListReassignments(ctx, c)
+	moving, err := reassignmentsUnlessLost(ctx, c)
 	if err != nil {
 		c.Warn("running moves are not shown: %s", fault.Text(err))
 	}
 	return moving
+}
+
+// reassignmentsUnlessLost is ListReassignments that does not wait for a lost quorum.
+func reassignmentsUnlessLost(ctx context.Context, c ops.Client,
+) (moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, err error) {
+	err = ops.UnlessQuorumLost(ctx, c, "the places of replicas are", func(ctx context.Context) (err error) {
+		moving, err = ListReassignments(ctx, c)
+		return err
+	})
+	return moving, err
 }
 
 // ListReassignments lists the running reassignments of all topics. It sends the request itself, because kadm takes an empty

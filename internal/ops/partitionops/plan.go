@@ -84,7 +84,7 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 		r.Partitions[i].Fixed, r.Partitions[i].Factor = !ok, want.Factor
 		for _, id := range row.Replicas {
 			if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id }) {
-				r.Brokers = append(r.Brokers, planner.Broker{ID: id})
+				r.Brokers = append(r.Brokers, planner.Broker{ID: id, Away: true})
 			}
 		}
 	}

@@ -2,9 +2,6 @@ package clustercmd
 
 import (
 	"fmt"
-	"slices"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -70,10 +67,7 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	}
 	fmt.Fprintln(s.Out, ui.Flow(width, "   ", fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
 		fmt.Sprintf("brokers %d/%d alive", sn.Count("alive")+sn.Count("draining"), len(sn.Brokers)), "controller "+controller))
-	if p.Format == "table" {
-		cols = fitColumns(cols, sn.Members(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders",
-			"bytes", "voter")
-	}
+	p.FitTo(width)
 	if err := output.PrintRows(p, cols, sn.Members()); err != nil {
 		return err
 	}
@@ -91,19 +85,6 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
 	}
 	return printFindings(s.Out, width, health.Outages(sn))
-}
-
-// fitColumns drops the optional columns in the given order until the table fits the width.
-func fitColumns[T any](cols []output.Column[T], rows []T, width int, optional ...string) []output.Column[T] {
-	for _, key := range optional {
-		var table strings.Builder
-		_ = output.PrintTable(&output.Printer{W: &table}, cols, rows) // a Builder does not fail
-		if !slices.ContainsFunc(strings.Split(table.String(), "\n"), func(line string) bool { return utf8.RuneCountInString(line) > width }) {
-			break
-		}
-		cols = slices.DeleteFunc(slices.Clone(cols), func(c output.Column[T]) bool { return c.Key == key })
-	}
-	return cols
 }
 
 // statusNotes returns the remarks that accompany the table.

@@ -109,6 +109,8 @@ func ClassifyCause(err error) (status int, advice string) {
 			c.status = Failed
 		}
 		return c.status, c.Advice
+	case fault.LacksController(err):
+		return Timeout, "a majority of the voters must run; `kctl cluster health` says which brokers to start"
 	case errors.Is(err, context.Canceled):
 		return Interrupted, ""
 	case errors.Is(err, context.DeadlineExceeded):

@@ -32,6 +32,13 @@ func measure(lines [][]string) (total int, widths []int) {
 	return total, widths
 }
 
+// FitTo gives a table within a report the report's width, which $COLUMNS sets also for a pipe.
+func (p *Printer) FitTo(width int) {
+	if p.Format == "table" {
+		p.width = width
+	}
+}
+
 // fit shortens the ids of members and takes columns out until a table fits the terminal. The note
 // names those that had content. No name is cut, so a table with long ones may stay too wide. lines
 // begin with the headings.
