@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// pageWait is how long View waits for a refresh, which takes about 500 ms with 40,000 partitions.
+	// pageWait is how long View waits for a refresh.
 	pageWait = 700 * time.Millisecond
 	// maxReportAge lets brokers that ask at the same time share one report.
 	maxReportAge = time.Second
@@ -124,7 +124,7 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 				total.Topics, total.Lag, total.TimeLagMs = total.Topics+1, total.Lag+int64(t.Lag), max(total.TimeLagMs, int64(t.TimeLagMs))
 			}
 		}
-		if total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() {
+		if !q.Trouble && total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() {
 			a.Groups[g.ID] = total
 		}
 		if q.Progress && g.Progress.AtMs != 0 {
@@ -162,6 +162,9 @@ func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees fun
 	v, err := read(ctx)
 	if err != nil {
 		return nil, false
+	}
+	if len(ids) == 0 {
+		all = make([]Group, 0, len(v.Groups))
 	}
 	slices.Sort(ids)
 	for _, g := range v.Groups {
