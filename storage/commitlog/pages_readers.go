@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// activeFor is how long a reader counts after its last read. It covers a restart.
-	activeFor = time.Minute
+	// activeFor is how long a reader counts after its last read. A consumer, which is a reader with
+	// a name, gets the time for a restart or a rebalance: the default of max.poll.interval.ms.
+	activeFor, consumerActiveFor = time.Minute, 5 * time.Minute
 	// maxPositions bounds the readers that a log follows. It prefers those furthest behind.
 	maxPositions = 16
 	// checkEvery is how far a reader goes between two looks at the page cache.
@@ -42,7 +43,8 @@ type position struct {
 }
 
 func (p *position) active(nowMillis int64) bool {
-	return (time.Duration(nowMillis-p.readAt) * time.Millisecond).Abs() < activeFor
+	idle := (time.Duration(nowMillis-p.readAt) * time.Millisecond).Abs()
+	return idle < activeFor || p.reader != 0 && idle < consumerActiveFor
 }
 
 // passed lowers to to the place that all active readers have passed. A nil positions has none.
@@ -92,8 +94,7 @@ func (ps *positions) move(segs []*segment, read position) (due bool) {
 	defer ps.mu.Unlock()
 	p := ps.continuedLocked(segs, read)
 	if p == nil {
-		ps.addLocked(read)
-		return true
+		return ps.addLocked(read)
 	}
 	if p.at == read.at {
 		read.end = max(read.end, p.end)
@@ -125,11 +126,11 @@ func (ps *positions) continuedLocked(segs []*segment, read position) (found *pos
 }
 
 // addLocked adds a new reader, unless enough others are behind it.
-func (ps *positions) addLocked(read position) {
+func (ps *positions) addLocked(read position) (added bool) {
 	ps.all = slices.DeleteFunc(ps.all, func(p position) bool { return !p.active(read.readAt) })
 	if len(ps.all) < maxPositions {
 		ps.all = append(ps.all, read)
-		return
+		return true
 	}
 	first := &ps.all[0]
 	for i := range ps.all {
@@ -137,9 +138,10 @@ func (ps *positions) addLocked(read position) {
 			first = &ps.all[i]
 		}
 	}
-	if read.at.before(first.at) {
+	if added = read.at.before(first.at); added {
 		*first = read
 	}
+	return added
 }
 
 // takeCold notes that a reader loads the bytes up to ahead from the disk. It returns from

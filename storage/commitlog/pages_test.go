@@ -190,7 +190,7 @@ func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
 	}
 }
 
-func TestWindowWaitsAMinuteForAReaderThatStopped(t *testing.T) {
+func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
 	r := newPagesRig(t, 4)
 	r.write(14)
 	for offset := range int64(6) { // two readers in step, across a roll; one repeats its reads
@@ -199,11 +199,20 @@ func TestWindowWaitsAMinuteForAReaderThatStopped(t *testing.T) {
 		}
 	}
 	r.read(6, 11)
-	r.now = r.now.Add(activeFor - time.Second)
+	r.now = r.now.Add(consumerActiveFor - time.Second)
 	r.read(11, 12)
 	r.trimsTo(5)
 	r.now = r.now.Add(time.Second)
 	r.trimsTo(11)
+}
+
+func TestDeadFollowerHoldsNoPages(t *testing.T) {
+	r := newPagesRig(t, 64)
+	r.write(9)
+	r.read(0, 3)
+	r.trimsTo(2)
+	r.now = r.now.Add(activeFor)
+	r.trimsTo(9)
 }
 
 func TestSlowestOfManyReadersIsFollowed(t *testing.T) {
@@ -252,9 +261,11 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 	restart(40)
 	r.read(0, 2)
 	r.read(0, 30) // the first reader is close behind
-	r.evictedUpTo(0, 2)
-	r.read(2, 60)
-	r.evictedUpTo(40-checkEvery>>20, 40)
+	if slices.Contains(r.evicted[2:30], true) {
+		t.Fatalf("evicted ahead of a reader: %v", r.evicted)
+	}
+	r.read(2, 60) // it overtakes the second, which has stopped
+	r.evictedUpTo(30-checkEvery>>20, 30)
 
 	restart(40)
 	r.l.dir().cache.Evictions.On.Store(false)

@@ -7,7 +7,9 @@ import (
 	"encoding/binary"
 	"flag"
 	"fmt"
+	"io"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,9 +20,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -32,8 +37,13 @@ var (
 )
 
 // A consumer reads old records from the disk as fast as it can, while another stays at the tail of
-// a second topic. The first has the lowest priority: it stands for a program on another machine.
+// a second topic. The first stands for a program on another machine: it runs in a process of its
+// own, only on idle processors.
 func TestReplayBesideTailReaders(t *testing.T) {
+	if addr := os.Getenv("KARST_REPLAY_FROM"); addr != "" {
+		replay(t, addr, "old", 6)
+		return
+	}
 	f := report(t, "replay")
 	cluster := proc.NewCluster(t, 1, fmt.Sprint("karst.page.cache.window.bytes=", *replayWindow<<20))
 	cluster.Start()
@@ -52,8 +62,9 @@ func TestReplayBesideTailReaders(t *testing.T) {
 	quiet := tail.during(func() { time.Sleep(*replayQuiet) })
 	began, read := time.Now(), readFromDisk(t, broker.PID())
 	busy := tail.during(func() {
-		replay := exec.Command("nice", "-n", "19", proc.Binary(t), "bench", "consume", "old", "-b", broker.Addr)
-		if out, err := replay.CombinedOutput(); err != nil {
+		cmd := exec.Command("chrt", "--idle", "0", os.Args[0], "-test.run", t.Name())
+		cmd.Env = append(os.Environ(), "KARST_REPLAY_FROM="+broker.Addr)
+		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	})
@@ -70,6 +81,41 @@ func TestReplayBesideTailReaders(t *testing.T) {
 	f.add("end-to-end p99 at the tail, before and after", p99(quiet), "ms")
 	f.add("the same during the replay", p99(busy), "ms")
 	f.add("their ratio", p99(busy)/p99(quiet), "").atMost(1.5)
+}
+
+// replay fetches a whole topic, 1 MiB of each partition at a time, and looks only at the headers.
+// It reads in small pieces into one buffer, because a kernel may not interrupt a long system call.
+func replay(t *testing.T, addr, topic string, partitions int32) {
+	conn, err := net.Dial("tcp", addr)
+	must(t, err)
+	defer conn.Close()
+	wanted := make([]kmsg.FetchRequestTopicPartition, partitions)
+	for i := range partitions {
+		wanted[i] = kmsg.FetchRequestTopicPartition{Partition: i, PartitionMaxBytes: 1 << 20}
+	}
+	req := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxBytes: 50 << 20}
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, Partitions: wanted}}
+	buf := make([]byte, (partitions+1)<<20)
+	for more := true; more; {
+		_, err = conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 0))
+		must(t, err)
+		_, err = io.ReadFull(conn, buf[:4])
+		must(t, err)
+		frame := buf[:binary.BigEndian.Uint32(buf)]
+		for piece := range slices.Chunk(frame, 64<<10) {
+			_, err = io.ReadFull(conn, piece)
+			must(t, err)
+		}
+		resp := kmsg.FetchResponse{Version: 4}
+		must(t, resp.UnsafeReadFrom(frame[4:]))
+		more = false
+		for _, p := range resp.Topics[0].Partitions {
+			must(t, kerr.ErrorForCode(p.ErrorCode))
+			for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+				wanted[p.Partition].FetchOffset, more = b.NextOffset(), true
+			}
+		}
+	}
 }
 
 // tailLatencies collects the times from a producer's call to a consumer.
