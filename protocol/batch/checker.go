@@ -91,7 +91,10 @@ func (c *checker) walk(s *stream, count int32) error {
 		return c.walkWhole(s, count)
 	}
 	for c.index < count {
-		h, n, bad := parseHead(s.buf)
+		if s.buf = c.skim(s.buf, count); c.index == count {
+			break
+		}
+		h, n, bad := parseAnyHead(s.buf)
 		if bad != "" {
 			return c.malformed(bad)
 		}

@@ -1,0 +1,60 @@
+package batch
+
+import "encoding/binary"
+
+// skimBytes is what skim reads of a record's start without looking at its size: a size of two
+// bytes, the attributes and one word.
+const skimBytes = 11
+
+// skim passes the records at the start of p that are usual and valid, up to the count-th, and
+// returns the rest. Usual means no headers, and numbers of at most two bytes. It refuses nothing:
+// walk looks at the record where it stops. Being one loop without calls makes it twice as
+// fast as walk.
+func (c *checker) skim(p []byte, count int32) []byte {
+	offset, end := uint64(c.index)<<1, uint64(count)<<1 // zigzag, as all numbers here
+	passed := ^uint64(0)                                // the last timestamp delta
+	for ; offset < end && len(p) >= skimBytes; offset += 2 {
+		size, at, word := uint64(p[0]), uint64(2), uint64(0)
+		if size < 0x80 {
+			word = binary.LittleEndian.Uint64(p[2:])
+		} else if p[1] < 0x80 {
+			size, at, word = size&0x7f|uint64(p[1])<<7, 3, binary.LittleEndian.Uint64(p[3:])
+		} else {
+			break
+		}
+		last := at - 2 + size>>1 // where the number of headers must be
+		if size&1 != 0 || last >= uint64(len(p)) || p[last] != 0 {
+			break
+		}
+		delta, word, at := cutShort(word, at)
+		has, word, at := cutShort(word, at)
+		key, _, at := cutShort(word, at)
+		at += key >> 1
+		if has != offset || key&1 != 0 && (key != 1 || c.compacted) || at >= last {
+			break
+		}
+		value, _, at := cutShort(uint64(p[at])|uint64(p[at+1])<<8, at)
+		if value&1 != 0 && value != 1 || at+value>>1 != last {
+			break
+		}
+		if delta != passed {
+			ts := c.baseTimestamp + (int64(delta>>1) ^ -int64(delta&1))
+			if !c.bounds.admit(ts) {
+				break
+			}
+			passed, c.maxTimestamp = delta, max(c.maxTimestamp, ts)
+		}
+		p = p[last+1:]
+	}
+	c.index = int32(offset >> 1)
+	return p
+}
+
+// cutShort cuts a varint of one or two bytes off the low end of a word that was read at position
+// at. After a longer one, the position lies beyond every record.
+func cutShort(word, at uint64) (u, rest, next uint64) {
+	if word&0x80 == 0 {
+		return word & 0x7f, word >> 8, at + 1
+	}
+	return word&0x7f | word>>1&0x3f80, word >> 16, at + 2 + word&0x8000<<16
+}
