@@ -40,6 +40,7 @@ type produceAPI struct {
 	guard   *Guard
 	schemas validation.Registry
 	pool    *sync.Pool
+	slow    atomic.Int32 // goroutines that work on slow requests
 }
 
 func (h *produceAPI) apis() []protocol.API {
@@ -90,17 +91,21 @@ type produce struct {
 	firstErr  error                           // with acks=0, the reason to close the connection
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
-	waits   []produceWait
-	waiting atomic.Int32 // pending waits, plus one while they are being registered
+	taken   atomic.Int32   // how many of waits have been given to a goroutine
+	helpers sync.WaitGroup // see produce_helpers.go
+
+	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
+	waiting atomic.Int32  // pending waits, plus one while they are being registered
 	timer   *time.Timer
 	expired atomic.Bool // the timer has fired
 }
 
-// produceWait waits for a partition's high watermark to pass the appended records.
+// produceWait is a partition's records on their way into the log and below its high watermark.
 type produceWait struct {
 	replica.CommitWait
 	produce   *produce
 	partition *replica.Partition
+	records   []byte // until they are appended
 	result    *protocol.ProducePartitionResult
 	err       error // how it ended
 }
@@ -124,14 +129,31 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	p.all = resize(p.all, n)
 	p.firstErr, p.denied = nil, nil
 	p.access = topicAccess{guard: p.api.guard, set: p.api.set, op: acl.Write}
-	p.opts = replica.AppendOptions{Acks: r.Acks, Now: p.api.wall(), Deadline: p.call.Received().Add(r.Timeout)}
+	p.opts = replica.AppendOptions{
+		Acks: r.Acks, Now: p.api.wall(), Deadline: p.call.Received().Add(r.Timeout), Wakes: &p.wakes,
+	}
 }
 
+// appendAll leaves in p.waits the partitions that the response must wait for.
 func (p *produce) appendAll(r *protocol.ProduceRequest) {
+	p.findPartitions(r)
+	p.appendWithHelpers(r)
+	left := p.waits[:0]
+	for i := range p.waits {
+		if w := &p.waits[i]; w.err != nil {
+			p.refuse(w.err, w.partition, w.result)
+		} else if w.End > 0 {
+			left = append(left, *w)
+		}
+	}
+	clear(p.waits[len(left):])
+	p.waits = left
+}
+
+// findPartitions lays out the response, and lists in p.waits the partitions that may be written.
+func (p *produce) findPartitions(r *protocol.ProduceRequest) {
 	rest := p.all
 	several := len(rest) > 1
-	p.opts.Wakes = &p.wakes
-	defer p.wakes.Fire()
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		results := rest[:len(t.Partitions):len(t.Partitions)]
@@ -143,12 +165,11 @@ func (p *produce) appendAll(r *protocol.ProduceRequest) {
 			if err == nil && several {
 				err = p.checkDuplicate(part)
 			}
-			if err == nil {
-				err = p.append(r, part, in, out)
-			}
 			if err != nil {
 				p.refuse(err, part, out)
+				continue
 			}
+			p.waits = append(p.waits, produceWait{produce: p, partition: part, records: in.Records, result: out})
 		}
 		p.resp.Topics = append(p.resp.Topics, protocol.ProduceTopicResult{Name: t.Name, ID: t.ID, Partitions: results})
 	}
@@ -157,11 +178,11 @@ func (p *produce) appendAll(r *protocol.ProduceRequest) {
 	}
 }
 
-// append validates and stores the records of one partition. With acks=all it adds a wait unless they are already committed.
-func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in *protocol.ProducePartition,
-	out *protocol.ProducePartitionResult,
-) error {
-	admitted, err := p.validateRecords(r, part, in.Records)
+// append validates and stores the records of one partition. With acks=all it sets w.End unless they
+// are already committed.
+func (p *produce) append(r *protocol.ProduceRequest, w *produceWait) error {
+	admitted, err := p.validateRecords(r, w.partition, w.records)
+	w.records = nil
 	if err != nil {
 		return err
 	}
@@ -169,16 +190,14 @@ func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in
 		return nil
 	}
 	p.opts.Records = admitted.Records
-	a, err := p.store(r, part, admitted.Batch)
+	a, err := p.store(r, w.partition, admitted.Batch)
 	p.rebuilt.Release()
 	if err != nil {
 		return err
 	}
-	out.BaseOffset, out.LogAppendTime, out.LogStart = a.First, a.AppendTime, a.LogStart
+	w.result.BaseOffset, w.result.LogAppendTime, w.result.LogStart = a.First, a.AppendTime, a.LogStart
 	if r.Acks == -1 && !a.Committed {
-		p.waits = append(p.waits, produceWait{
-			CommitWait: replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch}, produce: p, partition: part, result: out,
-		})
+		w.End, w.Epoch = a.Last+1, a.Epoch
 	}
 	return nil
 }

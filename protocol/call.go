@@ -18,6 +18,7 @@ type Call struct {
 	api      *entry
 	version  int16
 	hasTurn  bool // the only one with a big body
+	timed    bool // see Timed
 	corr     int32
 	clientID string
 	received time.Time

@@ -42,6 +42,9 @@ func (c *Call) Throttle(d time.Duration) {
 // Size is the request's size in bytes, with its header and length prefix.
 func (c *Call) Size() int { return c.size }
 
+// Timed reports whether a quota counts the time of API.Serve, but not that of other goroutines.
+func (c *Call) Timed() bool { return c.timed }
+
 // handle runs the call's handler.
 func (c *conn) handle(call *Call) {
 	quotas := c.srv.opts.Quotas
@@ -49,6 +52,7 @@ func (c *conn) handle(call *Call) {
 		call.api.Serve(call)
 		return
 	}
+	call.timed = true
 	start := time.Now()
 	call.api.Serve(call)
 	quotas.Spent(call, time.Since(start))

@@ -1,0 +1,77 @@
+package broker
+
+import (
+	"runtime"
+	"time"
+
+	"github.com/karstlog/karst/protocol"
+)
+
+// One connection is served by one goroutine, so one producer could use only one core. A request that
+// turns out to be slow, because it is large or compressed or the kernel must find memory for it,
+// therefore shares its remaining partitions with idle cores. The handler returns once all of them
+// are appended, so each partition keeps the order of the requests.
+const (
+	// A request gets a helper for each helperWork that it has left, judging by its first slowAfter.
+	// Less would not pay for waking a thread.
+	slowAfter  = 100 * time.Microsecond
+	helperWork = 200 * time.Microsecond
+	maxHelpers = 3
+)
+
+// appendWithHelpers appends the records of all p.waits.
+func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
+	p.taken.Store(0)
+	// A transaction's verifications belong to one goroutine.
+	if len(p.waits) < 3 || r.HasTransactionalID || p.call.Timed() {
+		p.appendRest(r, p)
+		return
+	}
+	var took time.Duration
+	for began := time.Now(); took < slowAfter; took = time.Since(began) {
+		if !p.appendNext(r, p) {
+			p.wakes.Fire()
+			return
+		}
+	}
+	done := int(p.taken.Load())
+	left := len(p.waits) - done
+	wanted := min(maxHelpers, left-1, int(took/time.Duration(done)*time.Duration(left)/helperWork))
+	p.api.slow.Add(1)
+	for ; wanted > 0 && int(p.api.slow.Load()) < runtime.GOMAXPROCS(0); wanted-- {
+		p.startHelper(r)
+	}
+	p.appendRest(r, p)
+	p.api.slow.Add(-1)
+	p.helpers.Wait()
+}
+
+// startHelper lends a helper the state for one append at a time, from the pool of requests.
+func (p *produce) startHelper(r *protocol.ProduceRequest) {
+	h := p.api.pool.Get().(*produce)
+	h.api, h.call, h.opts = p.api, p.call, p.opts
+	h.opts.Wakes = &h.wakes
+	p.api.slow.Add(1)
+	p.helpers.Go(func() {
+		h.appendRest(r, p)
+		h.api.slow.Add(-1)
+		h.recycle()
+	})
+}
+
+// appendRest appends partitions of a request until none is left, and then wakes their followers.
+func (p *produce) appendRest(r *protocol.ProduceRequest, of *produce) {
+	for p.appendNext(r, of) {
+	}
+	p.wakes.Fire()
+}
+
+// appendNext takes the next partition of a request, if there is one.
+func (p *produce) appendNext(r *protocol.ProduceRequest, of *produce) bool {
+	i := int(of.taken.Add(1)) - 1
+	if i >= len(of.waits) {
+		return false
+	}
+	of.waits[i].err = p.append(r, &of.waits[i])
+	return true
+}
