@@ -44,7 +44,7 @@ func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(l
 		done(-1, err)
 		return
 	}
-	if len(p.mu.view.Replicas) == 1 { // there is no follower to wait for, and a timeout of 0 works on Kafka
+	if len(p.role.Load().meta.Replicas) == 1 { // there is no follower to wait for, and a timeout of 0 works on Kafka
 		timeout = max(timeout, minStartWait)
 	}
 	w.timer = time.AfterFunc(timeout, w.expire)
@@ -73,7 +73,7 @@ func (p *Partition) startedLocked() startWaits {
 	}
 	low := p.durableStart()
 	for _, r := range p.mu.lead.Replicas() {
-		if isLive(r, p.mu.view.Peers) {
+		if isLive(r, p.mu.peers) {
 			low = min(low, r.LogStart)
 		}
 	}

@@ -58,7 +58,7 @@ type Partition struct {
 		commits commitList
 		parked  spotList
 		lead    *partition.Leader // set while this broker leads and the log can be used
-		view    partition.View    // what the newest image says
+		peers   []partition.Peer  // the registered brokers among the role's replicas
 		tail    partition.Tail
 		cursors []*cursor    // of the followers, while this broker leads
 		waits   []*startWait // for the replicas' log starts
@@ -225,7 +225,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		woken = p.mu.parked.all(nil)
 		p.dropCursorsLocked(cmpErr(next.err, next.notLeader()))
 	}
-	p.mu.view = p.viewOf(m, peers)
+	p.mu.peers = peers
 	if next.epochStart = old.epochStart; moved && next.leads && next.err == nil {
 		next.epochStart = p.log.End()
 	}

@@ -13,7 +13,7 @@ func syncToJoinLocked(p *Partition) {
 	if r.err != nil || slices.Contains(r.meta.ISR, self) || p.log.SyncedEnd() >= p.log.End() {
 		return
 	}
-	if slices.ContainsFunc(p.mu.view.Peers, func(q partition.Peer) bool { return q.Broker == self && q.MayJoin }) {
+	if slices.ContainsFunc(p.mu.peers, func(q partition.Peer) bool { return q.Broker == self && q.MayJoin }) {
 		p.env.requestSync(p.log)
 	}
 }

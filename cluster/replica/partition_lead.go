@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// viewOf builds the state machine's view from the partition's metadata.
-func (p *Partition) viewOf(m metadata.Partition, peers []partition.Peer) partition.View {
+// viewLocked builds the state machine's view from the partition's metadata.
+func (p *Partition) viewLocked() partition.View {
+	m, peers := &p.role.Load().meta, p.mu.peers
 	return partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
 		Peers: peers, MinInsync: int(p.Settings().Topic.Replication.MinInsyncReplicas), ELR: m.ELR,
@@ -27,11 +28,11 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	}
 	now := p.env.mono()
 	if p.mu.lead != nil && !moved {
-		return p.mu.lead.Update(p.mu.view, now).Propose
+		return p.mu.lead.Update(p.viewLocked(), now).Propose
 	}
 	end := p.log.End()
 	lead, effects := partition.NewLeader(partition.LeaderOptions{
-		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.mu.view,
+		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
 		End: end, Counted: p.counted(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 	})
@@ -42,8 +43,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 // settingsChanged applies new topic settings. min.insync.replicas may differ, and turning fsync off may commit unsynced records.
 func (p *Partition) settingsChanged() {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
-		p.mu.view.MinInsync = int(p.Settings().Topic.Replication.MinInsyncReplicas)
-		return l.Update(p.mu.view, now)
+		return l.Update(p.viewLocked(), now)
 	})
 }
 
@@ -177,7 +177,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 
 // registeredLocked checks that f is the registered incarnation of a replica. No other may read uncommitted records (KIP-903).
 func (p *Partition) registeredLocked(f Follower) (uuid.UUID, error) {
-	for _, peer := range p.mu.view.Peers {
+	for _, peer := range p.mu.peers {
 		if peer.Broker != f.Broker {
 			continue
 		}
@@ -261,7 +261,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	res.HighWatermark, res.StableOffset, res.LogStart, res.LogEnd = hw, hw, p.log.Start(), end
 	from := c.from
 	if from < end {
-		if pause := p.throttleDelay(c.session.follower.Broker, p.mu.view.ISR); pause > 0 {
+		if pause := p.throttleDelay(c.session.follower.Broker, p.role.Load().meta.ISR); pause > 0 {
 			c.pauseLocked(pause)
 			p.mu.Unlock()
 			return res, false

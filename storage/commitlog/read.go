@@ -166,7 +166,7 @@ func (s *segment) batchAt(pos, limit int64) (located, bool, error) {
 // it is locked.
 type hints struct {
 	sync.Mutex
-	items [8]hint
+	items []hint // nil until the log is read
 	next  int
 }
 
@@ -200,6 +200,9 @@ func (h *hints) put(s *segment, offset, pos int64) {
 			return
 		}
 	}
+	if h.items == nil {
+		h.items = make([]hint, 8)
+	}
 	h.items[h.next] = hint{s, offset, pos}
 	h.next = (h.next + 1) % len(h.items)
 }
@@ -208,7 +211,7 @@ func (h *hints) put(s *segment, offset, pos int64) {
 func (h *hints) forget() {
 	h.Lock()
 	defer h.Unlock()
-	h.items = [8]hint{}
+	h.items = nil
 }
 
 // AbortedTxns lists the aborted transactions that overlap [from, before), in the order of their markers. After an error no

@@ -16,14 +16,19 @@ const (
 // repeatedReads notices that an offset is read repeatedly. Reads do not verify checksums, but a client or follower
 // that received a damaged batch asks for it again. Concurrent readers may lose counts.
 type repeatedReads struct {
-	counts  [8]atomic.Uint64 // by hash of the offset: the offset, shifted, and a count in the low byte
-	checked atomic.Int64     // the last interval with a check
+	// counts are by hash of the offset: the offset, shifted, and a count in the low byte. The first
+	// read makes them.
+	counts  atomic.Pointer[[8]atomic.Uint64]
+	checked atomic.Int64 // the last interval with a check
 }
 
 // note counts a read and reports whether its offset is suspect.
 func (r *repeatedReads) note(offset int64) bool {
 	key := uint64(offset) << 8
-	slot := &r.counts[uint64(offset)*0x9e3779b97f4a7c15>>61]
+	if r.counts.Load() == nil {
+		r.counts.CompareAndSwap(nil, new([8]atomic.Uint64))
+	}
+	slot := &r.counts.Load()[uint64(offset)*0x9e3779b97f4a7c15>>61]
 	n := uint64(1)
 	if old := slot.Load(); old&^0xff == key {
 		n += old & 0xff

@@ -1,0 +1,44 @@
+package replica
+
+import (
+	"log/slog"
+	"runtime"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/test/logkit"
+)
+
+// A field in a log, a segment or a partition costs a large broker 100,000 times its size.
+func TestIdleReplicaTakesLittleHeap(t *testing.T) {
+	const partitions, most = 400, 4096
+	path := t.TempDir() // a disk in memory would count too
+	dirs := logkit.OpenDirs(t, storage.DirsOptions{FS: vfs.OS(), Paths: []string{path}})
+	defer dirs.Close()
+	s := &site{t: t, im: metadata.Empty()}
+	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})
+	s.register()
+	s.topic("first", 1, nil)
+	s.put("first", 0, 1)
+	before := liveHeap()
+	s.topic("t", partitions, nil)
+	for i := range int32(partitions) {
+		s.put("t", i, 1)
+	}
+	each := (liveHeap() - before) / partitions
+	if each -= int64(len(path)) * 2; each > most { // it is in the paths of the log and its segment
+		t.Errorf("a leader with one record takes %d bytes, want at most %d", each, most)
+	}
+	t.Log(each)
+	runtime.KeepAlive(s)
+}
+
+func liveHeap() int64 {
+	runtime.GC()
+	runtime.GC() // empties the pools
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
