@@ -28,7 +28,7 @@ func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
 	}
 	n.enter("waiting for another process to release " + data)
 	n.log.Warn("another process has the data directory: waiting for it to end", "dir", data, "most", lockTimeout)
-	retry := time.NewTicker(50 * time.Millisecond)
+	retry := time.NewTicker(10 * time.Millisecond)
 	defer retry.Stop()
 	for end := time.Now().Add(lockTimeout); time.Now().Before(end) && errors.Is(err, vfs.ErrLocked); {
 		select {

@@ -155,6 +155,11 @@ func (f watchedFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 	return out, nil
 }
 
+func (f watchedFS) ReadSmall(name string) (p []byte, ok bool) {
+	_ = f.w.timed(func() error { p, ok = vfs.ReadSmall(f.inner, name); return nil }) // OpenFile refuses too
+	return p, ok
+}
+
 func (f watchedFS) Stat(name string) (i fs.FileInfo, err error) {
 	err = f.w.timed(func() (err error) { i, err = f.inner.Stat(name); return err })
 	return i, err

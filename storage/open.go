@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -38,9 +38,9 @@ type openJob struct {
 	r        *OpenRequest
 	slot     *slot // claimed from prepare to the end
 	made     bool
-	together bool // it was made without a sync: log must not be used before syncDisks
-	durable  bool // syncDisks has synced the log's files
-	log      *commitlog.Log
+	together bool           // it was made without a sync
+	durable  bool           // syncDisks has synced the log's files
+	log      *commitlog.Log // if it is set before syncDisks, it must not be used until then
 	err      error
 }
 
@@ -64,8 +64,8 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
 	inParallel(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
 	d.syncNames(jobs)
-	d.syncDisks(jobs)
 	gates := d.recoveryGates()
+	d.syncDisks(ctx, jobs, gates)
 	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -82,24 +82,6 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	d.recordOpened(jobs)
 	d.syncOpened(jobs)
 	return ctx.Err()
-}
-
-// syncOpened requests a sync of the logs whose recovery has deferred one.
-func (d *Dirs) syncOpened(jobs []openJob) {
-	for _, dir := range d.dirs {
-		var ask []*slot
-		for i := range jobs {
-			j := &jobs[i]
-			switch {
-			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
-			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushReview:
-				j.slot.markDirty() // nobody waits for it, and it would slow the start down
-			case j.slot.wantsSync():
-				ask = append(ask, j.slot)
-			}
-		}
-		dir.syncs.queue.push(ask...)
-	}
 }
 
 // inParallel calls f with 0 to n-1 on that many goroutines and returns when all calls have.
@@ -186,39 +168,11 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// syncDisks syncs the file system once before many logs are recovered, or after many were made.
-// That saves several syncs per log.
-//
-// A killed process may have left records and file names only in the page cache, where a power cut could still lose them.
-// Nothing writes to a log before it is opened, so this sync covers all that recovery reads. Recovery syncs its own
-// changes. Each OpenAll syncs again, to cover the changes of an earlier attempt.
-//
-// Like fsync, this sync reports a write-back error that the previous process never saw.
-func (d *Dirs) syncDisks(jobs []openJob) {
-	of := map[*directory][]*openJob{}
-	for i := range jobs {
-		if j := &jobs[i]; j.together || j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
-			of[j.slot.dir] = append(of[j.slot.dir], j)
-		}
-	}
-	for _, dir := range d.dirs {
-		made := slices.ContainsFunc(of[dir], func(j *openJob) bool { return j.together })
-		if !made && len(of[dir]) < dir.sharedSyncThreshold() {
-			continue
-		}
-		err := dir.disk.Sync()
-		if err != nil {
-			err = dir.offline()
-		}
-		for _, j := range of[dir] {
-			j.err, j.durable = cmp.Or(j.err, err), err == nil
-		}
-	}
-}
+// gates bound how many logs are recovered at a time: in each directory, and (nil) in all.
+type gates map[*directory]chan struct{}
 
-// recoveryGates bound how many logs are recovered at a time: in each directory, and (nil) in all.
-func (d *Dirs) recoveryGates() map[*directory]chan struct{} {
-	gates := map[*directory]chan struct{}{nil: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+func (d *Dirs) recoveryGates() gates {
+	gates := gates{nil: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
 	for _, dir := range d.dirs {
 		gates[dir] = make(chan struct{}, d.o.RecoveryThreads)
 	}
@@ -226,7 +180,7 @@ func (d *Dirs) recoveryGates() map[*directory]chan struct{} {
 }
 
 // finish opens the log of a prepared job and gives the slot back.
-func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan struct{}) {
+func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
 	if j.slot == nil {
 		return
 	}
@@ -242,7 +196,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	case s.log != nil:
 		j.log = s.log
 		return
-	case !j.together:
+	case j.log == nil:
 		j.log, j.err = d.openLog(j, gates)
 	}
 	if j.err != nil {
@@ -258,17 +212,25 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	d.table.slotOf.Store(j.log, s)
 }
 
-// openLog opens or recovers the log of a job. Among many logs, the small ones pass no gate.
-func (d *Dirs) openLog(j *openJob, gates map[*directory]chan struct{}) (*commitlog.Log, error) {
+// openLog opens or recovers the log of a job.
+func (d *Dirs) openLog(j *openJob, gates gates) (*commitlog.Log, error) {
 	s := j.slot
 	if err := s.doubtLateRecovery(); err != nil {
 		return nil, err
 	}
+	if h := &s.hint; !h.Clean && !h.Tracked && !j.durable && !s.id.IsZero() {
+		// It may be one of many new logs, whose process was killed before their sync.
+		if err := files.Sync(s.dir.fs, filepath.Join(s.path(), files.PartitionMetadataFile)); err != nil {
+			return nil, err
+		}
+	}
 	o := d.logOptions(s, j.r.Config)
 	o.Named, o.Durable = j.made, j.durable
-	if s.hint.Clean {
-		return commitlog.Open(o)
-	}
+	return gates.open(s.dir, o)
+}
+
+// open opens a log. One that is recovered waits for its turn, unless it is small and one of many.
+func (g gates) open(dir *directory, o commitlog.Options) (*commitlog.Log, error) {
 	var passed []chan struct{}
 	defer func() {
 		for _, gate := range passed {
@@ -276,14 +238,14 @@ func (d *Dirs) openLog(j *openJob, gates map[*directory]chan struct{}) (*commitl
 		}
 	}()
 	pass := func() {
-		passed = []chan struct{}{gates[s.dir], gates[nil]}
+		passed = []chan struct{}{g[dir], g[nil]}
 		for _, gate := range passed {
 			gate <- struct{}{}
 		}
 	}
-	if j.durable {
+	if o.Durable {
 		o.BeforeLongRecovery = pass
-	} else {
+	} else if !o.Clean {
 		pass()
 	}
 	return commitlog.Open(o)

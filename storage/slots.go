@@ -27,13 +27,13 @@ type slot struct {
 	pendingSuffix string // guarded by the claim; set while a Delete or Stray waits for a stall to end
 	replacedAt    uint64 // guarded by the claim; the index of Replace, 0 for any other removal
 
+	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
+
 	syncing      syncState
 	dirty        dirtyMark
 	wrote        atomic.Int64     // bytes of the log since a sync of it began
 	grown        atomic.Int64     // bytes of the log in this run
 	checkpointed dirstate.Offsets // as on disk, or unknownOffset; guarded by checkpointer.mu
-
-	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
 
 func newSlot(tp files.TopicPartition) *slot {

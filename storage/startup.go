@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"sync"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -79,6 +80,11 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		}
 	}
 	errs := make([]error, len(found))
+	var growing sync.WaitGroup
+	defer growing.Wait()
+	if len(found) >= st.o.ManyLogs {
+		growing.Go(func() { vfs.ExpectDescriptors(min(len(found), st.o.MaxOpenFiles)) })
+	}
 	inParallel(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].describe(last) })
 	for i, s := range found {
 		if errs[i] != nil {

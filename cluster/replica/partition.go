@@ -102,6 +102,9 @@ type role struct {
 	awaits bool
 }
 
+// noRole is the role of every partition until Become.
+var noRole = role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
+
 func (r *role) notLeader() error {
 	if r.awaits {
 		return r.unconfirmed() // a client that was sent here would return without a pause
@@ -151,9 +154,9 @@ type partitionOptions struct {
 
 func newPartition(o partitionOptions) *Partition {
 	p := &Partition{topic: o.topic, index: o.index, env: o.env, log: o.log}
-	r := &role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
+	r := &noRole
 	if o.openErr != nil {
-		r.err = offline(p, o.openErr)
+		r = &role{meta: r.meta, err: offline(p, o.openErr)}
 	} else {
 		p.savedStart.Store(o.log.Start())
 	}

@@ -25,3 +25,34 @@ func open(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	}
 	return os.NewFile(uintptr(fd), name), nil
 }
+
+// ExpectDescriptors makes room for n more open files. Otherwise Linux doubles the table of
+// descriptors step by step, and each step stops every open for tens of milliseconds.
+func ExpectDescriptors(n int) {
+	f, err := os.Open(os.DevNull)
+	if err != nil {
+		return
+	}
+	defer func() { _ = f.Close() }()
+	if fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, int(f.Fd())+n); err == nil {
+		_ = unix.Close(fd)
+	}
+}
+
+// ReadSmall needs no os.File. It leaves all errors to the ordinary way.
+func (osFS) ReadSmall(name string) ([]byte, bool) {
+	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC|noAccessTime, 0)
+	if err != nil {
+		return nil, false
+	}
+	defer func() { _ = unix.Close(fd) }()
+	var buf [1024]byte
+	var info unix.Stat_t
+	if unix.Fstat(fd, &info) != nil || info.Size > int64(len(buf)) {
+		return nil, false
+	}
+	if n, err := unix.Read(fd, buf[:]); err != nil || int64(n) != info.Size {
+		return nil, false
+	}
+	return append([]byte{}, buf[:info.Size]...), true
+}

@@ -10,3 +10,6 @@ const onlyDirectory = 0
 func open(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.OpenFile(name, flag, perm)
 }
+
+// ExpectDescriptors does nothing.
+func ExpectDescriptors(int) {}

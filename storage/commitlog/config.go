@@ -58,7 +58,7 @@ func DefaultConfig() Config {
 }
 
 // filled puts defaults where a zero would make no sense.
-func (c Config) filled() *Config {
+func (c Config) filled() Config {
 	if c.SegmentBytes <= 0 {
 		c.SegmentBytes = defaultSegmentBytes
 	}
@@ -83,7 +83,7 @@ func (c Config) filled() *Config {
 	if c.MaxProducers <= 0 {
 		c.MaxProducers = defaultMaxProducers
 	}
-	return &c
+	return c
 }
 
 // Ends is recorded for a log at a clean shutdown, so that the next start need not open it.
@@ -122,6 +122,10 @@ type Options struct {
 	// Durable says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
 	// own changes.
 	Durable bool
+	// SyncFollows weakens Durable: that sync comes after Open, and before the log is used. It needs
+	// SameBoot. Open then recovers only a log that has little and nothing torn above its recovery
+	// point. After an error, open the log again once the sync is done.
+	SyncFollows bool
 	// Empty says that Dir was just made, and that the caller syncs the whole file system before it
 	// uses the log. Open then reads nothing and syncs nothing.
 	Empty bool

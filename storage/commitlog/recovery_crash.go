@@ -27,6 +27,9 @@ func (r *recovery) recoverFromCrash() error {
 	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
 		return err
 	}
+	if r.o.SyncFollows && point < r.segs[len(r.segs)-1].base {
+		return errSyncFirst
+	}
 	if err := r.resumeRolls(point); err != nil {
 		return err
 	}
@@ -102,11 +105,16 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	if err != nil {
 		return tail{}, err
 	}
-	if err := bypassCache(s, f, pos, point, r.o.Durable); err != nil {
-		return tail{}, r.health.syncDirFailed(err)
+	if r.o.SyncFollows {
+		err = writeAgain(s, f, pos, point)
+	} else {
+		err = r.health.syncDirFailed(bypassCache(s, f, pos, point, r.o.Durable))
+	}
+	if err != nil {
+		return tail{}, err
 	}
 	t, err := r.checkBatches(s, x, f, pos, point)
-	if files.IsCorrupt(err) {
+	if files.IsCorrupt(err) && !r.o.SyncFollows {
 		err = r.truncateTornTail(i, f, t, err)
 	} else if err == nil && size >= reserveFrom {
 		err = files.IgnoreDiskFull(s.truncateToSize(f))            // reserved blocks do not show in the size
@@ -124,11 +132,7 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
-	h, err := sc.header()
-	for ; err == nil && h.NextOffset() <= point; h, err = sc.header() {
-		sc.skip(h)
-	}
-	if err == io.EOF {
+	if sc.skipBelow(point) == io.EOF {
 		if created := s.mem.Load() != nil; synced || created {
 			return nil
 		}
@@ -149,6 +153,40 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 		return err
 	}
 	return errors.Join(drop(txns, 0), txns.Close())
+}
+
+// skipBelow goes to the first batch that ends after offset, or to the first error.
+func (s *scan) skipBelow(offset int64) error {
+	h, err := s.header()
+	for ; err == nil && h.NextOffset() <= offset; h, err = s.header() {
+		s.skip(h)
+	}
+	return err
+}
+
+// errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
+var errSyncFirst = errors.New("the log must be synced before it is recovered")
+
+// maxWrittenAgain bounds the bytes of writeAgain.
+const maxWrittenAgain = 16 << 10
+
+// writeAgain has the aim of bypassCache: what recovery reads must be on the disk. It writes the
+// cached bytes from offset point on over themselves, so that the following sync writes them or
+// fails. Most of them are unsynced anyway, and reading the disk costs as much as that sync.
+func writeAgain(s *segment, f vfs.File, pos, point int64) error {
+	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
+	defer sc.close()
+	switch err := sc.skipBelow(point); {
+	case err == io.EOF:
+		return nil
+	case err != nil || sc.end-sc.pos > maxWrittenAgain || s.hasAborted.Load():
+		return errSyncFirst
+	}
+	p, err := sc.fill(int(sc.end - sc.pos))
+	if err == nil {
+		_, err = f.WriteAt(p, sc.pos)
+	}
+	return err
 }
 
 // checkBatches walks a segment from pos on, with checksums from offset point on, and indexes what it finds.

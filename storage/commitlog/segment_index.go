@@ -116,7 +116,7 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 // recovery point, are used; otherwise point is noLimit.
 func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, error) {
 	x := newMemIndex()
-	if point <= s.base || size <= int64(s.dir.config.Load().IndexIntervalBytes) { // too small for an entry
+	if point <= s.base || s.tooSmallForEntry(size) {
 		return x, 0, nil
 	}
 	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixIndex)
@@ -147,6 +147,10 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	}
 	end := offsets[len(offsets)-1]
 	return x, int64(end.Pos), nil
+}
+
+func (s *segment) tooSmallForEntry(size int64) bool {
+	return size <= int64(s.dir.config.Load().IndexIntervalBytes)
 }
 
 // confirm verifies the last offset entry and a time entry against the log.
@@ -260,7 +264,7 @@ func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
 type writtenEntries struct {
 	offsets, times int
 	made           bool
-	found          bool // the files are from an earlier run, and are rewritten with the first entry
+	found          bool // the files are from an earlier run, and are not read while it is small
 }
 
 // flushIndex writes the entries of the active segment that are only in memory. The files are not synced: after a crash
@@ -269,7 +273,7 @@ func (s *segment) flushIndex() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	x := s.mem.Load()
-	if x == nil || x.written.found && len(x.offsets.view())+len(x.times.view()) == 0 {
+	if x == nil || x.written.found && s.tooSmallForEntry(s.size.Load()) {
 		return nil
 	}
 	return s.flushIndexLocked(x)

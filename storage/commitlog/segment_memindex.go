@@ -40,7 +40,7 @@ func (a *appendOnly[T]) add(v T) {
 func (a *appendOnly[T]) grow(old *appendBlock[T]) *appendBlock[T] {
 	b := &appendBlock[T]{items: make([]T, 8)}
 	if old != nil {
-		b.items = make([]T, max(len(b.items), 2*len(old.items))) // set may have left an empty block
+		b.items = make([]T, max(len(b.items), 2*len(old.items)))
 		n := copy(b.items, old.items)
 		b.n.Store(int32(n))
 	}
@@ -50,6 +50,10 @@ func (a *appendOnly[T]) grow(old *appendBlock[T]) *appendBlock[T] {
 
 // set replaces all items. Earlier views stay valid.
 func (a *appendOnly[T]) set(v []T) {
+	if len(v) == 0 {
+		a.cur.Store(nil)
+		return
+	}
 	b := &appendBlock[T]{items: v[:len(v):len(v)]}
 	b.n.Store(int32(len(v)))
 	a.cur.Store(b)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"reflect"
-	"sync/atomic"
+	"sync"
 	"time"
 )
 
@@ -22,19 +22,23 @@ type surroundings struct {
 
 // ConfigPool lets logs with equal settings share one copy. It remembers only the last one: the logs
 // of a topic are opened and configured together.
-type ConfigPool struct{ last atomic.Pointer[Config] }
+type ConfigPool struct {
+	mu    sync.Mutex
+	last  *Config
+	asked Config // here, so that a comparison leaves no garbage
+}
 
 // get returns c with its defaults. The result must not be changed. A nil pool shares nothing.
 func (p *ConfigPool) get(c Config) *Config {
-	filled := c.filled()
 	if p == nil {
-		return filled
+		return new(c.filled())
 	}
-	if last := p.last.Load(); reflect.DeepEqual(last, filled) { // never with Archive.Owned
-		return last
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.asked = c.filled(); !reflect.DeepEqual(p.last, &p.asked) { // never equal with Archive.Owned
+		p.last = new(p.asked)
 	}
-	p.last.Store(filled)
-	return filled
+	return p.last
 }
 
 // namingHandler adds a log's topic and partition to each message. Logger.With would keep them

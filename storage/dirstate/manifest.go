@@ -3,6 +3,7 @@ package dirstate
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/karstlog/karst/internal/uuid"
@@ -35,12 +36,16 @@ type Trust struct {
 
 // Encode returns the content of the file.
 func (m Manifest) Encode() []byte {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s 1\nrun %s\nrun %s\n", ManifestFile, m.Runs[0], m.Runs[1])
+	b := make([]byte, 0, 64*(2+len(m.Logs)))
+	b = fmt.Appendf(b, "%s 1\nrun %s\nrun %s\n", ManifestFile, m.Runs[0], m.Runs[1])
 	for _, e := range m.Logs {
-		fmt.Fprintf(&b, "log %s %d %s %t %t\n", e.Partition.Topic, e.Partition.Partition, e.ID, e.Tracked, e.SameBoot)
+		b = append(append(append(b, "log "...), e.Partition.Topic...), ' ')
+		b = append(strconv.AppendInt(b, int64(e.Partition.Partition), 10), ' ')
+		b = append(append(b, e.ID.String()...), ' ')
+		b = append(strconv.AppendBool(b, e.Tracked), ' ')
+		b = append(strconv.AppendBool(b, e.SameBoot), '\n')
 	}
-	return seal(b.String())
+	return seal(string(b))
 }
 
 func parseManifest(b []byte) (m Manifest, err error) {

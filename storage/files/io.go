@@ -14,6 +14,9 @@ import (
 
 // Read reads a small file whole.
 func Read(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
+	if p, ok := vfs.ReadSmall(fs, path); ok && int64(len(p)) <= maxBytes {
+		return p, nil
+	}
 	f, err := fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
@@ -36,6 +39,9 @@ func Read(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
 
 // ReadIfExists reads a file that may be large; nil when there is none.
 func ReadIfExists(fsys vfs.FS, name string) ([]byte, error) {
+	if p, ok := vfs.ReadSmall(fsys, name); ok {
+		return p, nil
+	}
 	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -1,0 +1,40 @@
+package launch
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+func TestMemoryIsReleasedOnceAfterEachGrowth(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var largest atomic.Uint64 // live heap at a release
+	var repeated atomic.Bool
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		releaseAfterGrowth(ctx, time.Millisecond, func() {
+			releaseMemory()
+			if live := liveHeap(); live < largest.Swap(live)+leastGrowth/2 {
+				repeated.Store(true)
+			}
+		})
+	}()
+	var kept [][]byte
+	for i := range uint64(2) {
+		kept = append(kept, make([]byte, 4*leastGrowth))
+		testkit.Eventually(t, "memory is released", func() bool {
+			runtime.GC()
+			return largest.Load() > (i+1)*4*leastGrowth
+		})
+	}
+	cancel()
+	if <-ended; repeated.Load() {
+		t.Error("released without growth")
+	}
+	runtime.KeepAlive(kept)
+}

@@ -1,0 +1,69 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"slices"
+)
+
+// syncDisks syncs the file system once for many new or crashed logs, which saves several syncs per
+// log.
+//
+// A killed process may have left records and file names only in the page cache, where a power cut
+// could still lose them. No log is used before this sync, so it covers all that recovery reads.
+// Recovery syncs its own changes. Each OpenAll syncs again, to cover the changes of an earlier
+// attempt.
+//
+// Like fsync, this sync reports a write-back error that the previous process never saw.
+func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, gates gates) {
+	of := map[*directory][]*openJob{}
+	for i := range jobs {
+		if j := &jobs[i]; j.together || j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
+			of[j.slot.dir] = append(of[j.slot.dir], j)
+		}
+	}
+	inParallel(len(d.dirs), len(d.dirs), func(i int) {
+		dir, jobs := d.dirs[i], of[d.dirs[i]]
+		made := slices.ContainsFunc(jobs, func(j *openJob) bool { return j.together })
+		if !made && len(jobs) < dir.sharedSyncThreshold() {
+			return
+		}
+		inParallel(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], gates) })
+		err := dir.disk.Sync()
+		if err != nil {
+			err = dir.offline()
+		}
+		for _, j := range jobs {
+			j.err, j.durable = cmp.Or(j.err, err), err == nil
+		}
+	})
+}
+
+// recoverEarly tries to recover a log before the sync of its file system. That is cheaper, but
+// works only after a kill, and only for a log with few unsynced records.
+func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, gates gates) {
+	if j.together || !j.slot.hint.SameBoot || ctx.Err() != nil {
+		return
+	}
+	o := d.logOptions(j.slot, j.r.Config)
+	o.Durable, o.SyncFollows = true, true
+	j.log, _ = gates.open(j.slot.dir, o) // finish tries again, and reports the error
+}
+
+// syncOpened requests a sync of the logs whose recovery has deferred one.
+func (d *Dirs) syncOpened(jobs []openJob) {
+	for _, dir := range d.dirs {
+		var ask []*slot
+		for i := range jobs {
+			j := &jobs[i]
+			switch {
+			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
+			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushReview:
+				j.slot.markDirty() // nobody waits for it, and it would slow the start down
+			case j.slot.wantsSync():
+				ask = append(ask, j.slot)
+			}
+		}
+		dir.syncs.queue.push(ask...)
+	}
+}

@@ -1,0 +1,309 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+// crowded is a rig on which three logs count as many.
+func crowded(t testing.TB, seed uint64) *rig {
+	r := newRig(t, seed)
+	r.o.ManyLogs = 3
+	return r
+}
+
+// openThree opens three logs at once. Those that fail are nil.
+func (r *rig) openThree(d *Dirs, c commitlog.Config, fresh bool) (logs [3]*commitlog.Log, err error) {
+	var rs []OpenRequest
+	for i := range int32(len(logs)) {
+		tp := files.TopicPartition{Topic: "many", Partition: i}
+		rs = append(rs, OpenRequest{TopicPartition: tp, TopicID: r.id(1), Config: c, New: fresh})
+	}
+	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, e error) {
+		logs[tp.Partition], err = l, errors.Join(err, e)
+	})
+	return logs, errors.Join(oerr, err)
+}
+
+func (r *rig) three(d *Dirs, c commitlog.Config, fresh bool) [3]*commitlog.Log {
+	r.t.Helper()
+	logs, err := r.openThree(d, c, fresh)
+	r.must(err)
+	return logs
+}
+
+// survivePowerCut syncs a record in each log, and finds it under its topic id after the worst cut.
+func (r *rig) survivePowerCut(logs [3]*commitlog.Log) {
+	r.t.Helper()
+	for _, l := range logs {
+		r.fill(l, 1)
+		r.must(l.Sync())
+	}
+	r.f.Crash()
+	r.disk.LoseUnsynced()
+	d := r.start()
+	for _, found := range d.Found() {
+		if found.TopicID != r.id(1) {
+			r.t.Fatalf("after a power cut: %+v", found)
+		}
+	}
+	for _, l := range r.three(d, small(), false) {
+		r.ends(l, 0, 1)
+	}
+}
+
+func TestManyNewLogsShareOneSync(t *testing.T) {
+	r := crowded(t, 1)
+	d := r.start()
+	r.f.Record(vfs.Changes()...)
+	logs := r.three(d, small(), true)
+	if disks, own := r.f.Count(vfs.SyncDisk), syncsOf(r.f); disks != 1 || own != 0 {
+		t.Errorf("%d syncs of the disk, %d of the logs", disks, own)
+	}
+	r.survivePowerCut(logs)
+}
+
+func TestCrashAtEveryOperationWhileManyLogsAreMade(t *testing.T) {
+	for seed := range uint64(6) {
+		for n, crashed := 1, true; crashed; n++ {
+			r := crowded(t, seed)
+			d := r.start()
+			r.f.CrashAt(n, vfs.Changes()...)
+			_, _ = r.openThree(d, small(), true)
+			if crashed = r.f.Crashed(); seed == 0 {
+				r.kill()
+			} else {
+				r.cut()
+			}
+			d = r.start()
+			logs := r.three(d, small(), false)
+			if doubts := d.Start().Doubts; len(doubts) > 0 {
+				t.Fatalf("seed %d, crash at %d: %v", seed, n, doubts)
+			}
+			r.survivePowerCut(logs)
+		}
+	}
+}
+
+func TestFailedCreationOfManyLogsCanBeRepeated(t *testing.T) {
+	for n, failed := 1, true; failed; n++ {
+		r := crowded(t, 1)
+		d := r.start()
+		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write)
+		_, err := r.openThree(d, small(), true)
+		if failed = err != nil; failed {
+			r.survivePowerCut(r.three(d, small(), true))
+		}
+	}
+}
+
+func TestNewLogsAreRefusedIfTheirSyncFails(t *testing.T) {
+	r := crowded(t, 1)
+	d := r.start()
+	r.f.FailNth(1, eio, vfs.SyncDisk)
+	logs, err := r.openThree(d, small(), true)
+	if !errors.As(err, new(*files.OfflineError)) || logs != [3]*commitlog.Log{} || d.cache.Open() != 0 {
+		t.Errorf("logs %v, %d open files, %v", logs, d.cache.Open(), err)
+	}
+}
+
+// Linux would report the error to only one of them.
+func TestSyncOfTheDiskSharesTheFailureOfOneThatOverlaps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := crowded(t, 1)
+		disk, errs := r.start().dirs[0].disk, make(chan error)
+		var calls atomic.Int32
+		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+			if op.Kind != vfs.SyncDisk || calls.Add(1) > 1 {
+				return nil
+			}
+			time.Sleep(time.Second)
+			return &vfs.Fault{Err: eio}
+		})
+		for range 2 {
+			go func() { errs <- disk.Sync() }()
+		}
+		if first, second := <-errs, <-errs; first == nil || second == nil {
+			t.Errorf("the syncs returned %v and %v", first, second)
+		}
+	})
+}
+
+// The process is killed before it has marked the directory. The page cache shows records that the
+// disk never got, and the next sync has nothing to report.
+func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
+	// The last ones are too large to be written again, or have a second segment.
+	for _, c := range []struct{ records, segmentBytes int32 }{{3, 1 << 20}, {200, 1 << 20}, {40, 4096}} {
+		r, config := crowded(t, 1), small()
+		config.SegmentBytes = c.segmentBytes
+		for _, l := range r.three(r.start(), config, true) {
+			r.fill(l, int(c.records))
+			f, err := r.f.OpenFile(files.SegmentPath(l.Dir(), 0, files.SuffixLog), 2, 0)
+			r.must(err)
+			if r.f.FailNth(1, eio, vfs.Sync); f.Sync() == nil {
+				t.Fatal("the sync has not failed")
+			}
+		}
+		r.kill()
+		served, _ := r.openThree(r.start(), config, false) // a log that is refused serves nothing
+		r.f.Crash()
+		r.disk.LoseUnsynced()
+		kept, _ := r.openThree(r.start(), config, false)
+		for i, l := range served {
+			if c.records == 3 && (l == nil || l.End() != 3) {
+				t.Fatalf("log %d was not recovered from the cache", i)
+			}
+			if l != nil {
+				r.ends(kept[i], 0, l.End())
+			}
+		}
+	}
+}
+
+// The start after a kill is cut short by a power cut. What was synced before is still there.
+func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
+	for seed := range uint64(5) {
+		for n, crashed := 1, true; crashed; n++ {
+			r := crowded(t, seed)
+			for i, l := range r.three(r.start(), small(), true) {
+				r.fill(l, 5)
+				r.must(l.Sync())
+				r.fill(l, []int{0, 3, 40}[i])
+			}
+			r.kill()
+			d := r.start()
+			r.f.CrashAt(n, vfs.Changes()...)
+			served, _ := r.openThree(d, small(), false)
+			crashed = r.f.Crashed()
+			r.cut()
+			for i, l := range r.three(r.start(), small(), false) {
+				if r.ends(l, 0, max(5, l.End())); served[i] != nil {
+					r.ends(l, 0, served[i].End())
+				}
+			}
+		}
+	}
+}
+
+func TestDamageInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
+	r := crowded(t, 1)
+	for _, l := range r.three(r.start(), small(), true) {
+		r.fill(l, 3)
+	}
+	r.kill()
+	r.flip(files.SegmentPath("/d/many-1", 0, files.SuffixLog), 8*100)
+	d := r.start()
+	logs, err := r.openThree(d, small(), false)
+	if !files.IsCorrupt(err) || logs[0] == nil || logs[1] != nil || len(d.Start().Doubts) == 0 {
+		t.Errorf("logs %v, doubts %v, %v", logs, d.Start().Doubts, err)
+	}
+}
+
+// Recovery leaves new epochs to the flusher. With karst.durability=fsync readers would wait for it.
+func TestEpochsOfRecoveredLogsAreSyncedSoon(t *testing.T) {
+	for fsync, within := range map[bool]time.Duration{false: time.Second, true: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			r, c := crowded(t, 1), small()
+			c.Fsync = fsync
+			for _, l := range r.three(r.start(), c, true) {
+				r.fill(l, 1)
+			}
+			r.kill()
+			d := r.start()
+			defer r.run(d)()
+			logs := r.three(d, c, false)
+			after(within)
+			for _, l := range logs {
+				starts, err := files.ReadEpochFile(r.disk, join(l.Dir(), files.EpochFile))
+				if l.SyncedEnd() != 1 || len(starts) != 1 {
+					t.Errorf("fsync %v: synced to %d with the epochs %v, %v", fsync, l.SyncedEnd(), starts, err)
+				}
+			}
+		})
+	}
+}
+
+// A start after a crash would otherwise read each of them from the disk.
+func TestRecoveryPointsOfManySmallLogsAreRecordedEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := crowded(t, 1)
+		d := r.start()
+		defer r.run(d)()
+		d.dirs[0].checkpoints.progress.bytes.Store(pointAfterBytes/16 - 3*leastRead)
+		for _, l := range r.three(d, small(), true) {
+			r.fill(l, 1)
+		}
+		after(6 * time.Second)
+		points, err := files.ReadCheckpoint(r.disk, "/d/"+files.RecoveryPointFile)
+		if points[files.TopicPartition{Topic: "many"}] != 1 {
+			t.Errorf("recovery points %v, %v", points, err)
+		}
+	})
+}
+
+func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
+	for size, want := range map[int]int32{100: 3, 2 << 20: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			r, c := crowded(t, 1), commitlog.DefaultConfig()
+			r.o.RecoveryThreads, r.o.SyncWorkers = 1, 3
+			for _, l := range r.three(r.start(), c, true) {
+				mustAppend(t, l, fixture.Spec{Size: size})
+			}
+			r.kill()
+			d := r.start()
+			var reading atomic.Int32
+			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+				if op.Kind == vfs.Read && strings.HasSuffix(op.Path, files.SuffixLog) {
+					reading.Add(1)
+					time.Sleep(time.Second)
+				}
+				return nil
+			})
+			done := make(chan error)
+			go func() { _, err := r.openThree(d, c, false); done <- err }()
+			if synctest.Wait(); reading.Load() != want {
+				t.Errorf("%d logs of %d bytes are read at a time, want %d", reading.Load(), size, want)
+			}
+			r.must(<-done)
+		})
+	}
+}
+
+// A log that is too small for an index entry leaves its index files alone while it runs. A power
+// cut may have left entries of lost records in them, which Kafka would trust after a clean stop.
+func TestIndexOfASmallLogIsWrittenAtTheStop(t *testing.T) {
+	for kept := range int64(2) {
+		r := newRig(t, 1)
+		l := r.log(r.start(), orders, 1)
+		r.fill(l, 10)
+		r.must(l.Sync()) // it writes the index; the recovery point is not recorded
+		f, err := r.disk.OpenFile(segmentPath(0), 2, 0)
+		r.must(err)
+		index := files.SegmentPath(ordersDir, 0, files.SuffixIndex)
+		r.must(f.Truncate(kept*l.Size()/10), f.Sync(), files.Sync(r.disk, index), r.disk.SyncDir(ordersDir))
+		r.cut()
+		stale := r.size(index)
+		d := r.start()
+		r.f.Record(vfs.Read)
+		l = r.log(d, orders, 1)
+		r.ends(l, 0, kept)
+		if ops := fmt.Sprint(r.f.Ops()); strings.Contains(ops, ".index") {
+			t.Errorf("the index files are used: %s", ops)
+		}
+		if r.close(d); stale == 0 || r.size(index) != 0 {
+			t.Errorf("the index had %d bytes, and has %d after the stop", stale, r.size(index))
+		}
+	}
+}
