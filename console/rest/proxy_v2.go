@@ -3,11 +3,9 @@ package rest
 import (
 	"bytes"
 	"cmp"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -25,93 +23,6 @@ import (
 )
 
 const typeV2 = "application/vnd.kafka.v2+json"
-
-// format says how JSON stands for a key or a value. The names are those of v3, in lower case.
-type format string
-
-const (
-	formatJSON   format = "json"
-	formatBinary format = "binary"
-	formatString format = "string"
-)
-
-// schemaType returns "" for a format without schemas.
-func (f format) schemaType() schema.Type {
-	return map[format]schema.Type{"avro": schema.Avro, "jsonschema": schema.JSON, "protobuf": schema.Protobuf}[f]
-}
-
-func (f format) known() bool {
-	return f == formatJSON || f == formatBinary || f == formatString || f.schemaType() != ""
-}
-
-// bytes returns what data stands for. With a schema that is the JSON, which is still to be encoded.
-func (f format) bytes(data json.RawMessage) ([]byte, error) {
-	var text string
-	switch {
-	case data == nil || string(data) == "null":
-		return nil, nil
-	case f == formatJSON:
-		var compact bytes.Buffer
-		err := json.Compact(&compact, data)
-		return compact.Bytes(), err
-	case f != formatBinary && f != formatString:
-		return data, nil
-	case json.Unmarshal(data, &text) != nil:
-		return nil, fmt.Errorf("the format %s needs a string", f)
-	case f == formatString:
-		return append([]byte{}, text...), nil
-	}
-	decoded, err := base64.RawStdEncoding.AppendDecode([]byte{}, []byte(strings.TrimRight(text, "=")))
-	if err != nil {
-		return nil, fmt.Errorf("not base64: %w", err)
-	}
-	return decoded, nil
-}
-
-// proxyHeaders are the headers of v3, which have a name, and of Strimzi's v2, which have a key.
-type proxyHeaders []kgo.RecordHeader
-
-// UnmarshalJSON has a limit, because three bytes of JSON become a header of a hundred.
-func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
-	var all []struct {
-		Name, Key string
-		Value     json.RawMessage
-	}
-	if len(text) > maxChunkBytes || json.Unmarshal(text, &all) != nil {
-		return errors.New("headers must be a list of objects, of 1 MiB at most")
-	}
-	for _, one := range all {
-		value, err := formatBinary.bytes(one.Value)
-		if err != nil {
-			return fmt.Errorf("header %s: %w", cmp.Or(one.Name, one.Key), err)
-		}
-		*h = append(*h, kgo.RecordHeader{Key: cmp.Or(one.Name, one.Key), Value: value})
-	}
-	return nil
-}
-
-// parseProxyRecord refuses a field that it does not know. A record whose value is misspelt, or not
-// wrapped, would be written as a tombstone.
-func parseProxyRecord(object []byte, into any) error {
-	decoder := json.NewDecoder(bytes.NewReader(object))
-	decoder.DisallowUnknownFields()
-	return proxyJSONError(object, decoder.Decode(into))
-}
-
-// proxyJSONError words the errors of package json for people who do not know Go. It also refuses
-// bytes that are not UTF-8, which that package replaces without a word.
-func proxyJSONError(text []byte, err error) error {
-	if !utf8.Valid(text) {
-		return textfile.ErrNotUTF8
-	}
-	if name, ok := strings.CutPrefix(fmt.Sprint(err), "json: unknown field "); ok {
-		return fmt.Errorf("there is no field %.100s; put the content into \"value\", and in v3 into its \"data\"", name)
-	}
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%s cannot be this %s", cmp.Or(strings.ToLower(wrong.Field), "the request"), wrong.Value)
-	}
-	return err
-}
 
 func unprocessable(code int, err error) error {
 	if kind := kindOf(err); fault.IsDenied(err) || kind == fault.Timeout || errors.Is(err, errNoMemory) {
@@ -131,11 +42,9 @@ func listTopicsV2(c *call) error {
 
 // requestV2 is the body of a produce call.
 type requestV2 struct {
-	Records       json.RawMessage // read one at a time
-	KeySchema     string          `json:"key_schema"`
-	ValueSchema   string          `json:"value_schema"`
-	KeySchemaID   int32           `json:"key_schema_id"`
-	ValueSchemaID int32           `json:"value_schema_id"`
+	records                    json.RawMessage // read one at a time
+	keySchema, valueSchema     string
+	keySchemaID, valueSchemaID int32
 
 	format    format
 	partition int32 // of the path, or -1
@@ -163,24 +72,36 @@ func produceV2(c *call) error {
 	return writeBody(c, t, q.add, q.answer)
 }
 
+// read checks the whole text once. Nothing that takes it apart has to check it again.
+func (q *requestV2) read(text []byte) error {
+	switch text = bytes.TrimPrefix(text, []byte("\ufeff")); {
+	case !utf8.Valid(text): // package json would replace such bytes without a word
+		return textfile.ErrNotUTF8
+	case !json.Valid(text):
+		return json.Unmarshal(text, new(struct{})) // says why
+	}
+	targets := map[string]any{
+		"records": &q.records, "key_schema": &q.keySchema, "value_schema": &q.valueSchema,
+		"key_schema_id": &q.keySchemaID, "value_schema_id": &q.valueSchemaID,
+	}
+	ignored := any(new(json.RawMessage))
+	return readMembers(bytes.TrimSpace(text), func(name string) any { return cmp.Or(targets[name], ignored) })
+}
+
 func (q *requestV2) add(w *write, text []byte) error {
-	if err := proxyJSONError(text, json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), q)); err != nil {
+	if err := q.read(text); err != nil {
 		return invalid("the body cannot be read: %v", err)
 	}
 	encoder, err := q.encoder(w)
 	if err != nil {
 		return err
 	}
-	objects := textfile.NewObjects(bytes.NewReader(q.Records), maxBodyBytes)
-	for bytes.HasPrefix(q.Records, []byte("[")) {
-		object, err := objects.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		var r *kgo.Record
-		if err != nil {
-			err = unprocessable(0, errors.New("it must be an object"))
-		} else if r, err = q.record(object, encoder); err == nil {
+	if !bytes.HasPrefix(q.records, []byte("[")) {
+		q.records = []byte("[]")
+	}
+	for object := range textfile.Elements(q.records) {
+		r, err := q.record(object, encoder)
+		if err == nil {
 			err = w.add(r)
 		}
 		if err != nil {
@@ -197,17 +118,17 @@ func (q *requestV2) add(w *write, text []byte) error {
 func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 	kind, registry := q.format.schemaType(), w.c.registry()
 	if kind == "" {
-		q.KeySchemaID, q.ValueSchemaID = 0, 0
+		q.keySchemaID, q.valueSchemaID = 0, 0
 		return nil, nil
 	}
-	if q.KeySchemaID == 0 && q.KeySchema != "" {
-		q.KeySchemaID, err = register(w.c, registry, w.topic.Name+"-key", kind, q.KeySchema)
+	if q.keySchemaID == 0 && q.keySchema != "" {
+		q.keySchemaID, err = register(w.c, registry, w.topic.Name+"-key", kind, q.keySchema)
 	}
-	if err == nil && q.ValueSchemaID == 0 && q.ValueSchema != "" {
-		q.ValueSchemaID, err = register(w.c, registry, w.topic.Name+"-value", kind, q.ValueSchema)
+	if err == nil && q.valueSchemaID == 0 && q.valueSchema != "" {
+		q.valueSchemaID, err = register(w.c, registry, w.topic.Name+"-value", kind, q.valueSchema)
 	}
 	if err == nil {
-		choice := recordops.Choice{Key: byID(q.KeySchemaID), Value: byID(q.ValueSchemaID), Standard: true}
+		choice := recordops.Choice{Key: byID(q.keySchemaID), Value: byID(q.valueSchemaID), Standard: true}
 		e, err = w.c.encoder(registry, w.topic, choice)
 	}
 	if err != nil {
@@ -236,7 +157,11 @@ func (q *requestV2) record(object []byte, encoder *recordops.Encoder) (*kgo.Reco
 		Timestamp  *int64
 		Headers    proxyHeaders
 	}{Partition: -1}
-	err := parseProxyRecord(object, &given)
+	targets := map[string]any{
+		"key": &given.Key, "value": &given.Value, "partition": &given.Partition, "timestamp": &given.Timestamp,
+		"headers": &given.Headers,
+	}
+	err := readMembers(object, func(name string) any { return targets[name] })
 	key, badKey := q.format.bytes(given.Key)
 	value, badValue := q.format.bytes(given.Value)
 	if err := cmp.Or(err, fault.About("key", badKey), fault.About("value", badValue)); err != nil {
@@ -251,9 +176,9 @@ func (q *requestV2) record(object []byte, encoder *recordops.Encoder) (*kgo.Reco
 	}
 	switch {
 	case encoder == nil:
-	case key != nil && q.KeySchemaID == 0:
+	case key != nil && q.keySchemaID == 0:
 		return nil, unprocessable(codeNoKeySchema, errors.New("a key needs key_schema or key_schema_id"))
-	case value != nil && q.ValueSchemaID == 0:
+	case value != nil && q.valueSchemaID == 0:
 		return nil, unprocessable(codeNoValueSchema, errors.New("a value needs value_schema or value_schema_id"))
 	default:
 		if err := encoder.Encode(r); err != nil {
@@ -265,7 +190,7 @@ func (q *requestV2) record(object []byte, encoder *recordops.Encoder) (*kgo.Reco
 
 func (q *requestV2) answer(w *write) error {
 	id := func(n int32) string { return cmp.Or(strings.TrimPrefix(byID(n), "id:"), "null") }
-	tail := `],"key_schema_id":` + id(q.KeySchemaID) + `,"value_schema_id":` + id(q.ValueSchemaID) + "}"
+	tail := `],"key_schema_id":` + id(q.keySchemaID) + `,"value_schema_id":` + id(q.valueSchemaID) + "}"
 	w.c.w.Header().Set("Content-Type", typeV2)
 	return w.answer(http.StatusOK, `{"offsets":[`, tail, func(b []byte, s slot) []byte {
 		offset, e := s.outcome()

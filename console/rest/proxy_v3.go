@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -8,8 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,6 +21,7 @@ import (
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -33,23 +37,22 @@ func listClusters(c *call) error {
 	return c.replyJSON(map[string]any{"kind": "KafkaClusterList", "data": []any{cluster}})
 }
 
-// recordV3 is one object of a request.
-type recordV3 struct {
-	PartitionID int32 `json:"partition_id"`
-	Timestamp   time.Time
-	Headers     proxyHeaders
-	Key, Value  *dataV3
-}
+// maxGroup bounds the records of a stream that are written together, and so their answers.
+const maxGroup = 256
 
 // dataV3 is a key or a value.
 type dataV3 struct {
-	Type          string
-	Data          json.RawMessage
-	Subject       string
-	Strategy      string `json:"subject_name_strategy"`
-	Schema        string
-	SchemaID      int32 `json:"schema_id"`
-	SchemaVersion int32 `json:"schema_version"`
+	Type, Subject, Strategy, Schema string
+	SchemaID, SchemaVersion         int32
+	Data                            json.RawMessage
+}
+
+func (d *dataV3) read(object []byte) error {
+	targets := map[string]any{
+		"type": &d.Type, "data": &d.Data, "subject": &d.Subject, "subject_name_strategy": &d.Strategy,
+		"schema": &d.Schema, "schema_id": &d.SchemaID, "schema_version": &d.SchemaVersion,
+	}
+	return readMembers(object, func(name string) any { return targets[name] })
 }
 
 // resultV3 is the line for a record that is written.
@@ -62,6 +65,9 @@ type resultV3 struct {
 	Timestamp   string     `json:"timestamp"`
 	Key         *writtenV3 `json:"key,omitempty"`
 	Value       *writtenV3 `json:"value,omitempty"`
+
+	object  []byte // that asked for it
+	created time.Time
 }
 
 type writtenV3 struct {
@@ -82,7 +88,8 @@ type streamV3 struct {
 	ahead    []byte // read, but of later objects
 }
 
-// produceV3 writes one record after the other, and answers each while the request is still open.
+// produceV3 answers each record while the request is still open. It writes those together that
+// have arrived together, and never waits for more.
 func produceV3(c *call) (err error) {
 	s := streamV3{c: c, cluster: c.s.o.Image().ClusterID().String(), registry: c.registry()}
 	if asked := c.r.PathValue("cluster"); asked != s.cluster {
@@ -104,33 +111,37 @@ func produceV3(c *call) (err error) {
 		} else if errors.Is(lasting, io.EOF) {
 			return invalid("the body has no record")
 		}
-		var result *resultV3
-		if err = cmp.Or(lasting, s.admit()); err != nil {
-			lasting = err
+		var lines []byte
+		if lasting = cmp.Or(lasting, s.admit()); lasting != nil {
+			lines = failureV3(lasting)
 			c.w.Header().Set("Connection", "close") // the rest of the body stays unread
 		} else {
-			result, err = s.write(object)
-		}
-		line := jsonLine(result)
-		if err != nil {
-			line = jsonLine(classify(err).proxy())
+			lines = s.write(object, maxGroup)
 		}
 		if s.body.claim.Release(); !c.answered {
 			c.begin(http.StatusOK)
 		}
-		if err := c.send(line); err != nil || lasting != nil {
+		if err := c.send(lines); err != nil || lasting != nil {
 			return err
 		}
 	}
 }
 
-// next makes a decoder for each object, because one would keep the buffer of the largest.
+func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
+
+// next makes a decoder for each call, because one would keep the buffer of the largest object.
 func (s *streamV3) next() (object json.RawMessage, err error) {
-	ahead := bytes.NewReader(s.ahead)
-	decoder := json.NewDecoder(io.MultiReader(ahead, s.body))
+	size := pieceBytes
+	if told := s.c.r.ContentLength; told >= 0 {
+		size = int(min(told, pieceBytes))
+	}
+	ahead, piece := bytes.NewReader(s.ahead), bufio.NewReaderSize(s.body, size)
+	decoder := json.NewDecoder(io.MultiReader(ahead, piece))
 	s.body.start()
 	err = decoder.Decode(&object)
-	s.ahead, _ = io.ReadAll(io.MultiReader(decoder.Buffered(), ahead)) // both are in memory
+	unread, _ := io.ReadAll(io.MultiReader(decoder.Buffered(), ahead)) // both are in memory
+	last, _ := piece.Peek(piece.Buffered())                            // likewise
+	s.ahead = slices.Concat(unread, last)
 	if _, refused := errors.AsType[*refusal](err); err != nil && !refused && !errors.Is(err, io.EOF) {
 		err = invalid("the body cannot be read: %v", err)
 	}
@@ -157,47 +168,90 @@ func (s *streamV3) admit() error {
 	return err
 }
 
-func (s *streamV3) write(object []byte) (result *resultV3, err error) {
-	given := recordV3{PartitionID: -1}
-	if err := parseProxyRecord(object, &given); err != nil || object[0] != '{' {
-		return nil, invalid("the record cannot be read: %v", cmp.Or(err, errors.New("it is no object")))
-	}
-	result = &resultV3{ErrorCode: http.StatusOK, ClusterID: s.cluster, TopicName: s.topic.Name}
-	r := &kgo.Record{Partition: given.PartitionID, Timestamp: given.Timestamp, Headers: given.Headers}
-	if r.Key, result.Key, err = s.encode(given.Key, "key"); err != nil {
-		return nil, fault.About("key", err)
-	}
-	if r.Value, result.Value, err = s.encode(given.Value, "value"); err != nil {
-		return nil, fault.About("value", err)
-	}
+// write writes at most limit records: that of an object, and those that have arrived behind it. It
+// returns a line for each. A record that cannot be encoded is the last.
+func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 	w, err := newWrite(s.c, s.topic)
 	if err != nil {
-		return nil, err
+		return failureV3(err)
 	}
-	defer w.close()
-	if err = w.add(r); err == nil {
-		err = w.send()
+	var results []*resultV3
+	var refused []byte
+	for ; object != nil; object, s.ahead = textfile.CutObject(s.ahead) {
+		result, err := s.add(w, object)
+		if err != nil {
+			refused = failureV3(err)
+			break
+		}
+		if results = append(results, result); len(results) == limit || w.bytes >= maxChunkBytes {
+			break
+		}
 	}
-	if err != nil {
-		return nil, err
+	err = w.send()
+	w.close()
+	for i, result := range results {
+		if err != nil {
+			lines = append(lines, failureV3(err)...)
+		} else {
+			lines = append(lines, s.outcome(result, w.records[i], len(results) > 1)...)
+		}
 	}
-	place := w.records[0]
+	return append(lines, refused...)
+}
+
+// outcome returns a record's line. A broker refuses a whole batch for one bad record, so a record
+// that had company and is certainly not written gets a second attempt alone.
+func (s *streamV3) outcome(result *resultV3, place slot, hadCompany bool) []byte {
 	offset, refused := place.outcome()
-	if refused != nil {
-		return nil, refused
+	switch {
+	case refused == nil:
+	case hadCompany && !place.chunk.unsure && refused.status != http.StatusServiceUnavailable:
+		return s.write(result.object, 1)
+	default:
+		return failureV3(refused)
 	}
 	if place.chunk.appendTime >= 0 {
-		r.Timestamp = time.UnixMilli(place.chunk.appendTime)
+		result.created = time.UnixMilli(place.chunk.appendTime)
 	}
 	result.PartitionID, result.Offset = place.partition, offset
-	result.Timestamp = r.Timestamp.UTC().Format("2006-01-02T15:04:05.000Z")
-	return result, nil
+	result.Timestamp = result.created.UTC().Format("2006-01-02T15:04:05.000Z")
+	return jsonLine(result)
+}
+
+// add adds the record of a valid JSON value.
+func (s *streamV3) add(w *write, object []byte) (result *resultV3, err error) {
+	r := &kgo.Record{Partition: -1}
+	var key, value json.RawMessage
+	targets := map[string]any{
+		"key": &key, "value": &value, "partition_id": &r.Partition, "timestamp": &r.Timestamp,
+		"headers": (*proxyHeaders)(&r.Headers),
+	}
+	if err = readMembers(object, func(name string) any { return targets[name] }); !utf8.Valid(object) {
+		err = textfile.ErrNotUTF8
+	}
+	if err != nil {
+		return nil, invalid("the record cannot be read: %v", err)
+	}
+	result = &resultV3{ErrorCode: http.StatusOK, ClusterID: s.cluster, TopicName: s.topic.Name, object: object}
+	if r.Key, result.Key, err = s.encode(key, "key"); err != nil {
+		return nil, fault.About("key", err)
+	}
+	if r.Value, result.Value, err = s.encode(value, "value"); err != nil {
+		return nil, fault.About("value", err)
+	}
+	err = w.add(r)
+	result.created = r.Timestamp
+	return result, err
 }
 
 // encode returns the bytes of the key or the value, and their description.
-func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
-	if d == nil {
+func (s *streamV3) encode(object json.RawMessage, part string) ([]byte, *writtenV3, error) {
+	if object == nil || string(object) == "null" {
 		return nil, nil, nil
+	}
+	d := &dataV3{}
+	if err := d.read(object); err != nil {
+		return nil, nil, invalid("%v", err)
 	}
 	f := format(strings.ToLower(d.Type))
 	if f != "" && !f.known() {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"unicode/utf8"
 )
 
@@ -103,8 +102,7 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 	if !utf8.Valid(object) {
 		return ErrNotUTF8
 	}
-	rest, isObject := bytes.CutPrefix(bytes.TrimLeft(object, blanks), []byte("{"))
-	if !isObject {
+	if !bytes.HasPrefix(bytes.TrimLeft(object, blanks), []byte("{")) {
 		return errors.New("want a JSON object")
 	}
 	if !json.Valid(object) {
@@ -114,17 +112,8 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 		return errors.New("text follows the JSON object")
 	}
 	seen := make([]string, 0, 8)
-	for {
-		var key, value []byte
-		if key, rest = cutValue(rest); len(key) == 0 {
-			return nil
-		}
-		value, rest = cutValue(rest)
-		name := string(key[1 : len(key)-1])
-		if strings.Contains(name, `\`) {
-			_ = json.Unmarshal(key, &name) // it is valid
-		}
-		if name = strings.ToLower(name); slices.Contains(seen, name) {
+	for name, value := range Members(object) {
+		if slices.Contains(seen, name) {
 			return fmt.Errorf("field %s is given twice", name)
 		}
 		seen = append(seen, name)
@@ -132,28 +121,5 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 			return err
 		}
 	}
-}
-
-const blanks = " \t\r\n"
-
-// cutValue splits valid JSON after the name or value that it begins with, and the next sign.
-// A decoder would take four times as long, because it checks the text again.
-func cutValue(text []byte) (value, rest []byte) {
-	depth, quoted := 0, false
-	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case c == '"':
-			quoted = !quoted
-		case c == '\\':
-			i++
-		case quoted:
-		case depth == 0 && (c == ',' || c == ':' || c == '}'):
-			return bytes.Trim(text[:i], blanks), text[i+1:]
-		case c == '{' || c == '[':
-			depth++
-		case c == '}' || c == ']':
-			depth--
-		}
-	}
-	return nil, nil
+	return nil
 }

@@ -1,0 +1,104 @@
+package rest
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/schema"
+)
+
+// format says how JSON stands for a key or a value. The names are those of v3, in lower case.
+type format string
+
+const (
+	formatJSON   format = "json"
+	formatBinary format = "binary"
+	formatString format = "string"
+)
+
+// schemaType returns "" for a format without schemas.
+func (f format) schemaType() schema.Type {
+	return map[format]schema.Type{"avro": schema.Avro, "jsonschema": schema.JSON, "protobuf": schema.Protobuf}[f]
+}
+
+func (f format) known() bool {
+	return f == formatJSON || f == formatBinary || f == formatString || f.schemaType() != ""
+}
+
+// bytes returns what valid JSON stands for, and may share its memory. With a schema that is the
+// JSON, which is still to be encoded.
+func (f format) bytes(data json.RawMessage) ([]byte, error) {
+	switch {
+	case data == nil || string(data) == "null":
+		return nil, nil
+	case f == formatJSON:
+		return textfile.Compact(data), nil
+	case f != formatBinary && f != formatString:
+		return data, nil
+	case data[0] != '"':
+		return nil, fmt.Errorf("the format %s needs a string", f)
+	case f == formatString:
+		return textfile.Unquote(data), nil
+	}
+	decoded, err := base64.RawStdEncoding.AppendDecode([]byte{}, bytes.TrimRight(textfile.Unquote(data), "="))
+	if err != nil {
+		return nil, fmt.Errorf("not base64: %w", err)
+	}
+	return decoded, nil
+}
+
+// proxyHeaders are the headers of v3, which have a name, and of Strimzi's v2, which have a key.
+type proxyHeaders []kgo.RecordHeader
+
+// UnmarshalJSON has a limit, because three bytes of JSON become a header of a hundred.
+func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
+	var all []struct {
+		Name, Key string
+		Value     json.RawMessage
+	}
+	if len(text) > maxChunkBytes || json.Unmarshal(text, &all) != nil {
+		return errors.New("headers must be a list of objects, of 1 MiB at most")
+	}
+	for _, one := range all {
+		value, err := formatBinary.bytes(one.Value)
+		if err != nil {
+			return fmt.Errorf("header %s: %w", cmp.Or(one.Name, one.Key), err)
+		}
+		*h = append(*h, kgo.RecordHeader{Key: cmp.Or(one.Name, one.Key), Value: value})
+	}
+	return nil
+}
+
+// readMembers reads a valid JSON object into the targets of its members' names. It does not look
+// at the value for a *json.RawMessage, which is nearly all of a request.
+//
+// A name without a target is refused. A record whose value is misspelt, or not wrapped, would be
+// written as a tombstone.
+func readMembers(object []byte, target func(name string) any) error {
+	if object[0] != '{' {
+		return errors.New("it must be an object")
+	}
+	for name, value := range textfile.Members(object) {
+		switch into := target(name).(type) {
+		case nil:
+			return fmt.Errorf(`there is no field %.100q; put the content into "value", and in v3 into its "data"`, name)
+		case *json.RawMessage:
+			*into = value
+		default:
+			err := json.Unmarshal(value, into)
+			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // for people who do not know Go
+				return fmt.Errorf("%s cannot be this %s", name, wrong.Value)
+			} else if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
