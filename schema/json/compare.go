@@ -1,7 +1,6 @@
 package jsonschema
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -12,7 +11,7 @@ import (
 
 // Reads compares structure, with the verdicts of Confluent's registry. It does not decide whether
 // one schema accepts all values of another: it refuses some harmless changes, such as const to
-// enum, and ignores format, if, contains, propertyNames and unevaluated*.
+// enum, and ignores format, if, contains and propertyNames.
 func (s *parsed) Reads(old schema.Schema, p schema.Policy) ([]schema.Refusal, error) {
 	writer, ok := old.(*parsed)
 	if !ok {
@@ -158,11 +157,11 @@ func (c *comparison) keywords(r, w *shape) refusals {
 		}
 		return found
 	case "array":
-		none := &arrayRules{}
-		return c.Add(c.bounds(rn, wn, jsontree.Array), "", c.array(cmp.Or(rn.array, none), cmp.Or(wn.array, none)))
+		members := c.array(rn.array.compared(true), wn.array.compared(rn.combines() || !wn.combines()))
+		return c.Add(c.bounds(rn, wn, jsontree.Array), "", members)
 	case "object":
-		none := &objectRules{}
-		return c.Add(c.bounds(rn, wn, jsontree.Object), "", c.object(cmp.Or(rn.object, none), cmp.Or(wn.object, none)))
+		members := c.object(rn.object.compared(true), wn.object.compared(rn.combines() || !wn.combines()))
+		return c.Add(c.bounds(rn, wn, jsontree.Object), "", members)
 	}
 	return nil
 }

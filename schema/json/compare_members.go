@@ -1,11 +1,41 @@
 package jsonschema
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
+
+// combines reports whether a subschema may evaluate items or properties that n does not list. The
+// unevaluated keywords of such a writer close nothing for a plain reader.
+func (n *node) combines() bool {
+	return n.ref != nil || n.when != nil || len(n.allOf)+len(n.anyOf)+len(n.oneOf) > 0 ||
+		n.array != nil && n.array.contains != nil ||
+		n.object != nil && slices.ContainsFunc(n.object.dependents, func(d dependent) bool { return d.schema != nil })
+}
+
+// compared returns the rules to compare. With closes, unevaluatedItems is the schema of the items
+// that have no other.
+func (a *arrayRules) compared(closes bool) *arrayRules {
+	rules := *cmp.Or(a, &arrayRules{})
+	if closes && rules.tuple == nil {
+		rules.items = cmp.Or(rules.items, rules.unevaluated)
+	} else if closes {
+		rules.additional = cmp.Or(rules.additional, rules.unevaluated)
+	}
+	return &rules
+}
+
+// compared does the same with unevaluatedProperties.
+func (o *objectRules) compared(closes bool) *objectRules {
+	rules := *cmp.Or(o, &objectRules{})
+	if closes {
+		rules.additional = cmp.Or(rules.additional, rules.unevaluated)
+	}
+	return &rules
+}
 
 func (c *comparison) array(r, w *arrayRules) (found refusals) {
 	if r.unique && !w.unique {

@@ -180,6 +180,28 @@ func TestReads(t *testing.T) {
 	}
 }
 
+func TestUnevaluatedKeywordsCloseAnObjectOrAnArray(t *testing.T) {
+	const sealed, ends = "DRAFT2020,'unevaluatedProperties':false", "DRAFT2020,'unevaluatedItems':false"
+	base, first := "'allOf':["+object("'a':"+whole)+"]", "'prefixItems':["+text+"]"
+	for _, c := range [][3]string{ // reader, writer, refusals
+		{object("", sealed), object(""), "ADDITIONAL_PROPERTIES_REMOVED #/additionalProperties"},
+		{object(""), object("", sealed), ""},
+		{object("'a':"+text, sealed), object("", sealed), ""},
+		{object("", sealed), object("'a':"+text, sealed), "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL #/properties/a"},
+		{object("", sealed, "'additionalProperties':true"), object(""), ""},
+		{object("'b':"+text, sealed, base), object("", sealed, base), ""},
+		{object("'a':" + text), object("", sealed, base), "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL #/properties/a"},
+		{"{" + ends + "," + first + "}", "{DRAFT2020," + first + "}", "ADDITIONAL_ITEMS_REMOVED #/additionalItems"},
+		{"{" + ends + "," + first + "}", "{" + ends + ",'prefixItems':[]}", ""},
+		{"{" + ends + "}", "{'type':'array'}", "TYPE_CHANGED #/items"},
+		{"{'items':" + text + "}", "{" + ends + ",'contains':" + whole + "}", "TYPE_CHANGED #/items"},
+	} {
+		if got := reads(t, c[0], c[1], schema.Strict); got != c[2] {
+			t.Errorf("%s reads %s: got %q, want %q", c[0], c[1], got, c[2])
+		}
+	}
+}
+
 func TestLenient(t *testing.T) {
 	writer := object("'a':" + text)
 	for reader, want := range map[string]string{
