@@ -144,6 +144,40 @@ func TestAnAliasGivesNoRight(t *testing.T) {
 	}
 }
 
+func TestARefusalNamesNoTargetOfAHiddenAlias(t *testing.T) {
+	r := newRegistry(t)
+	r.register("secret", v1, 1, 1)
+	r.may = func(state.Need) bool { return false }
+	before := map[string]string{}
+	for _, route := range []string{
+		"GET @/versions", "GET @/versions/1", "GET @/versions/2/schema", "GET @/versions/1/referencedby",
+		"GET @/metadata", "POST @ " + v1, "POST @/versions " + v2, "DELETE @", "DELETE @/versions/1",
+		"POST /compatibility@/versions " + v2, "GET /config/t-key", "GET /schemas/ids/1?subject=t-key",
+	} {
+		line := strings.Replace(route, "@", "/subjects/t-key", 1)
+		r.want(line, "E40301")
+		before[line] = string(r.call(line).Body)
+	}
+	r.foreign(`{"keytype":"CONFIG","subject":"t-key","magic":0}`, `{"subject":"t-key","alias":"secret"}`)
+	for line, want := range before {
+		if got := string(r.call(line).Body); got != want {
+			t.Errorf("%s: %s, and without the alias %s", line, got, want)
+		}
+	}
+}
+
+func TestAnEqualSchemaShowsNoCommentsOfAHiddenOne(t *testing.T) {
+	r := newRegistry(t)
+	const message = "message M { int32 a = 1; }"
+	r.register("secret", proto("/* for the merger */ "+message), 1, 1)
+	r.register("admin", proto(message+" "), 1, 1)
+	r.may = func(n state.Need) bool { return n.Topic == "t" }
+	r.register("t-value", proto(message), 1, 2)
+	r.want("GET /subjects/t-value/versions/1/schema", "…package p; "+message)
+	r.want("GET /schemas/ids/1", "E40301")
+	r.register("t-key", proto("/* mine */ "+message), 1, 2)
+}
+
 func TestImportNeedsAlterOnTheCluster(t *testing.T) {
 	r := newRegistry(t)
 	r.may = func(n state.Need) bool { return n.Topic != "" }

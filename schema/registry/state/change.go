@@ -34,6 +34,10 @@ type Change struct {
 	Mode      Mode   `json:"mode,omitempty"`
 	Force     bool   `json:"force,omitempty"` // IMPORT mode despite live versions
 
+	// Lookalikes are the ids that a registration may get although its text is another. Authorize
+	// sets them.
+	Lookalikes []int32 `json:"lookalikes,omitempty"`
+
 	// Repeat says that an earlier attempt may have been written. A deletion that finds nothing to
 	// delete then answers with Expected, which Authorize has set.
 	Repeat   bool   `json:"repeat,omitempty"`
@@ -64,7 +68,7 @@ func (k Kind) deletes() bool { return strings.HasPrefix(string(k), "delete-") }
 func (v View) Authorize(c Change) (Change, Need, error) {
 	c.Subject, c.Mode = canonical(c.Subject), Mode(strings.ToUpper(string(c.Mode)))
 	if c.Kind == Register || c.Kind == DeleteVersion || c.Kind == DeleteSubject {
-		c.Subject = v.State.resolve(c.Subject)
+		v, c.Subject = v.follow(c.Subject)
 	}
 	need := c.need()
 	err := v.require(need)
@@ -73,7 +77,9 @@ func (v View) Authorize(c Change) (Change, Need, error) {
 	case !utf8.ValidString(c.Subject): // JSON would carry another name to the leader
 		err = checkName(c.Subject)
 	case c.Kind == Register:
-		c.Schema, err = v.admit(c.Subject, c.Schema)
+		if c.Schema, err = v.admit(c.Subject, c.Schema); err == nil {
+			c.Lookalikes = v.lookalikes(c)
+		}
 	case c.Kind == SetConfig && alias != nil && *alias != "":
 		err = v.require(needOf(Describe, Qualify(contextOf(c.Subject), *alias)))
 	case c.Kind.deletes():

@@ -13,7 +13,7 @@ import (
 // level. Version 0 checks against the versions that a registration would. A subject without live
 // versions takes every valid schema.
 func (v View) Check(subject string, version int32, s Schema, normalize bool) ([]string, error) {
-	subject = v.State.resolve(subject)
+	v, subject = v.follow(subject)
 	if err := v.require(needOf(Describe, subject)); err != nil {
 		return nil, err
 	}

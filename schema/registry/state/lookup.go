@@ -151,7 +151,8 @@ func (c *candidate) sameReferences(e *entry) bool {
 
 // Lookup returns the version of a subject that is the same schema as s.
 func (v View) Lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
-	return v.lookup(v.State.resolve(subject), s, normalize, deleted)
+	v, subject = v.follow(subject)
+	return v.lookup(subject, s, normalize, deleted)
 }
 
 func (v View) lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {

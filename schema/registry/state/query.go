@@ -97,7 +97,7 @@ func (v View) Contexts() []string {
 
 // subject returns the versions of a subject or its alias, if the user may describe it.
 func (v View) subject(subject string, deleted bool) ([]*entry, error) {
-	subject = v.State.resolve(subject)
+	v, subject = v.follow(subject)
 	if err := v.require(needOf(Describe, subject)); err != nil {
 		return nil, err
 	}
@@ -115,7 +115,8 @@ func (v View) Versions(subject string, f Filter) ([]int32, error) {
 
 // Version returns one version of a subject; with deleted, also a soft-deleted one.
 func (v View) Version(subject string, version int32, deleted bool) (Version, error) {
-	e, err := v.version(v.State.resolve(subject), version, deleted)
+	v, subject = v.follow(subject)
+	e, err := v.version(subject, version, deleted)
 	if err != nil {
 		return Version{}, err
 	}
@@ -132,7 +133,7 @@ func (v View) version(subject string, version int32, deleted bool) (*entry, erro
 	case e != nil && v.mayRead(e):
 		return e, nil
 	case e != nil || !v.mayDescribe(subject):
-		return nil, denied(needOf(Describe, subject))
+		return nil, v.denied(needOf(Describe, subject))
 	case len(versions) == 0:
 		return nil, noSubject(subject)
 	}
@@ -163,7 +164,8 @@ func (s Schema) property(name string) string {
 
 // ReferencedBy returns the sorted ids of the readable schemas that reference a version.
 func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32, error) {
-	e, err := v.version(v.State.resolve(subject), version, true)
+	v, subject = v.follow(subject)
+	e, err := v.version(subject, version, true)
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,7 @@ func (s *State) addVersion(c Change) (Decision, error) {
 		return Decision{}, Errorf(CodeInvalidSchema, "The next version of subject '%s' is %d, not %d",
 			c.Subject, v.Version, c.Version)
 	}
-	if e := cand.stored(all); e != nil {
+	if e := cand.stored(all, c.Lookalikes); e != nil {
 		v.ID, v.Schema = e.id, e.Schema
 	} else if v.ID = get(s, s.mu.highest, contextOf(c.Subject)) + 1; v.ID < 0 {
 		return Decision{}, Errorf(CodeNotPermitted, "Context '%s' has no id left: %d is taken",
@@ -129,10 +129,33 @@ func nextVersion(all []*entry) (int32, error) {
 // maxLookalikes bounds the schemas of other subjects that one registration parses.
 const maxLookalikes = 100
 
+// lookalikes returns the newest ids that may be the same schema as that of a registration. Avro and
+// JSON Schema are stored in one form, so the GUID finds them. Protobuf is stored as given, so it is
+// sought by the name of its message. Whoever shares an id gets its text, comments included, so the
+// user must be able to read that already.
+func (v View) lookalikes(c Change) (ids []int32) {
+	if c.Schema.Type != schema.Protobuf {
+		return nil
+	}
+	cand := v.State.candidate(c.Subject, c.Schema, false)
+	if cand.parse(false) != nil { // the decision says why
+		return nil
+	}
+	parts := strings.Split(cand.parsed.RecordName([]int{0}), ".")
+	slices.Reverse(parts) // the message's own name tells most
+	for _, e := range v.State.within(Qualify(contextOf(c.Subject), "")) {
+		lacks := func(part string) bool { return !strings.Contains(e.Text, part) }
+		if e.Type == cand.Type && !slices.ContainsFunc(parts, lacks) && cand.sameReferences(e) && v.mayRead(e) {
+			ids = append(ids, e.id)
+		}
+	}
+	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+	return ids[max(0, len(ids)-maxLookalikes):]
+}
+
 // stored returns a version in the context whose id the candidate can share, or nil. own are the
-// versions of its subject. Avro and JSON Schema are stored in one form, so the GUID finds them in
-// other subjects. Protobuf is stored as given, so it is also sought by the name of its message.
-func (c *candidate) stored(own []*entry) *entry {
+// versions of its subject.
+func (c *candidate) stored(own []*entry, lookalikes []int32) *entry {
 	s, context := c.state, contextOf(c.subject)
 	usable := func(e *entry) bool {
 		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) && c.sameAttachments(e) &&
@@ -148,13 +171,10 @@ func (c *candidate) stored(own []*entry) *entry {
 		return same[0]
 	}
 	alike := newestFirst(own, func(e *entry) bool { return e.deleted.Load() })
-	if c.Type == schema.Protobuf {
-		parts := strings.Split(c.parsed.RecordName([]int{0}), ".")
-		slices.Reverse(parts) // the message's own name tells most
-		others := newestFirst(s.within(Qualify(context, "")), func(e *entry) bool {
-			return e.Type == c.Type && !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(e.Text, p) })
-		})
-		alike = append(alike, others[:min(len(others), maxLookalikes)]...)
+	for _, id := range slices.Backward(lookalikes) {
+		if e := first(filter(s.holders(schemaID{context, id}), usable)); e != nil {
+			alike = append(alike, e)
+		}
 	}
 	want := digest(c.parsed, c.normalize)
 	if i := slices.IndexFunc(alike, func(e *entry) bool { return s.hasKey(e, plainKey, want) }); i >= 0 {

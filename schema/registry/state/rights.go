@@ -12,6 +12,8 @@ type View struct {
 	// May reports whether the user has a right, and nil allows all. Lists call it for each subject
 	// that they filter, so it must not write to the audit log; Error.Denied is for that.
 	May func(Need) bool
+	// A refusal names the topic of an alias in place of that of its hidden target; see follow.
+	aliasTopic, hiddenTopic string
 }
 
 // Need is a right of Kafka's ACLs.
@@ -52,13 +54,27 @@ func (v View) require(n Need) error {
 	if v.may(n) {
 		return nil
 	}
-	return denied(n)
+	return v.denied(n)
 }
 
-func denied(n Need) error {
-	resource := "the cluster"
-	if n.Topic != "" {
-		resource = fmt.Sprintf("the topic %q", n.Topic)
+// follow returns the subject that a name stands for, and the view to go on with. The target of an
+// alias is one of its settings. So a user who may not read those gets the refusals that any
+// subject of that name would give.
+func (v View) follow(subject string) (View, string) {
+	target := v.State.resolve(subject)
+	if subject = canonical(subject); target != subject && !v.mayDescribe(subject) && !v.mayDescribe(target) {
+		v.aliasTopic, v.hiddenTopic = needOf(Describe, subject).Topic, needOf(Describe, target).Topic
+	}
+	return v, target
+}
+
+func (v View) denied(n Need) error {
+	resource := fmt.Sprintf("the topic %q", n.Topic)
+	switch n.Topic {
+	case "":
+		resource = "the cluster"
+	case v.hiddenTopic:
+		resource = fmt.Sprintf("the topic %q", v.aliasTopic)
 	}
 	return &Error{CodeDenied, fmt.Sprintf("Access denied: this needs %s on %s", n.Operation, resource), &n}
 }

@@ -146,7 +146,7 @@ func (v View) Mode(subject string, inherited bool) (Mode, error) {
 
 func (v View) setting(keyType, subject string, inherited bool) (subjectValue, error) {
 	if !isContext(subject) && !v.mayDescribe(subject) {
-		return subjectValue{}, denied(needOf(Describe, subject))
+		return subjectValue{}, v.denied(needOf(Describe, subject))
 	}
 	own, ok := v.State.setting(keyType, subject)
 	switch {
