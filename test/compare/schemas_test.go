@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,40 +60,37 @@ func order(n int) string {
 	return text[:len(text)-1] + "]}"
 }
 
-func atMost(t *testing.T, what string, got, goal float64) {
-	t.Helper()
-	if t.Logf("%s: %.2f (goal %g)", what, got, goal); got > goal {
-		t.Fail()
+// fillRegistry writes the registry's topic as another registry would, and returns its leader.
+func fillRegistry(t *testing.T, c *proc.Cluster, schemas int) (leader int) {
+	cl := connect(t, c.Broker(1).Addr)
+	admin := kadm.NewClient(cl)
+	_, err := admin.CreateTopic(t.Context(), 1, -1, map[string]*string{"cleanup.policy": new("compact")}, "_schemas")
+	must(t, err)
+	var records []*kgo.Record
+	for id := 1; id <= schemas; id++ {
+		records = append(records, &kgo.Record{
+			Topic: "_schemas", Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":"s%d","version":1,"magic":1}`, id),
+			Value: fmt.Appendf(nil, `{"subject":"s%[1]d","version":1,"id":%[1]d,"schema":%q,"deleted":false}`, id, order(id)),
+		})
 	}
+	must(t, cl.ProduceSync(t.Context(), records...).FirstErr())
+	topics, err := admin.ListTopics(t.Context(), "_schemas")
+	must(t, err)
+	return int(topics["_schemas"].Partitions[0].Leader)
 }
 
+// The calls go to a broker that does not lead the topic, if there is one.
 func TestRegistryWithTenThousandSchemas(t *testing.T) {
 	const schemas = 10_000
-	ms := func(d time.Duration) float64 { return d.Seconds() * 1000 }
-	for _, brokers := range []int{1, 3} {
-		t.Run(fmt.Sprint(brokers), func(t *testing.T) {
-			check := atMost
-			if brokers > 1 { // the goals are for one broker
-				check = func(t *testing.T, what string, got, _ float64) { t.Logf("%s: %.2f", what, got) }
-			}
-			c := proc.NewCluster(t, brokers)
+	f := report(t, "schemas")
+	for i, name := range []string{"one broker", "three brokers"} {
+		t.Run(name, func(t *testing.T) {
+			c := proc.NewCluster(t, 1+2*i)
 			c.Start()
-			cl := connect(t, c.Broker(1).Addr)
-			admin := kadm.NewClient(cl)
-			_, err := admin.CreateTopic(t.Context(), 1, -1, map[string]*string{"cleanup.policy": new("compact")}, "_schemas")
-			must(t, err)
-			var records []*kgo.Record
-			for id := 1; id <= schemas; id++ {
-				records = append(records, &kgo.Record{
-					Topic: "_schemas", Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":"s%d","version":1,"magic":1}`, id),
-					Value: fmt.Appendf(nil, `{"subject":"s%[1]d","version":1,"id":%[1]d,"schema":%q,"deleted":false}`,
-						id, order(id)),
-				})
-			}
-			must(t, cl.ProduceSync(t.Context(), records...).FirstErr())
-			topics, err := admin.ListTopics(t.Context(), "_schemas")
-			must(t, err)
-			b := c.Broker(int(topics["_schemas"].Partitions[0].Leader)%brokers + 1) // not the leader, if it can
+			c.AwaitHealth()
+			leader := fillRegistry(t, c, schemas)
+			b := c.Broker(leader%len(c.Brokers) + 1)
+			syscall.Sync() // earlier writes are not part of this
 
 			before, busy := process(b.PID()).residentMiB(t), process(b.PID()).cpu(t)
 			var load time.Duration
@@ -100,25 +98,33 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 				load, ok = timeRegistry(t, b, "GET", "/schemas/ids/1", "")
 				return ok
 			})
-			t.Logf("ms of CPU to load: %.0f", ms(process(b.PID()).cpu(t)-busy))
-			check(t, "ms to load", ms(load), 200)
-			check(t, "MiB more", process(b.PID()).residentMiB(t)-before, 30)
+			t.Logf("CPU to load: %v", process(b.PID()).cpu(t)-busy)
+			f.add(name+": load "+thousands(schemas)+" schemas", millis(load), "ms").atMost(200)
+			f.add(name+": memory for them", process(b.PID()).residentMiB(t)-before, "MiB").atMost(30)
 			medianCall(t, b, 1, func(int) (_, _, _ string) { return "POST", private.RegistryTopicPath, "" })
-			check(t, "ms by id", ms(medianCall(t, b, 3000, func(int) (_, _, _ string) {
+			f.add(name+": a schema by its id, p50", millis(medianCall(t, b, 3000, func(int) (_, _, _ string) {
 				return "GET", fmt.Sprint("/schemas/ids/", 1+rand.N(schemas)), ""
-			})), 0.3)
-			t.Logf("ms for the latest version: %.2f", ms(medianCall(t, b, 300, func(i int) (_, _, _ string) {
+			})), "ms").atMost(0.3)
+			f.add(name+": a subject's latest version, p50", millis(medianCall(t, b, 300, func(i int) (_, _, _ string) {
 				return "GET", fmt.Sprintf("/subjects/s%d/versions/latest", i+1), ""
-			})))
-			check(t, "ms to register", ms(medianCall(t, b, 300, func(i int) (_, _, _ string) {
+			})), "ms")
+			register := func(i int) (_, _, _ string) {
 				return "POST", fmt.Sprintf("/subjects/new%d/versions", i), fmt.Sprintf(`{"schema":%q}`, order(schemas+1+i))
-			})), 5)
+			}
+			f.add(name+": register, p50", millis(medianCall(t, b, 300, register)), "ms").atMost(5)
+			if len(c.Brokers) > 1 {
+				killed := time.Now()
+				c.Broker(leader).Kill()
+				medianCall(t, b, 1, func(int) (_, _, _ string) { return register(300) })
+				f.add(name+": register after a kill of the leader", millis(time.Since(killed)), "ms").atMost(1000)
+			}
 		})
 	}
 }
 
 // The two topics take turns, and the median ratio of their times counts.
 func TestValidationOfIDsBesideNone(t *testing.T) {
+	f := report(t, "schema-ids")
 	k := startKarst(t)
 	cl := connect(t, k.addr)
 	createTopics(t, cl, 1, "plain", "checked")
@@ -165,7 +171,7 @@ func TestValidationOfIDsBesideNone(t *testing.T) {
 			checked, plain = checked+timeTo("checked"), plain+timeTo("plain")
 			losses = append(losses, 100*(1-plain/checked))
 		}
-		slices.Sort(losses)
-		atMost(t, fmt.Sprintf("%% less throughput, %d bytes, codec %s", load.bytes, load.codec), losses[len(losses)/2], 5)
+		what := fmt.Sprintf("throughput lost to validation, records of %d bytes, codec %s", load.bytes, load.codec)
+		f.add(what, middle(losses), "%").atMost(5)
 	}
 }
