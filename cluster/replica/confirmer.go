@@ -31,6 +31,7 @@ type confirmer struct {
 	lease           Lease // nil: the process is never paused, and nothing waits or lapses
 	log             *sparseLog
 	waits, refusals [partition.Doubts]atomic.Int64
+	fetches         fetchSignal
 }
 
 func (c *confirmer) evidence() partition.Evidence {

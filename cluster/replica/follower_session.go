@@ -165,6 +165,7 @@ func (f *FollowerSession) Touch(t time.Time) {
 	if env.resumed() {
 		c.Received = t
 	}
+	defer env.confirmer.fetches.notify()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.contact = c

@@ -37,7 +37,7 @@ func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool)
 	if asked.IsZero() {
 		asked = began
 	}
-	poll(func() (pending bool) {
+	p.env.confirmer.fetches.poll(func() (pending bool) {
 		if p.env.confirmer.awaitRead(p, r) != nil {
 			return false
 		}

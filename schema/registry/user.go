@@ -25,6 +25,7 @@ type user struct {
 	bodyBytes    int
 	claim        memory.Claim
 	claimed      bool
+	current      *snapshot // with all writes that were acknowledged before the call, once it is known
 }
 
 // ClusterID implements routes.Backend.
@@ -45,11 +46,11 @@ func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) 
 			return nil
 		}
 	}
-	now, err := u.catchUp(ctx, true)
-	if err != nil {
+	var err error
+	if u.current, err = u.catchUp(ctx, true); err != nil {
 		return err
 	}
-	return u.audited(u.query(ctx, now, query))
+	return u.audited(u.query(ctx, u.current, query))
 }
 
 func (u *user) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
@@ -75,9 +76,11 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	now, err := u.catchUp(ctx, c.Kind != state.Register) // that has just done a Read
-	if err != nil {
-		return result, err
+	now := u.current // a registration has just done a Read
+	if now == nil {
+		if now, err = u.catchUp(ctx, true); err != nil {
+			return result, err
+		}
 	}
 	var need state.Need
 	if err := u.query(ctx, now, func(v state.View) (err error) {
