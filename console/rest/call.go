@@ -32,6 +32,10 @@ type call struct {
 
 	checked  time.Time // when the login was last checked
 	answered bool      // the status is sent
+
+	// batchBytes bounds a batch with several records, by the topic's settings in batchImage.
+	batchBytes int
+	batchImage *metadata.Image
 }
 
 // topic returns a topic on which the user has a right. The partitions' leaders check it again, but

@@ -68,9 +68,21 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 	}
 	l.unhook = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
-	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 0)
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(frameFor(req), req, 0)
 	_, err := l.conn.Write(frame)
 	return l, c.broken(l, err)
+}
+
+// frameFor returns a buffer that need not grow while it takes the batches of a request.
+func frameFor(req kmsg.Request) []byte {
+	const headerBytes, partitionBytes = 128, 16
+	size := headerBytes
+	if produce, ok := req.(*kmsg.ProduceRequest); ok {
+		for _, p := range produce.Topics[0].Partitions {
+			size += partitionBytes + len(p.Records)
+		}
+	}
+	return make([]byte, 0, size)
 }
 
 // await reads only the length of the response, so that the caller can claim memory for the rest.

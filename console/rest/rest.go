@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/memory"
@@ -70,6 +72,8 @@ type Service struct {
 
 	readers atomic.Int64
 	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
+	// keyed is Java's murmur2. It keeps no state for records with a key, and gets no others.
+	keyed kgo.TopicPartitioner
 
 	stopping context.Context
 	stop     context.CancelFunc
@@ -79,7 +83,7 @@ type Service struct {
 
 // New starts nothing.
 func New(o Options) *Service {
-	s := &Service{o: o}
+	s := &Service{o: o, keyed: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.links.close, s.producers.close = (*link).drop, func(*producer) {}
 	s.buffers.New = func() any { return new([]byte) }
 	s.stopping, s.stop = context.WithCancel(context.Background())

@@ -66,9 +66,7 @@ type write struct {
 	c        *call
 	topic    *metadata.Topic
 	producer *producer
-	maxBytes int // of a batch with several records
 	keyless  int32
-	keyed    kgo.TopicPartitioner
 
 	records []slot             // in the order of the input
 	chunks  map[int32][]*chunk // of each partition, those without an outcome
@@ -97,19 +95,18 @@ type slot struct {
 
 // newWrite needs a call of close.
 func newWrite(c *call, t *metadata.Topic) (*write, error) {
-	settings, err := config.ParseTopic(c.s.o.Layers(c.s.o.Image(), t.Name))
-	if err != nil {
-		return nil, err
+	if im := c.s.o.Image(); im != c.batchImage {
+		settings, err := config.ParseTopic(c.s.o.Layers(im, t.Name))
+		if err != nil {
+			return nil, err
+		}
+		c.batchImage, c.batchBytes = im, int(min(maxChunkBytes, settings.Records.MaxBatchBytes, settings.Segment.Bytes))
 	}
 	p, err := takeProducer(c)
 	if err != nil {
 		return nil, err
 	}
-	w := &write{
-		c: c, topic: t, producer: p, chunks: map[int32][]*chunk{},
-		maxBytes: int(min(maxChunkBytes, settings.Records.MaxBatchBytes, settings.Segment.Bytes)),
-		keyed:    kgo.StickyKeyPartitioner(nil).ForTopic(t.Name), // Java's murmur2
-	}
+	w := &write{c: c, topic: t, producer: p, chunks: map[int32][]*chunk{}}
 	for range t.Partitions {
 		w.keyless = int32(c.s.keyless.Add(1) % uint32(len(t.Partitions)))
 		if t.Partitions[w.keyless].Leader != metadata.NoBroker {
@@ -139,7 +136,7 @@ func (w *write) add(r *kgo.Record) error {
 	case partition == -1 && r.Key == nil:
 		partition = w.keyless
 	case partition == -1:
-		partition = int32(w.keyed.Partition(r, len(w.topic.Partitions)))
+		partition = int32(w.c.s.keyed.Partition(r, len(w.topic.Partitions)))
 	case partition < 0 || int(partition) >= len(w.topic.Partitions):
 		return noPartition(w.topic, partition)
 	}
@@ -172,7 +169,7 @@ func noPartition(t *metadata.Topic, partition int32) error {
 }
 
 func (w *write) chunkFor(partition int32, size int) *chunk {
-	if all := w.chunks[partition]; len(all) > 0 && all[len(all)-1].bytes+size <= w.maxBytes {
+	if all := w.chunks[partition]; len(all) > 0 && all[len(all)-1].bytes+size <= w.c.batchBytes {
 		return all[len(all)-1]
 	}
 	ch := &chunk{bytes: batch.HeaderSize, builder: batch.NewBuilder(batch.BuilderOptions{

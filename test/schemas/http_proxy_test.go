@@ -103,6 +103,15 @@ func proxyV3(c caller) {
 	c.expect("POST /v3/clusters/other/topics/v3/records", "{}", 404, "other")
 	c.expect(post, " ", 400, "no record")
 
+	// Records that arrive together share a batch, and those that the broker refuses fail no other.
+	strict := c.newTopic("v3s", 1, "max.message.bytes=1000", "cleanup.policy=compact")
+	keyed := func(value string) string {
+		return `{"key":{"type":"JSON","data":1},"value":{"type":"STRING","data":"` + value + `"}}`
+	}
+	c.expect("POST "+c.v3Path("v3s"), keyed("a")+"{}"+keyed("b")+keyed(strings.Repeat("x", 1000))+keyed("c"), 200,
+		`"offset":0`, `{"error_code":422`, `"offset":1`, `{"error_code":413`, `"offset":2`)
+	c.wantValues(c.page(strict), "a b c")
+
 	// Each answer comes before the next record is sent.
 	in, out := io.Pipe()
 	defer func() { _ = out.Close() }() // a pipe
