@@ -72,12 +72,12 @@ func produceV2(c *call) error {
 	return writeBody(c, t, q.add, q.answer)
 }
 
-// read checks the whole text once. Nothing that takes it apart has to check it again.
+// read checks the whole text, so the records are valid JSON.
 func (q *requestV2) read(text []byte) error {
 	switch text = bytes.TrimPrefix(text, []byte("\ufeff")); {
 	case !utf8.Valid(text): // package json would replace such bytes without a word
 		return textfile.ErrNotUTF8
-	case !json.Valid(text):
+	case !textfile.Valid(text):
 		return json.Unmarshal(text, new(struct{})) // says why
 	}
 	targets := map[string]any{

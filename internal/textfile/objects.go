@@ -102,10 +102,10 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 	if !utf8.Valid(object) {
 		return ErrNotUTF8
 	}
-	if !bytes.HasPrefix(bytes.TrimLeft(object, blanks), []byte("{")) {
+	if at(object, blanksEnd(object, 0)) != '{' {
 		return errors.New("want a JSON object")
 	}
-	if !json.Valid(object) {
+	if !Valid(object) {
 		if err := json.NewDecoder(bytes.NewReader(object)).Decode(new(json.RawMessage)); err != nil {
 			return jsonError(err)
 		}

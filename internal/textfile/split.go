@@ -7,31 +7,51 @@ import (
 	"strings"
 )
 
-// The functions of this file take JSON apart that json.Valid has checked once. A decoder checks the
-// text twice more at each level, and each check takes four times as long as a split. The parts
-// share the text's bytes.
+// The functions of this file take JSON apart without decoding it. The parts share the text's bytes.
 
-const blanks = " \t\r\n"
+// Valid is json.Valid, but faster.
+func Valid(text []byte) bool {
+	return blanksEnd(text, valueEnd(text, blanksEnd(text, 0))) == len(text)
+}
 
-// Members yields the names, in lower case, and the values of a valid JSON object.
-func Members(object []byte) iter.Seq2[string, json.RawMessage] {
-	return func(yield func(string, json.RawMessage) bool) {
-		key, rest := cutValue(bytes.TrimLeft(object, blanks)[1:])
-		for ; len(key) > 0; key, rest = cutValue(rest) {
-			var value []byte
-			if value, rest = cutValue(rest); !yield(strings.ToLower(string(Unquote(key))), value) {
+// CutObject splits any text after the valid JSON object that it begins with. Without one, the
+// object is nil and the rest is all.
+func CutObject(text []byte) (object, rest []byte) {
+	if start := blanksEnd(text, 0); at(text, start) == '{' {
+		if end := valueEnd(text, start); end != invalid {
+			return text[start:end], text[end:]
+		}
+	}
+	return nil, text
+}
+
+// Elements yields the values of a valid JSON array. Of an object, it yields names and values in
+// turn.
+func Elements(list []byte) iter.Seq[json.RawMessage] {
+	return func(yield func(json.RawMessage) bool) {
+		for sign := blanksEnd(list, 0); ; {
+			start := blanksEnd(list, sign+1)
+			end := valueEnd(list, start)
+			if end == invalid || !yield(list[start:end:end]) {
 				return
 			}
+			sign = blanksEnd(list, end)
 		}
 	}
 }
 
-// Elements yields the values of a valid JSON array.
-func Elements(array []byte) iter.Seq[json.RawMessage] {
-	return func(yield func(json.RawMessage) bool) {
-		value, rest := cutValue(bytes.TrimLeft(array, blanks)[1:])
-		for len(value) > 0 && yield(value) {
-			value, rest = cutValue(rest)
+// Members yields the names, in lower case, and the values of a valid JSON object.
+func Members(object []byte) iter.Seq2[string, json.RawMessage] {
+	return func(yield func(string, json.RawMessage) bool) {
+		var name []byte
+		for element := range Elements(object) {
+			if name == nil {
+				name = element
+			} else if yield(strings.ToLower(string(Unquote(name))), element) {
+				name = nil
+			} else {
+				return
+			}
 		}
 	}
 }
@@ -52,7 +72,7 @@ func Compact(text []byte) []byte {
 	from := 0
 	for i := 0; i < len(text); i++ {
 		if c := text[i]; c == '"' {
-			i = stringEnd(text, i)
+			i = max(i, stringEnd(text, i)-1)
 		} else if c <= ' ' {
 			compact, from = append(compact, text[from:i]...), i+1
 		}
@@ -61,50 +81,4 @@ func Compact(text []byte) []byte {
 		return text
 	}
 	return append(compact, text[from:]...)
-}
-
-// CutObject splits any text after the valid JSON object that it begins with. Without one, the
-// object is nil and the rest is all.
-func CutObject(text []byte) (object, rest []byte) {
-	rest, more := bytes.CutPrefix(bytes.TrimLeft(text, blanks), []byte("{"))
-	for more {
-		if _, rest = cutValue(rest); rest == nil {
-			break
-		}
-		object = text[:len(text)-len(rest)]
-		if more = object[len(object)-1] != '}'; !more && json.Valid(object) {
-			return bytes.TrimLeft(object, blanks), rest
-		}
-	}
-	return nil, text
-}
-
-// cutValue splits the inside of an object or an array after its first name or value, and the next
-// sign. If there is no such sign, both parts are nil.
-func cutValue(text []byte) (value, rest []byte) {
-	depth := 0
-	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case c == '"':
-			i = stringEnd(text, i)
-		case c == '{' || c == '[':
-			depth++
-		case depth == 0 && (c == ',' || c == ':' || c == '}' || c == ']'):
-			return bytes.Trim(text[:i], blanks), text[i+1:]
-		case c == '}' || c == ']':
-			depth--
-		}
-	}
-	return nil, nil
-}
-
-// stringEnd returns the place of the quote that closes the one at start, or one beyond the text.
-func stringEnd(text []byte, start int) int {
-	i := start + 1
-	for ; i < len(text) && text[i] != '"'; i++ {
-		if text[i] == '\\' {
-			i++
-		}
-	}
-	return i
 }
