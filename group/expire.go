@@ -14,8 +14,9 @@ func (g *Group) Expire(now Now) Decision {
 		return s.out
 	}
 	var tps []TopicPartition
+	inFlight := g.writes.touched()
 	for _, o := range g.Offsets() {
-		if g.expired(&o, now) {
+		if !inFlight[o.TopicPartition] && g.expired(&o, now) {
 			tps = append(tps, o.TopicPartition)
 		}
 	}
@@ -31,7 +32,7 @@ func (g *Group) Expire(now Now) Decision {
 // expired reports whether an offset's retention has passed.
 func (g *Group) expired(o *CommittedOffset, now Now) bool {
 	since, ok := g.unusedSince(o)
-	if !ok || g.writes.touched[o.TopicPartition] > 0 || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
+	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
 		return false
 	}
 	if o.ExpireTime >= 0 {

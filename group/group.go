@@ -93,7 +93,7 @@ type stored struct {
 	exists  bool
 	meta    Metadata
 	typ     Type // of the newest record that is no tombstone
-	records Records
+	records keptRecords
 }
 
 func (s *stored) apply(r Record) {
@@ -113,7 +113,7 @@ func (s *stored) apply(r Record) {
 
 // New returns a group that does not exist yet: calls are answered as for an unknown group until one creates it.
 func New(id string, c *Config) *Group {
-	g := &Group{id: id, conf: c, commit: newOffsets(), class: newClassic(), writes: newWrites(), pend: newPending()}
+	g := &Group{id: id, conf: c, class: newClassic()}
 	g.kind.g = g
 	return g
 }

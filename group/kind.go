@@ -9,9 +9,9 @@ import (
 type kind struct {
 	g       *Group
 	typ     Type
-	members Membership // nil: Classic
-	ahead   Records    // the stored records with those in flight applied
-	last    Write      // the newest write that changed them
+	members Membership  // nil: Classic
+	ahead   keptRecords // the stored records with those in flight applied
+	last    Write       // the newest write that changed them
 	jobs    []*Job
 	dropped uint64 // see Step.Dropped
 }
@@ -21,9 +21,10 @@ type kind struct {
 func (k *kind) load(now Now, st *stored) {
 	g := k.g
 	g.class = newClassic()
-	k.typ, k.members, k.ahead = Classic, nil, maps.Clone(st.records)
-	if load := g.conf.Kinds[st.typ]; load != nil && len(st.records) > 0 {
-		k.typ, k.members = st.typ, load(g.id, now, st.records)
+	k.typ, k.members, k.ahead = Classic, nil, st.records.clone()
+	k.ahead.share(&st.records)
+	if load := g.conf.Kinds[st.typ]; load != nil && st.records.Len() > 0 {
+		k.typ, k.members = st.typ, load(g.id, now, st.records.records())
 	} else if st.exists {
 		g.resumeClassic(now, &st.meta)
 	}
@@ -115,10 +116,10 @@ func (k *kind) write(s *step, f *pendingWrite, rs []Record) {
 
 // reset discards the Membership and returns the tombstones of its records.
 func (k *kind) reset() (tombstones []Record) {
-	for _, key := range k.ahead.keys() {
+	for _, key := range k.ahead.records().keys() {
 		tombstones = append(tombstones, &KindRecord{Group: k.g.id, Key: key})
 	}
-	k.typ, k.members, k.ahead = Classic, nil, nil
+	k.typ, k.members, k.ahead = Classic, nil, keptRecords{}
 	return tombstones
 }
 
@@ -157,7 +158,7 @@ func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 		*k = before
 		return err
 	}
-	if len(k.ahead) == 0 {
+	if k.ahead.Len() == 0 {
 		*k, st.records = before, nil
 	} else {
 		k.endClassic(s, ErrRebalanceInProgress)
@@ -196,7 +197,7 @@ func (k *kind) rollBack(s *step, refused Write, err error) {
 		j.ticket = 0
 	}
 	st := g.stored
-	st.records = maps.Clone(st.records)
+	st.records = st.records.clone()
 	for _, w := range slices.Sorted(maps.Keys(g.writes.open)) {
 		if w > refused {
 			g.abandon(s, w, g.endWrite(w), err)

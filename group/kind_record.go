@@ -91,13 +91,26 @@ func (rs Records) keys() []Key {
 	})
 }
 
-func (rs *Records) set(k Key, value []byte) {
-	switch {
-	case value == nil:
-		delete(*rs, k)
-	case *rs == nil:
-		*rs = Records{k: value}
-	default:
-		(*rs)[k] = value
+// keptRecords are Records as a Group stores them.
+type keptRecords struct{ SmallMap[Key, []byte] }
+
+func (rs *keptRecords) set(k Key, value []byte) {
+	rs.few = slices.Clone(rs.few) // see share
+	if value == nil {
+		rs.Delete(k)
+	} else {
+		rs.Set(k, value)
 	}
 }
+
+// share drops this copy of a few records if other has the same, as it does at rest.
+func (rs *keptRecords) share(other *keptRecords) {
+	same := func(a, b mapEntry[Key, []byte]) bool { return a.key == b.key && bytes.Equal(a.value, b.value) }
+	if slices.EqualFunc(rs.few, other.few, same) {
+		rs.few = other.few
+	}
+}
+
+func (rs *keptRecords) clone() keptRecords { return keptRecords{rs.Clone()} }
+
+func (rs *keptRecords) records() Records { return maps.Collect(rs.All()) }

@@ -79,10 +79,7 @@ type classic struct {
 }
 
 func newClassic() classic {
-	return classic{
-		since: -1, members: map[string]*member{}, instances: map[string]string{}, supported: map[string]int{},
-		reserved: reserved{}, topics: topics{known: true}, wake: never,
-	}
+	return classic{since: -1, topics: topics{known: true}, wake: never}
 }
 
 // due registers a deadline at d.
@@ -90,6 +87,9 @@ func (c *classic) due(d time.Duration) { c.wake = min(c.wake, d) }
 
 // insert adds a member.
 func (c *classic) insert(m *member) {
+	if c.members == nil { // groups of other types never need them
+		c.members, c.instances, c.supported = map[string]*member{}, map[string]string{}, map[string]int{}
+	}
 	c.members[m.id] = m
 	if m.instanceID != "" {
 		c.instances[m.instanceID] = m.id
@@ -266,15 +266,18 @@ type reserved map[string]time.Duration
 const maxReserved = 10_000
 
 // add reserves an id until a time.
-func (r reserved) add(id string, until time.Duration) {
-	if len(r) >= maxReserved {
+func (r *reserved) add(id string, until time.Duration) {
+	if *r == nil {
+		*r = reserved{}
+	}
+	if len(*r) >= maxReserved {
 		first, at := "", never
-		for k, d := range r {
+		for k, d := range *r {
 			if d < at || d == at && k < first {
 				first, at = k, d
 			}
 		}
-		delete(r, first)
+		delete(*r, first)
 	}
-	r[id] = until
+	(*r)[id] = until
 }

@@ -114,7 +114,8 @@ func (s *Step) Dropped() uint64 { return s.kind.dropped }
 // Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
 func (s *Step) Put(typ int16, name string, value []byte) {
 	k := Key{typ, name}
-	if !bytes.Equal(s.kind.ahead[k], value) {
+	if !bytes.Equal(s.kind.ahead.Get(k), value) {
+		value = bytes.Clone(value) // it is kept, so without the writer's spare room
 		s.kind.ahead.set(k, value)
 		s.records = append(s.records, &KindRecord{Group: s.kind.g.id, Key: k, Value: value})
 	}

@@ -32,51 +32,15 @@ type CommittedOffset struct {
 	Offset
 }
 
-// offsets is what was committed, by topic and partition.
-type offsets struct {
-	count   int
-	commits int64
-	byTopic map[string]map[int32]Offset
-}
-
-func newOffsets() offsets { return offsets{byTopic: map[string]map[int32]Offset{}} }
-
-// set stores an offset, or removes it when it is nil.
-func (o *offsets) set(tp TopicPartition, v *Offset) {
-	ps := o.byTopic[tp.Topic]
-	_, had := ps[tp.Partition]
-	switch {
-	case v != nil:
-		if ps == nil {
-			ps = map[int32]Offset{}
-			o.byTopic[tp.Topic] = ps
-		}
-		ps[tp.Partition] = *v
-		o.commits++
-		if !had {
-			o.count++
-		}
-	case had:
-		delete(ps, tp.Partition)
-		o.count--
-		if len(ps) == 0 {
-			delete(o.byTopic, tp.Topic)
-		}
-	}
-}
-
 // Offset is the committed offset of a partition.
 func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
-	v, ok := g.commit.byTopic[topic][partition]
-	return v, ok
+	return g.commit.get(topic, partition)
 }
 
 // Progress visits the committed offsets in no order. It returns how many were ever applied, also while loading.
 func (g *Group) Progress(visit func(topic string, partition int32, offset int64)) (commits int64) {
-	for topic, partitions := range g.commit.byTopic {
-		for p, o := range partitions {
-			visit(topic, p, o.Offset)
-		}
+	for tp, o := range g.commit.all() {
+		visit(tp.Topic, tp.Partition, o.offset)
 	}
 	return g.commit.commits
 }
@@ -84,13 +48,15 @@ func (g *Group) Progress(visit func(topic string, partition int32, offset int64)
 // Offsets are all committed offsets, by topic and partition.
 func (g *Group) Offsets() []CommittedOffset {
 	out := make([]CommittedOffset, 0, g.commit.count)
-	for _, topic := range slices.Sorted(maps.Keys(g.commit.byTopic)) {
-		ps := g.commit.byTopic[topic]
-		for _, p := range slices.Sorted(maps.Keys(ps)) {
-			out = append(out, CommittedOffset{TopicPartition{topic, p}, ps[p]})
-		}
+	for tp, o := range g.commit.all() {
+		out = append(out, CommittedOffset{tp, o.unpack()})
 	}
+	slices.SortFunc(out, func(a, b CommittedOffset) int { return inOrder(a.TopicPartition, b.TopicPartition) })
 	return out
+}
+
+func inOrder(a, b TopicPartition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // commitOffsets decides on OffsetCommit.
@@ -189,12 +155,13 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	}
 	a := &DeleteOffsetsAnswer{Errs: make([]error, len(r.Partitions))}
 	var tps []TopicPartition
+	inFlight := g.writes.touched()
 	for i, tp := range r.Partitions {
 		if !r.Gone && g.Subscribed(tp.Topic) {
 			a.Errs[i] = ErrSubscribed
 			continue
 		}
-		if g.touches(tp) {
+		if _, stored := g.Offset(tp.Topic, tp.Partition); stored || inFlight[tp] {
 			tps = append(tps, tp)
 		}
 	}
@@ -220,12 +187,6 @@ func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
 		return ErrNonEmpty
 	}
 	return nil
-}
-
-// touches reports whether the partition has an offset that is stored or in flight.
-func (g *Group) touches(tp TopicPartition) bool {
-	_, ok := g.Offset(tp.Topic, tp.Partition)
-	return ok || g.writes.touched[tp] > 0
 }
 
 // tombstones remove the offsets of partitions.
@@ -258,7 +219,7 @@ func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 	if g.kind.typ == Classic {
 		rs = append(rs, &MetadataRecord{Group: g.id})
 	}
-	if len(g.kind.ahead) == 0 {
+	if g.kind.ahead.Len() == 0 {
 		g.write(s, f, rs...)
 		return
 	}
@@ -267,19 +228,9 @@ func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 
 // partitions lists those with an offset that is stored or in flight, in order.
 func (g *Group) partitions() []TopicPartition {
-	var tps []TopicPartition
-	for topic, ps := range g.commit.byTopic {
-		for p := range ps {
-			tps = append(tps, TopicPartition{topic, p})
-		}
+	tps := g.writes.touched()
+	for tp := range g.commit.all() {
+		tps[tp] = true
 	}
-	for tp := range g.writes.touched {
-		if _, ok := g.Offset(tp.Topic, tp.Partition); !ok {
-			tps = append(tps, tp)
-		}
-	}
-	slices.SortFunc(tps, func(a, b TopicPartition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
-	return tps
+	return slices.SortedFunc(maps.Keys(tps), inOrder)
 }

@@ -41,8 +41,12 @@ type pendingRecord struct {
 	seq uint64
 }
 
-func newPending() pending {
-	return pending{byProducer: map[int64][]pendingRecord{}, unstable: map[TopicPartition]int{}, inForce: map[TopicPartition]uint64{}}
+// begin makes the maps, which most groups never need.
+func (p *pending) begin() {
+	if p.unstable == nil {
+		p.byProducer = map[int64][]pendingRecord{}
+		p.unstable, p.inForce = map[TopicPartition]int{}, map[TopicPartition]uint64{}
+	}
 }
 
 // supersede records a non-transactional commit, which overrides the earlier pending commits of its partition.
@@ -55,6 +59,7 @@ func (p *pending) supersede(tp TopicPartition) {
 
 // hold adds n, which is 1 or -1, to the count of unstable offsets.
 func (p *pending) hold(tps []TopicPartition, n int) {
+	p.begin()
 	for _, tp := range tps {
 		if p.unstable[tp] += n; p.unstable[tp] <= 0 {
 			delete(p.unstable, tp)
@@ -106,6 +111,7 @@ func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
 // ApplyTxn applies a replicated record of an open transaction. The offset stays pending until EndTxn.
 func (g *Group) ApplyTxn(producer int64, r Record) {
 	if o, ok := r.(*OffsetRecord); ok {
+		g.pend.begin()
 		g.pend.seq++
 		g.pend.byProducer[producer] = append(g.pend.byProducer[producer], pendingRecord{o, g.pend.seq})
 		g.pend.hold([]TopicPartition{{o.Topic, o.Partition}}, 1)

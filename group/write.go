@@ -3,13 +3,19 @@ package group
 // writes tracks the writes that are decided but not yet committed.
 type writes struct {
 	last     Write
-	open     map[Write]*pendingWrite
-	deleting Write                  // the group's tombstone is among them
-	touched  map[TopicPartition]int // offsets in flight
+	open     map[Write]*pendingWrite // nil at rest
+	deleting Write                   // the group's tombstone is among them
 }
 
-func newWrites() writes {
-	return writes{open: map[Write]*pendingWrite{}, touched: map[TopicPartition]int{}}
+// touched returns the partitions with an offset in flight.
+func (w *writes) touched() map[TopicPartition]bool {
+	tps := map[TopicPartition]bool{}
+	for _, f := range w.open {
+		for _, tp := range f.offsets {
+			tps[tp] = true
+		}
+	}
+	return tps
 }
 
 // pendingWrite tracks the records of one decision until they are committed.
@@ -32,10 +38,10 @@ func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 	w := &g.writes
 	f.records = rs
 	w.last++
-	w.open[w.last] = f
-	for _, tp := range f.offsets {
-		w.touched[tp]++
+	if w.open == nil {
+		w.open = map[Write]*pendingWrite{}
 	}
+	w.open[w.last] = f
 	if f.delete {
 		w.deleting = w.last
 	}
@@ -60,11 +66,8 @@ func (w *writes) end(id Write) *pendingWrite {
 	if f == nil {
 		return nil
 	}
-	delete(w.open, id)
-	for _, tp := range f.offsets {
-		if w.touched[tp]--; w.touched[tp] == 0 {
-			delete(w.touched, tp)
-		}
+	if delete(w.open, id); len(w.open) == 0 {
+		w.open = nil
 	}
 	if w.deleting == id {
 		w.deleting = 0
@@ -75,6 +78,9 @@ func (w *writes) end(id Write) *pendingWrite {
 // writeCommitted completes the work that waited for the records to be committed.
 func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
 	c := &g.class
+	if f.kind {
+		g.kind.ahead.share(&g.stored.records)
+	}
 	if f.assign && c.round.assign == id {
 		g.assigned(s)
 	}

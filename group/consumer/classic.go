@@ -36,7 +36,7 @@ func (c *classicMember) metadata(protocol string) []byte {
 // commonProtocol is the first of protocols that all classic members support. The group needs one to become classic again.
 func (g *Group) commonProtocol(protocols []group.Protocol) (string, bool) {
 	for _, p := range protocols {
-		if g.protocols[p.Name] == g.classics {
+		if g.protocols.Get(p.Name) == g.classics {
 			return p.Name, true
 		}
 	}

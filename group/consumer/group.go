@@ -30,7 +30,7 @@ type Group struct {
 	id        string
 	cluster   Cluster
 	topics    topics
-	patterns  map[string]*pattern // by regular expression
+	patterns  map[string]*pattern // by regular expression; nil until there is one
 	votes     counts              // by assignor: the members that ask for it
 	protocols counts              // by name: the classic members that support it
 	classics  int                 // members of the classic protocol
@@ -57,17 +57,19 @@ type choices struct {
 }
 
 // counts holds no zeros.
-type counts map[string]int
+type counts struct{ group.SmallMap[string, int] }
 
-func (c counts) add(name string, n int) {
-	if c[name] += n; c[name] == 0 {
-		delete(c, name)
+func (c *counts) add(name string, n int) {
+	if n += c.Get(name); n == 0 {
+		c.Delete(name)
+	} else {
+		c.Set(name, n)
 	}
 }
 
 // Load is the group.Loader of consumer groups.
 func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membership {
-	g := &Group{id: id, cluster: c, topics: newTopics(), patterns: map[string]*pattern{}, votes: counts{}, protocols: counts{}}
+	g := &Group{id: id, cluster: c}
 	var epoch int32
 	epoch, g.topics.hash = decodeGroup(rs[group.Key{Type: typeGroup}])
 	g.Roster = roster.Load(roster.Schema[uuid.UUID, details]{
@@ -113,6 +115,9 @@ func (g *Group) save(s *group.Step) {
 func (g *Group) count(c choices, n int) {
 	g.votes.add(c.assignor, n)
 	if c.regex != "" {
+		if g.patterns == nil {
+			g.patterns = map[string]*pattern{}
+		}
 		if g.patterns[c.regex] == nil {
 			g.patterns[c.regex] = &pattern{}
 		}
@@ -146,7 +151,7 @@ func (g *Group) Assignor() string {
 	names := g.config().Assignors
 	best := names[0]
 	for _, name := range names {
-		if g.votes[name] > g.votes[best] {
+		if g.votes.Get(name) > g.votes.Get(best) {
 			best = name
 		}
 	}

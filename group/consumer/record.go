@@ -84,11 +84,11 @@ func decodeTarget(m *member, r *codec.Reader) { m.Target = roster.ReadPartitions
 
 func encodeCurrent(m *member) []byte {
 	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress))
-	w = roster.AppendPartitions(w, m.Assigned, m.Since)
-	return roster.AppendPartitions(w, m.Revoking, m.Since).Tags()
+	w = roster.AppendPartitions(w, m.Assigned, &m.Since)
+	return roster.AppendPartitions(w, m.Revoking, &m.Since).Tags()
 }
 
 func decodeCurrent(m *member, r *codec.Reader) {
 	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8())
-	m.Assigned, m.Revoking = roster.ReadPartitions(r, m.Since), roster.ReadPartitions(r, m.Since)
+	m.Assigned, m.Revoking = roster.ReadPartitions(r, &m.Since), roster.ReadPartitions(r, &m.Since)
 }

@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"hash/fnv"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,11 +13,11 @@ import (
 
 // topics tracks what the members subscribe to, and the metadata of those topics.
 type topics struct {
-	lists map[string]*sharedList // the distinct subscriptions, by listKey
-	names counts                 // by topic: the lists that have it
-	known map[string]knownTopic  // the names that exist
-	racks map[metadata.BrokerID]string
-	hash  int64 // of known; it is stored with the group epoch, so a new coordinator notices changes
+	lists   group.SmallMap[string, *sharedList] // the distinct subscriptions, by listKey
+	names   counts                              // by topic: the lists that have it
+	known   []knownTopic                        // the names that exist
+	brokers []*metadata.Broker                  // whose racks known has
+	hash    int64                               // of known; it is stored with the group epoch, so a new coordinator notices changes
 
 	fresh     bool   // names has not changed since the last refresh
 	index     uint64 // of the image at the last refresh
@@ -35,8 +34,6 @@ type knownTopic struct {
 	source *metadata.Topic
 	hash   int64
 }
-
-func newTopics() topics { return topics{lists: map[string]*sharedList{}, names: counts{}} }
 
 func listKey(names []string) string { return string(codec.Writer{}.Strings(names)) }
 
@@ -57,10 +54,10 @@ func (t *topics) subscribe(m *member) bool {
 		return false
 	}
 	key := listKey(names)
-	list := t.lists[key]
+	list := t.lists.Get(key)
 	if list == nil {
 		list = &sharedList{Subscription: assignor.Subscription{Topics: names}}
-		t.lists[key] = list
+		t.lists.Set(key, list)
 		t.count(names, 1)
 	}
 	list.users++
@@ -77,18 +74,19 @@ func (t *topics) subscribe(m *member) bool {
 
 func (t *topics) release(s *assignor.Subscription) {
 	key := listKey(s.Topics)
-	if t.lists[key].users--; t.lists[key].users == 0 {
-		delete(t.lists, key)
+	list := t.lists.Get(key)
+	if list.users--; list.users == 0 {
+		t.lists.Delete(key)
 		t.count(s.Topics, -1)
 	}
 }
 
 func (t *topics) count(names []string, n int) {
-	before := len(t.names)
+	before := t.names.Len()
 	for _, name := range names {
 		t.names.add(name, n)
 	}
-	t.fresh = t.fresh && len(t.names) == before
+	t.fresh = t.fresh && t.names.Len() == before
 }
 
 // refreshPause, per subscribed topic, bounds the time spent on refreshes. Every transaction makes a new image.
@@ -96,44 +94,49 @@ const refreshPause = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.
 func (t *topics) refresh(now group.Now, im *metadata.Image) bool {
-	if t.fresh && (im.Index() == t.index || now.Mono-t.refreshed < time.Duration(len(t.names))*refreshPause) {
+	if t.fresh && (im.Index() == t.index || now.Mono-t.refreshed < time.Duration(t.names.Len())*refreshPause) {
 		return false
 	}
-	racks := map[metadata.BrokerID]string{}
-	for _, b := range im.Brokers() {
-		racks[b.ID] = b.Rack
+	sameRack := func(a, b *metadata.Broker) bool { return a.ID == b.ID && a.Rack == b.Rack }
+	cache, before := map[string]knownTopic{}, t.hash
+	if slices.EqualFunc(t.brokers, im.Brokers(), sameRack) {
+		for _, k := range t.known {
+			cache[k.Name] = k
+		}
 	}
-	cache, before := t.known, t.hash
-	if !maps.Equal(racks, t.racks) {
-		cache = nil
-	}
-	t.fresh, t.index, t.refreshed, t.racks = true, im.Index(), now.Mono, racks
-	t.known, t.hash = make(map[string]knownTopic, len(cache)), 0
-	for name := range t.names {
+	t.fresh, t.index, t.refreshed, t.brokers = true, im.Index(), now.Mono, im.Brokers()
+	t.known, t.hash = make([]knownTopic, 0, t.names.Len()), 0
+	for name := range t.names.All() {
 		if source, ok := im.Topic(name); ok {
 			k := cache[name]
 			if k.source != source {
-				k = t.describe(source)
+				k = knownFrom(im, source)
 			}
-			t.known[name] = k
+			t.known = append(t.known, k)
 			t.hash += k.hash
 		}
 	}
 	return t.hash != before
 }
 
-func (t *topics) describe(source *metadata.Topic) knownTopic {
+// noRacks serves all usual topics of a cluster without racks. Nothing writes to it.
+var noRacks [256][]string
+
+func knownFrom(im *metadata.Image, source *metadata.Topic) knownTopic {
 	out := assignor.Topic{Name: source.Name, ID: source.ID, Racks: make([][]string, len(source.Partitions))}
-	w := codec.Writer{}.UUID(source.ID)
+	w, racked := codec.Writer{}.UUID(source.ID), false
 	for i := range source.Partitions {
 		var racks []string
 		for _, id := range source.Partitions[i].Replicas {
-			if rack := t.racks[id]; rack != "" {
-				racks = append(racks, rack)
+			if b, ok := im.Broker(id); ok && b.Rack != "" {
+				racks, racked = append(racks, b.Rack), true
 			}
 		}
 		out.Racks[i] = sorted(racks)
 		w = w.Strings(out.Racks[i])
+	}
+	if !racked && len(out.Racks) <= len(noRacks) {
+		out.Racks = noRacks[:len(out.Racks)]
 	}
 	h := fnv.New64a()
 	h.Write(w)
@@ -149,7 +152,7 @@ func (t *topics) snapshot() []assignor.Topic {
 }
 
 // Subscriptions implements group.Membership.
-func (g *Group) Subscriptions() []string { return slices.Sorted(maps.Keys(g.topics.names)) }
+func (g *Group) Subscriptions() []string { return sorted(g.topics.names.Keys()) }
 
 // Subscribed implements group.Membership.
-func (g *Group) Subscribed(topic string) bool { return g.topics.names[topic] > 0 }
+func (g *Group) Subscribed(topic string) bool { return g.topics.names.Get(topic) > 0 }

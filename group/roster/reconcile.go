@@ -50,7 +50,7 @@ func (r *Roster[K, D]) Retarget(
 func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
 	requests := m.requests
 	return func(s *group.Step) error {
-		if r.members[m.ID] != m || m.requests != requests {
+		if r.members.Get(m.ID) != m || m.requests != requests {
 			return group.ErrUnknownMember
 		}
 		return then(s)
@@ -59,14 +59,14 @@ func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) fun
 
 func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K, D], targets []Set[K]) {
 	for i, m := range members {
-		if r.members[m.ID] == m && (m.Target == nil || !m.Target.Equal(targets[i])) {
+		if r.members.Get(m.ID) == m && (m.Target == nil || !m.Target.Equal(targets[i])) {
 			m.Target = targets[i]
 			r.put(s, m, r.schema.Target)
 		}
 	}
 	r.TargetEpoch, r.targetTime = epoch, s.Now.Wall
 	r.saveTargetEpoch(s)
-	for _, m := range r.members {
+	for _, m := range r.members.All() {
 		r.track(m)
 	}
 }
@@ -85,7 +85,7 @@ func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) {
 func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
 	send = !m.informed || m.dropped != s.Dropped()
 	m.informed, m.dropped = true, s.Dropped()
-	if _, behind := r.behind[m]; !behind && wanted == nil {
+	if !r.behind.Get(m) && wanted == nil {
 		return send
 	}
 	mayOwn := func(set Set[K]) bool {
@@ -126,7 +126,15 @@ func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
 
 // Holders lists the members that have a partition assigned or have yet to revoke it. A Shared roster has none.
 func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
-	return r.holders[Unit[K]{k, partition}]
+	u := Unit[K]{k, partition}
+	if r.holders == nil && !r.schema.Shared {
+		for _, only := range r.members.All() {
+			if _, held := only.Since.Lookup(u); held {
+				return []*Member[K, D]{only}
+			}
+		}
+	}
+	return r.holders[u]
 }
 
 func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
@@ -141,18 +149,23 @@ func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned
 
 // hold sets what a member holds.
 func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
+	if len(assigned) > 0 && assigned.Equal(m.Target) {
+		assigned = m.Target // one copy is enough
+	}
+	if len(revoking) == 0 {
+		revoking = nil
+	}
 	m.Assigned, m.Revoking = assigned, revoking
 	if r.schema.Shared {
 		return
 	}
-	if m.Since == nil {
-		m.Since = map[Unit[K]]int32{}
-	}
-	for u := range m.Since {
+	for _, u := range m.Since.Keys() {
 		if assigned.Has(u.Key, u.Partition) || revoking.Has(u.Key, u.Partition) {
 			continue
 		}
-		delete(m.Since, u)
+		if m.Since.Delete(u); r.holders == nil {
+			continue
+		}
 		if r.holders[u] = slices.DeleteFunc(r.holders[u], func(h *Member[K, D]) bool { return h == m }); len(r.holders[u]) == 0 {
 			delete(r.holders, u)
 		}
@@ -160,10 +173,10 @@ func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
 	for _, set := range []Set[K]{assigned, revoking} {
 		for k, p := range set.All() {
 			u := Unit[K]{k, p}
-			if _, ok := m.Since[u]; !ok {
-				m.Since[u] = max(m.Epoch, JoinEpoch)
+			if _, ok := m.Since.Lookup(u); !ok {
+				m.Since.Set(u, max(m.Epoch, JoinEpoch))
 			}
-			if !slices.Contains(r.holders[u], m) {
+			if r.holders != nil && !slices.Contains(r.holders[u], m) {
 				r.holders[u] = append(r.holders[u], m)
 			}
 		}
@@ -172,9 +185,9 @@ func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
 
 func (r *Roster[K, D]) track(m *Member[K, D]) {
 	if m.Epoch == r.TargetEpoch && m.Progress == Reached {
-		delete(r.behind, m)
+		r.behind.Delete(m)
 	} else {
-		r.behind[m] = struct{}{}
+		r.behind.Set(m, true)
 	}
 }
 
@@ -192,7 +205,8 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 	}
 	for i := range c.Offsets {
 		o := &c.Offsets[i]
-		if since, held := m.Since[Unit[K]{key(o), o.Partition}]; !held || c.Generation < since || c.Generation > m.Epoch {
+		since, held := m.Since.Lookup(Unit[K]{key(o), o.Partition})
+		if !held || c.Generation < since || c.Generation > m.Epoch {
 			return stale(c.Generation, m.Epoch)
 		}
 	}

@@ -61,11 +61,11 @@ func loadToy(shared bool, now group.Now, rs group.Records) *toy {
 			typeCurrent,
 			func(m *member) []byte {
 				w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress))
-				return AppendPartitions(AppendPartitions(w, m.Assigned, m.Since), m.Revoking, m.Since)
+				return AppendPartitions(AppendPartitions(w, m.Assigned, &m.Since), m.Revoking, &m.Since)
 			},
 			func(m *member, r *codec.Reader) {
 				m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), Progress(r.Int8())
-				m.Assigned, m.Revoking = ReadPartitions(r, m.Since), ReadPartitions(r, m.Since)
+				m.Assigned, m.Revoking = ReadPartitions(r, &m.Since), ReadPartitions(r, &m.Since)
 			},
 		},
 	}, now, codec.ReadValue(rs[group.Key{Type: typeGroup}]).Int32(), rs)

@@ -10,7 +10,6 @@ package roster
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -40,7 +39,7 @@ type Member[K comparable, D any] struct {
 	Epoch, PreviousEpoch       int32
 	Progress                   Progress
 	Target, Assigned, Revoking Set[K]
-	Since                      map[Unit[K]]int32 // for Assigned and Revoking: the member epoch in which it got each
+	Since                      Epochs[K] // for Assigned and Revoking
 
 	session, rebalance time.Duration // deadlines
 	requests           uint64        // counts Touch
@@ -82,12 +81,12 @@ type Roster[K comparable, D any] struct {
 	Epoch, TargetEpoch int32
 
 	schema     Schema[K, D]
-	members    map[string]*Member[K, D]
-	instances  map[string]*Member[K, D]
-	holders    map[Unit[K]][]*Member[K, D]
-	behind     map[*Member[K, D]]struct{} // members that have not reached the target
-	assigning  bool                       // a job computes the target
-	targetTime int64                      // when the target was computed, in milliseconds since 1970; 0: never
+	members    group.SmallMap[string, *Member[K, D]]
+	instances  group.SmallMap[string, *Member[K, D]]
+	holders    map[Unit[K]][]*Member[K, D]         // nil until there are two members
+	behind     group.SmallMap[*Member[K, D], bool] // members that have not reached the target
+	assigning  bool                                // a job computes the target
+	targetTime int64                               // when the target was computed, in milliseconds since 1970; 0: never
 	emptySince int64
 	changed    time.Duration // when the group epoch last rose
 	wake       time.Duration // no deadline is earlier
@@ -97,10 +96,7 @@ type Roster[K comparable, D any] struct {
 // Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
 // and so has to rejoin.
 func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Roster[K, D] {
-	r := &Roster[K, D]{
-		schema: schema, members: map[string]*Member[K, D]{}, instances: map[string]*Member[K, D]{},
-		holders: map[Unit[K]][]*Member[K, D]{}, behind: map[*Member[K, D]]struct{}{}, changed: never, wake: never,
-	}
+	r := &Roster[K, D]{schema: schema, changed: never, wake: never}
 	v := codec.ReadValue(rs[group.Key{Type: schema.TargetEpochType}])
 	r.TargetEpoch = max(v.Int32(), 1)
 	v.Tags(func(tag uint64, data []byte) {
@@ -110,7 +106,7 @@ func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, 
 	})
 	r.Epoch, r.emptySince = max(epoch, r.TargetEpoch), cmp.Or(r.targetTime, now.Wall)
 	for id := range rs.Of(schema.Member.Type) {
-		m, readable := &Member[K, D]{ID: id, Since: map[Unit[K]]int32{}}, true
+		m, readable := &Member[K, D]{ID: id}, true
 		for _, c := range []Codec[K, D]{schema.Member, schema.Target, schema.Current} {
 			if value := rs[group.Key{Type: c.Type, Name: id}]; value != nil {
 				v := codec.ReadValue(value)
@@ -142,9 +138,14 @@ func (r *Roster[K, D]) Adopt(s *group.Step, epoch int32, members []*Member[K, D]
 }
 
 func (r *Roster[K, D]) insert(now group.Now, m *Member[K, D]) {
-	r.members[m.ID] = m
+	if r.holders == nil && r.Len() == 1 {
+		r.holders = map[Unit[K]][]*Member[K, D]{}
+		first := r.Members()[0]
+		r.hold(first, first.Assigned, first.Revoking)
+	}
+	r.members.Set(m.ID, m)
 	if m.InstanceID != "" {
-		r.instances[m.InstanceID] = m
+		r.instances.Set(m.InstanceID, m)
 	}
 	r.hold(m, m.Assigned, m.Revoking)
 	r.track(m)
@@ -160,24 +161,29 @@ func (r *Roster[K, D]) put(s *group.Step, m *Member[K, D], parts ...Codec[K, D])
 }
 
 // Len is the number of members.
-func (r *Roster[K, D]) Len() int { return len(r.members) }
+func (r *Roster[K, D]) Len() int { return r.members.Len() }
 
 // EmptySince is when the last member left, in milliseconds since 1970.
 func (r *Roster[K, D]) EmptySince() int64 { return r.emptySince }
 
 // Members lists the members by id.
 func (r *Roster[K, D]) Members() []*Member[K, D] {
-	return slices.SortedFunc(maps.Values(r.members), func(a, b *Member[K, D]) int { return cmp.Compare(a.ID, b.ID) })
+	all := make([]*Member[K, D], 0, r.Len())
+	for _, m := range r.members.All() {
+		all = append(all, m)
+	}
+	slices.SortFunc(all, func(a, b *Member[K, D]) int { return cmp.Compare(a.ID, b.ID) })
+	return all
 }
 
 // Static returns the member with an instance id, or nil.
-func (r *Roster[K, D]) Static(instanceID string) *Member[K, D] { return r.instances[instanceID] }
+func (r *Roster[K, D]) Static(instanceID string) *Member[K, D] { return r.instances.Get(instanceID) }
 
 // Find returns the member that a request names. The instance id may be empty.
 func (r *Roster[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
-	m := r.members[memberID]
+	m := r.members.Get(memberID)
 	if instanceID != "" {
-		m = r.instances[instanceID]
+		m = r.instances.Get(instanceID)
 	}
 	switch {
 	case m == nil:
@@ -217,7 +223,7 @@ func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int)
 }
 
 func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, D], added bool, err error) {
-	m, old := r.members[c.MemberID], r.instances[c.InstanceID]
+	m, old := r.members.Get(c.MemberID), r.instances.Get(c.InstanceID)
 	switch {
 	case len(c.MemberID) > math.MaxInt16 || len(c.InstanceID) > math.MaxInt16:
 		return nil, false, group.ErrTooLong
@@ -231,7 +237,7 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 		}
 		r.Rename(s, old, c.MemberID)
 		return old, false, nil
-	case len(r.members) >= maxSize:
+	case r.members.Len() >= maxSize:
 		return nil, false, fmt.Errorf("%w: %d", group.ErrMaxSize, maxSize)
 	}
 	m = &Member[K, D]{ID: c.MemberID, InstanceID: c.InstanceID}
@@ -244,13 +250,13 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 func (r *Roster[K, D]) Rename(s *group.Step, m *Member[K, D], id string) {
 	r.erase(s, m)
 	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch
-	r.members[id] = m
+	r.members.Set(id, m)
 	r.track(m)
 	r.put(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
 }
 
 func (r *Roster[K, D]) erase(s *group.Step, m *Member[K, D]) {
-	delete(r.members, m.ID)
+	r.members.Delete(m.ID)
 	for _, typ := range []int16{r.schema.Current.Type, r.schema.Target.Type, r.schema.Member.Type} {
 		s.Put(typ, m.ID, nil)
 	}
@@ -279,8 +285,8 @@ func (r *Roster[K, D]) Leave(s *group.Step, c Caller) error {
 	}
 	r.Touch(s.Now, m)
 	m.Epoch = AwayEpoch
-	for u := range m.Since {
-		m.Since[u] = JoinEpoch
+	for _, u := range m.Since.Keys() {
+		m.Since.Set(u, JoinEpoch)
 	}
 	r.move(s, m, Reached, m.Assigned, nil)
 	return nil
@@ -295,14 +301,14 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 	for _, m := range members {
 		r.erase(s, m)
 		r.hold(m, nil, nil)
-		delete(r.instances, m.InstanceID)
-		delete(r.behind, m)
+		r.instances.Delete(m.InstanceID)
+		r.behind.Delete(m)
 		if r.schema.Removed != nil {
 			r.schema.Removed(s, m)
 		}
 	}
 	r.Bump(s)
-	if len(r.members) == 0 {
+	if r.members.Len() == 0 {
 		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
 		r.saveTargetEpoch(s)
 		r.targetTime = 0 // the next member need not wait for the assignment interval
@@ -358,13 +364,13 @@ func (r *Roster[K, D]) Tick(s *group.Step) {
 // State is the group's state.
 func (r *Roster[K, D]) State() group.State {
 	switch {
-	case len(r.members) == 0:
+	case r.members.Len() == 0:
 		return group.Empty
 	case r.schema.Shared:
 		return group.Stable
 	case r.Epoch > r.TargetEpoch:
 		return group.Assigning
-	case len(r.behind) > 0:
+	case r.behind.Len() > 0:
 		return group.Reconciling
 	}
 	return group.Stable
@@ -377,5 +383,5 @@ func (r *Roster[K, D]) Interval(now group.Now, configured time.Duration) time.Du
 		return configured
 	}
 	const shortest, perMember, longest = 100 * time.Millisecond, 2 * time.Millisecond, time.Second
-	return min(max(shortest, time.Duration(len(r.members))*perMember), longest, configured)
+	return min(max(shortest, time.Duration(r.members.Len())*perMember), longest, configured)
 }

@@ -198,9 +198,12 @@ func TestSetsAgreeWithMaps(t *testing.T) {
 				t.Fatalf("a list of %v is empty or not sorted", a)
 			}
 		}
-		since := model{}
-		read := ReadPartitions(codec.ReadValue(AppendPartitions(codec.Value(), a, inA)), since)
-		if size != len(inA) || !read.Equal(a) || !maps.Equal(since, inA) {
+		var written, since Epochs[uuid.UUID]
+		for u, epoch := range inA {
+			written.Set(u, epoch)
+		}
+		read := ReadPartitions(codec.ReadValue(AppendPartitions(codec.Value(), a, &written)), &since)
+		if size != len(inA) || !read.Equal(a) || !maps.Equal(maps.Collect(since.All()), inA) {
 			t.Fatalf("%v of %v is read as %v of %v", a, inA, read, since)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -19,6 +20,9 @@ type Unit[K comparable] struct {
 	Key       K
 	Partition int32
 }
+
+// Epochs holds the member epoch in which a member got each of its partitions.
+type Epochs[K comparable] = group.SmallMap[Unit[K], int32]
 
 // Add inserts partitions, given in any order.
 func (s Set[K]) Add(k K, partitions ...int32) {
@@ -92,14 +96,14 @@ func TopicIDs(s Partitions) []uuid.UUID {
 }
 
 // AppendPartitions writes an array of topic ids with their partitions. Unless since is nil, each has its assignment epochs.
-func AppendPartitions(w codec.Writer, s Partitions, since map[Unit[uuid.UUID]]int32) codec.Writer {
+func AppendPartitions(w codec.Writer, s Partitions, since *Epochs[uuid.UUID]) codec.Writer {
 	w = w.Count(len(s))
 	for _, id := range TopicIDs(s) {
 		var epochs codec.Writer
 		if since != nil {
 			epochs = epochs.Count(len(s[id]))
 			for _, p := range s[id] {
-				epochs = epochs.Int32(since[Unit[uuid.UUID]{id, p}])
+				epochs = epochs.Int32(since.Get(Unit[uuid.UUID]{id, p}))
 			}
 		}
 		w = w.UUID(id).Int32s(s[id]).Tags(epochs)
@@ -108,7 +112,7 @@ func AppendPartitions(w codec.Writer, s Partitions, since map[Unit[uuid.UUID]]in
 }
 
 // ReadPartitions is the reverse of AppendPartitions.
-func ReadPartitions(r *codec.Reader, since map[Unit[uuid.UUID]]int32) Partitions {
+func ReadPartitions(r *codec.Reader, since *Epochs[uuid.UUID]) Partitions {
 	s := Partitions{}
 	for range r.Count(len(uuid.UUID{})) {
 		id, ps := r.UUID(), r.Int32s()
@@ -116,7 +120,7 @@ func ReadPartitions(r *codec.Reader, since map[Unit[uuid.UUID]]int32) Partitions
 		r.Tags(func(tag uint64, data []byte) {
 			if epochs := codec.ReadTag(data).Int32s(); tag == 0 && since != nil && len(epochs) == len(ps) {
 				for i, p := range ps {
-					since[Unit[uuid.UUID]{id, p}] = epochs[i]
+					since.Set(Unit[uuid.UUID]{id, p}, epochs[i])
 				}
 			}
 		})

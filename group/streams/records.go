@@ -71,13 +71,13 @@ func decodeTarget(m *member, r *codec.Reader) { m.Target = readClaims(r, nil) }
 // encodeCurrent numbers the member's progress from 1, unlike the records of consumer groups.
 func encodeCurrent(m *member) []byte {
 	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress) + 1)
-	return appendClaims(appendClaims(w, m.Assigned, m.Since), m.Revoking, m.Since).Tags()
+	return appendClaims(appendClaims(w, m.Assigned, &m.Since), m.Revoking, &m.Since).Tags()
 }
 
 func decodeCurrent(m *member, r *codec.Reader) {
 	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8()-1)
-	m.Assigned = readClaims(r, m.Since)
-	m.Revoking = readClaims(r, m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
+	m.Assigned = readClaims(r, &m.Since)
+	m.Revoking = readClaims(r, &m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
 }
 
 // encodeTopology writes empty lists for source topic patterns, which no broker accepts yet.

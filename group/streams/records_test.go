@@ -40,7 +40,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 			continue
 		}
 		var got []byte
-		reader, m := codec.ReadValue(r.Value), &member{Since: epochs{}}
+		reader, m := codec.ReadValue(r.Value), &member{}
 		switch seen[r.Type] = true; r.Type {
 		case typeGroup:
 			got = encodeGroup(decodeGroup(reader))

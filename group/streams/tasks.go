@@ -62,7 +62,7 @@ func assignmentOf(c claims) Assignment {
 }
 
 // epochs are the member epochs at which claims were granted.
-type epochs = map[roster.Unit[claim]]int32
+type epochs = *roster.Epochs[claim]
 
 // appendClaims writes the lists of active, standby and warm-up tasks. Unless since is nil, active tasks carry their epochs.
 func appendClaims(w codec.Writer, c claims, since epochs) codec.Writer {
@@ -77,7 +77,7 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 		if since != nil {
 			tag = tag.Count(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since[roster.Unit[claim]{Key: inputOf(id), Partition: p}])
+				tag = tag.Int32(since.Get(roster.Unit[claim]{Key: inputOf(id), Partition: p}))
 			}
 		}
 		w = w.String(id).Int32s(tasks[id]).Tags(tag)
@@ -103,7 +103,7 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 				return
 			}
 			for i, p := range partitions {
-				since[roster.Unit[claim]{Key: inputOf(id), Partition: p}] = granted[i]
+				since.Set(roster.Unit[claim]{Key: inputOf(id), Partition: p}, granted[i])
 			}
 		})
 	}

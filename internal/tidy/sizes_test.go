@@ -18,7 +18,7 @@ var largeTypes = map[string]int{
 	"cluster/metadata.Image":    73,
 	"cluster/quorum.Quorum":     89,
 	"cluster/replica.Partition": 89,
-	"group.Group":               88,
+	"group.Group":               87,
 	"node/settings.loader":      63,
 }
 

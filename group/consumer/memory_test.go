@@ -1,0 +1,75 @@
+package consumer
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+)
+
+// The collector lets the heap grow to twice what is live, so this keeps a group below 8 KiB.
+func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
+	const groups, limit = 500, 4 << 10
+	r := newRig(t, config.GroupConfig{Consumer: config.ConsumerGroup{
+		Assignors: []string{"uniform"}, Membership: config.Membership{MaxSize: 10, SessionTimeout: time.Minute},
+	}})
+	id := r.grow("orders", 10)
+	ask := func(q group.Request) (answer group.Answer) {
+		r.send(q, func(a group.Answer, err error) {
+			if answer = a; err != nil {
+				t.Fatal(err)
+			}
+		})
+		r.drain()
+		return answer
+	}
+	for name, join := range map[string]func(member string) (string, int32){
+		"classic": func(member string) (string, int32) {
+			a := ask(&group.Join{
+				Fresh: member, ProtocolType: "consumer", Protocols: r.subscription([]string{"orders"}, nil, -1),
+				Session: time.Minute,
+			}).(*group.JoinAnswer)
+			all := r.assignment(roster.Partitions{id: {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}})
+			ask(&group.Sync{
+				MemberID: a.MemberID, Generation: a.Generation,
+				Assignments: []group.Assignment{{MemberID: a.MemberID, Data: all}},
+			})
+			return a.MemberID, a.Generation
+		},
+		"consumer": func(member string) (string, int32) {
+			h := &Heartbeat{Caller: roster.Caller{MemberID: member}, Topics: []string{"orders"}, Owned: roster.Partitions{}}
+			return member, ask(r.request(h)).(*HeartbeatAnswer).Epoch
+		},
+	} {
+		all, before := make([]*group.Group, groups), liveHeap()
+		for i := range all {
+			r.log = nil
+			r.g = r.load()
+			commit := &group.Commit{KnowsEpochs: true, Retention: -1}
+			commit.MemberID, commit.Generation = join(strings.Repeat("m", 36))
+			for p := range int32(10) {
+				commit.Offsets = append(commit.Offsets, group.CommitOffset{Topic: "orders", TopicID: id, Partition: p})
+			}
+			if ask(commit); r.g.State() != group.Stable || len(r.g.Offsets()) != 10 {
+				t.Fatalf("%s: the group is %v with %d offsets", name, r.g.State(), len(r.g.Offsets()))
+			}
+			all[i] = r.g
+		}
+		each := (liveHeap() - before) / groups
+		if t.Logf("%s: %d bytes", name, each); each > limit {
+			t.Errorf("%s: a group takes more than %d bytes", name, limit)
+		}
+		runtime.KeepAlive(all)
+	}
+}
+
+func liveHeap() int64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}

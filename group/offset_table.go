@@ -1,0 +1,86 @@
+package group
+
+import (
+	"iter"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// offsets is what was committed, by topic and partition.
+type offsets struct {
+	count   int
+	commits int64
+	byTopic SmallMap[string, *topicOffsets]
+}
+
+type topicOffsets struct {
+	byPartition SmallMap[int32, packedOffset]
+	usual       *offsetDetails // of the last commit
+}
+
+// packedOffset is an Offset that shares with its neighbours what they usually have in common.
+type packedOffset struct {
+	offset, commitTime       int64
+	leaderEpoch, unseenEpoch int32
+	*offsetDetails
+}
+
+type offsetDetails struct {
+	metadata   string
+	expireTime int64
+	topicID    uuid.UUID
+	copied     bool
+}
+
+func (t *topicOffsets) pack(o *Offset) packedOffset {
+	if details := (offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied}); t.usual == nil || *t.usual != details {
+		t.usual = new(details)
+	}
+	return packedOffset{o.Offset, o.CommitTime, o.LeaderEpoch, o.UnseenEpoch, t.usual}
+}
+
+func (p packedOffset) unpack() Offset {
+	return Offset{
+		Offset: p.offset, LeaderEpoch: p.leaderEpoch, Metadata: p.metadata, CommitTime: p.commitTime,
+		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Copied: p.copied,
+	}
+}
+
+// set stores an offset, or removes it when it is nil.
+func (o *offsets) set(tp TopicPartition, v *Offset) {
+	t := o.byTopic.Get(tp.Topic)
+	if t == nil {
+		t = &topicOffsets{}
+		o.byTopic.Set(tp.Topic, t)
+	}
+	o.count -= t.byPartition.Len()
+	if v != nil {
+		t.byPartition.Set(tp.Partition, t.pack(v))
+		o.commits++
+	} else if t.byPartition.Delete(tp.Partition); t.byPartition.Len() == 0 {
+		o.byTopic.Delete(tp.Topic)
+	}
+	o.count += t.byPartition.Len()
+}
+
+func (o *offsets) get(topic string, partition int32) (Offset, bool) {
+	if t := o.byTopic.Get(topic); t != nil {
+		if p, ok := t.byPartition.Lookup(partition); ok {
+			return p.unpack(), true
+		}
+	}
+	return Offset{}, false
+}
+
+// all yields the offsets in no order.
+func (o *offsets) all() iter.Seq2[TopicPartition, packedOffset] {
+	return func(yield func(TopicPartition, packedOffset) bool) {
+		for topic, t := range o.byTopic.All() {
+			for partition, p := range t.byPartition.All() {
+				if !yield(TopicPartition{topic, partition}, p) {
+					return
+				}
+			}
+		}
+	}
+}
