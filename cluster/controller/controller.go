@@ -26,7 +26,8 @@ type View struct {
 	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the ISR can write.
 	Unwritable []metadata.BrokerID
 
-	minimum *minISRCache // for the most recent topic; nil: no caching
+	minimum *minISRCache   // for the most recent topic; nil: no caching
+	shared  *sharedMembers // nil: each change has lists of its own
 }
 
 // minISRCache caches min.insync.replicas of one topic.

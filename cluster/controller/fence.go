@@ -25,11 +25,19 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	if err != nil {
 		return metadata.FenceBroker{}, false
 	}
-	v.Image, v.minimum = after, &minISRCache{}
+	v.Image, v.minimum, v.shared = after, &minISRCache{}, &sharedMembers{}
+	concerned := func(p *metadata.Partition) bool { return p.Leader == id || slices.Contains(p.ISR, id) }
+	n := 0
 	for t := range after.Topics() {
-		c.Changes = v.appendRepairs(c.Changes, t, func(p *metadata.Partition) bool {
-			return p.Leader == id || slices.Contains(p.ISR, id)
-		})
+		for i := range t.Partitions {
+			if concerned(&t.Partitions[i]) {
+				n++
+			}
+		}
+	}
+	c.Changes = slices.Grow(c.Changes, n) // growing by steps would take longer than deciding
+	for t := range after.Topics() {
+		c.Changes = v.appendRepairs(c.Changes, t, concerned)
 	}
 	return c, true
 }
@@ -62,7 +70,7 @@ func (v View) repair(t *metadata.Topic, partition int32) (metadata.PartitionChan
 	}
 	c := v.unchanged(t, partition)
 	isr := v.remaining(p)
-	c.ISR = members(isr)
+	c.ISR = v.shared.members(isr)
 	leads := slices.Contains(isr, p.Leader) && v.usable(p.Leader)
 	if !leads {
 		c.Leader = metadata.NoBroker

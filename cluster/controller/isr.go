@@ -63,8 +63,8 @@ func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionCh
 	p := &t.Partitions[partition]
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
-		Leader: p.Leader, ISR: members(p.ISR), ELR: p.ELR, Replicas: p.Replicas, Adding: p.Adding, Removing: p.Removing,
-		MinInsync: v.minISR(t.Name, len(p.Replicas)),
+		Leader: p.Leader, ISR: v.shared.members(p.ISR), ELR: p.ELR, Replicas: p.Replicas,
+		Adding: p.Adding, Removing: p.Removing, MinInsync: v.minISR(t.Name, len(p.Replicas)),
 	}
 }
 
@@ -84,6 +84,24 @@ func members(ids []metadata.BrokerID) []metadata.Member {
 		out[i].Broker = id
 	}
 	return out
+}
+
+// sharedMembers are the last lists of a command with many changes, which needs few distinct ones.
+type sharedMembers [][]metadata.Member
+
+func (s *sharedMembers) members(ids []metadata.BrokerID) []metadata.Member {
+	const remembered = 16
+	if s == nil {
+		return members(ids)
+	}
+	for _, list := range *s {
+		if sameMembers(list, ids) {
+			return list
+		}
+	}
+	list := members(ids)
+	*s = append((*s)[:len(*s)%remembered], list)
+	return list
 }
 
 // updateELR derives c's ELR from its ISR.

@@ -16,7 +16,11 @@ func Encode(cs []Command) []byte {
 	for i, c := range cs {
 		e.Commands[i] = commandToProto(c)
 	}
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(e)
+	return marshal(e)
+}
+
+func marshal(m proto.Message) []byte {
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
 		panic("metadata: commands do not encode: " + err.Error())
 	}

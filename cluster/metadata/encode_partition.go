@@ -2,6 +2,10 @@ package metadata
 
 import (
 	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -29,57 +33,140 @@ func registrationFromProto(p *PbBroker) (Command, error) {
 	return c, err
 }
 
-func changesToProto(changes []PartitionChange) []*PbPartitionChange {
-	out := make([]*PbPartitionChange, len(changes))
+// A failover changes every partition of a broker in one command, and its changes differ in little
+// but their first four fields. Those are coded here. The generated code does the rest, the state,
+// once for each distinct one. The bytes are those of a PbPartitionChange.
+const (
+	fieldTopicID protowire.Number = iota + 1
+	fieldPartition
+	fieldLeaderEpoch
+	fieldPartitionEpoch
+)
+
+func changesToProto(changes []PartitionChange) [][]byte {
+	const usualSize, remembered = 48, 16
+	type encoded struct {
+		of    *PartitionChange
+		state []byte
+	}
+	var known []encoded
+	out, b := make([][]byte, len(changes)), make([]byte, 0, usualSize*len(changes))
 	for i := range changes {
-		c := &changes[i]
-		p := &PbPartitionChange{
-			TopicId: c.TopicID[:], Partition: c.Partition, LeaderEpoch: int32(c.LeaderEpoch), PartitionEpoch: int32(c.PartitionEpoch),
-			Kind: int32(c.Kind), Leader: int32(c.Leader), NewEpoch: c.NewEpoch, Elr: brokerIDs[int32](c.ELR),
-			Replicas: brokerIDs[int32](c.Replicas), Adding: brokerIDs[int32](c.Adding), Removing: brokerIDs[int32](c.Removing),
-			MinInsync: c.MinInsync,
-		}
-		for j := range c.ISR {
-			m := &PbMember{Broker: int32(c.ISR[j].Broker)}
-			if !c.ISR[j].Incarnation.IsZero() {
-				m.Incarnation = c.ISR[j].Incarnation[:]
+		c, begin := &changes[i], len(b)
+		b = protowire.AppendBytes(protowire.AppendTag(b, fieldTopicID, protowire.BytesType), c.TopicID[:])
+		for n, v := range [...]int32{c.Partition, int32(c.LeaderEpoch), int32(c.PartitionEpoch)} {
+			if v != 0 {
+				b = protowire.AppendTag(b, fieldPartition+protowire.Number(n), protowire.VarintType)
+				b = protowire.AppendVarint(b, uint64(v))
 			}
-			p.Isr = append(p.Isr, m)
 		}
-		out[i] = p
+		at := slices.IndexFunc(known, func(e encoded) bool { return sameState(e.of, c) })
+		if at < 0 {
+			at = len(known) % remembered
+			known = append(known[:at], encoded{c, encodeState(c)})
+		}
+		b = append(b, known[at].state...)
+		out[i] = b[begin:]
 	}
 	return out
 }
 
-func changesFromProto(list []*PbPartitionChange) ([]PartitionChange, error) {
+func sameState(a, b *PartitionChange) bool {
+	return a.Leader == b.Leader && a.Kind == b.Kind && a.NewEpoch == b.NewEpoch && a.MinInsync == b.MinInsync &&
+		slices.Equal(a.Replicas, b.Replicas) && slices.Equal(a.ISR, b.ISR) && slices.Equal(a.ELR, b.ELR) &&
+		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.Removing, b.Removing)
+}
+
+func encodeState(c *PartitionChange) []byte {
+	p := &PbPartitionChange{
+		Kind: int32(c.Kind), Leader: int32(c.Leader), NewEpoch: c.NewEpoch, Elr: brokerIDs[int32](c.ELR),
+		Replicas: brokerIDs[int32](c.Replicas), Adding: brokerIDs[int32](c.Adding),
+		Removing: brokerIDs[int32](c.Removing), MinInsync: c.MinInsync,
+	}
+	for j := range c.ISR {
+		m := &PbMember{Broker: int32(c.ISR[j].Broker)}
+		if !c.ISR[j].Incarnation.IsZero() {
+			m.Incarnation = c.ISR[j].Incarnation[:]
+		}
+		p.Isr = append(p.Isr, m)
+	}
+	return marshal(p)
+}
+
+// changesFromProto returns changes that share their lists.
+func changesFromProto(list [][]byte) ([]PartitionChange, error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
-	out := make([]PartitionChange, len(list))
-	for i, p := range list {
-		id, err := idFromProto(p.GetTopicId())
-		if err = first(err, knows(p)); err != nil {
+	out, known := make([]PartitionChange, len(list)), map[string]*PartitionChange{}
+	for i, b := range list {
+		topicID, numbers, state := splitChange(b)
+		c := &out[i]
+		var err error
+		if like, ok := known[string(state)]; ok {
+			*c = *like
+		} else {
+			*c, err = decodeState(state)
+			known[string(state)] = c
+		}
+		id, ierr := idFromProto(topicID)
+		if err = first(err, ierr); err != nil {
 			return nil, err
 		}
-		kind := ChangeKind(p.GetKind())
-		if p.GetKind() < int32(ChangeClean) || p.GetKind() > int32(ChangeUnclean) {
-			return nil, &CorruptError{fmt.Sprintf("partition change of kind %d", p.GetKind())}
-		}
-		out[i] = PartitionChange{
-			TopicID: id, Partition: p.GetPartition(), LeaderEpoch: LeaderEpoch(p.GetLeaderEpoch()),
-			PartitionEpoch: PartitionEpoch(p.GetPartitionEpoch()), Kind: kind, Leader: BrokerID(p.GetLeader()),
-			NewEpoch: p.GetNewEpoch(), ELR: brokerIDs[BrokerID](p.GetElr()), Replicas: brokerIDs[BrokerID](p.GetReplicas()),
-			Adding: brokerIDs[BrokerID](p.GetAdding()), Removing: brokerIDs[BrokerID](p.GetRemoving()), MinInsync: p.GetMinInsync(),
-		}
-		for _, m := range p.GetIsr() {
-			member, err := memberFromProto(m)
-			if err != nil {
-				return nil, err
-			}
-			out[i].ISR = append(out[i].ISR, member)
-		}
+		c.TopicID, c.Partition = id, numbers[0]
+		c.LeaderEpoch, c.PartitionEpoch = LeaderEpoch(numbers[1]), PartitionEpoch(numbers[2])
 	}
 	return out, nil
+}
+
+// splitChange reads the first four fields wherever they stand. The state begins at the first other
+// field. After damage there is no topic id.
+func splitChange(b []byte) (topicID []byte, numbers [3]int32, state []byte) {
+	for len(b) > 0 {
+		field, kind, tag := protowire.ConsumeTag(b)
+		size := -1
+		switch {
+		case tag < 0:
+		case field == fieldTopicID && kind == protowire.BytesType:
+			topicID, size = protowire.ConsumeBytes(b[tag:])
+		case field >= fieldPartition && field <= fieldPartitionEpoch && kind == protowire.VarintType:
+			var v uint64
+			v, size = protowire.ConsumeVarint(b[tag:])
+			numbers[field-fieldPartition] = int32(v)
+		default:
+			if size = protowire.ConsumeFieldValue(field, kind, b[tag:]); state == nil {
+				state = b
+			}
+		}
+		if size < 0 {
+			return nil, numbers, b
+		}
+		b = b[tag+size:]
+	}
+	return topicID, numbers, state
+}
+
+func decodeState(b []byte) (PartitionChange, error) {
+	var p PbPartitionChange
+	if err := proto.Unmarshal(b, &p); err != nil {
+		return PartitionChange{}, &CorruptError{"partition change: " + err.Error()}
+	}
+	if p.GetKind() < int32(ChangeClean) || p.GetKind() > int32(ChangeUnclean) {
+		return PartitionChange{}, &CorruptError{fmt.Sprintf("partition change of kind %d", p.GetKind())}
+	}
+	c := PartitionChange{
+		Kind: ChangeKind(p.GetKind()), Leader: BrokerID(p.GetLeader()), NewEpoch: p.GetNewEpoch(),
+		ELR: brokerIDs[BrokerID](p.GetElr()), Replicas: brokerIDs[BrokerID](p.GetReplicas()),
+		Adding: brokerIDs[BrokerID](p.GetAdding()), Removing: brokerIDs[BrokerID](p.GetRemoving()),
+		MinInsync: p.GetMinInsync(),
+	}
+	err := knows(&p)
+	for _, m := range p.GetIsr() {
+		member, merr := memberFromProto(m)
+		c.ISR, err = append(c.ISR, member), first(err, merr)
+	}
+	c.ISR = slices.Clip(c.ISR)
+	return c, err
 }
 
 func memberFromProto(m *PbMember) (Member, error) {

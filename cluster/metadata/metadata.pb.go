@@ -698,7 +698,7 @@ type PbFenceBroker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            int32                  `protobuf:"varint,1,opt,name=id" json:"id,omitempty"`
 	Incarnation   []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
-	Changes       []*PbPartitionChange   `protobuf:"bytes,3,rep,name=changes" json:"changes,omitempty"`
+	Changes       [][]byte               `protobuf:"bytes,3,rep,name=changes" json:"changes,omitempty"` // each a PbPartitionChange
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -747,7 +747,7 @@ func (x *PbFenceBroker) GetIncarnation() []byte {
 	return nil
 }
 
-func (x *PbFenceBroker) GetChanges() []*PbPartitionChange {
+func (x *PbFenceBroker) GetChanges() [][]byte {
 	if x != nil {
 		return x.Changes
 	}
@@ -759,7 +759,7 @@ type PbDrainBroker struct {
 	Id            int32                  `protobuf:"varint,1,opt,name=id" json:"id,omitempty"`
 	Incarnation   []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
 	Draining      bool                   `protobuf:"varint,3,opt,name=draining" json:"draining,omitempty"`
-	Changes       []*PbPartitionChange   `protobuf:"bytes,4,rep,name=changes" json:"changes,omitempty"`
+	Changes       [][]byte               `protobuf:"bytes,4,rep,name=changes" json:"changes,omitempty"` // each a PbPartitionChange
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -815,7 +815,7 @@ func (x *PbDrainBroker) GetDraining() bool {
 	return false
 }
 
-func (x *PbDrainBroker) GetChanges() []*PbPartitionChange {
+func (x *PbDrainBroker) GetChanges() [][]byte {
 	if x != nil {
 		return x.Changes
 	}
@@ -930,7 +930,7 @@ type PbAlterPartitions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
 	Incarnation   []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
-	Changes       []*PbPartitionChange   `protobuf:"bytes,3,rep,name=changes" json:"changes,omitempty"`
+	Changes       [][]byte               `protobuf:"bytes,3,rep,name=changes" json:"changes,omitempty"` // each a PbPartitionChange
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -979,7 +979,7 @@ func (x *PbAlterPartitions) GetIncarnation() []byte {
 	return nil
 }
 
-func (x *PbAlterPartitions) GetChanges() []*PbPartitionChange {
+func (x *PbAlterPartitions) GetChanges() [][]byte {
 	if x != nil {
 		return x.Changes
 	}
@@ -2622,26 +2622,26 @@ const file_metadata_proto_rawDesc = "" +
 	" \x01(\bR\bdraining\x12\x16\n" +
 	"\x06starts\x18\v \x03(\fR\x06starts\x12\x14\n" +
 	"\x05proof\x18\f \x01(\x05R\x05proof\x12\x14\n" +
-	"\x05fsync\x18\r \x01(\bR\x05fsync\"~\n" +
+	"\x05fsync\x18\r \x01(\bR\x05fsync\"[\n" +
 	"\rPbFenceBroker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x05R\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12;\n" +
-	"\achanges\x18\x03 \x03(\v2!.karst.metadata.PbPartitionChangeR\achanges\"\x9a\x01\n" +
+	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x18\n" +
+	"\achanges\x18\x03 \x03(\fR\achanges\"w\n" +
 	"\rPbDrainBroker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x05R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x1a\n" +
-	"\bdraining\x18\x03 \x01(\bR\bdraining\x12;\n" +
-	"\achanges\x18\x04 \x03(\v2!.karst.metadata.PbPartitionChangeR\achanges\"F\n" +
+	"\bdraining\x18\x03 \x01(\bR\bdraining\x12\x18\n" +
+	"\achanges\x18\x04 \x03(\fR\achanges\"F\n" +
 	"\x12PbUnregisterBroker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x05R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\"?\n" +
 	"\x0fPbAllotBrokerID\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x12\n" +
-	"\x04want\x18\x02 \x01(\x05R\x04want\"\x8a\x01\n" +
+	"\x04want\x18\x02 \x01(\x05R\x04want\"g\n" +
 	"\x11PbAlterPartitions\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12;\n" +
-	"\achanges\x18\x03 \x03(\v2!.karst.metadata.PbPartitionChangeR\achanges\"D\n" +
+	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x18\n" +
+	"\achanges\x18\x03 \x03(\fR\achanges\"D\n" +
 	"\bPbMember\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\"\x8e\x03\n" +
@@ -2850,38 +2850,35 @@ var file_metadata_proto_depIdxs = []int32{
 	33, // 18: karst.metadata.PbCommand.archive:type_name -> karst.metadata.PbArchiveCommand
 	34, // 19: karst.metadata.PbCommand.alter_restore:type_name -> karst.metadata.PbAlterRestore
 	3,  // 20: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
-	11, // 21: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 22: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 23: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
-	10, // 24: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
-	12, // 25: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
-	13, // 26: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
-	17, // 27: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
-	12, // 28: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
-	17, // 29: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
-	17, // 30: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
-	18, // 31: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
-	13, // 32: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
-	23, // 33: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
-	4,  // 34: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
-	25, // 35: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
-	27, // 36: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
-	24, // 37: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
-	35, // 38: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
-	36, // 39: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
-	28, // 40: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
-	31, // 41: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
-	37, // 42: karst.metadata.PbSnapshotRecord.claim:type_name -> karst.metadata.PbClaim
-	38, // 43: karst.metadata.PbSnapshotRecord.pointers:type_name -> karst.metadata.PbPointers
-	39, // 44: karst.metadata.PbSnapshotRecord.restore:type_name -> karst.metadata.PbRestore
-	26, // 45: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	17, // 46: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
-	13, // 47: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	10, // 21: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
+	12, // 22: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
+	13, // 23: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
+	17, // 24: karst.metadata.PbCreateTopic.copy:type_name -> karst.metadata.PbCopy
+	12, // 25: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
+	17, // 26: karst.metadata.PbCreatePartitions.copy:type_name -> karst.metadata.PbCopy
+	17, // 27: karst.metadata.PbCopyChange.copy:type_name -> karst.metadata.PbCopy
+	18, // 28: karst.metadata.PbAlterCopies.changes:type_name -> karst.metadata.PbCopyChange
+	13, // 29: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
+	23, // 30: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
+	4,  // 31: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
+	25, // 32: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
+	27, // 33: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
+	24, // 34: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
+	35, // 35: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
+	36, // 36: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
+	28, // 37: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
+	31, // 38: karst.metadata.PbSnapshotRecord.mirror:type_name -> karst.metadata.PbAlterMirror
+	37, // 39: karst.metadata.PbSnapshotRecord.claim:type_name -> karst.metadata.PbClaim
+	38, // 40: karst.metadata.PbSnapshotRecord.pointers:type_name -> karst.metadata.PbPointers
+	39, // 41: karst.metadata.PbSnapshotRecord.restore:type_name -> karst.metadata.PbRestore
+	26, // 42: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	17, // 43: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
+	13, // 44: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	45, // [45:45] is the sub-list for method output_type
+	45, // [45:45] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
