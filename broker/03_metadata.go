@@ -159,14 +159,27 @@ func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.Meta
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
 	out.AuthorizedOperations = operations
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
-	for i, p := range t.Partitions {
-		rp := kmsg.NewMetadataResponseTopicPartition()
+	const lookBack = 6 // the orders of three replicas
+	for i := range t.Partitions {
+		p, rp := &t.Partitions[i], &out.Partitions[i]
 		rp.Partition, rp.Leader, rp.LeaderEpoch = int32(i), int32(p.Leader), int32(p.LeaderEpoch)
-		rp.Replicas, rp.ISR, rp.OfflineReplicas = ids(p.Replicas), inSync(im, p), offline(im, p)
+		like := i - 1
+		for like >= max(0, i-lookBack) && !sameLists(p, &t.Partitions[like]) {
+			like--
+		}
+		if like >= max(0, i-lookBack) {
+			q := &out.Partitions[like]
+			rp.Replicas, rp.ISR, rp.OfflineReplicas = q.Replicas, q.ISR, q.OfflineReplicas
+		} else {
+			rp.Replicas, rp.ISR, rp.OfflineReplicas = ids(p.Replicas), inSync(im, *p), offline(im, *p)
+		}
 		if p.Leader == metadata.NoBroker {
 			rp.ErrorCode = codeLeaderNotAvailable
 		}
-		out.Partitions[i] = rp
 	}
 	return out
+}
+
+func sameLists(a, b *metadata.Partition) bool {
+	return slices.Equal(a.Replicas, b.Replicas) && slices.Equal(a.ISR, b.ISR)
 }

@@ -13,9 +13,10 @@ import (
 
 const (
 	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers; settleTime is how long such a
-	// broker must have been up.
+	// broker must have been up. A large cluster moves one partition in moveShare at a time.
 	rebalanceInterval = 5 * time.Second
 	maxMoves          = 500
+	moveShare         = 10
 	settleTime        = 5 * time.Second
 	// maxRaises is how many partitions of an internal topic get more replicas at a time.
 	maxRaises = 50
@@ -46,7 +47,8 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 		return
 	}
 	t.rebalanced = now
-	changes := t.log.view().PreferredLeaders(maxMoves, func(id metadata.BrokerID) bool {
+	v := t.log.view()
+	changes := v.PreferredLeaders(max(maxMoves, v.Image.PartitionCount()/moveShare), func(id metadata.BrokerID) bool {
 		since, ok := t.activeSince[id]
 		return ok && now.Sub(since) >= settleTime
 	})

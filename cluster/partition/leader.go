@@ -167,7 +167,8 @@ func (l *Leader) Update(v View, now time.Time) Effects {
 
 // follow updates the list of followers from the view. It keeps the state of those whose incarnation is unchanged.
 func (l *Leader) follow(now time.Time) {
-	next := make([]follower, 0, len(l.view.Replicas))
+	var usual [4]follower // the list is made here, and then takes the place of the old one
+	next := usual[:0]
 	for _, id := range l.view.Replicas {
 		if id == l.self.Broker {
 			continue
@@ -191,7 +192,7 @@ func (l *Leader) follow(now time.Time) {
 		f.proposed = l.isProposed(id)
 		next = append(next, f)
 	}
-	l.followers = next
+	l.followers = append(l.followers[:0], next...)
 }
 
 func (l *Leader) isProposed(id metadata.BrokerID) bool {
