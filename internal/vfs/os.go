@@ -17,7 +17,8 @@ func OS() FS { return osFS{} }
 type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := openQuietly(name, flag, perm&^others)
+	perm &^= others
+	f, err := openQuietly(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
