@@ -15,6 +15,7 @@ type FileCache struct {
 
 	max  int
 	used atomic.Int64 // entries in use, which cannot be closed
+	maps mappings     // of segments; they have a limit of their own
 	mu   struct {
 		sync.Mutex
 		ring    []evictable
@@ -163,7 +164,8 @@ type resource[T io.Closer] struct {
 	// state: 0 closed; 1 open and idle; 1+n in use by n; plus retiredBit, without the cache's own 1.
 	state   atomic.Int64
 	touched atomic.Bool
-	at      int // slot in the cache's ring, guarded by the cache's lock
+	at      int     // slot in the cache's ring, guarded by the cache's lock
+	mapped  mapSlot // of a segment's file
 	mu      sync.Mutex
 	v       T // written under mu while state is 0
 }
@@ -237,7 +239,7 @@ func (r *resource[T]) release() {
 		r.cache.used.Add(-1)
 	case retiredBit:
 		r.cache.used.Add(-1)
-		_ = r.v.Close() // only read from since it was retired
+		r.close() // only read from since it was retired
 	}
 }
 
@@ -257,7 +259,7 @@ func (r *resource[T]) retire() (idle bool) {
 		case r.state.CompareAndSwap(n, n-1|retiredBit):
 			r.cache.drop(r)
 			if n == 1 {
-				_ = r.v.Close()
+				r.close()
 			}
 			return n == 1
 		}
@@ -294,8 +296,13 @@ func (r *resource[T]) evict() bool {
 	if !r.state.CompareAndSwap(1, 0) {
 		return r.state.Load()&retiredBit != 0
 	}
-	_ = r.v.Close()
+	r.close()
 	return true
+}
+
+func (r *resource[T]) close() {
+	r.mapped.end()
+	_ = r.v.Close()
 }
 
 func (r *resource[T]) setSlot(i int) { r.at = i }

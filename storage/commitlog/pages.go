@@ -117,6 +117,7 @@ func (s *segment) evict(from, to int64) bool {
 		return false
 	}
 	defer s.file.release()
+	s.file.mapped.end() // the kernel keeps pages that are mapped
 	f.Evict(from, to-from)
 	return true
 }

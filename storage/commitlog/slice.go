@@ -1,11 +1,7 @@
 package commitlog
 
 import (
-	"errors"
 	"io"
-	"net"
-	"sync"
-	"syscall"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -17,6 +13,7 @@ import (
 type Slice struct {
 	file   *resource[vfs.File] // nil for an empty one
 	memory *[]byte             // replaces file
+	view   *mapping            // held since Mapped
 	pos    int64
 	n      int
 }
@@ -39,6 +36,9 @@ func (s *Slice) Len() int { return s.n }
 
 // Release releases the file. The Slice is empty afterwards; a second call does nothing.
 func (s *Slice) Release() {
+	if s.view != nil {
+		s.view.release()
+	}
 	if s.file != nil {
 		s.file.release()
 	}
@@ -64,57 +64,6 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 		return dst[:have], err
 	}
 	return dst, nil
-}
-
-// WriteTo sends the bytes to w. It uses sendfile for a bare *net.TCPConn if the file system supports that, and a buffer
-// otherwise. After an error the frame is incomplete, and the caller must close the connection.
-func (s *Slice) WriteTo(w io.Writer) (int64, error) {
-	if s.n == 0 {
-		return 0, nil
-	}
-	if s.memory != nil {
-		n, err := w.Write(s.bytes())
-		return int64(n), err
-	}
-	if c, ok := w.(*net.TCPConn); ok {
-		if f := s.file.v.Sendfile(); f != nil {
-			n, err := sendfile(c, f, s.pos, s.n)
-			if n > 0 || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
-				return n, err
-			}
-			if f, ok := s.file.v.(SendfileDisabler); ok {
-				f.DisableSendfile(err)
-			}
-		}
-	}
-	return s.copyTo(w)
-}
-
-// SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
-type SendfileDisabler interface{ DisableSendfile(cause error) }
-
-var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
-
-func (s *Slice) copyTo(w io.Writer) (int64, error) {
-	buf := copyBuffers.Get().(*[64 << 10]byte)
-	defer copyBuffers.Put(buf)
-	sent := 0
-	for sent < s.n {
-		p := buf[:min(len(buf), s.n-sent)]
-		n, err := s.file.v.ReadAt(p, s.pos+int64(sent))
-		if n < len(p) {
-			if err == nil || err == io.EOF {
-				err = io.ErrUnexpectedEOF
-			}
-			return int64(sent), err
-		}
-		n, err = w.Write(p)
-		sent += n
-		if err != nil {
-			return int64(sent), err
-		}
-	}
-	return int64(sent), nil
 }
 
 // SliceEnd returns an offset that no record in s reaches, for a slice that was read from offset from and below before. It

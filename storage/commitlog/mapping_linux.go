@@ -1,0 +1,41 @@
+package commitlog
+
+import (
+	"cmp"
+	"errors"
+	"math/bits"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// mapFile maps n bytes, which may reach beyond the file's end. It refuses where addresses are
+// scarce, because the Go runtime ends the process when it gets none.
+func mapFile(f *os.File, n int64) (b []byte, err error) {
+	var limit unix.Rlimit
+	if bits.UintSize < 64 || unix.Getrlimit(unix.RLIMIT_AS, &limit) != nil || limit.Cur != unix.RLIM_INFINITY {
+		return nil, errors.ErrUnsupported
+	}
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	closed := raw.Control(func(fd uintptr) { b, err = unix.Mmap(int(fd), 0, int(n), unix.PROT_READ, unix.MAP_SHARED) })
+	if err = cmp.Or(closed, err); err == nil {
+		_ = unix.Madvise(b, unix.MADV_SEQUENTIAL) // a miss reads ahead, and not around
+	}
+	return b, err
+}
+
+// unmap cannot fail for a whole mapping.
+func unmap(b []byte) { _ = unix.Munmap(b) }
+
+// forgetPages leaves the pages in the page cache, from where a later read maps them again.
+func forgetPages(b []byte) { _ = unix.Madvise(b, unix.MADV_DONTNEED) }
+
+// loadPages maps the pages of b[pos:end], and fails where touching them would fault. It waits for
+// the disk in a system call. A goroutine that waits in a page fault keeps its processor, and holds
+// up the garbage collector and with it the whole process. It needs Linux 5.14.
+func loadPages(b []byte, pos, end int64) error {
+	return unix.Madvise(b[pos&^int64(os.Getpagesize()-1):end], unix.MADV_POPULATE_READ)
+}

@@ -1,0 +1,120 @@
+package commitlog
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"syscall"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// encryptBytes is how much of a mapping is loaded at a time for TLS.
+const encryptBytes = 256 << 10
+
+// Mapped returns the bytes without copying them, or nil if the file has no mapping. They are valid
+// until Release, and only a system call may read them: a fault is then EFAULT, after which the
+// caller uses ReadAt. The Slice must not be copied or extended afterwards.
+func (s *Slice) Mapped() []byte {
+	if s.view == nil && s.file != nil && s.n > 0 {
+		s.view = s.file.cache.maps.acquire(s.file, s.pos, s.n)
+	}
+	if s.view == nil {
+		return nil
+	}
+	return s.view.bytes[s.pos:][:s.n:s.n]
+}
+
+// WriteTo sends the bytes to w: with sendfile to a bare *net.TCPConn, from a mapping to a
+// *tls.Conn, and otherwise through a buffer. The buffer also takes over where the others cannot
+// read the file, so that a failing disk reports its error. After an error the frame is incomplete,
+// and the caller must close the connection.
+func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
+	if s.n == 0 {
+		return 0, nil
+	}
+	if s.memory != nil {
+		n, err := w.Write(s.bytes())
+		return int64(n), err
+	}
+	switch c := w.(type) {
+	case *net.TCPConn:
+		sent, err = s.send(c)
+	case *tls.Conn: // not any writer: a pipe would read the mapping on another goroutine, unguarded
+		sent, err = s.encrypt(c)
+	}
+	if err != nil || sent == int64(s.n) {
+		return sent, err
+	}
+	return s.copyTo(w, sent)
+}
+
+// SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
+type SendfileDisabler interface{ DisableSendfile(cause error) }
+
+// send stops early without an error if the rest should be copied.
+func (s *Slice) send(c *net.TCPConn) (int64, error) {
+	f := s.file.v.Sendfile()
+	if f == nil {
+		return 0, nil
+	}
+	n, err := sendfile(c, f, s.pos, s.n)
+	if n == 0 && (errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported)) {
+		if f, ok := s.file.v.(SendfileDisabler); ok {
+			f.DisableSendfile(err)
+		}
+		return 0, nil
+	}
+	if errors.Is(err, syscall.EIO) {
+		return n, nil
+	}
+	return n, err
+}
+
+// encrypt stops early without an error if the rest should be copied. It holds no mapping for longer
+// than a piece takes.
+func (s *Slice) encrypt(w io.Writer) (sent int64, err error) {
+	for sent < int64(s.n) && err == nil {
+		pos, n := s.pos+sent, min(encryptBytes, s.n-int(sent))
+		m := s.file.cache.maps.acquire(s.file, pos, n)
+		if m == nil {
+			break
+		}
+		if loadPages(m.bytes, pos, pos+int64(n)) != nil {
+			m.release()
+			break
+		}
+		fault := vfs.Guard(func() {
+			n, err = w.Write(m.bytes[pos:][:n])
+			sent += int64(n)
+		})
+		m.release()
+		if fault != nil { // nobody knows how much has left, so pread can only name the cause
+			_, err = s.copyTo(io.Discard, sent)
+			err = cmp.Or(err, fault)
+		}
+	}
+	return sent, err
+}
+
+var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
+
+// copyTo sends the rest after the first sent bytes, and returns the sum.
+func (s *Slice) copyTo(w io.Writer, sent int64) (int64, error) {
+	buf := copyBuffers.Get().(*[64 << 10]byte)
+	defer copyBuffers.Put(buf)
+	for sent < int64(s.n) {
+		p := buf[:min(len(buf), s.n-int(sent))]
+		if n, err := s.ReadAt(p, sent); n < len(p) {
+			return sent, err
+		}
+		n, err := w.Write(p)
+		if sent += int64(n); err != nil {
+			return sent, err
+		}
+	}
+	return sent, nil
+}
