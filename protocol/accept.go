@@ -120,6 +120,13 @@ func (s *Server) tune(nc net.Conn) {
 	if n := s.opts.ReceiveBufferBytes; n > 0 {
 		_ = tcp.SetReadBuffer(n)
 	}
+	// There is no network to congest on the way to this host. BBR would still space the packets out
+	// with a timer each, which halves the rate of a fetch and doubles its CPU time.
+	peer := addrPort(tcp.RemoteAddr()).Addr()
+	local := peer.IsLoopback() || peer == addrPort(tcp.LocalAddr()).Addr()
+	if raw, err := tcp.SyscallConn(); local && err == nil {
+		_ = raw.Control(stopPacing)
+	}
 }
 
 // forget unregisters a closed connection.

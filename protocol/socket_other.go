@@ -11,6 +11,12 @@ func readSocket(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported 
 
 func writeMore(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
 
+const msgMore = 0
+
+func writePieces(uintptr, [][]byte, int) (int, error) { return 0, errors.ErrUnsupported }
+
+func stopPacing(uintptr) {}
+
 func peerClosed(uintptr) bool { return false }
 
 func queuedBytes(uintptr) (int, error) { return 0, errors.ErrUnsupported }

@@ -15,6 +15,11 @@ func writeMore(fd uintptr, b []byte) (int, error) {
 	return unix.SendmsgN(int(fd), b, nil, nil, msgMore)
 }
 
+// writePieces writes without blocking.
+func writePieces(fd uintptr, pieces [][]byte, flags int) (int, error) {
+	return unix.SendmsgBuffers(int(fd), pieces, nil, nil, flags)
+}
+
 // peerClosed reports whether the peer has closed its side, even if unread bytes remain.
 func peerClosed(fd uintptr) bool {
 	p := []unix.PollFd{{Fd: int32(fd), Events: pollPeerClosed}}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -12,8 +13,8 @@ import (
 )
 
 const (
-	// sendfileBytes is the size from which a file range is sent by the kernel. Smaller ones are copied, so that they
-	// leave with their header, and with other answers, in one write.
+	// sendfileBytes is the size from which a range without a mapping is sent by sendfile. Smaller
+	// ones are copied, so that they leave with their header, and with other answers, in one write.
 	sendfileBytes = 64 << 10
 	// directBytes is the size from which bytes are written directly instead of being buffered.
 	directBytes = 16 << 10
@@ -45,6 +46,7 @@ type collector struct {
 	answerWriter
 	out   []byte // never grows
 	whole int    // out[:whole] is whole answers
+	loans []loan // leave with out
 	err   error
 }
 
@@ -100,7 +102,8 @@ func (w *answerWriter) collect(batch *Call, from *sync.Pool) error {
 	}
 	o.flush()
 	err := o.err
-	*o = collector{out: o.out[:0]}
+	o.clear()
+	*o = collector{out: o.out, loans: o.loans}
 	from.Put(o)
 	return err
 }
@@ -140,6 +143,9 @@ func (o *collector) append(b []byte) {
 // file adds a file range. A short read closes the connection, after the earlier responses are sent.
 func (o *collector) file(f FileRange) {
 	n := f.Len()
+	if o.borrow(f) {
+		return
+	}
 	if n < min(sendfileBytes, cap(o.out)) {
 		o.copyFile(f, n)
 		return
@@ -185,6 +191,7 @@ func (o *collector) copyFile(f FileRange, n int) {
 	}
 	if err != nil {
 		o.out = o.out[:o.whole]
+		o.loans = slices.DeleteFunc(o.loans, func(l loan) bool { return l.at > o.whole })
 		o.flush()
 		o.err = err
 		return
@@ -199,28 +206,15 @@ func (o *collector) flushAhead() {
 		o.flush()
 		return
 	}
-	rest := o.out
-	var failed error
-	err := o.raw.Write(func(fd uintptr) bool {
-		for len(rest) > 0 && failed == nil {
-			n, err := writeMore(fd, rest)
-			switch err {
-			case nil:
-				rest = rest[n:]
-			case syscall.EINTR:
-			case syscall.EAGAIN:
-				return false
-			default:
-				failed = err
-			}
-		}
-		return true
-	})
-	o.out, o.whole, o.err = o.out[:0], 0, errors.Join(failed, err)
+	o.send(msgMore)
 }
 
 func (o *collector) flush() {
-	if o.err != nil || len(o.out) == 0 {
+	if o.err != nil || len(o.out)+len(o.loans) == 0 {
+		return
+	}
+	if len(o.loans) > 0 {
+		o.send(0)
 		return
 	}
 	n, err := o.nc.Write(o.out)

@@ -94,8 +94,8 @@ func (s *strace) logCalls() map[string]usage {
 
 const logIO = "trace=sendfile,read,pread64,preadv,write,pwrite64,writev,pwritev,pwritev2,sendto,sendmsg,splice"
 
-// A large part of a log goes from the page cache to the socket and never through the process; a small one is copied, so
-// that it leaves together with its header. An append is one write.
+// A large part of a log goes from the page cache to the socket by sendfile. The kernel copies a
+// small one from a mapping, so that it leaves together with its header. An append is one write.
 func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
@@ -158,8 +158,8 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 	if calls["sendfile"].calls > 0 {
 		t.Errorf("small answers took %d sendfiles", calls["sendfile"].calls)
 	}
-	if calls["pread64"].calls < 20 {
-		t.Errorf("20 small answers took %d reads of the log", calls["pread64"].calls)
+	if read := calls["pread64"].bytes; read > 10*20_000 {
+		t.Errorf("20 small answers of 20 KB read %d bytes of the log", read)
 	}
 }
 

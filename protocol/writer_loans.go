@@ -1,0 +1,115 @@
+package protocol
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"syscall"
+)
+
+const (
+	// loanBytes is the size from which a range is worth a mapping. It also makes a write with all
+	// the loans that it may have as large as a full buffer.
+	loanBytes = 512
+	// maxLoanBytes is the size from which sendfile is cheaper.
+	maxLoanBytes = 128 << 10
+)
+
+// mappedRange is a FileRange that may have its bytes in a mapping, until it is released.
+type mappedRange interface {
+	// Mapped returns nil if it has not. Only a system call may read the bytes: they can fault.
+	Mapped() []byte
+}
+
+// loan places the mapped bytes of a range before collector.out[at:].
+type loan struct {
+	at    int
+	bytes []byte
+	from  FileRange
+}
+
+// borrow adds a range without copying it, if that is possible.
+func (o *collector) borrow(f FileRange) bool {
+	m, ok := f.(mappedRange)
+	if !ok || o.raw == nil || f.Len() < loanBytes || f.Len() >= maxLoanBytes {
+		return false
+	}
+	bytes := m.Mapped()
+	if bytes == nil {
+		return false
+	}
+	if len(o.loans) == cap(o.out)/loanBytes {
+		o.flush()
+	}
+	o.loans = append(o.loans, loan{at: len(o.out), bytes: bytes, from: f})
+	return true
+}
+
+// send writes what is collected to the socket. If a mapping faults, the ranges that have not left
+// are read from their files, and an error of that ends the connection.
+func (o *collector) send(flags int) {
+	defer o.clear()
+	rest, at := make([][]byte, 0, 2*len(o.loans)+1), 0
+	for _, l := range o.loans {
+		rest, at = append(rest, o.out[at:l.at], l.bytes), l.at
+	}
+	rest, o.err = o.writeAll(append(rest, o.out[at:]), flags)
+	if !errors.Is(o.err, syscall.EFAULT) {
+		return
+	}
+	for i, piece := range rest {
+		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a loan
+			if piece, o.err = o.loans[len(o.loans)-1-after/2].reread(len(piece)); o.err != nil {
+				return
+			}
+		}
+		if _, o.err = o.nc.Write(piece); o.err != nil {
+			return
+		}
+	}
+}
+
+// reread returns the last n bytes of the range, from its file.
+func (l loan) reread(n int) ([]byte, error) {
+	b, err := l.from.Append(nil)
+	if err != nil || len(b) != len(l.bytes) {
+		return nil, errors.Join(&ShortFileError{Want: int64(len(l.bytes)), Got: int64(len(b))}, err)
+	}
+	return b[len(b)-n:], nil
+}
+
+// writeAll returns what has not left.
+func (o *collector) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed error) {
+	rest = advance(pieces, 0)
+	err := o.raw.Write(func(fd uintptr) bool {
+		for len(rest) > 0 && failed == nil {
+			n, err := writePieces(fd, rest, flags)
+			switch err {
+			case nil:
+				rest = advance(rest, n)
+			case syscall.EINTR:
+			case syscall.EAGAIN:
+				return false
+			default:
+				failed = err
+			}
+		}
+		return true
+	})
+	return rest, cmp.Or(failed, err)
+}
+
+// advance removes the first n bytes, and empty pieces after them.
+func advance(pieces [][]byte, n int) [][]byte {
+	for len(pieces) > 0 && n >= len(pieces[0]) {
+		pieces, n = pieces[1:], n-len(pieces[0])
+	}
+	if len(pieces) > 0 {
+		pieces[0] = pieces[0][n:]
+	}
+	return pieces
+}
+
+func (o *collector) clear() {
+	o.out, o.whole, o.loans = o.out[:0], 0, slices.Delete(o.loans, 0, len(o.loans))
+}
