@@ -65,7 +65,7 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 	if m == nil || !m.hold() {
 		round := all.round.Load() + 1
 		if m = nil; slot.asked.Swap(round) == round || n >= mapAtOnceBytes {
-			m = all.make(file, end)
+			m = all.create(file, end)
 		}
 	}
 	if m != nil {
@@ -78,8 +78,8 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 	return m
 }
 
-// make maps a file of at least end bytes, and holds the mapping.
-func (all *mappings) make(file *resource[vfs.File], end int64) *mapping {
+// create maps a file of at least end bytes, and holds the mapping.
+func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 	f := file.v.Sendfile()
 	if f == nil || all.refused.Load() || all.open.Load() >= maxMappings {
 		return nil

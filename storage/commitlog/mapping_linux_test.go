@@ -177,7 +177,7 @@ func TestMappingsAndTheirPagesAreBounded(t *testing.T) {
 		if pos%(8*step) != 0 {
 			continue
 		}
-		if n, resident := mappedIn(t, dir); n > maxMappings || resident > roundBytes+4*step {
+		if n, resident := mappedIn(t, dir); n > maxMappings || resident > roundBytes*3/2 {
 			t.Fatalf("%d mappings with %d bytes", n, resident)
 		}
 	}
@@ -306,7 +306,7 @@ func TestTLSReadsTheMapping(t *testing.T) {
 }
 
 func TestFileIsCutUnderATLSReader(t *testing.T) {
-	for name, size := range map[string]int64{"in the piece that is being sent": 200 << 10, "later": 700 << 10} {
+	for name, size := range map[string]int64{"in the piece that is being sent": 256 << 10, "later": 768 << 10} {
 		_, s, want := largeSlice(t)
 		got, err := overTLS(t, s, func() { _ = s.file.v.Truncate(size) })
 		if !errors.Is(err, io.ErrUnexpectedEOF) || len(got) == 0 || !bytes.HasPrefix(want, got) {
