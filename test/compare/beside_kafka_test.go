@@ -25,11 +25,13 @@ var (
 	benchRounds   = flag.Int("bench-rounds", 5, "rounds of each workload")
 	benchTime     = flag.Duration("bench-time", 3*time.Second, "measured time of a run")
 	benchWarmUp   = flag.Duration("bench-warm-up", 3*time.Second, "of Kafka by each workload; three brokers get 9 times")
-	benchLeadIn   = flag.Duration("bench-lead-in", 1500*time.Millisecond, "load before the measured time of a run")
+	benchLeadIn   = flag.Duration("bench-lead-in", 4*time.Second, "load before the measured time of a run")
 	benchHotMiB   = flag.Int("bench-hot", 1024, "MiB that the consumer reads again and again")
 	benchEarlier  = flag.String("earlier", "", "another kctl, whose brokers run in the same rounds")
 	earlierRounds = flag.Int("earlier-rounds", 99, "in how many of the last rounds it takes part")
 )
+
+func benchShortLeadIn() time.Duration { return min(*benchLeadIn, 250*time.Millisecond) }
 
 // workload is a run of kctl bench. Each has a new topic, but for the consumer.
 type workload struct {
@@ -130,7 +132,7 @@ func TestWorkloadsBesideKafka(t *testing.T) {
 	only := func(results []result, names ...string) []result {
 		return slices.DeleteFunc(slices.Clone(results), func(r result) bool { return !slices.Contains(names, r.name) })
 	}
-	svg, docs := chart(only(all, "records/s", "commits/s", "CPU per GiB")), filepath.Dir(*pagePath)
+	svg, docs := chart(only(one, "records/s", "commits/s", "CPU per GiB")), filepath.Dir(*pagePath)
 	must(t, os.WriteFile(filepath.Join(docs, "performance.svg"), []byte(svg), 0o644))
 	memory := only(one, "memory")[0]
 	memory.workload = "under the typical load"
@@ -154,6 +156,8 @@ func measureWorkloads(t *testing.T, kinds []targetKind, brokers int, all []workl
 			topic = fmt.Sprint("run", runs)
 			c.create(t, topic, w.partitions)
 			defer c.remove(t, topic)
+		} else {
+			c.bench(t, topic, "consume --raw") // the system may have evicted idle pages
 		}
 		return c.bench(t, topic, fmt.Sprint(w.args, " --warm-up ", leadIn, " --duration ", span))
 	}
@@ -165,7 +169,7 @@ func measureWorkloads(t *testing.T, kinds []targetKind, brokers int, all []workl
 	return inRounds(all, len(targets), func(w workload, i int) benchSample {
 		began, leadIn := time.Now(), *benchLeadIn
 		if brokers > 1 || w.partitions == 0 || w.gauges[0] == commitsGauge { // they do not fill a cache
-			leadIn /= 6
+			leadIn = benchShortLeadIn()
 		}
 		s := run(w, targets[i], leadIn, *benchTime)
 		t.Logf("%s, %v, in %.1f s: %v", w.name, []string{"Karst", "Kafka", "earlier"}[i], time.Since(began).Seconds(), s)
@@ -251,7 +255,7 @@ func roundsText(earlier string) string {
 	text := fmt.Sprintf("- **Rounds** of the first table: %d, each run %g s after %g s of load that is not counted.\n"+
 		"  That is %.2g s for the consumer, transactions and three brokers.\n"+
 		"- **Warm-up:** Kafka first runs each workload for %g s, and its three brokers for %g s.\n",
-		*benchRounds, benchTime.Seconds(), benchLeadIn.Seconds(), benchLeadIn.Seconds()/6,
+		*benchRounds, benchTime.Seconds(), benchLeadIn.Seconds(), benchShortLeadIn().Seconds(),
 		benchWarmUp.Seconds(), 9*benchWarmUp.Seconds())
 	if earlier != "" {
 		text += fmt.Sprintf("- **%s** is an earlier Karst, which took part in the last %d rounds.\n",

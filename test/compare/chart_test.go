@@ -21,7 +21,7 @@ text { fill: #1f2328; fill: var(--ink) }
 .line { stroke: #1f2328; stroke: var(--ink) }
 </style>
 <rect class="paper" width="%[1]d" height="%[2]d" rx="6"/>
-<text x="16" y="26" font-weight="600">Times better than Kafka 4.4: the median and the range of the rounds</text>
+<text x="16" y="26" font-weight="600">One broker, times better than Kafka 4.4: the median and the range of the rounds</text>
 <rect class="rate" x="16" y="39" width="12" height="12"/><text x="34" y="50">more per second</text>
 <rect class="cost" x="160" y="39" width="12" height="12"/><text x="178" y="50">less CPU for the same work</text>
 `
