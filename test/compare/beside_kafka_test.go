@@ -26,22 +26,22 @@ var (
 	benchTime     = flag.Duration("bench-time", 3*time.Second, "measured time of a run")
 	benchWarmUp   = flag.Duration("bench-warm-up", 3*time.Second, "of Kafka by each workload; three brokers get 9 times")
 	benchLeadIn   = flag.Duration("bench-lead-in", 4*time.Second, "load before the measured time of a run")
-	benchHotMiB   = flag.Int("bench-hot", 1024, "MiB that the consumer reads again and again")
+	benchHotMiB   = flag.Int("bench-hot", 512, "MiB that the consumer reads again and again")
 	benchEarlier  = flag.String("earlier", "", "another kctl, whose brokers run in the same rounds")
 	earlierRounds = flag.Int("earlier-rounds", 99, "in how many of the last rounds it takes part")
 )
 
 func benchShortLeadIn() time.Duration { return min(*benchLeadIn, 250*time.Millisecond) }
 
-// workload is a run of kctl bench. Each has a new topic, but for the consumer.
+// workload is a run of kctl bench. Each has a new topic.
 type workload struct {
 	name       string
-	partitions int // 0: it reads benchHotTopic
+	partitions int
 	args       string
 	gauges     []gauge
 }
 
-const benchHotTopic, benchTypical = "hot", "produce 1 KiB with franz-go, acks=all"
+func (w workload) consumes() bool { return strings.HasPrefix(w.args, "consume") }
 
 func recordsGauge(goal float64) gauge {
 	return gauge{name: "records/s", goal: goal, noWorse: goal == 0}
@@ -67,7 +67,10 @@ var (
 	}
 
 	workloadsOfOne = []workload{
-		{benchTypical, 6, "produce --batch-size 16KiB", []gauge{recordsGauge(2), cpuGauge(0.33), memoryGauge}},
+		{ // the README's typical one
+			"produce 1 KiB with franz-go, acks=all", 6, "produce --batch-size 16KiB",
+			[]gauge{recordsGauge(2), cpuGauge(0.33), memoryGauge},
+		},
 		{
 			"produce 1 KiB, 6 partitions, acks=1", 6, "produce --raw --acks 1",
 			[]gauge{recordsGauge(2), cpuGauge(0.4), p99Gauge(0.5)},
@@ -76,7 +79,7 @@ var (
 			"produce 100 B, 100 partitions, acks=1", 100, "produce --raw --acks 1 --size 100",
 			[]gauge{recordsGauge(2), cpuGauge(0.4), p99Gauge(0.5)},
 		},
-		{"consume 1 KiB from the page cache", 0, "consume --raw --repeat", []gauge{recordsGauge(1.2), cpuGauge(0.5)}},
+		{"consume 1 KiB from the page cache", 6, "consume --raw --repeat", []gauge{recordsGauge(1.2), cpuGauge(0.5)}},
 		{
 			"produce and consume 1 KiB at the tail", 6, "tail --raw",
 			[]gauge{recordsGauge(0), {name: "CPU per GiB", unit: "s", cost: true, oursAtMost: 1.5}},
@@ -143,32 +146,26 @@ func TestWorkloadsBesideKafka(t *testing.T) {
 func measureWorkloads(t *testing.T, kinds []targetKind, brokers int, all []workload, warmUp time.Duration) []result {
 	var targets []target
 	for _, kind := range kinds {
-		c := kind.cluster(t, brokers)
-		if targets = append(targets, c); slices.ContainsFunc(all, func(w workload) bool { return w.partitions == 0 }) {
-			c.create(t, benchHotTopic, 6)
-			c.bench(t, benchHotTopic, fmt.Sprint("produce --raw --batch-size 64KiB --records ", *benchHotMiB<<10))
-		}
+		targets = append(targets, kind.cluster(t, brokers))
 	}
 	runs := 0
 	run := func(w workload, c target, leadIn, span time.Duration) benchSample {
-		topic := benchHotTopic
-		if runs++; w.partitions > 0 {
-			topic = fmt.Sprint("run", runs)
-			c.create(t, topic, w.partitions)
-			defer c.remove(t, topic)
-		} else {
-			c.bench(t, topic, "consume --raw") // the system may have evicted idle pages
+		runs++
+		topic := fmt.Sprint("run", runs)
+		c.create(t, topic, w.partitions)
+		defer c.remove(t, topic)
+		if w.consumes() {
+			c.bench(t, topic, fmt.Sprint("produce --raw --batch-size 64KiB --records ", *benchHotMiB<<10))
 		}
 		return c.bench(t, topic, fmt.Sprint(w.args, " --warm-up ", leadIn, " --duration ", span))
 	}
-	syscall.Sync()
 	for _, w := range all {
 		t.Logf("warm-up, %s: %v", w.name, run(w, targets[targetOfKafka], 0, warmUp))
 	}
 	syscall.Sync()
 	return inRounds(all, len(targets), func(w workload, i int) benchSample {
 		began, leadIn := time.Now(), *benchLeadIn
-		if brokers > 1 || w.partitions == 0 || w.gauges[0] == commitsGauge { // they do not fill a cache
+		if brokers > 1 || w.consumes() || w.gauges[0] == commitsGauge { // they do not fill a cache
 			leadIn = benchShortLeadIn()
 		}
 		s := run(w, targets[i], leadIn, *benchTime)
