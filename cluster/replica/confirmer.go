@@ -158,11 +158,18 @@ func (s *Set) Isolated() bool {
 	return s.env.confirmer.lease != nil && e.Heard.Before(since) && e.Resumed.Before(since)
 }
 
+// lone reports whether a leader has no other replica and nothing to settle. Time changes nothing
+// for it, and visiting many such leaders would be most of what a broker does at rest.
+func (r *role) lone(p *Partition) bool {
+	return r.err == nil && len(r.meta.Replicas) == 1 && len(r.meta.ELR) == 0 && !p.doubted.Load() &&
+		p.log.HighWatermark() == p.log.End()
+}
+
 // tickLeaders lets each leader look for followers that have fallen behind, and checks its standing.
 // It reports whether one of them depends on the controller.
 func (s *Set) tickLeaders() (needsController bool) {
 	for p := range s.partitions {
-		if r := p.role.Load(); r.leads {
+		if r := p.role.Load(); r.leads && !r.lone(p) {
 			p.tick()
 			standing, _ := s.env.confirmer.check(p, r) // a leadership that is over has no standing
 			needsController = needsController || standing.NeedsController

@@ -1,0 +1,23 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+func TestLoneLeadersAreVisitedOnlyInDoubt(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	s.topic("t", 2, nil)
+	p, clockReadings := s.get("t", 1), 0
+	s.env.mono = func() time.Time { clockReadings++; return time.Now() }
+	if s.tickLeaders(); clockReadings > 0 {
+		t.Error("an idle leader without followers was visited")
+	}
+	p.doubted.Store(true)
+	if s.tickLeaders(); p.doubted.Load() {
+		t.Error("a doubt that is over was not settled")
+	}
+}
