@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/karsttest"
@@ -74,9 +75,12 @@ func TestBenchLeavesOutTheWarmUp(t *testing.T) {
 		cpu = fmt.Sprint(" --broker-cpu ", os.Getpid())
 	}
 	for _, workload := range []string{"produce t --raw", "produce t", "tail t --raw", "tail t"} {
+		span := 50 * time.Millisecond
 		w.until(workload+" has counted some records, and not all", func() bool {
+			span *= 2 // until it is long enough for this machine
 			before := w.endsOf("t")
-			got := w.bench(workload + " --size 10 --batch-size 1KiB --rate 5000/s --warm-up 150ms --duration 100ms" + cpu)
+			got := w.bench(fmt.Sprint(workload, cpu, " --size 10 --batch-size 1KiB --rate 5000/s --warm-up ", 3*span/2,
+				" --duration ", span))
 			after := w.endsOf("t")
 			_, hasCPU := got["broker_cpu_seconds_per_gib"]
 			return got["records"] > 0 && got["records"] < 0.8*(after-before) && hasCPU == (cpu != "")

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,7 +126,7 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 		select {
 		case <-time.After(w.warmUp):
 		case <-run.Done():
-			return benchResult{}, context.Cause(run)
+			return benchResult{}, cmp.Or(c.Context.Err(), context.Cause(run))
 		}
 	}
 	before, err := cpuTime(run, w.brokers)
@@ -142,7 +143,7 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 	working.Wait()
 	b := m.result(c.Command.Name, c.Args().First(), time.Since(begin))
 	if run.Err() != nil {
-		return b, context.Cause(run)
+		return b, cmp.Or(c.Context.Err(), context.Cause(run))
 	}
 	if e := m.firstError.Load(); e != nil && b.records == 0 {
 		return b, *e
