@@ -258,4 +258,11 @@ func TestTheTailIsTheLog(t *testing.T) {
 		t.Errorf("%d entries are kept", n)
 	}
 	check("many", 81+2*maxTail)
+	const failover = 82 + 2*maxTail
+	write(failover, failover+1, 3, 2*tailBytes)
+	write(failover+1, failover+3, 3, 10)
+	if err := s.DeleteRange(1, failover-1); err != nil || !s.tail.get(failover, new(raft.Log)) {
+		t.Errorf("a failover's entry is not kept beyond small ones and a snapshot (%v)", err)
+	}
+	check("trimmed", failover+2)
 }

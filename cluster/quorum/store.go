@@ -206,7 +206,7 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 // DeleteRange implements raft.LogStore.
 func (s *logStore) DeleteRange(first, last uint64) error {
 	s.replay.Store(nil)
-	s.tail.clear()
+	s.tail.remove(last)
 	if !s.working.Load() {
 		return s.LogStore.DeleteRange(first, last)
 	}

@@ -30,11 +30,21 @@ func (t *tail) add(logs []*raft.Log) {
 		t.mu.logs = append(t.mu.logs, l)
 		t.mu.bytes += len(l.Data)
 	}
-	for len(t.mu.logs) > 1 && (t.mu.bytes > tailBytes || len(t.mu.logs) > maxTail) {
+	for len(t.mu.logs) > 1 && t.overfullLocked() {
 		t.mu.bytes -= len(t.mu.logs[0].Data)
 		t.mu.logs[0] = nil
 		t.mu.logs = t.mu.logs[1:]
 	}
+}
+
+// overfullLocked spares an oldest entry that is too large by itself. It is a failover's, and Raft
+// reads it for each attempt to reach the dead broker.
+func (t *tail) overfullLocked() bool {
+	bytes := t.mu.bytes
+	if oldest := len(t.mu.logs[0].Data); oldest > tailBytes {
+		bytes -= oldest
+	}
+	return bytes > tailBytes || len(t.mu.logs) > maxTail
 }
 
 // maxTail bounds the number of small entries.
@@ -60,10 +70,13 @@ func (t *tail) last() uint64 {
 	return 0
 }
 
-func (t *tail) clear() {
+// remove forgets all entries, unless the deleted ones end before them, as after most snapshots.
+func (t *tail) remove(last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.clearLocked()
+	if len(t.mu.logs) > 0 && last >= t.mu.logs[0].Index {
+		t.clearLocked()
+	}
 }
 
 func (t *tail) clearLocked() { t.mu.logs, t.mu.bytes = nil, 0 }

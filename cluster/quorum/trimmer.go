@@ -23,13 +23,15 @@ type trimmer struct {
 	due            chan struct{}
 }
 
-// add counts written entries.
+// add counts written entries. If a failover's fills the span, the snapshot waits for the next.
 func (t *trimmer) add(logs []*raft.Log) {
 	t.entries.Add(int64(len(logs)))
+	waits := false
 	for _, l := range logs {
+		waits = len(l.Data) > tailBytes && !t.full()
 		t.bytes.Add(int64(len(l.Data)))
 	}
-	if t.full() {
+	if t.full() && !waits {
 		select {
 		case t.due <- struct{}{}:
 		default:
