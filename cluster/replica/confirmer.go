@@ -165,12 +165,14 @@ func (r *role) lone(p *Partition) bool {
 		p.log.HighWatermark() == p.log.End()
 }
 
-// tickLeaders lets each leader look for followers that have fallen behind, and checks its standing.
-// It reports whether one of them depends on the controller.
-func (s *Set) tickLeaders() (needsController bool) {
+// tickLeaders checks each leader's standing, and reports whether one depends on the controller.
+// Once in so many turns a leader also looks for followers that have fallen behind.
+func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 	for p := range s.partitions {
 		if r := p.role.Load(); r.leads && !r.lone(p) {
-			p.tick()
+			if (int(p.topic.id[0])+round)%turns == 0 {
+				p.tick()
+			}
 			standing, _ := s.env.confirmer.check(p, r) // a leadership that is over has no standing
 			needsController = needsController || standing.NeedsController
 		}

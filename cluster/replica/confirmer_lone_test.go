@@ -13,11 +13,11 @@ func TestLoneLeadersAreVisitedOnlyInDoubt(t *testing.T) {
 	s.topic("t", 2, nil)
 	p, clockReadings := s.get("t", 1), 0
 	s.env.mono = func() time.Time { clockReadings++; return time.Now() }
-	if s.tickLeaders(); clockReadings > 0 {
+	if s.tickLeaders(0, 1); clockReadings > 0 {
 		t.Error("an idle leader without followers was visited")
 	}
 	p.doubted.Store(true)
-	if s.tickLeaders(); p.doubted.Load() {
+	if s.tickLeaders(0, 1); p.doubted.Load() {
 		t.Error("a doubt that is over was not settled")
 	}
 }

@@ -97,6 +97,35 @@ type followerSessions struct {
 	mu     struct {
 		sync.Mutex
 		byBroker map[metadata.BrokerID]*FollowerSession
+		closed   []map[partitionKey]*cursor // of large sessions; their partitions still list them
+		spared   bool                       // the last call of tidy has left them
+	}
+}
+
+// largeSession is the number of partitions from which Close leaves their visit to tidy.
+const largeSession = 5000
+
+// tidy takes closed sessions off their partitions, at the second call after a close. The first
+// returns true: a large session usually ends with its broker, and the failover needs the CPU.
+func (f *followerSessions) tidy() (busy bool) {
+	f.mu.Lock()
+	closed := f.mu.closed
+	if busy = len(closed) > 0 && !f.mu.spared; !busy {
+		f.mu.closed = nil
+	}
+	f.mu.spared = busy
+	f.mu.Unlock()
+	for i := 0; i < len(closed) && !busy; i++ {
+		leaveAll(closed[i])
+	}
+	return busy
+}
+
+func leaveAll(cursors map[partitionKey]*cursor) {
+	for _, c := range cursors {
+		if c.p != nil {
+			c.p.leave(c)
+		}
 	}
 }
 
@@ -141,10 +170,12 @@ func (f *FollowerSession) Close() {
 	f.mu.cursors, f.mu.wake, f.mu.ended = nil, nil, true
 	f.mu.ready, f.mu.urgent = cursorList{}, 0
 	f.mu.Unlock()
-	for _, c := range cursors {
-		if c.p != nil {
-			c.p.leave(c)
-		}
+	if all := &f.set.sessions; len(cursors) >= largeSession {
+		all.mu.Lock()
+		all.mu.closed = append(all.mu.closed, cursors)
+		all.mu.Unlock()
+	} else {
+		leaveAll(cursors)
 	}
 	if wake != nil {
 		wake(true)
@@ -248,6 +279,22 @@ func (f *FollowerSession) Forget(topic uuid.UUID, index int32) {
 	if c != nil && c.p != nil {
 		c.p.leave(c)
 	}
+}
+
+// awaitEpoch holds a fetch of a follower that knows of a later leadership than r. The change of
+// epoch answers it with an error, so the follower asks again once instead of polling. It returns
+// false if the role has changed.
+func (c *cursor) awaitEpoch(r *role) bool {
+	c.p.mu.Lock()
+	defer c.p.mu.Unlock()
+	if c.p.role.Load() != r {
+		return false
+	}
+	if !c.session.Ended() {
+		c.awaitsFetch = false
+		c.p.keepLocked(c)
+	}
+	return true
 }
 
 // offerLocked is called with the partition's lock when its end, high watermark or log start may have moved.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
@@ -71,4 +72,64 @@ func batchesOf(t *testing.T, n int, epoch int32) []byte {
 		all = append(all, x...)
 	}
 	return all
+}
+
+// After an election a follower may be ahead of the new leader. Refused at once, it would ask again
+// and again for thousands of partitions, and slow down the very broker that it waits for.
+func TestFetchInAnUnknownLeadershipIsAnsweredWhenThatArrives(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	other, follower, id := newID(), newID(), newID()
+	s.apply(
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: other}},
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 3, Incarnation: follower}},
+		metadata.CreateTopic{ID: id, Name: "t", Partitions: [][]metadata.BrokerID{{2, 1, 3}}},
+	)
+	feed := s.OpenFollowerSession(Follower{Broker: 3, Epoch: BrokerEpoch(follower)})
+	fetch := func(epoch metadata.LeaderEpoch) []FollowerRead {
+		feed.Fetch(FollowerFetch{TopicID: id, Epoch: epoch, LastEpoch: -1, MaxBytes: 100})
+		return feed.Read(100, nil)
+	}
+	if got := fetch(0); len(got) != 1 || !errors.As(got[0].Err, new(*NotLeaderError)) {
+		t.Fatalf("a fetch in the known leadership gets %+v", got)
+	}
+	if got := fetch(1); len(got) > 0 {
+		t.Fatalf("an early fetch gets %+v", got)
+	}
+	fence, _ := controller.View{Image: s.im}.Fence(2)
+	s.apply(fence)
+	if got := feed.Read(100, nil); len(got) != 1 || got[0].Err == nil {
+		t.Fatalf("the follower is not told to fetch again: %+v", got)
+	}
+	if got := fetch(1); len(got) != 1 || got[0].Err != nil {
+		t.Fatalf("its next fetch gets %+v", got)
+	}
+}
+
+func TestPartitionsOfALargeSessionAreLeftLater(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	follower, id := newID(), newID()
+	s.apply(
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: follower}},
+		metadata.CreateTopic{ID: id, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2}}},
+	)
+	open := func(partitions int32) *FollowerSession { // only the first exists
+		feed := s.OpenFollowerSession(Follower{Broker: 2, Epoch: BrokerEpoch(follower)})
+		for i := range partitions {
+			feed.Fetch(FollowerFetch{TopicID: id, Partition: i, LastEpoch: -1, MaxBytes: 1000})
+		}
+		return feed
+	}
+	open(largeSession)
+	open(1)
+	p := s.get("t", 0)
+	if len(p.mu.cursors) != 2 || !s.sessions.tidy() || len(p.mu.cursors) != 2 {
+		t.Fatal("the first round after a large session's end is not left to the failover")
+	}
+	open(largeSession).Close()
+	next := open(1)
+	if s.sessions.tidy() || len(p.mu.cursors) != 1 || p.mu.cursors[0].session != next {
+		t.Fatalf("the second round is skipped too, or leaves %d cursors", len(p.mu.cursors))
+	}
 }

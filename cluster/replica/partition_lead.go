@@ -95,6 +95,12 @@ type fetchPosition struct {
 func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	for {
 		r := p.role.Load()
+		if r.err == nil && !r.leads && q.Epoch > r.meta.LeaderEpoch {
+			if c.awaitEpoch(r) {
+				return nil
+			}
+			continue
+		}
 		if err := r.leading(); err != nil {
 			return err
 		}
@@ -122,6 +128,9 @@ func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven 
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
 		q.From == logEnd && int32(q.LastEpoch) == p.log.LastEpoch() && q.LastEpoch >= 0 {
 		return true, partition.EpochEnd{}
+	}
+	if q.LastEpoch < 0 { // an empty log, usually
+		return false, partition.EpochEnd{Epoch: -1, End: -1}
 	}
 	return false, p.endOf(q.LastEpoch)
 }

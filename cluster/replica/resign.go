@@ -17,11 +17,15 @@ import (
 // resignInterval is how often the set checks for replicas that cannot be served or written.
 const resignInterval = time.Second
 
+// idleChecks is how many partitions are checked per resignInterval while nothing is wrong. Failures
+// are reported, so they do not wait for their turn.
+const idleChecks = 5000
+
 // resign handles replicas whose logs cannot be served or written. They leave the ISR and the leadership if others can take over,
 // and damaged logs are copied from their leaders. A sole copy is left untouched for the operator.
 func (s *Set) resign(ctx context.Context) {
 	var again <-chan time.Time
-	for {
+	for rest := 0; ; {
 		if s.giveUp != nil { // a single broker sleeps until a log fails
 			again = time.After(resignInterval)
 		}
@@ -29,10 +33,16 @@ func (s *Set) resign(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-again:
+			if rest -= idleChecks; rest > 0 && len(s.dirs.Problems()) == 0 {
+				continue
+			}
 		case <-s.broken:
 		}
 		s.recopyOutdated(ctx)
 		f := s.findFailures()
+		if rest = s.Image().PartitionCount(); f.some || len(f.blocked) > 0 {
+			rest = 0
+		}
 		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)
 		s.withdraw(ctx, "leaves in-sync sets because the disk takes no writes", s.leaveISR, f.blocked)
 		for _, p := range f.damaged {
@@ -49,6 +59,7 @@ func (s *Set) resign(ctx context.Context) {
 
 // failures are the replicas that need an action, by that action.
 type failures struct {
+	some       bool                   // a replica is broken, even if it needs no action yet
 	unservable []controller.Partition // eligible, and so is another replica
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
 	damaged    []*Partition           // no longer eligible, with a leader to copy from
@@ -64,6 +75,7 @@ func (s *Set) findFailures() (f failures) {
 			}
 			continue
 		}
+		f.some = true
 		s.fetchers.drop(p) // or its leader would let it rejoin
 		switch m := &r.meta; {
 		case eligible(m, s.self):

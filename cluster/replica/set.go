@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
@@ -84,6 +85,7 @@ type Set struct {
 	env      *env
 	fetchers *fetchers
 	sessions followerSessions
+	peers    peerLists
 	changes  *isrQueue
 	giveUp   func(context.Context, []controller.Partition) error
 	leaveISR func(context.Context, []controller.Partition) error
@@ -191,8 +193,18 @@ func (s *Set) Run(ctx context.Context) error {
 // controller's confirmation while one of them needs it.
 func (s *Set) watch(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
-	for pause := usual; tick.Sleep(ctx.Done(), pause); {
-		if pause = usual; s.tickLeaders() {
+	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {
+		// A failover may have this round's CPU, unless the broker could count as cut off by the next.
+		quiet := s.env.mono().Sub(s.env.confirmer.evidence().Heard)
+		if s.sessions.tidy() && pause == usual && quiet < partition.IsolationLimit-usual {
+			continue
+		}
+		round++
+		turns := 1 // many leaders take turns, and each still ticks a few times in maxLag
+		if s.Image().PartitionCount() > largeSession {
+			turns = min(max(1, int(s.env.maxLag/4/usual)), 3)
+		}
+		if pause = usual; s.tickLeaders(round, turns) {
 			pause = min(usual, renewInterval)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -56,6 +55,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	}
 	s.reconfigure(im, delta.Configs)
 	s.followArchives(im, delta)
+	takeOver(s, im, delta.Topics)
 	var opens []storage.OpenRequest
 	for _, c := range delta.Topics {
 		if c.After != nil {
@@ -63,7 +63,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 		}
 	}
 	if len(delta.Brokers) > 0 {
-		s.refreshPeers(im, delta.Brokers)
+		s.refreshPeers(before, im, delta.Brokers)
 	}
 	if err := s.open(ctx, im, opens, first && s.restarted); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
 	behind := s.checkArchive(p, im, old, &m)
-	p.Become(m, peers(im, m.Replicas)...)
+	p.Become(m, s.peers.of(im, m.Replicas)...)
 	if behind != nil {
 		s.env.catchUps.add(behind)
 	}
@@ -97,6 +97,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		notify(s.broken)
 	}
 	switch {
+	case r.leads && old.leads: // no fetcher has it
 	case r.err != nil || p.isBroken() || r.leads || r.awaits || r.meta.Leader < 0:
 		s.fetchers.drop(p)
 	default:
@@ -104,34 +105,46 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	}
 }
 
-// peers are the registered brokers among the replicas.
-func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
-	list := make([]partition.Peer, 0, len(replicas))
-	for _, id := range replicas {
-		if b, ok := im.Broker(id); ok {
-			list = append(list, partition.Peer{
-				Member:  partition.Member{Broker: id, Incarnation: b.Incarnation},
-				MayJoin: !b.Fenced && !b.Draining,
-			})
-		}
-	}
-	return list
-}
-
-// refreshPeers updates the partitions that have a replica on one of the changed brokers.
-func (s *Set) refreshPeers(im *metadata.Image, changed []metadata.BrokerID) {
+// refreshPeers updates the partitions that have a replica on one of the changed brokers, except for
+// those that have changed themselves: follow has updated them.
+func (s *Set) refreshPeers(before, im *metadata.Image, changed []metadata.BrokerID) {
 	concerned := func(id metadata.BrokerID) bool { return slices.Contains(changed, id) }
 	for here := range s.byID.all() {
 		t, ok := im.TopicByID(here.id)
-		if !ok {
+		old, known := before.TopicByID(here.id)
+		if !ok || !known {
 			continue
 		}
-		for i, slot := range *here.slots.Load() {
-			if p := slot.Load(); p != nil && i < len(t.Partitions) && slices.ContainsFunc(t.Partitions[i].Replicas, concerned) {
-				s.become(p, im, t.Partitions[i])
+		for i := range min(len(old.Partitions), len(t.Partitions)) {
+			if m := &t.Partitions[i]; sameEpochs(&old.Partitions[i], m) && slices.ContainsFunc(m.Replicas, concerned) {
+				if p := here.partition(int32(i)); p != nil {
+					s.become(p, im, *m)
+				}
 			}
 		}
 	}
+}
+
+// takeOver begins this broker's new leaderships. They come first, because their producers wait, and
+// their followers fetch as soon as they have applied the same change.
+func takeOver(s *Set, im *metadata.Image, changes []metadata.TopicChange) {
+	for _, c := range changes {
+		here, ok := s.byID.get(c.ID)
+		if !ok || c.Before == nil || c.After == nil {
+			continue
+		}
+		for i := range min(len(c.Before.Partitions), len(c.After.Partitions)) {
+			if m := &c.After.Partitions[i]; elected(s.self, &c.Before.Partitions[i], m) {
+				if p := here.partition(int32(i)); p != nil {
+					s.become(p, im, *m)
+				}
+			}
+		}
+	}
+}
+
+func elected(self metadata.BrokerID, before, after *metadata.Partition) bool {
+	return after.Leader == self && before.Leader != self
 }
 
 // follow tells the open partitions of a topic their new state and adds those that are to be opened. At the first image
@@ -156,8 +169,9 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 			s.byName.put(t.Name, here)
 		}
 		here.grow(len(t.Partitions))
-		if i < old && sameEpochs(&c.Before.Partitions[i], &m) && here.partition(int32(i)) != nil {
-			continue // nothing has changed in this one
+		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || elected(s.self, &c.Before.Partitions[i], &m))
+		if settled && here.partition(int32(i)) != nil {
+			continue // nothing has changed in this one, or takeOver has had it
 		}
 		if p := here.partition(int32(i)); p != nil {
 			s.become(p, im, m)

@@ -1,0 +1,53 @@
+package replica
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+)
+
+// peerLists lets partitions with the same replicas share one list of peers.
+type peerLists struct {
+	mu      sync.Mutex
+	brokers []*metadata.Broker // that the lists were made from
+	lists   map[[usualReplicas]metadata.BrokerID][]partition.Peer
+}
+
+const (
+	usualReplicas = 4
+	maxPeerLists  = 4096
+)
+
+// of returns the registered brokers among the replicas. Do not modify.
+func (l *peerLists) of(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
+	key := [usualReplicas]metadata.BrokerID{-1, -1, -1, -1}
+	if copy(key[:], replicas) < len(replicas) {
+		return peers(im, replicas)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.lists == nil || len(l.lists) == maxPeerLists || !slices.Equal(l.brokers, im.Brokers()) {
+		l.brokers, l.lists = im.Brokers(), map[[usualReplicas]metadata.BrokerID][]partition.Peer{}
+	}
+	list, ok := l.lists[key]
+	if !ok {
+		list = peers(im, replicas)
+		l.lists[key] = list
+	}
+	return list
+}
+
+func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
+	list := make([]partition.Peer, 0, len(replicas))
+	for _, id := range replicas {
+		if b, ok := im.Broker(id); ok {
+			list = append(list, partition.Peer{
+				Member:  partition.Member{Broker: id, Incarnation: b.Incarnation},
+				MayJoin: !b.Fenced && !b.Draining,
+			})
+		}
+	}
+	return list
+}
