@@ -64,19 +64,21 @@ func (ps *positions) passed(to place, now time.Time) place {
 
 // noteRead records that n bytes of s are being read. A reader of records that are not in the page
 // cache evicts them behind itself, or it would push out the records that everybody else needs.
-// Records that it finds in the cache stay there.
-func (r *reader) noteRead(reader uint64, s *segment, pos, n int64) {
+// Records that it finds in the cache stay there. The result says that these bytes are likely to
+// come from the disk.
+func (r *reader) noteRead(reader uint64, s *segment, pos, n int64) (cold bool) {
 	evictions := &r.dir().cache.Evictions
 	if n <= batch.HeaderSize || !evictions.On.Load() { // a look at one header is no reader
-		return
+		return false
 	}
 	if r.positions.Load() == nil {
 		r.positions.CompareAndSwap(nil, new(positions))
 	}
 	ps, segs, at := r.positions.Load(), r.segments.all(), place{s.base, pos}
 	read := position{reader: reader, at: at, end: pos + n, readAt: r.o.Wall().UnixMilli()}
-	if !ps.move(segs, read) {
-		return
+	due, cold := ps.move(segs, read)
+	if !due {
+		return cold
 	}
 	ahead := advance(segs, at, n+lookAhead)
 	if cached(segs, ahead) {
@@ -86,26 +88,27 @@ func (r *reader) noteRead(reader uint64, s *segment, pos, n int64) {
 		_, evicted := r.evict(segs, from, at)
 		evictions.Stale.Add(evicted)
 	}
+	return cold || ahead != at
 }
 
-// move records a read, and reports whether its reader is due for a look at the page cache.
-func (ps *positions) move(segs []*segment, read position) (due bool) {
+// move records a read. It reports whether its reader is due for a look at the page cache, and
+// whether an earlier look has found these bytes missing.
+func (ps *positions) move(segs []*segment, read position) (due, cold bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p := ps.continuedLocked(segs, read)
 	if p == nil {
-		return ps.addLocked(read)
+		return ps.addLocked(read), false
 	}
 	if p.at == read.at {
 		read.end = max(read.end, p.end)
 	}
 	p.unchecked += bytesBetween(segs, p.at, read.at)
 	p.at, p.end, p.readAt = read.at, read.end, read.readAt
-	if p.unchecked < checkEvery {
-		return false
+	if due = p.unchecked >= checkEvery; due {
+		p.unchecked = 0
 	}
-	p.unchecked = 0
-	return true
+	return due, p.at.before(p.coldTo)
 }
 
 // continuedLocked returns the reader that read continues, or else one that it repeats.

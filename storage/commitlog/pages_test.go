@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"bytes"
 	"io/fs"
 	"slices"
 	"strconv"
@@ -271,4 +272,38 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 	r.l.dir().cache.Evictions.On.Store(false)
 	r.read(0, 60)
 	r.evictedUpTo(0, 0)
+}
+
+// breakingSocket fails at its twentieth write.
+type breakingSocket struct {
+	bytes.Buffer
+	writes int
+}
+
+func (c *breakingSocket) Write(p []byte) (int, error) {
+	if c.writes++; c.writes == 20 {
+		return 0, syscall.EPIPE
+	}
+	return c.Buffer.Write(p)
+}
+
+func TestColdReaderGetsTheSameBytes(t *testing.T) {
+	r := newPagesRig(t, 64)
+	r.write(20)
+	for _, cold := range []bool{false, true} {
+		r.reader++
+		r.evicted[lookAhead>>20] = cold
+		s, err := r.l.Read(ReadOptions{Before: noLimit, MaxBytes: 1<<20 - 7, Reader: r.reader})
+		r.must(err)
+		want, err := s.Append(nil)
+		r.must(err)
+		var got breakingSocket
+		if n, err := s.WriteTo(&got); s.cold != cold || err != nil || n != 1<<20-7 || !bytes.Equal(got.Bytes(), want) {
+			t.Errorf("cold %t, want %t; sent %d bytes: %v", s.cold, cold, n, err)
+		}
+		if n, err := s.WriteTo(&got); err != syscall.EPIPE || int(n) != got.Len()-len(want) {
+			t.Errorf("a failed write gave %d, %v", n, err)
+		}
+		s.Release()
+	}
 }

@@ -40,6 +40,9 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 		n, err := w.Write(s.bytes())
 		return int64(n), err
 	}
+	if s.cold {
+		return s.writeCold(w)
+	}
 	switch c := w.(type) {
 	case *net.TCPConn:
 		sent, err = s.send(c)

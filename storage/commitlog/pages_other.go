@@ -1,0 +1,5 @@
+//go:build !linux
+
+package commitlog
+
+func yieldThread() {}
