@@ -54,6 +54,7 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 // groupState is a group while it is measured.
 type groupState struct {
 	Group
+	metadata   []*metadata.Topic // of Topics
 	subscribed []string
 	shared     []share.Position               // of a share group, whose offsets are stored elsewhere
 	complete   map[group.TopicPartition]Count // records beyond a share group's start offset that need no delivery
@@ -98,7 +99,8 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	}
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
 		if t := topics[name]; len(t.Positions) > 0 {
-			s.Topics = append(s.Topics, *t)
+			meta, _ := im.Topic(name)
+			s.Topics, s.metadata = append(s.Topics, *t), append(s.metadata, meta)
 		}
 	}
 	return s

@@ -23,19 +23,47 @@ const (
 	stepTimeout = 2 * time.Second
 	// probeBatch is small because probes read from disk, and share a connection with heartbeats.
 	probeBatch = 256
+	// fewTopics is the number up to which a question for ends gets a reading of its own.
+	fewTopics = 20
+	// endsPause lets the questions of the other coordinators arrive before a shared reading.
+	endsPause = 60 * time.Millisecond
 )
 
 // ends holds the logs of leaders, by topic and index.
 type ends map[uuid.UUID][]replica.LogStats
 
-func (m *Model) serveEnds(_ context.Context, topics []uuid.UUID) (ends, error) {
+// serveEnds reads the logs after the question has arrived. For a view of a large cluster, all
+// coordinators ask for most topics at about the same time, and share one reading.
+func (m *Model) serveEnds(ctx context.Context, topics []uuid.UUID) (ends, error) {
 	led, im := make(ends, len(topics)), m.o.Set.Image()
+	if len(topics) > fewTopics && im.PartitionCount() >= manyPartitions {
+		all, err := m.ends.since(ctx, time.Now())
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range topics {
+			led[id] = (*all)[id]
+		}
+		return led, nil
+	}
 	for _, id := range topics {
 		if t, ok := im.TopicByID(id); ok {
 			led[id] = replica.LeaderStats(m.o.Set, t)
 		}
 	}
 	return led, nil
+}
+
+func (m *Model) allEnds(ctx context.Context, _ time.Time) (*ends, time.Time) {
+	select {
+	case <-time.After(endsPause):
+	case <-ctx.Done():
+	}
+	at, led := time.Now(), ends{}
+	for t := range m.o.Set.Image().Topics() {
+		led[t.ID] = replica.LeaderStats(m.o.Set, t)
+	}
+	return &led, at
 }
 
 // ledBy yields those of a broker's logs of which both it and the metadata say that it leads them.
@@ -110,8 +138,7 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 	m.readShareOffsets(ctx, groups)
 	topics := map[uuid.UUID]bool{}
 	for _, g := range groups {
-		for _, lag := range g.Topics {
-			t, _ := im.Topic(lag.Topic)
+		for _, t := range g.metadata {
 			topics[t.ID] = true
 		}
 	}
@@ -124,8 +151,8 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 		s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
 	}
 	for _, g := range groups {
-		for _, t := range g.Topics {
-			s.topic(g, t)
+		for i, t := range g.metadata {
+			s.topic(g, t, g.Topics[i])
 		}
 	}
 	m.sendProbes(ctx, im, s.probes)
@@ -158,11 +185,10 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 	}
 }
 
-func (s *measurement) topic(g *groupState, lag TopicLag) {
+func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 	if g.unreadable {
 		return
 	}
-	t, _ := s.im.Topic(lag.Topic)
 	for i, log := range s.leaderLogs(t) {
 		p, meta := &lag.Positions[i], &t.Partitions[i]
 		next := place{t.ID, int32(i), meta.LeaderEpoch, p.Committed}

@@ -26,8 +26,9 @@ import (
 )
 
 const (
-	// pageWait is how long View waits for a refresh.
-	pageWait = 700 * time.Millisecond
+	// pageWait is how long View waits for a refresh. In a large cluster, pages need more of their
+	// second for their own work.
+	pageWait, largePageWait = 700 * time.Millisecond, 450 * time.Millisecond
 	// maxReportAge lets brokers that ask at the same time share one report.
 	maxReportAge = time.Second
 )
@@ -54,6 +55,7 @@ type Model struct {
 	o       Options
 	report  *cached[report]
 	view    *cached[View]
+	ends    *cached[ends]
 	history recorder
 	events  events
 	tracks  tracks
@@ -64,6 +66,7 @@ type Model struct {
 func New(o Options) *Model {
 	m := &Model{o: o, history: recorder{store: history.New(o.HistoryBytes)}, tracks: tracks{of: map[trackKey]*track{}}}
 	m.report, m.view = newCached(newReporter(m).report), newCached(m.gather)
+	m.ends = newCached(m.allEnds)
 	o.Registry.MustRegister(collector{m})
 	return m
 }
@@ -72,7 +75,8 @@ func New(o Options) *Model {
 func (m *Model) Run(ctx context.Context) error {
 	m.running.Store(true)
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){m.report.run, m.view.run, m.recordHistory, m.followMetadata} {
+	parts := []func(context.Context){m.report.run, m.view.run, m.ends.run, m.recordHistory, m.followMetadata}
+	for _, run := range parts {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()
@@ -80,7 +84,29 @@ func (m *Model) Run(ctx context.Context) error {
 }
 
 // View returns a view that is a few seconds old at most. If a refresh is slow, it returns the previous view.
-func (m *Model) View(ctx context.Context) (*View, error) { return m.ViewWithin(ctx, pageWait) }
+func (m *Model) View(ctx context.Context) (*View, error) {
+	if m.lastLarge() != nil {
+		return m.ViewWithin(ctx, largePageWait)
+	}
+	return m.ViewWithin(ctx, pageWait)
+}
+
+// ViewForAdvice is View, but in a large cluster it takes the last one, which is about a minute old
+// at most.
+func (m *Model) ViewForAdvice(ctx context.Context) (*View, error) {
+	if v := m.lastLarge(); v != nil {
+		return v, nil
+	}
+	return m.View(ctx)
+}
+
+// lastLarge returns the last view if it is of a large cluster.
+func (m *Model) lastLarge() *View {
+	if v := m.view.last(); v != nil && v.Health.Partitions >= manyPartitions {
+		return v
+	}
+	return nil
+}
 
 // ViewWithin is View for a caller that can wait longer.
 func (m *Model) ViewWithin(ctx context.Context, wait time.Duration) (*View, error) {
@@ -156,7 +182,7 @@ func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees fun
 		return all, len(all) == len(ids)
 	}
 	read := m.Fresh
-	if last := m.view.last(); q.Trouble && last != nil && last.Health.Partitions >= manyPartitions {
+	if q.Trouble && m.lastLarge() != nil {
 		read = m.View
 	}
 	v, err := read(ctx)

@@ -127,8 +127,8 @@ type observation struct {
 // progress describes a group whose positions are measured.
 func (m *Model) progress(s *measurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
-	for _, lag := range g.Topics {
-		t, _ := s.im.Topic(lag.Topic)
+	for i, lag := range g.Topics {
+		t := g.metadata[i]
 		o := observation{TopicProgress: private.TopicProgress{
 			Topic: t.Name, Subscribed: lag.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
 		}}

@@ -68,7 +68,7 @@ func (b *Balancer) describe(ctx context.Context) (a private.Balance) {
 	if !atRest(v.Image) {
 		return a
 	}
-	if m, trouble := b.measure(ctx, false); trouble == "" {
+	if m, trouble := measureBy(ctx, b.o.Model.ViewForAdvice); trouble == "" {
 		plan, _ := planner.Make(controller.Layout(v, m, planner.Even)) // no broker leaves, so everything fits
 		a.Plan = &plan.Summary
 	}
@@ -94,7 +94,7 @@ func atRest(im *metadata.Image) bool {
 
 func (b *Balancer) inputs(ctx context.Context, sees func(topic string) bool) private.Balance {
 	im, a := b.o.Quorum.Image(), private.Balance{Traffic: map[string]int64{}}
-	m, _ := b.measure(ctx, false)
+	m, _ := measureBy(ctx, b.o.Model.ViewForAdvice)
 	for t := range im.Topics() {
 		if traffic := m.Topics[t.ID].Traffic; traffic > 0 && sees(t.Name) {
 			a.Traffic[t.Name] = traffic
