@@ -211,6 +211,28 @@ func TestDamageInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
 	}
 }
 
+// The transaction of log 0 is open, that of log 1 committed, and that of log 2 aborted.
+func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
+	r := crowded(t, 1)
+	for i, l := range r.three(r.start(), small(), true) {
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1}))
+		if i > 0 {
+			_, err := l.Append(fixture.EndTxn(1, 0, i == 1, 1), commitlog.AppendOptions{Now: fixture.T0, Marker: true})
+			r.must(err)
+		}
+	}
+	for _, crash := range []func(){r.kill, r.cut} {
+		crash()
+		for i, l := range r.three(r.start(), small(), false) {
+			l.SetHighWatermark(l.End())
+			aborted, err := l.AbortedTxns(0, l.End())
+			if l.StableOffset() != []int64{0, 2, 2}[i] || len(aborted) != i/2 || len(l.Producers()) != 1 {
+				t.Errorf("log %d is stable below %d; aborted %v, %v", i, l.StableOffset(), aborted, err)
+			}
+		}
+	}
+}
+
 // Recovery leaves new epochs to the flusher. With karst.durability=fsync readers would wait for it.
 func TestEpochsOfRecoveredLogsAreSyncedSoon(t *testing.T) {
 	for fsync, within := range map[bool]time.Duration{false: time.Second, true: 0} {
