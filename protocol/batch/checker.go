@@ -49,6 +49,7 @@ type checker struct {
 	maxUnpacked   int
 	content       RecordCheck // may be nil
 	maxRecord     int         // for content
+	key, value    passedPart  // likewise
 
 	index        int32 // of the next record
 	maxTimestamp int64

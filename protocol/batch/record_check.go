@@ -38,6 +38,9 @@ func prefixOf(b []byte) Need {
 	return 1 << 41
 }
 
+// passedPart is what decided for the key or the value of the last record that passed.
+type passedPart struct{ need, prefix Need }
+
 // ErrUndecided says that a RecordCheck lacks the facts for a verdict. The batch is unchanged, and
 // may be admitted again.
 var ErrUndecided = errors.New("the records cannot be validated now")
@@ -68,12 +71,10 @@ func (r *Rules) checkBytes(c Codec) int {
 func (c *checker) walkWhole(s *stream, count int32) error {
 	var headers []Header
 	ofKey, ofValue := c.content.Needs()
-	passedKey, passedValue := NeedsAll, NeedsAll // which no record has
+	c.key, c.value = passedPart{ofKey, NeedsAll}, passedPart{ofValue, NeedsAll} // which no record has
 	for c.index < count {
-		if h, k, v, n := parsePrefixes(s.buf); n > 0 && k&ofKey == passedKey && v&ofValue == passedValue {
-			s.buf = s.buf[n:]
-			c.record(h)
-			continue
+		if s.buf = c.skim(s.buf, count); c.index == count {
+			break
 		}
 		body, err := c.takeRecord(s)
 		if err != nil {
@@ -94,7 +95,7 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 			continue
 		}
 		if c.record(h); len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
-			passedKey, passedValue = prefixOf(key)&ofKey, prefixOf(value)&ofValue
+			c.key.prefix, c.value.prefix = prefixOf(key)&ofKey, prefixOf(value)&ofValue
 		}
 	}
 	return nil
@@ -120,30 +121,6 @@ func (c *checker) refuseContent(err error) error {
 		c.errs = append(c.errs, RecordError{Index: int(c.index), Message: err.Error()})
 	}
 	return nil
-}
-
-// parsePrefixes is the fast path of parseHead with the prefixes. n is 0 for all other records.
-func parsePrefixes(p []byte) (h head, key, value Need, n int) {
-	size, at := shortVarint(p, 0)
-	n = at + int(size>>1)
-	if at == 0 || size&1 != 0 || n > len(p) {
-		return h, 0, 0, 0
-	}
-	r := p[:n]
-	ts, at := shortVarint(r, at+1)
-	offset, next := shortVarint(r, at)
-	keySize, keyAt := shortVarint(r, next)
-	keyEnd := keyAt + int(keySize>>1)
-	valueSize, valueAt := shortVarint(r, keyEnd)
-	if at == 0 || next == 0 || keyAt == 0 || valueAt == 0 || keySize&1 != 0 && keySize != 1 || valueSize&1 != 0 ||
-		valueAt+int(valueSize>>1) != n-1 || r[n-1] != 0 {
-		return h, 0, 0, 0
-	}
-	h = head{timestampDelta: int64(ts>>1) ^ -int64(ts&1), offsetDelta: int32(offset>>1) ^ -int32(offset&1)}
-	if h.nullKey = keySize == 1; h.nullKey {
-		return h, prefixOf(nil), prefixOf(r[valueAt : n-1]), n
-	}
-	return h, prefixOf(r[keyAt:keyEnd]), prefixOf(r[valueAt : n-1]), n
 }
 
 // headers appends the headers that end a record.

@@ -100,6 +100,23 @@ func TestRecordCheckIsSparedOnlyRepetitions(t *testing.T) {
 	}
 }
 
+func TestRecordCheckSeesEachNewPrefixOfAKey(t *testing.T) {
+	var records []Record
+	for _, key := range [][]byte{[]byte("12345"), []byte("12345+"), []byte("1234+"), nil, nil, {}, []byte("1"), nil} {
+		records = append(records, Record{Key: key, Value: []byte("the same value")})
+	}
+	r, w := open(), &keyWitness{}
+	r.Check = w
+	_, err := Admit(checkedBatch(t, None, records), r)
+	if want := []Record{records[0], records[2], records[3], records[5], records[7]}; !reflect.DeepEqual(w.seen, want) {
+		t.Errorf("%v, and the check saw %v", err, w.seen)
+	}
+}
+
+type keyWitness struct{ witness }
+
+func (*keyWitness) Needs() (key, value Need) { return NeedsPrefix, NeedsNothing }
+
 func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 	set := checkedBatch(b, None, slices.Repeat([]Record{{Value: make([]byte, 100)}}, 600))
 	for name, check := range map[string]RecordCheck{"none": nil, "prefixes": &witness{prefixes: true}} {

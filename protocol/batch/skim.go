@@ -7,9 +7,9 @@ import "encoding/binary"
 const skimBytes = 11
 
 // skim passes the records at the start of p that are usual and valid, up to the count-th, and
-// returns the rest. Usual means no headers, and numbers of at most two bytes. It refuses nothing:
-// walk looks at the record where it stops. Being one loop without calls makes it twice as
-// fast as walk.
+// returns the rest. Usual means no headers, numbers of at most two bytes, and nothing new for a
+// RecordCheck. It refuses nothing: walk looks at the record where it stops. Being one loop without
+// calls makes it twice as fast as walk.
 func (c *checker) skim(p []byte, count int32) []byte {
 	offset, end := uint64(c.index)<<1, uint64(count)<<1 // zigzag, as all numbers here
 	passed := ^uint64(0)                                // the last timestamp delta
@@ -29,12 +29,18 @@ func (c *checker) skim(p []byte, count int32) []byte {
 		delta, word, at := cutShort(word, at)
 		has, word, at := cutShort(word, at)
 		key, _, at := cutShort(word, at)
+		keyAt := at
 		at += key >> 1
 		if has != offset || key&1 != 0 && (key != 1 || c.compacted) || at >= last {
 			break
 		}
 		value, _, at := cutShort(uint64(p[at])|uint64(p[at+1])<<8, at)
 		if value&1 != 0 && value != 1 || at+value>>1 != last {
+			break
+		}
+		if c.content != nil && (key == 1 && c.key.prefix != prefixOf(nil)&c.key.need ||
+			key != 1 && c.key.prefix != prefixOf(p[keyAt:keyAt+key>>1])&c.key.need ||
+			value == 1 || c.value.prefix != prefixOf(p[at:last])&c.value.need) {
 			break
 		}
 		if delta != passed {
