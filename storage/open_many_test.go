@@ -233,6 +233,20 @@ func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
 	}
 }
 
+// A descriptor that no log owns would keep the space of its segment after retention has deleted it.
+func TestRecoveryThatGivesUpLeavesNoFileOpen(t *testing.T) {
+	r, c := crowded(t, 1), commitlog.DefaultConfig()
+	for _, l := range r.three(r.start(), c, true) {
+		mustAppend(t, l, fixture.Spec{Size: 100 << 10}) // too much to be written again
+	}
+	r.kill()
+	d := r.start()
+	r.three(d, c, false)
+	if r.close(d); d.cache.Open() != 0 {
+		t.Errorf("%d files are open", d.cache.Open())
+	}
+}
+
 // Recovery leaves new epochs to the flusher. With karst.durability=fsync readers would wait for it.
 func TestEpochsOfRecoveredLogsAreSyncedSoon(t *testing.T) {
 	for fsync, within := range map[bool]time.Duration{false: time.Second, true: 0} {

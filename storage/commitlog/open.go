@@ -136,10 +136,13 @@ func (ld *loader) loadOnce() error {
 func (ld *loader) load() error {
 	l := ld.log
 	r, err := recoverLog(ld.o, l.dir(), l.gaps, &l.health)
-	if err != nil {
-		return err
+	if err == nil {
+		err = ld.install(r)
 	}
-	if err := ld.install(r); err != nil {
+	if err != nil {
+		for _, s := range r.segs { // an open file would keep its space after its deletion
+			s.retire()
+		}
 		return err
 	}
 	ld.o = nil

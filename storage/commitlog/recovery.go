@@ -44,33 +44,34 @@ type recovery struct {
 
 // recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
 // tail of the last segment; after a crash, everything from the recovery point on.
+// After an error the result has only the segments that may be open.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
 	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
 	if err := r.list(); err != nil {
-		return nil, err
+		return r, err
 	}
 	findEnd := r.recoverFromCrash
 	if o.Clean {
 		findEnd = r.loadTail
 	}
 	if err := findEnd(); err != nil {
-		return nil, err
+		return r, err
 	}
 	r.keepIndexFiles()
 	err := r.track()
 	if files.IgnoreDiskFull(err) != nil {
-		return nil, err
+		return r, err
 	}
 	gaps.tracked.Store(err == nil)
 	if err := r.loadProducers(); err != nil {
-		return nil, err
+		return r, err
 	}
 	if err := r.loadEpochs(); err != nil {
-		return nil, err
+		return r, err
 	}
 	if !o.Clean {
 		if err := r.sync(); err != nil {
-			return nil, h.fail(err)
+			return r, h.fail(err)
 		}
 	}
 	return r, nil
