@@ -301,6 +301,12 @@ func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult)
 	if r.Slice.Len() > 0 {
 		slice := r.Slice
 		r.Slice = commitlog.Slice{}
-		out.Records = &slice
+		out.Records = unmapped{&slice}
 	}
 }
+
+// unmapped keeps a follower's records out of mappings, which save it no CPU time and raise the p99
+// of producers.
+type unmapped struct{ *commitlog.Slice }
+
+func (unmapped) Mapped() []byte { return nil }

@@ -71,6 +71,9 @@ func newCell(t testing.TB, n int, o cellOptions) *cell {
 	t.Helper()
 	c := &cell{t: t, o: o, nodes: map[metadata.BrokerID]*cellNode{}}
 	c.mu.im, c.mu.cut, c.mu.conns = metadata.Empty(), map[metadata.BrokerID]bool{}, map[net.Conn]metadata.BrokerID{}
+	if o.disk {
+		t.TempDir() // the first call arranges the removal, which must come after the stop
+	}
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
 			n.stop()

@@ -43,3 +43,15 @@ func TestSegmentIsCutUnderAConsumer(t *testing.T) {
 		t.Errorf("another topic: error %d", got.ErrorCode)
 	}
 }
+
+func TestFollowersReadNoMapping(t *testing.T) {
+	c := newCell(t, 2, cellOptions{disk: true})
+	c.topic("copied", map[string]string{"min.insync.replicas": "2"}, 1, 2)
+	for range 5 {
+		c.mustCommit(1, "copied", 100)
+	}
+	maps, err := os.ReadFile("/proc/self/maps")
+	if err != nil || bytes.Contains(maps, []byte("copied-0/00000000000000000000.log")) {
+		t.Errorf("the segment is mapped: %v", err)
+	}
+}
