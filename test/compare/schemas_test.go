@@ -166,7 +166,7 @@ func TestValidationOfIDsBesideNone(t *testing.T) {
 			return time.Since(began).Seconds()
 		}
 		var losses []float64
-		for range 31 {
+		for range 101 {
 			plain, checked := timeTo("plain"), timeTo("checked")
 			checked, plain = checked+timeTo("checked"), plain+timeTo("plain")
 			losses = append(losses, 100*(1-plain/checked))
