@@ -81,7 +81,7 @@ func (p *pageWindow) round(now time.Time) {
 	var windows []*commitlog.Window
 	var sizes []int64
 	for s, w := range p.windows {
-		if size, alive := w.Measure(now); alive && s.dir.offline() == nil {
+		if size, alive := w.Measure(now); alive && s.dir.offline() == nil && p.table.logOf(s) != nil {
 			windows, sizes = append(windows, w), append(sizes, size)
 		} else {
 			delete(p.windows, s)

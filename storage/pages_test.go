@@ -72,6 +72,26 @@ func TestFastLogGivesWayInThePageWindow(t *testing.T) {
 	})
 }
 
+// With two, it would get only half of the pages.
+func TestMovedLogHasOneWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, "/a", "/b")
+		r.o.PageWindow = 20 << 20
+		d := r.start()
+		stop := r.run(d)
+		l := r.logOfSize(d, orders, 64<<20)
+		for _, to := range []string{"/b", "/a"} {
+			mustAppend(t, l, fixture.Spec{Size: trimEvery})
+			after(time.Second)
+			r.must(d.Move(orders, to))
+			after(time.Second)
+		}
+		if stop(); len(d.pages.windows) != 1 {
+			t.Errorf("%d windows", len(d.pages.windows))
+		}
+	})
+}
+
 func TestFairShare(t *testing.T) {
 	for _, c := range []struct {
 		sizes []int64
