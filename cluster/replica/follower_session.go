@@ -199,7 +199,9 @@ func (f *FollowerSession) Touch(t time.Time) {
 	defer env.confirmer.fetches.notify()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.contact = c
+	if !f.mu.ended { // Forget was ignored, and until tidy the partitions would count the contact
+		f.mu.contact = c
+	}
 }
 
 // LastContact implements partition.Session.

@@ -133,3 +133,29 @@ func TestPartitionsOfALargeSessionAreLeftLater(t *testing.T) {
 		t.Fatalf("the second round is skipped too, or leaves %d cursors", len(p.mu.cursors))
 	}
 }
+
+// An ended session does not hear that the follower has left a partition for a newer leader. So its
+// late request must not confirm the leadership, although a large one is still on the partition.
+func TestLateRequestOfAnEndedSessionConfirmsNothing(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	follower, id := newID(), newID()
+	s.apply(
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: follower}},
+		metadata.CreateTopic{ID: id, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2}}},
+	)
+	feed := s.OpenFollowerSession(Follower{Broker: 2, Epoch: BrokerEpoch(follower)})
+	for i := range int32(largeSession) { // only the first exists
+		feed.Fetch(FollowerFetch{TopicID: id, Partition: i, LastEpoch: -1, MaxBytes: 1000})
+	}
+	lead, first := s.get("t", 0).mu.lead, s.env.mono().Add(time.Second)
+	if feed.Touch(first); !lead.ConfirmedSince(first) {
+		t.Fatal("a request of an open session confirms nothing")
+	}
+	feed.Close()
+	feed.Forget(id, 0)
+	late := first.Add(time.Second)
+	if feed.Touch(late); lead.ConfirmedSince(late) {
+		t.Error("a request that leaves the partition has confirmed its leader")
+	}
+}
