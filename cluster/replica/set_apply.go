@@ -234,6 +234,8 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		t.set(tp.Partition, p)
 		if err != nil {
 			notify(s.broken)
+		} else {
+			s.fetchers.synced(p) // it has been following already, while Synced could not find it
 		}
 	})
 }
