@@ -165,11 +165,15 @@ func TestValidationOfIDsBesideNone(t *testing.T) {
 			senders.Wait()
 			return time.Since(began).Seconds()
 		}
-		var losses []float64
-		for range 101 {
-			plain, checked := timeTo("plain"), timeTo("checked")
-			checked, plain = checked+timeTo("checked"), plain+timeTo("plain")
-			losses = append(losses, 100*(1-plain/checked))
+		// The order is drawn, because a fixed one can keep step with the broker's syncs.
+		order, losses := []string{"plain", "plain", "checked", "checked"}, []float64(nil)
+		for range 201 {
+			r.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+			took := map[string]float64{}
+			for _, topic := range order {
+				took[topic] += timeTo(topic)
+			}
+			losses = append(losses, 100*(1-took["plain"]/took["checked"]))
 		}
 		what := fmt.Sprintf("throughput lost to validation, records of %d bytes, codec %s", load.bytes, load.codec)
 		f.add(what, middle(losses), "%").atMost(5)
