@@ -343,7 +343,7 @@ func TestDeviceFailsUnderReaders(t *testing.T) {
 	}
 	const mount = `truncate -s 32M "$0"; mkfs.ext4 -q -O ^has_journal "$0"; mount -o loop "$0" "$1"`
 	if out, err := shell(mount); err != nil {
-		testkit.Unable(t, "it needs loop devices and ext4: "+string(out))
+		testkit.Unable(t, "it needs loop devices and ext4: %s", out)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	disk := vfs.NewFaulty(vfs.OS())
