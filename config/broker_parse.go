@@ -206,6 +206,7 @@ func (p *brokerParser) storage() Storage {
 		MetadataStall:          p.duration("karst.metadata.stall.ms"),
 	}
 	s.PageWindow = p.int64("karst.page.cache.window.bytes")
+	s.ReplayBytesPerSecond = p.int64("karst.replay.bytes.per.second")
 	s.Cordoned = p.list("cordoned.log.dirs")
 	s.MoveBytesPerSecond = p.int64("replica.alter.log.dirs.io.max.bytes.per.second")
 	s.Cleaner = Cleaner{

@@ -76,7 +76,7 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 	b, _, err := config.ParseBroker(map[string]string{
 		"log.cleaner.threads": "3", "log.cleaner.dedupe.buffer.size": "1000000", "log.cleaner.io.buffer.load.factor": "0.6",
 		"log.cleaner.io.max.bytes.per.second": "5000", "log.cleaner.backoff.ms": "700",
-		"karst.page.cache.window.bytes": "4096",
+		"karst.page.cache.window.bytes": "4096", "karst.replay.bytes.per.second": "77",
 
 		"karst.flush.interval.ms": "250", "karst.disk.stall.ms": "3000", "karst.disk.reserve": "123456", "cordoned.log.dirs": "/a", "log.dirs": "/a,/b",
 	})
@@ -88,7 +88,7 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	l := dirsLimits(b.Storage)
-	if l.PageWindow != 4096 {
+	if l.PageWindow != 4096 || l.ReplayRate != 77 {
 		t.Errorf("%+v", l)
 	}
 	if l.FlushInterval != 250*time.Millisecond || l.Stall != 3*time.Second || l.Reserve.MaxBytes != 123456 || !reflect.DeepEqual(l.Cordoned, []string{"/a"}) {

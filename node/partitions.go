@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"time"
 
@@ -57,9 +58,12 @@ func dirsLimits(c config.Storage) storage.DirsLimits {
 	if c.PageWindow < 0 {
 		c.PageWindow = storage.PageWindowFor(memory.Total(os.DirFS("/")))
 	}
+	if c.ReplayBytesPerSecond < 0 {
+		c.ReplayBytesPerSecond = storage.ReplayRateFor(runtime.GOMAXPROCS(0))
+	}
 	return storage.DirsLimits{
 		FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: reserve(c.DiskReserve), Cordoned: c.Cordoned,
-		PageWindow: c.PageWindow,
+		PageWindow: c.PageWindow, ReplayRate: c.ReplayBytesPerSecond,
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 // entries are in use.
 type FileCache struct {
 	Evictions Evictions // of the files' pages from the page cache
+	Replays   Replays
 
 	max  int
 	used atomic.Int64 // entries in use, which cannot be closed
@@ -25,7 +26,11 @@ type FileCache struct {
 }
 
 // NewFileCache returns a cache that holds maxOpen files and mappings at most.
-func NewFileCache(maxOpen int) *FileCache { return &FileCache{max: max(maxOpen, 8)} }
+func NewFileCache(maxOpen int) *FileCache {
+	c := &FileCache{max: max(maxOpen, 8)}
+	c.Replays.pacer.Burst = replayBurst
+	return c
+}
 
 // Open is the number of files and mappings that are open now.
 func (c *FileCache) Open() int {

@@ -36,6 +36,7 @@ type position struct {
 	at     place // where its last read began; it has passed what lies before
 	end    int64 // of that read, in the same segment
 	readAt int64 // wall clock, ms
+	logEnd place // at that time
 
 	unchecked int64 // bytes read since its last look at the page cache
 	// It loads the bytes from coldFrom to coldTo from the disk, and evicts them when it has passed.
@@ -64,51 +65,66 @@ func (ps *positions) passed(to place, now time.Time) place {
 
 // noteRead records that n bytes of s are being read. A reader of records that are not in the page
 // cache evicts them behind itself, or it would push out the records that everybody else needs.
-// Records that it finds in the cache stay there. The result says that these bytes are likely to
-// come from the disk.
-func (r *reader) noteRead(reader uint64, s *segment, pos, n int64) (cold bool) {
-	evictions := &r.dir().cache.Evictions
-	if n <= batch.HeaderSize || !evictions.On.Load() { // a look at one header is no reader
-		return false
+// Records that it finds in the cache stay there. all says that s has no more for this reader.
+func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, all bool) coldness {
+	cache := r.dir().cache
+	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a look at one header is no reader
+		return coldness{}
 	}
 	if r.positions.Load() == nil {
 		r.positions.CompareAndSwap(nil, new(positions))
 	}
-	ps, segs, at := r.positions.Load(), r.segments.all(), place{s.base, pos}
-	read := position{reader: reader, at: at, end: pos + n, readAt: r.o.Wall().UnixMilli()}
-	due, cold := ps.move(segs, read)
-	if !due {
-		return cold
+	segs, now := r.segments.all(), r.o.Wall().UnixMilli()
+	read := position{reader: reader, at: place{s.base, pos}, end: pos + n, readAt: now, logEnd: endPlace(segs)}
+	due, cold, grown := r.positions.Load().move(segs, read)
+	if cold {
+		giveWay() // an eviction takes up to a millisecond, and a fetch may have one for each partition
 	}
-	ahead := advance(segs, at, n+lookAhead)
-	if cached(segs, ahead) {
-		ahead = at
+	if due && r.lookAtCache(segs, read) {
+		cold = true
 	}
-	if from, ok := ps.takeCold(segs, read, ahead); ok {
-		_, evicted := r.evict(segs, from, at)
-		evictions.Stale.Add(evicted)
+	if !cold && all && s.base == read.logEnd.base {
+		cache.Replays.noteTail(now)
 	}
-	return cold || ahead != at
+	if !cold || reader == 0 { // a follower must catch up, and has a throttle of its own
+		return coldness{cold: cold}
+	}
+	return coldness{cold: true, charged: int32(cache.Replays.charge(n, grown, now))}
 }
 
-// move records a read. It reports whether its reader is due for a look at the page cache, and
-// whether an earlier look has found these bytes missing.
-func (ps *positions) move(segs []*segment, read position) (due, cold bool) {
+// lookAtCache evicts what a reader has loaded and passed, and reports whether it is loading more.
+func (r *reader) lookAtCache(segs []*segment, read position) (cold bool) {
+	ahead := advance(segs, read.at, read.end-read.at.pos+lookAhead)
+	if cached(segs, ahead) {
+		ahead = read.at
+	}
+	if from, ok := r.positions.Load().takeCold(segs, read, ahead); ok {
+		_, evicted := r.evict(segs, from, read.at)
+		r.dir().cache.Evictions.Stale.Add(evicted)
+	}
+	return ahead != read.at
+}
+
+// move records a read. It reports whether its reader is due for a look at the page cache, whether
+// an earlier look has found these bytes missing, and by how many bytes the log has grown since the
+// reader's last read.
+func (ps *positions) move(segs []*segment, read position) (due, cold bool, grown int64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p := ps.continuedLocked(segs, read)
 	if p == nil {
-		return ps.addLocked(read), false
+		return ps.addLocked(read), false, 0
 	}
 	if p.at == read.at {
 		read.end = max(read.end, p.end)
 	}
 	p.unchecked += bytesBetween(segs, p.at, read.at)
-	p.at, p.end, p.readAt = read.at, read.end, read.readAt
+	grown = bytesBetween(segs, p.logEnd, read.logEnd)
+	p.at, p.end, p.readAt, p.logEnd = read.at, read.end, read.readAt, read.logEnd
 	if due = p.unchecked >= checkEvery; due {
 		p.unchecked = 0
 	}
-	return due, p.at.before(p.coldTo)
+	return due, p.at.before(p.coldTo), grown
 }
 
 // continuedLocked returns the reader that read continues, or else one that it repeats.

@@ -107,11 +107,11 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	if _, err := s.file.acquire(); err != nil {
 		return Slice{}, err
 	}
-	cold := r.noteRead(o.Reader, s, b.pos, n)
+	cold := r.noteRead(o.Reader, s, b.pos, n, n == limit-b.pos)
 	if n == limit-b.pos { // read to the end: the reader comes back here
 		r.hints.put(s, before, limit)
 	}
-	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold}, nil
+	return Slice{file: s.file, pos: b.pos, n: int(n), coldness: cold}, nil
 }
 
 // limit is the position in segment i after the last batch that lies below before as a whole.

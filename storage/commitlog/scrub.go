@@ -38,7 +38,7 @@ func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 		}
 		var pos int64
 		dmg, err := s.scrub(l.segments.endOf(s, l.End()), ScrubHooks{Verified: w.Verified, Pace: func(n int64) error {
-			l.reader.noteRead(0, s, pos, n)
+			l.reader.noteRead(0, s, pos, n, false)
 			pos += n
 			return w.Pace(n)
 		}})

@@ -122,7 +122,7 @@ func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(b
 		}
 	}
 	if err == nil || err == io.EOF {
-		l.reader.noteRead(o.Reader, s, pos, sc.pos-pos)
+		l.reader.noteRead(o.Reader, s, pos, sc.pos-pos, false)
 		return Slice{file: s.file, pos: pos, n: int(sc.pos - pos)}, nil
 	}
 	if files.IsCorrupt(err) && !s.file.retired() && l.o.OnDamaged != nil {
