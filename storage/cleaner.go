@@ -139,8 +139,8 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	l.Compactor().SetFailure(nil)
 	c.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
-	if s, ok := c.table.slotOf.Load(l); ok {
-		dir := s.(*slot).dir
+	if s := c.table.slotOf(l); s != nil {
+		dir := s.dir
 		if err := dir.checkpoints.write(dirstate.CleanerPoint); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
 		}

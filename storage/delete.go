@@ -80,7 +80,6 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	n := d.table.replaceSlot(s)
 	delay := commitlog.DefaultConfig().FileDeleteDelay
 	if log != nil {
-		d.table.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay
 		if suffix == files.SuffixDelete && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),

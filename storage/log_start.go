@@ -16,8 +16,8 @@ func (d *Dirs) SaveStarts(logs []*commitlog.Log) error {
 		if l.SyncedEnd() < l.Start() {
 			err = errors.Join(err, l.Sync())
 		}
-		if s, ok := d.table.slotOf.Load(l); ok {
-			dirs[s.(*slot).dir] = true
+		if s := d.table.slotOf(l); s != nil {
+			dirs[s.dir] = true
 		}
 	}
 	for dir := range dirs {

@@ -209,7 +209,6 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
 	d.table.mu.Lock()
 	s.log = j.log
 	d.table.mu.Unlock()
-	d.table.slotOf.Store(j.log, s)
 }
 
 // openLog opens or recovers the log of a job.

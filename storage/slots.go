@@ -46,8 +46,7 @@ func (s *slot) path() string { return filepath.Join(s.dir.path, s.tp.String()) }
 
 // slotTable maps partitions to their slots. Its lock is taken last and is never held during I/O or a callback.
 type slotTable struct {
-	slotOf sync.Map // *Log to *slot, for the hot path
-	mu     struct {
+	mu struct {
 		sync.RWMutex
 		slots     map[files.TopicPartition]*slot
 		closed    bool
@@ -63,6 +62,16 @@ func (t *slotTable) get(tp files.TopicPartition) (*commitlog.Log, bool) {
 		return s.log, true
 	}
 	return nil, false
+}
+
+// slotOf returns the slot of an open log, or nil.
+func (t *slotTable) slotOf(l *commitlog.Log) *slot {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if s := t.mu.slots[l.TopicPartition()]; s != nil && s.log == l {
+		return s
+	}
+	return nil
 }
 
 // slotsOf lists the partitions of a directory in order. The list is cached and must not be changed.
@@ -178,12 +187,11 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 // replaceMoved puts the slot in the new directory in the place of the old one.
 func (t *slotTable) replaceMoved(s, n *slot) {
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	s.log = nil
 	s.dir.count--
 	n.dir.count++
 	s.dir.slots.Store(nil)
 	n.dir.slots.Store(nil)
 	t.mu.slots[s.tp] = n
-	t.mu.Unlock()
-	t.slotOf.Store(n.log, n)
 }

@@ -91,8 +91,8 @@ func (q *syncQueue) pop(many int) *slot {
 // RequestSync schedules a sync that covers all earlier appends to l. Concurrent requests share one sync (group commit).
 // OnSynced reports success; a failure takes the directory offline.
 func (d *Dirs) RequestSync(l *commitlog.Log) {
-	if s, ok := d.table.slotOf.Load(l); ok {
-		s.(*slot).requestSync()
+	if s := d.table.slotOf(l); s != nil {
+		s.requestSync()
 	}
 }
 

@@ -114,8 +114,7 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 	var slots []*slot
 	for _, l := range logs {
 		r.fill(l, 3)
-		s, _ := d.table.slotOf.Load(l)
-		slots = append(slots, s.(*slot))
+		slots = append(slots, d.table.slotOf(l))
 	}
 	r.f.FailNth(1, eio, vfs.SyncDisk)
 	d.dirs[0].syncs.syncMany(slots)
@@ -145,8 +144,7 @@ func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
 	var slots []*slot
 	for _, l := range logs {
 		r.fill(l, 3)
-		s, _ := d.table.slotOf.Load(l)
-		slots = append(slots, s.(*slot))
+		slots = append(slots, d.table.slotOf(l))
 	}
 	busy := slots[1]
 	r.fill(logs[1], 1)

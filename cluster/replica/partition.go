@@ -93,11 +93,11 @@ type env struct {
 
 // role is this broker's role for a partition. It is immutable.
 type role struct {
-	meta  metadata.Partition
-	leads bool
-	err   error // why nothing can be served: offline or deleted
+	meta metadata.Partition
+	err  error // why nothing can be served: offline or deleted
 	// epochStart is where the log ended when this broker began to lead.
 	epochStart int64
+	leads      bool
 	// awaits is set instead of leads while the leader catches up with the archive.
 	awaits bool
 }

@@ -15,8 +15,7 @@ type Compactor struct {
 	writer *writer
 	reader *reader
 	trash  *Trash
-	load   func() error
-	sync   func() error
+	log    *Log
 
 	mu      sync.Mutex            // held by a pass or a move
 	failure atomic.Pointer[error] // why the last pass failed
@@ -78,7 +77,7 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
 	}
-	if err := cp.load(); err != nil {
+	if err := cp.log.Load(); err != nil {
 		return 0, 0, err
 	}
 	if cp.config.Load().MaxCompactionLag != math.MaxInt64 {
@@ -108,7 +107,7 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, error) {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
-	if err := cp.load(); err != nil {
+	if err := cp.log.Load(); err != nil {
 		return CompactStats{}, err
 	}
 	defer cp.health.report()
@@ -118,7 +117,7 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	}
 	// The markers that made these segments stable may lie beyond them. If a power cut took one after
 	// its records were removed, this log would no longer show that the transaction needs a marker.
-	if err := cp.sync(); err != nil {
+	if err := cp.log.Sync(); err != nil {
 		return CompactStats{}, err
 	}
 	p := &compactionPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}

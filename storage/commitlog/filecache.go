@@ -14,10 +14,11 @@ type FileCache struct {
 	Evictions Evictions // of the files' pages from the page cache
 	Replays   Replays
 
-	max  int
-	used atomic.Int64 // entries in use, which cannot be closed
-	maps mappings     // of segments; they have a limit of their own
-	mu   struct {
+	max   int
+	used  atomic.Int64 // entries in use, which cannot be closed
+	maps  mappings     // of segments; they have a limit of their own
+	paths pathStore
+	mu    struct {
 		sync.Mutex
 		ring    []evictable
 		hand    int

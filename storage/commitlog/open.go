@@ -54,10 +54,10 @@ func newLog(o *Options) *Log {
 	l.removals.change(func() {})
 	l.loader = loader{log: l, o: o}
 	l.writer = writer{state: st}
-	l.reader = reader{state: st, onDamaged: func(d Damage) { l.o.OnDamaged(l, d) }}
+	l.reader = reader{state: st}
 	l.trash = Trash{state: st}
 	l.syncer = syncer{state: st, writer: &l.writer}
-	l.compactor = Compactor{state: st, writer: &l.writer, reader: &l.reader, trash: &l.trash, load: l.Load, sync: l.Sync}
+	l.compactor = Compactor{state: st, writer: &l.writer, reader: &l.reader, trash: &l.trash, log: l}
 	l.retention = retention{state: st, writer: &l.writer, trash: &l.trash, compactor: &l.compactor}
 	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
 

@@ -2,10 +2,8 @@ package commitlog
 
 import (
 	"errors"
-	"log/slog"
 	"os"
 	"sync/atomic"
-	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
@@ -14,13 +12,10 @@ import (
 // partitionDir is the directory that holds a log's files, with the hooks of the log directory around it. It is
 // immutable: a move to another log directory replaces it.
 type partitionDir struct {
-	fs     vfs.FS
-	path   string
-	cache  *FileCache
-	config *atomic.Pointer[Config]
-	logger *slog.Logger
-	wall   func() time.Time
-	log    *Log
+	fs    vfs.FS
+	path  string
+	cache *FileCache
+	log   *Log
 
 	// From Options; each may be nil.
 	steps          *SyncSteps
@@ -33,13 +28,14 @@ type partitionDir struct {
 
 func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
-		fs: o.FS, path: o.Dir, cache: o.Cache, config: &l.config, logger: l.o.Logger, wall: l.o.Wall, log: l,
+		fs: o.FS, cache: o.Cache, log: l,
 		steps: o.Steps, full: o.Full, stalled: o.Stalled,
 		beforeTruncate: o.BeforeTruncate, trimmed: o.OnTrimmed, offline: o.Offline,
 	}
 	if before := l.dir(); before != nil { // a move
 		d.cache = before.cache
 	}
+	d.path = d.cache.paths.keep(o.Dir)
 	return d
 }
 

@@ -101,7 +101,7 @@ var padding [128 << 10]byte
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
 	pos, block := s.size.Load(), s.ahead.block.Load()
 	end := pos + int64(len(p))
-	limit := int64(s.dir.config.Load().SegmentBytes)
+	limit := int64(s.dir.log.config.Load().SegmentBytes)
 	if block == 0 || end <= s.ahead.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
 		return f.WriteAt(p, pos)
 	}
@@ -138,7 +138,7 @@ func (s *segment) truncateToSize(f vfs.File) error {
 
 // extendToLimit gives the file the length segment.bytes, if the topic setting preallocate asks for that.
 func (s *segment) extendToLimit(f vfs.File) error {
-	c := s.dir.config.Load()
+	c := s.dir.log.config.Load()
 	if !c.Preallocate || s.size.Load() >= int64(c.SegmentBytes) {
 		return nil
 	}

@@ -47,7 +47,6 @@ type reader struct {
 	hints     hints
 	repeats   repeatedReads
 	positions atomic.Pointer[positions] // nil until the first read
-	onDamaged func(Damage)
 }
 
 func (r *reader) readOnce(o ReadOptions) (Slice, error) {

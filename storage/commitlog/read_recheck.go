@@ -49,7 +49,7 @@ func (r *reader) recheck(offset int64) {
 		end = segs[i+1].base
 	}
 	if from, err := segs[i].checkFrom(offset, end); files.IsCorrupt(err) && !segs[i].file.retired() {
-		r.onDamaged(Damage{From: from, To: min(end, r.end.Load()), Err: err})
+		r.o.OnDamaged(r.dir().log, Damage{From: from, To: min(end, r.end.Load()), Err: err})
 	}
 }
 

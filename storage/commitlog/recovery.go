@@ -82,7 +82,7 @@ func (r *recovery) list() error {
 	if r.o.Empty {
 		s, err := createSegment(r.dir, 0)
 		if err == nil {
-			s.created, r.segs = r.dir.wall().UnixMilli(), []*segment{s}
+			s.created, r.segs = r.dir.log.o.Wall().UnixMilli(), []*segment{s}
 		}
 		return err
 	}

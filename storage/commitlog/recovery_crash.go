@@ -194,7 +194,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
-	interval := int(r.dir.config.Load().IndexIntervalBytes)
+	interval := int(r.dir.log.config.Load().IndexIntervalBytes)
 	t := tail{pos: pos, next: s.base, epoch: -1}
 	for {
 		h, err := sc.header()

@@ -56,7 +56,8 @@ type diskIndex struct {
 }
 
 func newSegment(dir *partitionDir, base int64) *segment {
-	s := &segment{dir: dir, base: base, path: files.SegmentPath(dir.path, base, files.SuffixLog), firstTime: -1}
+	s := &segment{dir: dir, base: base, firstTime: -1}
+	s.path = dir.cache.paths.keep(files.SegmentPath(dir.path, base, files.SuffixLog))
 	s.stem = strings.TrimSuffix(s.path, files.SuffixLog)
 	s.file = newResource(dir.cache, func() (vfs.File, error) { return s.dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
@@ -96,7 +97,7 @@ func createFirstSegment(dir *partitionDir, base int64) (*segment, error) {
 		s.retire()
 		return nil, errors.Join(err, dir.fs.Remove(s.path))
 	}
-	s.created = dir.wall().UnixMilli()
+	s.created = dir.log.o.Wall().UnixMilli()
 	return s, nil
 }
 
@@ -204,7 +205,7 @@ func (s *segment) searchIndex(inMemory func(*memIndex), onDisk func(*diskIndex) 
 		case rebuilt || !isUnreadableIndex(err):
 			return err
 		}
-		s.dir.logger.Warn("rebuilding an index that cannot be read", "segment", s.stem, "err", err)
+		s.dir.log.o.Logger.Warn("rebuilding an index that cannot be read", "segment", s.stem, "err", err)
 		f, err := s.file.acquire()
 		if err != nil {
 			return err

@@ -150,7 +150,7 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 }
 
 func (s *segment) tooSmallForEntry(size int64) bool {
-	return size <= int64(s.dir.config.Load().IndexIntervalBytes)
+	return size <= int64(s.dir.log.config.Load().IndexIntervalBytes)
 }
 
 // confirm verifies the last offset entry and a time entry against the log.
@@ -182,7 +182,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
-	interval := int(s.dir.config.Load().IndexIntervalBytes)
+	interval := int(s.dir.log.config.Load().IndexIntervalBytes)
 	t := tail{pos: pos, next: next, epoch: -1}
 	for {
 		h, err := sc.header()

@@ -105,7 +105,7 @@ func (d *partitionDir) replayProducers(
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost, to); err != nil {
 		return nil, 0, err
 	}
-	now := d.wall().UnixMilli()
+	now := d.log.o.Wall().UnixMilli()
 	ps.Touch(now)
 	if from >= to {
 		return ps, from, nil
@@ -144,9 +144,9 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		if err != nil {
 			return nil, 0, err
 		}
-		ps, earlier, ok := producer.DecodeSnapshot(p, d.config.Load().MaxProducers)
+		ps, earlier, ok := producer.DecodeSnapshot(p, d.log.config.Load().MaxProducers)
 		if !ok {
-			d.logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
+			d.log.o.Logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
 			continue
 		}
 		// Compaction may have removed the marker of a transaction that is open in the snapshot.
@@ -167,7 +167,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		}
 		return ps, at, nil
 	}
-	return producer.NewState(d.config.Load().MaxProducers), segs[0].base, nil
+	return producer.NewState(d.log.config.Load().MaxProducers), segs[0].base, nil
 }
 
 // compactedBelow returns the offset up to which compaction has replaced segments.

@@ -126,7 +126,7 @@ func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(b
 		return Slice{file: s.file, pos: pos, n: int(sc.pos - pos)}, nil
 	}
 	if files.IsCorrupt(err) && !s.file.retired() && l.o.OnDamaged != nil {
-		l.reader.onDamaged(Damage{From: max(sc.next, o.From), To: l.segments.endOf(s, l.End()), Err: err})
+		l.o.OnDamaged(l.dir().log, Damage{From: max(sc.next, o.From), To: l.segments.endOf(s, l.End()), Err: err})
 	}
 	s.file.release()
 	return Slice{}, err

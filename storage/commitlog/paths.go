@@ -1,0 +1,29 @@
+package commitlog
+
+import (
+	"strings"
+	"sync"
+)
+
+// pathBlock is the size of the blocks of a pathStore. One path keeps its whole block alive.
+const pathBlock = 1 << 10
+
+// pathStore packs the paths of logs and segments together. Allocated one by one they would lie
+// among the short-lived paths of system calls, and keep several times their size resident.
+type pathStore struct {
+	mu    sync.Mutex
+	block strings.Builder
+}
+
+// keep returns a copy of path.
+func (s *pathStore) keep(path string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.block.Cap()-s.block.Len() < len(path) {
+		s.block.Reset()
+		s.block.Grow(pathBlock)
+	}
+	at := s.block.Len()
+	s.block.WriteString(path)
+	return s.block.String()[at:]
+}
