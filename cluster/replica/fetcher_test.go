@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // fakeLeader is the other end of a fetcher's connection.
@@ -62,7 +63,7 @@ func (l fakeLeader) begin(correlation uint32, session int32) {
 }
 
 // follows runs a set whose only partition follows broker 2.
-func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (net.Conn, error)) {
+func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (net.Conn, error)) *site {
 	t.Helper()
 	s := newSite(t, vfs.NewMem(1))
 	incarnation := newID()
@@ -74,7 +75,10 @@ func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (n
 	})
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: incarnation}},
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
-		metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{2, 1}}})
+		metadata.CreateTopic{
+			ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{2, 1}},
+			Configs: map[string]string{"karst.durability": "fsync"},
+		})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- s.Run(ctx) }()
@@ -84,6 +88,7 @@ func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (n
 			t.Error(err)
 		}
 	})
+	return s
 }
 
 // hand gives the test v unless it is over.
@@ -144,6 +149,34 @@ func TestPausesAfterAFailedFetchGrowToTheirBound(t *testing.T) {
 		}
 		if d := cmp.Diff([]time.Duration{5, 10, 20, 37, 37, 37}, pauses); d != "" {
 			t.Errorf("milliseconds: -want +got\n%s", d)
+		}
+	})
+}
+
+// Otherwise a write with karst.durability=fsync would wait for that report in vain.
+func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dials := make(chan fakeLeader)
+		settings := FetchSettings{MaxWait: time.Second, Timeout: time.Minute}
+		s := follows(t, settings, func(ctx context.Context) (net.Conn, error) {
+			here, there := net.Pipe()
+			return here, hand(ctx, dials, fakeLeader{t, there})
+		})
+		leader := <-dials
+		_, correlation := leader.next()
+		leader.begin(correlation, 9)
+		leader.next() // it waits at the leader
+		p := s.get("t", 0)
+		p.topic.set(0, nil)
+		if _, err := p.log.Append(records(t, 3, 10), commitlog.AppendOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if err := p.log.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		list(p, s.fetchers)
+		if report, _ := leader.next(); len(report.Topics) != 1 || report.Topics[0].Partitions[0].FetchOffset != 3 {
+			t.Errorf("%+v", report)
 		}
 	})
 }

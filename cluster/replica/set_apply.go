@@ -231,13 +231,18 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 			s.configure(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
 		}
 		s.become(p, im, m.Partitions[tp.Partition])
-		t.set(tp.Partition, p)
+		list(p, s.fetchers)
 		if err != nil {
 			notify(s.broken)
-		} else {
-			s.fetchers.synced(p) // it has been following already, while Synced could not find it
 		}
 	})
+}
+
+// list lets others find a partition that has its role. A follower is already fetching by then, and
+// Synced has had to ignore its syncs.
+func list(p *Partition, f *fetchers) {
+	p.topic.set(p.index, p)
+	f.synced(p)
 }
 
 // leave ends a replica that was moved to another broker, and deletes its log in the background.
