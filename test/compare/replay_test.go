@@ -34,6 +34,8 @@ var (
 	replayMemory = flag.Int64("replay-memory", 1024, "MiB of memory for the broker, page cache included")
 	replayQuiet  = flag.Duration("replay-quiet", 10*time.Second, "measured before and after the replay")
 	replayWindow = flag.Int64("replay-window", 512, "karst.page.cache.window.bytes in MiB; 0 switches it off")
+	replayRate   = flag.Int64("replay-rate", -1, "karst.replay.bytes.per.second")
+	replayClient = flag.Bool("replay-client", false, "replay with franz-go, which decodes every record")
 )
 
 // A consumer reads old records from the disk as fast as it can, while another stays at the tail of
@@ -41,11 +43,16 @@ var (
 // own, only on idle processors.
 func TestReplayBesideTailReaders(t *testing.T) {
 	if addr := os.Getenv("KARST_REPLAY_FROM"); addr != "" {
-		replay(t, addr, "old", 6)
+		if *replayClient {
+			replayRecords(t, addr, "old")
+		} else {
+			replay(t, addr, "old", 6)
+		}
 		return
 	}
 	f := report(t, "replay")
-	cluster := proc.NewCluster(t, 1, fmt.Sprint("karst.page.cache.window.bytes=", *replayWindow<<20))
+	cluster := proc.NewCluster(t, 1, fmt.Sprint("karst.page.cache.window.bytes=", *replayWindow<<20),
+		fmt.Sprint("karst.replay.bytes.per.second=", *replayRate))
 	cluster.Start()
 	broker := cluster.Broker(1)
 	c := connect(t, broker.Addr)
@@ -62,7 +69,8 @@ func TestReplayBesideTailReaders(t *testing.T) {
 	quiet := tail.during(func() { time.Sleep(*replayQuiet) })
 	began, read := time.Now(), readFromDisk(t, broker.PID())
 	busy := tail.during(func() {
-		cmd := exec.Command("chrt", "--idle", "0", os.Args[0], "-test.run", t.Name())
+		cmd := exec.Command("chrt", "--idle", "0", os.Args[0], "-test.run", t.Name(),
+			fmt.Sprint("-replay-client=", *replayClient))
 		cmd.Env = append(os.Environ(), "KARST_REPLAY_FROM="+broker.Addr)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -115,6 +123,16 @@ func replay(t *testing.T, addr, topic string, partitions int32) {
 				wanted[p.Partition].FetchOffset, more = b.NextOffset(), true
 			}
 		}
+	}
+}
+
+// replayRecords reads a whole topic as an application does.
+func replayRecords(t *testing.T, addr, topic string) {
+	c := connect(t, addr, kgo.ConsumeTopics(topic))
+	for left, _ := ends(t, c, topic); left > 0; {
+		fetches := c.PollFetches(t.Context())
+		must(t, fetches.Err())
+		left -= int64(fetches.NumRecords())
 	}
 }
 
