@@ -144,11 +144,13 @@ func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error
 }
 
 func (l *loader) batch(b batch.Batch) error {
+	// Compaction keeps some batches without their records. It empties a marker only after all
+	// batches of its transaction are gone, so an emptied marker has nothing left to end.
+	if b.RecordCount() == 0 {
+		return nil
+	}
 	if b.Control() {
 		return l.marker(b)
-	}
-	if b.RecordCount() == 0 { // emptied by compaction
-		return nil
 	}
 	if err := l.reader.Reset(b); err != nil {
 		return err

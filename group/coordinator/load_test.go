@@ -82,6 +82,27 @@ func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
 	}
 }
 
+func TestLoadSkipsMarkersThatCompactionHasEmptied(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.active()
+	r.put(batch.BuilderOptions{}, record(0, 1))
+	for _, commit := range []bool{true, false} {
+		emptied := batch.WithoutRecords(batch.EndTxnMarker(batch.Marker{ProducerID: 10, Commit: commit}))
+		epoch := int32((*r.shards.Load())[0].epoch)
+		emptied.SetBaseOffset(r.log().End())
+		emptied.SetLeaderEpoch(epoch)
+		if _, err := r.log().AppendAsFollower(epoch, emptied); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.put(batch.BuilderOptions{}, record(0, 2))
+	r.register()
+	r.active()
+	if got := r.offset("g"); got != 2 {
+		t.Errorf("offset %d, want 2", got)
+	}
+}
+
 func TestLoadReadsBatchesLargerThanItsBuffer(t *testing.T) {
 	r := newRig(t, rigOptions{}) // reads 200 bytes at a time
 	r.active()
