@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
@@ -35,6 +36,7 @@ type Options struct {
 	Config    *config.Broker
 	Static    map[string]string // the settings that Config was made from
 	Logger    *slog.Logger
+	Failures  *failing.Tracker
 	Registry  prometheus.Registerer // nil: metrics are not registered
 	Random    io.Reader             // nil: crypto/rand
 

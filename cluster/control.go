@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -41,6 +42,7 @@ type controllerLoop struct {
 	config   *config.Broker
 	mono     func() time.Time
 	logger   *slog.Logger
+	failures *failing.Tracker
 	metrics  *metrics
 	balancer Balancer // may be nil
 }
@@ -48,7 +50,7 @@ type controllerLoop struct {
 func newControllerLoop(o Options, m *Member, counts *metrics) *controllerLoop {
 	return &controllerLoop{
 		log: m.log, quorum: o.Quorum, member: m, liveness: m.liveness, peers: o.Peers, config: o.Config, mono: o.Mono,
-		logger: o.Logger, metrics: counts,
+		logger: o.Logger, failures: o.Failures, metrics: counts,
 	}
 }
 
@@ -184,11 +186,27 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for i, err := range t.quorum.ProposeEach(ctx, cmds) {
-		if err != nil && !controller.IsConflict(err) {
-			t.logger.Warn("controller command failed", "command", fmt.Sprintf("%T", cmds[i]), "err", err)
+		command := fmt.Sprintf("%T", cmds[i])
+		if controller.IsConflict(err) {
+			err = nil
+		}
+		t.report(command, err)
+		if err != nil {
+			t.logger.Warn("controller command failed", "command", command, "err", err)
 		}
 	}
 }
+
+// report records the outcome of a change that the controller makes by itself. The next decision may
+// not repeat it.
+func (t *controllerTerm) report(change string, err error) {
+	t.failures.Report(failing.Work{
+		Part: failing.Controller, Name: change, Owner: t, Grace: failing.Failover, Expiry: failing.Recent,
+	}, err)
+}
+
+// Ended reports whether the term is over.
+func (t *controllerTerm) Ended() bool { return !t.leads(t.term) }
 
 // alter packs changes into commands.
 func alter(changes []metadata.PartitionChange) []metadata.Command {

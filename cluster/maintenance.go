@@ -208,6 +208,7 @@ func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done boo
 	case controller.Expel:
 		err = t.quorum.Remove(ctx, step.Server, index)
 	}
+	t.report("the voters of the metadata log", err)
 	if err != nil {
 		t.logger.Warn("quorum not changed", "server", step.Server, "action", step.Action.String(), "err", err)
 		return false

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/node/kctlapi"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -35,7 +36,13 @@ func openArchive(n *Node, parts *stages) (err error) {
 		Store: a.store, Image: n.quorum.Image, Interval: n.o.Config.Archive.TaskInterval, Logger: n.log,
 	}
 	a.reader = remote.New(remote.Options{
-		Store: a.store, Memory: n.budget, Logger: n.log, Registry: n.registry,
+		Store: a.store, Memory: n.budget, Logger: n.log, Registry: n.registry, Failures: n.failures,
+		Topic: func(id uuid.UUID) string {
+			if t, ok := n.quorum.Image().TopicByID(id); ok {
+				return t.Name
+			}
+			return id.String()
+		},
 		Pointer: func(id metadata.PartitionID) metadata.Pointer {
 			return metadata.ArchivesOf(n.quorum.Image()).Pointer(id.Topic, id.Partition)
 		},
@@ -61,6 +68,7 @@ func buildArchive(n *Node) *kctlapi.Archive {
 		Self: n.id, Config: n.o.Config.Archive, Store: a.store, Owner: a.owner, Replicas: n.set,
 		Propose: func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
 		Image:   n.quorum.Image, Memory: n.budget, Now: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+		Failures: n.failures,
 	})
 	a.backups = newBackups(n)
 	return &kctlapi.Archive{

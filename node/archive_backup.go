@@ -20,7 +20,7 @@ func newBackups(n *Node) *backup.Service {
 	return backup.New(backup.Options{
 		Self: n.id, Quorum: n.quorum, Level: n.cluster.Level, Set: n.set, Peers: peers, Gate: &n.archive.gate,
 		Uploads: n.archive.uploader, Store: n.archive.store, Sealed: n.o.Config.Store.Key != "",
-		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry, Failures: n.failures,
 	})
 }
 

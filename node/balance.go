@@ -17,7 +17,7 @@ const storeProbeTimeout = 3 * time.Second
 // read model, and the cluster must not run yet.
 func wireBalancer(n *Node, kctl *kctlapi.Handlers) []protocol.API {
 	b := balancer.New(balancer.Options{
-		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log,
+		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log, Failures: n.failures,
 		StoreAnswers: func(ctx context.Context) bool {
 			if n.archive.store == nil {
 				return false

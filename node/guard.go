@@ -12,13 +12,14 @@ import (
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
 
 // openGuard sets up the authorizer and the audit log. Without both, the guard stays nil and costs nothing.
 func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
-	if n.audit, err = startAudit(n.o, parts); err != nil {
+	if n.audit, err = startAudit(n.o, n.failures, parts); err != nil {
 		return fmt.Errorf("open the audit log (karst.audit.log): %w", err)
 	}
 	n.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -41,7 +42,7 @@ func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
 }
 
 // startAudit returns nil if there is no audit log.
-func startAudit(o Options, parts *stages) (*audit.Logger, error) {
+func startAudit(o Options, failures *failing.Tracker, parts *stages) (*audit.Logger, error) {
 	byDefault := config.AuditOff
 	if !o.Memory && (o.Config.Authorization.Enabled || o.Config.Authenticates()) {
 		byDefault = filepath.Join(o.Config.Data, "audit.log")
@@ -60,6 +61,7 @@ func startAudit(o Options, parts *stages) (*audit.Logger, error) {
 		out = file
 	}
 	log := audit.New(out, o.Logger, o.Wall)
+	log.Failures = failures
 	parts.start("audit log", func(ctx context.Context) error { log.Run(ctx); return nil }, nil)
 	return log, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -50,7 +51,9 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 	return nil
 }
 
-func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) error {
+func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) (err error) {
+	work := failing.Work{Part: failing.Setup, Topic: t.Name, Name: "the topic " + t.Name + " of karst.create.topics"}
+	defer func() { n.failures.Report(work, err) }()
 	if _, exists := n.quorum.Image().Topic(t.Name); exists {
 		return nil
 	}
@@ -58,7 +61,7 @@ func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) error {
 	if t.CleanupPolicy != "" {
 		topic.Configs = []controller.ConfigValue{{Name: "cleanup.policy", Value: &t.CleanupPolicy}}
 	}
-	err := n.cluster.CreateTopics(ctx, []controller.NewTopic{topic}, cluster.CreateOptions{})[0].Err
+	err = n.cluster.CreateTopics(ctx, []controller.NewTopic{topic}, cluster.CreateOptions{})[0].Err
 	if errors.As(err, new(*metadata.TopicExistsError)) {
 		return nil // another broker was faster
 	}

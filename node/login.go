@@ -21,7 +21,7 @@ func (n *Node) openLogins(_ context.Context, parts *stages) error {
 		return err
 	}
 	n.logins, err = login.Open(n.o.Config, effective, login.Options{
-		Audit: n.audit, Port: n.https,
+		Audit: n.audit, Port: n.https, Failures: n.failures,
 		Revocations: func() login.Revocations { return metadata.LoginsOf(n.quorum.Image()) },
 		Store:       &storedAccounts{n: n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})

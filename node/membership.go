@@ -36,9 +36,10 @@ func (n *Node) openMembership() error {
 		Quorum: n.quorum, BrokerID: n.id, ClusterID: n.clusterID, Config: n.o.Config, Static: n.o.Static, Logger: n.log, Registry: n.registry,
 		Start: cluster.Start{Incarnation: start.Incarnation, Known: start.Known},
 		Proof: n.proof, CannotWrite: n.cannotWrite, Unservable: n.unservable,
-		Confirm: n.dirs.ConfirmStart,
-		LogEnd:  n.logEnd,
-		Applied: func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
+		Failures: n.failures,
+		Confirm:  n.dirs.ConfirmStart,
+		LogEnd:   n.logEnd,
+		Applied:  func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
 		o.Peers = n.member.Link()
@@ -97,7 +98,7 @@ func (n *Node) replicaOptions() replica.Options {
 	o := replica.Options{
 		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
-		Incarnation: n.cluster.Incarnation,
+		Incarnation: n.cluster.Incarnation, Failures: n.failures,
 		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error {
 			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
 		},

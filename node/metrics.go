@@ -5,6 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/karstlog/karst/internal/failing"
 )
 
 // registerMetrics registers the process-wide and node-wide metrics.
@@ -19,6 +21,7 @@ func (n *Node) registerMetrics() {
 	build.Set(1)
 	n.registry.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), build,
+		failureMetrics(n.failures),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_ready", Help: "1 while /readyz reports that this broker is ready."}, func() float64 {
 			if len(n.notReady()) > 0 {
 				return 0
@@ -29,4 +32,23 @@ func (n *Node) registerMetrics() {
 			return time.Since(n.started).Seconds()
 		}),
 	)
+}
+
+// failureMetrics has a series for each part, also while it does not fail.
+func failureMetrics(failures *failing.Tracker) prometheus.Collector {
+	count := prometheus.NewDesc("karst_background_failures",
+		"Jobs of a background part whose last attempt has failed.", []string{"part"}, nil)
+	seconds := prometheus.NewDesc("karst_background_failing_seconds",
+		"How long the oldest failure of a background part has lasted.", []string{"part"}, nil)
+	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		byPart := map[failing.Part]failing.Summary{}
+		for _, s := range failures.Summaries() {
+			byPart[s.Part] = s
+		}
+		for _, part := range failing.Parts() {
+			s := byPart[part]
+			to <- prometheus.MustNewConstMetric(count, prometheus.GaugeValue, float64(s.Count), string(part))
+			to <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, s.For.Seconds(), string(part))
+		}
+	})
 }

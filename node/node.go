@@ -24,6 +24,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
@@ -68,6 +69,7 @@ type Node struct {
 	o        Options
 	log      *slog.Logger
 	registry *prometheus.Registry
+	failures *failing.Tracker
 	ready    *gate
 	started  time.Time
 
@@ -120,6 +122,7 @@ func New(o Options) *Node {
 		o.Wall = time.Now
 	}
 	n := &Node{o: o, log: o.Logger, registry: prometheus.NewRegistry(), ready: newGate()}
+	n.failures = failing.NewTracker()
 	n.enter("starting")
 	return n
 }
@@ -192,6 +195,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	parts.start("start-up progress", n.reportProgress, nil)
 	n.lobby = lobby.New(lobby.Options{Seats: lobbySeats(descriptors()), Logger: n.log, Registry: n.registry})
 	n.certs = certs.NewWatcher(n.log, n.registry)
+	n.certs.Failures = n.failures
 	parts.start("certificates", n.certs.Run, nil)
 	if err := openHTTPS(n); err != nil {
 		return err
@@ -256,9 +260,11 @@ func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 func (n *Node) listen(_ context.Context, parts *stages) error {
 	c := n.o.Config
 	var err error
+	parts.start("retries of failed loads", n.failures.Run, nil)
 	n.groups, n.share = newGroups(n, coordinator.Options{
 		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure, Static: n.o.Static,
+		Failures: n.failures,
 	})
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
@@ -281,6 +287,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
 		Security:      func() *private.Security { return exposure(n) },
 		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
+		Failures: n.failures,
 	})
 	n.registry.MustRegister(archiveGauges(n, kctl))
 	n.model = newModel(n, kctl, pushes)
@@ -318,6 +325,7 @@ func (n *Node) serve(_ context.Context, parts *stages) error {
 	n.archive.start(parts)
 	parts.start("restores", n.restores.Run, nil)
 	parts.start("read model", n.model.Run, nil)
+	parts.start("memory limit", n.watchMemory, nil)
 	parts.start("clients", n.server.Run, nil)
 	startRelay(n, parts)
 	return nil

@@ -19,6 +19,7 @@ func newSchemas(n *Node) *registry.Service {
 		Self: n.id, Topic: n.o.Config.RegistryTopic, ClusterID: n.ClusterID, Replicas: n.set, Peers: peers,
 		Topics: cluster.RegistryTopicOf(n.cluster.Admin), Support: n.cluster.Support, Groups: n.groups.Each,
 		Decide: n.guard.Decide, Audit: n.audit, Memory: n.budget, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
+		Failures: n.failures,
 		Barrier: func(ctx context.Context) error {
 			if err := n.quorum.Barrier(ctx); err != nil {
 				return err

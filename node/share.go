@@ -27,7 +27,7 @@ func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broke
 		peers.Link = n.member.Link()
 	}
 	states := store.New(store.Options{
-		BrokerID: n.id, Set: n.set, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log,
+		BrokerID: n.id, Set: n.set, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log, Failures: n.failures,
 		CreateTopic: func() { n.cluster.CreateLater(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
 	})
 	o.ShareStates = states
@@ -37,6 +37,7 @@ func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broke
 		Admin: admin.New(groups, states, n.log),
 		Delivery: delivery.New(delivery.Options{
 			BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
+			Failures:              n.failures,
 			Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
 			CreateDeadLetterTopic: func(ctx context.Context, name string) error { return createDeadLetterTopic(ctx, n, name) },
 		}),

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -78,7 +79,9 @@ func (c *checkpointer) write(kind int) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.writeLocked(kind, false)
+	err := c.writeLocked(kind, false)
+	c.dir.reportFile(failing.Checkpoints, dirstate.CheckpointFile(kind), err)
+	return err
 }
 
 // outdated reports whether a checkpoint needs to be written. It leaves no garbage.
@@ -148,12 +151,26 @@ func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	if !c.stale[tp] {
 		return nil
 	}
+	return c.purgeLocked()
+}
+
+// purgeAll is purgeStale for every partition, which bounds the memory that deleted ones take.
+func (c *checkpointer) purgeAll() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.stale) == 0 {
+		return nil
+	}
+	return c.purgeLocked()
+}
+
+func (c *checkpointer) purgeLocked() error {
 	for kind := range dirstate.CheckpointKinds {
 		if err := c.writeLocked(kind, true); err != nil {
 			return err
 		}
 	}
-	clear(c.stale)
+	c.stale = map[files.TopicPartition]bool{} // a cleared map would keep its size
 	return nil
 }
 
@@ -183,7 +200,8 @@ func (c *checkpointer) run(ctx context.Context) {
 			}
 		case <-recoveryPoints.C:
 			c.progress.take(0)
-			err = c.write(dirstate.RecoveryPoint)
+			// The cleaner writes its points after each pass, and does not retry.
+			err = errors.Join(c.purgeAll(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
 		case <-c.progress.wake:
 			if c.progress.take(pointAfterBytes) {
 				err = c.write(dirstate.RecoveryPoint)

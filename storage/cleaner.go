@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -110,6 +111,8 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 			need, ratio, err := l.Compactor().Urgency(now)
 			if err != nil {
 				c.cleanFailed(l, err, o)
+			} else if need == 0 {
+				c.setFailure(l, nil) // no pass is due that could succeed
 			}
 			largest = max(largest, ratio)
 			if need > maximum {
@@ -136,7 +139,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		c.cleanFailed(l, err, o)
 		return
 	}
-	l.Compactor().SetFailure(nil)
+	c.setFailure(l, nil)
 	c.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
 	if s := c.table.slotOf(l); s != nil {
@@ -156,9 +159,14 @@ func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 		c.reportDamage(l, commitlog.Damage{From: l.Start(), To: l.End(), Err: bad})
 	case errors.Is(err, commitlog.ErrReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
-		l.Compactor().SetFailure(err)
+		c.setFailure(l, err)
 		c.logger(l).Warn("compaction failed", "err", err)
 	}
+}
+
+func (c *cleaner) setFailure(l *commitlog.Log, err error) {
+	l.Compactor().SetFailure(err)
+	c.report(failing.Compaction, l, err)
 }
 
 func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -238,7 +239,9 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 			if ctx.Err() != nil {
 				return // found again at the next start
 			}
-			if err := dir.fs.RemoveAll(x.path); err != nil {
+			err := dir.fs.RemoveAll(x.path)
+			dir.reportFile(failing.Retention, x.path, err)
+			if err != nil {
 				d.o.Logger.Warn("cannot unlink a deleted log", "dir", x.path, "err", err)
 				due[i].due = d.o.Mono().Add(time.Minute)
 				dir.reaper.add(due[i])

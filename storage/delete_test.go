@@ -189,3 +189,22 @@ func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
 	}
 	r.close(d)
 }
+
+func TestDeletedPartitionsLeaveNothingInMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		d := r.start()
+		r.fill(r.log(d, orders, 1), 10)
+		stop := r.run(d)
+		after(2 * time.Minute)
+		if err := d.Delete(orders); err != nil {
+			t.Fatal(err)
+		}
+		after(2 * time.Minute)
+		stop()
+		if stale := d.dirs[0].checkpoints.stale; len(stale) > 0 {
+			t.Errorf("still remembered: %v", stale)
+		}
+		r.close(d)
+	})
+}

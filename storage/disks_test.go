@@ -35,7 +35,7 @@ func (r *rig) startOn(fsys vfs.FS) *Dirs {
 	return d
 }
 
-func failing(kind vfs.Kind, err error) func(vfs.Op) *vfs.Fault {
+func failingAll(kind vfs.Kind, err error) func(vfs.Op) *vfs.Fault {
 	return func(op vfs.Op) *vfs.Fault {
 		if op.Kind == kind {
 			return &vfs.Fault{Err: err}
@@ -205,7 +205,7 @@ func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Ballast = 1 << 16
 		lines, f := r.logged(), vfs.NewFaulty(r.disk)
-		f.SetHook(failing(c.kind, c.err))
+		f.SetHook(failingAll(c.kind, c.err))
 		d := r.startOn(f)
 		r.fill(r.log(d, orders, 1), 50)
 		d.dirs[0].measureSpace()
@@ -220,7 +220,7 @@ func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
 	for _, cause := range []error{syscall.EBADMSG, syscall.ENOTCONN} {
 		r := newRig(t, 1)
 		d, l := r.written()
-		r.f.SetHook(failing(vfs.Write, cause))
+		r.f.SetHook(failingAll(vfs.Write, cause))
 		if fill(l, 1) == nil || len(d.Offline()) != 1 {
 			t.Errorf("%v: %v", cause, d.Problems())
 		}

@@ -23,7 +23,7 @@ func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
 			r := newRig(t, uint64(n))
 			d, l := r.written()
 			r.must(d.checkpointAll(), l.AdvanceStart(46))
-			r.f.SetHook(failing(vfs.Create, syscall.ENOSPC))
+			r.f.SetHook(failingAll(vfs.Create, syscall.ENOSPC))
 			r.f.CrashAt(n, vfs.Changes()...)
 			_ = l.ApplyRetention(fixture.T0)
 			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+files.SuffixDeleted)) {

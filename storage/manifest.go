@@ -3,6 +3,7 @@ package storage
 import (
 	"hash/maphash"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -13,9 +14,10 @@ import (
 const largeManifest = 1000
 
 // writeManifest writes the manifest of a directory if it has changed.
-func (c *checkpointer) writeManifest() error {
+func (c *checkpointer) writeManifest() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	defer func() { c.dir.reportFile(failing.Checkpoints, dirstate.ManifestFile, err) }()
 	if c.listed == c.eachListed(func(dirstate.ManifestEntry) {}) {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -92,6 +93,7 @@ func (d *Dirs) Move(tp files.TopicPartition, path string) error {
 		return &NoSuchLogError{tp}
 	}
 	d.mover.drop(tp)
+	d.mover.reportMove(tp, nil)
 	if s.dir != to {
 		d.mover.add(moveJob{tp, to})
 	}
@@ -183,7 +185,16 @@ func (mv *mover) run(ctx context.Context) {
 			mv.o.Logger.Info("log has moved", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path)
 		case !errors.Is(err, context.Canceled):
 			mv.o.Logger.Warn("cannot move the log", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path, "err", err)
+			mv.reportMove(j.tp, fmt.Errorf("its move to %s was given up: %w", j.to.path, err))
 		}
+	}
+}
+
+// reportMove records a move that has failed. It is not retried, so the failure stays until the next
+// request to move that log.
+func (mv *mover) reportMove(tp files.TopicPartition, err error) {
+	if l, ok := mv.table.get(tp); ok {
+		mv.env.report(failing.Moves, l, err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -35,6 +36,7 @@ type DirsOptions struct {
 	Wall, Mono func() time.Time // nil is time.Now
 	Uptime     func() time.Time // like Mono, but it also runs during suspend; nil is Mono if that is set, else the system's
 	Logger     *slog.Logger     // nil discards
+	Failures   *failing.Tracker
 	Registerer prometheus.Registerer
 	BootID     func() string // changes with every start of the machine; nil reads the kernel's
 	Rand       io.Reader     // for ids; nil is crypto/rand

@@ -4,14 +4,19 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // unlinkInterval is how often deleted segments are checked for the end of their delay, while there are any.
 const unlinkInterval = time.Second
+
+// retentionRetry is the pause after a failure of retention.
+const retentionRetry = 30 * time.Second
 
 // trimQueue holds the logs of a directory whose start has passed the end of a segment.
 type trimQueue struct {
@@ -33,22 +38,34 @@ func (q *trimQueue) take() (logs []*commitlog.Log) {
 }
 
 // runRetention applies retention to all logs of a directory once per interval, the first time soon after the start, and to a
-// trimmed log at once. It unlinks deleted segments when their delay is over.
+// trimmed log at once. It unlinks deleted segments when their delay is over. A log for which either
+// fails does not wait for the next round.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
-	var unlink <-chan time.Time
+	var unlink, retry <-chan time.Time
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
+	failed := map[*commitlog.Log]bool{}
+	finished := func(l *commitlog.Log, err error) {
+		dir.report(failing.Retention, l, err)
+		delete(waiting, l)
+		delete(failed, l)
+		if err != nil && !errors.Is(err, commitlog.ErrClosed) {
+			dir.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
+		}
+		switch {
+		case l.Err() != nil:
+		case err != nil:
+			failed[l] = true
+		case l.Trash().Pending():
+			waiting[l] = true
+		}
+	}
 	apply := func(logs []*commitlog.Log) {
 		for _, l := range logs {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			if err := l.ApplyRetention(dir.clock.checkedNow()); err != nil && !errors.Is(err, commitlog.ErrClosed) {
-				dir.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
-			}
-			if l.Trash().Pending() {
-				waiting[l] = true
-			}
+			finished(l, l.ApplyRetention(dir.clock.checkedNow()))
 		}
 	}
 	for dir.offline() == nil {
@@ -60,23 +77,28 @@ func (dir *directory) runRetention(ctx context.Context) {
 			round = time.After(dir.o.RetentionInterval)
 		case <-dir.trims.wake:
 			apply(dir.trims.take())
+		case <-retry:
+			retry = nil
+			apply(slices.Collect(maps.Keys(failed)))
 		case <-unlink:
 			unlink = nil
-			maps.DeleteFunc(waiting, func(l *commitlog.Log, _ bool) bool { return dir.unlinkDue(l) })
+			for _, l := range slices.Collect(maps.Keys(waiting)) {
+				finished(l, dir.unlinkDue(l))
+			}
 		}
 		if unlink == nil && len(waiting) > 0 {
 			unlink = time.After(unlinkInterval)
 		}
+		if retry == nil && len(failed) > 0 {
+			retry = time.After(retentionRetry)
+		}
 	}
 }
 
-// unlinkDue unlinks the files of a log whose delay is over, and reports whether none are left.
-func (dir *directory) unlinkDue(l *commitlog.Log) (done bool) {
+// unlinkDue unlinks the files of a log whose delay is over.
+func (dir *directory) unlinkDue(l *commitlog.Log) error {
 	if l.Err() != nil {
-		return true
+		return nil // they went with the log, or the next Open removes them
 	}
-	if err := l.Trash().Unlink(dir.clock.checkedNow()); err != nil {
-		dir.o.Logger.Warn("cannot unlink a deleted segment", "dir", l.Dir(), "err", err)
-	}
-	return !l.Trash().Pending()
+	return l.Trash().Unlink(dir.clock.checkedNow())
 }

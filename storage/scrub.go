@@ -2,9 +2,12 @@ package storage
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -14,7 +17,7 @@ type ScrubOptions struct {
 	BytesPerSecond int64         // of each directory; 0 does not scrub
 }
 
-// scrubDelay is from the start of the process to the first round.
+// scrubDelay is from the start of the process to the first round, and from a failure to its retry.
 const scrubDelay = time.Minute
 
 // runScrubber slowly verifies the checksums of a directory's closed segments. Fetches do not verify them, so a flipped bit
@@ -29,41 +32,46 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 	pacer := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
 	pacer.SetRate(float64(o.BytesPerSecond))
-	timer := time.NewTimer(min(scrubDelay, o.Interval))
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
+	var began time.Time // of the last round
+	var logs []*commitlog.Log
+	for wait := min(scrubDelay, o.Interval); tick.Sleep(ctx.Done(), wait); {
+		if now := dir.o.Mono(); len(logs) == 0 || now.Sub(began) >= o.Interval {
+			began, logs = now, slices.Clone(dir.table.logsOf(dir))
+		}
+		logs = slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return dir.scrubLog(ctx, l, &pacer) == nil })
+		if dir.offline() != nil {
 			return
-		case <-timer.C:
 		}
-		began := dir.o.Mono()
-		for _, l := range dir.table.logsOf(dir) {
-			if ctx.Err() != nil || dir.offline() != nil {
-				return
-			}
-			dir.scrubLog(ctx, l, commitlog.ScrubHooks{
-				Pace: func(n int64) error {
-					dir.metrics.scrubbed.Add(float64(n))
-					return pacer.Wait(ctx, n)
-				},
-				Verified: func(s commitlog.Sum) {
-					if dir.o.OnVerified != nil && !l.Config().Compact {
-						dir.o.OnVerified(ctx, l, s)
-					}
-				},
-			})
+		wait = max(time.Second, o.Interval-dir.o.Mono().Sub(began))
+		if len(logs) > 0 { // they could not be read, and do not wait for the next round
+			wait = min(wait, scrubDelay)
 		}
-		timer.Reset(max(time.Second, o.Interval-dir.o.Mono().Sub(began)))
 	}
 }
 
-func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, w commitlog.ScrubHooks) {
-	if dmg, err := l.Scrub(ctx, w); dmg != nil {
+// scrubLog returns an error if the log could not be verified. Damage is a result, and no error.
+func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, pacer *pace.Pacer) error {
+	if ctx.Err() != nil || dir.offline() != nil {
+		return nil
+	}
+	dmg, err := l.Scrub(ctx, commitlog.ScrubHooks{
+		Pace: func(n int64) error {
+			dir.metrics.scrubbed.Add(float64(n))
+			return pacer.Wait(ctx, n)
+		},
+		Verified: func(s commitlog.Sum) {
+			if dir.o.OnVerified != nil && !l.Config().Compact {
+				dir.o.OnVerified(ctx, l, s)
+			}
+		},
+	})
+	dir.report(failing.Scrubber, l, err)
+	if dmg != nil {
 		dir.reportDamage(l, *dmg)
 	} else if err != nil {
 		dir.logger(l).Warn("cannot verify the log", "err", err)
 	}
+	return err
 }
 
 // reportDamage marks a log as damaged and calls OnDamaged, once.

@@ -147,6 +147,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
 		err := sc.dir.preallocator.during(wrote, l.Sync) // a failure reports itself: Options.Offline
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
+		sc.reportSync(l, err)
 		if err == nil {
 			s.dir.checkpoints.progress.add(wrote)
 		} else {

@@ -53,7 +53,9 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 			share.Finish(err)
 		}
 		for i, m := range members { // no log is locked now
-			if shares[i].Notify() == nil {
+			err := shares[i].Notify()
+			sc.reportSync(m.log, err)
+			if err == nil {
 				sc.dir.checkpoints.progress.add(max(m.wrote, leastRead))
 			}
 			m.slot.afterSync(m.log)

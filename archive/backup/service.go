@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -51,6 +52,7 @@ type Options struct {
 	// Wall gives a point its time. Steady is the same clock without its jumps, for expiry.
 	Wall, Steady func() time.Time
 	Logger       *slog.Logger
+	Failures     *failing.Tracker
 	Registry     prometheus.Registerer
 }
 

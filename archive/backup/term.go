@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/archive/backup/sweep"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -191,7 +192,8 @@ func (t *term) scan(ctx context.Context) error {
 	for _, h := range l.Heads {
 		t.noteLocked(h)
 	}
-	t.mu.scanned, t.mu.failed = true, points.Describe(t.mu.last).Lagging
+	t.mu.scanned = true
+	t.setFailedLocked(points.Describe(t.mu.last).Lagging)
 	return nil
 }
 
@@ -221,8 +223,13 @@ func (t *term) sweep(ctx context.Context) {
 		if metadata.ArchivesOf(t.o.Quorum.Image()).Claim().State == metadata.ClaimNone {
 			continue
 		}
+		err := t.sweeper.Sweep(ctx)
+		if errors.Is(err, sweep.ErrRestoring) || ctx.Err() != nil {
+			err = nil
+		}
+		t.o.Failures.Report(failing.Work{Part: failing.Sweep, Owner: t}, err)
 		text := ""
-		if err := t.sweeper.Sweep(ctx); err != nil && !errors.Is(err, sweep.ErrRestoring) && ctx.Err() == nil {
+		if err != nil {
 			t.o.Logger.Warn("the sweep of the store failed", "err", err)
 			text = err.Error()
 		}
@@ -236,12 +243,28 @@ func (t *term) sweep(ctx context.Context) {
 func (t *term) fail(notes []private.Note) {
 	t.mu.Lock()
 	repeated := slices.Equal(t.mu.failed, notes)
-	t.mu.failed = notes
+	t.setFailedLocked(notes)
 	t.mu.Unlock()
 	if len(notes) > 0 && !repeated {
 		t.o.Logger.Warn("no complete backup can be made", "reason", notes[0].Text)
 	}
 }
+
+func (t *term) setFailedLocked(notes []private.Note) {
+	t.mu.failed = notes
+	var err error
+	switch {
+	case len(notes) == 0:
+	case notes[0].Topic == "":
+		err = errors.New(notes[0].Text)
+	default: // the note is only for those who may describe its topic
+		err = errors.New("the last backup is partial; `kctl backup status` names the partitions")
+	}
+	t.o.Failures.Report(failing.Work{Part: failing.Backups, Owner: t}, err)
+}
+
+// Ended reports whether the term is over.
+func (t *term) Ended() bool { return !t.lasts() }
 
 func (t *term) status() private.BackupStatus {
 	t.mu.Lock()

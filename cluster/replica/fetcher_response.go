@@ -69,6 +69,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		return
 	}
 	d.refused.Store(false)
+	d.report(nil)
 	if res.SyncNow {
 		d.awaited.Store(d.p.log.End())
 		d.p.env.requestSync(d.p.log)
@@ -157,5 +158,6 @@ func (s *session) failed(d *followed, err error) {
 	default:
 		log.Warn("replica cannot be written", "err", err)
 	}
+	d.report(err)
 	s.f.backOff(d)
 }

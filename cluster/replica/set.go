@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
@@ -35,6 +36,7 @@ type Options struct {
 	Static    map[string]string // the broker's settings from file, flags and environment
 	Subscribe func() Subscription
 	Logger    *slog.Logger
+	Failures  *failing.Tracker
 	Registry  prometheus.Registerer // nil: metrics are not registered
 
 	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
@@ -77,6 +79,7 @@ type Set struct {
 	sub       func() Subscription
 	owned     func() bool
 	logger    *slog.Logger
+	failures  *failing.Tracker
 	restarted bool // an earlier run has used the log directories
 
 	byName *index[string]
@@ -107,6 +110,7 @@ func NewSet(o Options) *Set {
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
 		byName: newIndex[string](), byID: newIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 	}
+	s.failures = o.Failures
 	s.mu.changed = make(chan struct{})
 	s.replicate(o)
 	s.coming.Store(metadata.Empty())

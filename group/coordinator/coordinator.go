@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -47,6 +48,7 @@ type Options struct {
 	Wall      func() time.Time // nil: time.Now
 	Steady    func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
 	Logger    *slog.Logger
+	Failures  *failing.Tracker
 	Registry  prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
 	ShareStates *store.Store
@@ -63,6 +65,7 @@ type Coordinator struct {
 	wall     func() time.Time
 	steady   func() time.Time
 	logger   *slog.Logger
+	failures *failing.Tracker
 	conf     config.Groups
 	groups   *group.Config
 	settings *Settings
@@ -104,6 +107,7 @@ func New(o Options) *Coordinator {
 		},
 		states: o.ShareStates, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
 	}
+	c.failures = o.Failures
 	c.settings = NewSettings(o.BrokerID, o.Static)
 	c.groups.Kinds = c.kinds()
 	c.shards.Store(&[]*shard{})

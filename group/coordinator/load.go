@@ -8,22 +8,30 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
 // loadRetryDelay is how long after a failed load the next one starts.
 const loadRetryDelay = time.Second
 
+var errSlowLoad = errors.New("it is still being read, or its last records are not on enough replicas yet")
+
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
+	work := failing.Work{Part: failing.Groups, Topic: Topic, Partition: s.part.Index()}
+	work.Owner = failing.While(func() bool { return !s.replaced() })
+	defer s.c.failures.Report(work, nil)
+	firstAttempt := work // its groups wait also while nothing has failed
+	firstAttempt.Grace = failing.Failover
+	s.c.failures.Report(firstAttempt, errSlowLoad)
 	for {
 		err := s.loadOnce(ctx)
-		if err == nil || ctx.Err() != nil {
+		s.c.failures.Report(firstAttempt, nil)
+		if err == nil || ctx.Err() != nil || s.replaced() {
 			return
 		}
-		if s.replaced() {
-			return
-		}
+		s.c.failures.Report(work, err)
 		s.c.metrics.loadFailures.Inc()
 		s.c.logger.Error("cannot load the groups of a partition", "topic", Topic, "partition", s.part.Index(), "err", err)
 		select {

@@ -18,6 +18,9 @@ func RuntimeLimit() int64 {
 	return 0
 }
 
+// LiveHeap is the bytes that the last collection found in use.
+func LiveHeap() int64 { return int64(read("/gc/heap/live:bytes")) }
+
 // Allocate returns a buffer of many megabytes. A released buffer occupies memory until it is
 // collected, and the runtime starts to collect only after an allocation has passed its limit. So
 // Allocate collects first when the heap is near that limit.

@@ -63,7 +63,7 @@ func (r rule) allows(pkg string) bool {
 	}
 	switch pkg { // every package may use the small internal ones
 	case "internal/uuid", "internal/vfs", "internal/properties", "internal/tick", "internal/memory", "internal/lobby",
-		"internal/pattern":
+		"internal/pattern", "internal/failing":
 		return true
 	}
 	return false

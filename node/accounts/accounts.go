@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -35,6 +36,7 @@ type Keeper struct {
 	IsController func() bool
 	Wall         func() time.Time
 	Logger       *slog.Logger
+	Failures     *failing.Tracker
 	Audit        *audit.Logger
 
 	pending []firstusers.User
@@ -49,16 +51,22 @@ func (k *Keeper) Start(ctx context.Context) error {
 	defer cancel()
 	if err := k.createPending(ctx, limited.Done()); err != nil {
 		k.Logger.Warn("cannot create the first users yet: retrying", "err", err)
+		k.Failures.Report(firstUsersWork(), err)
 	}
 	return ctx.Err()
 }
 
+func firstUsersWork() failing.Work { return failing.Work{Part: failing.Setup, Name: "the first users"} }
+
 // Run finishes the work of Start, and removes expired tokens until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	_ = k.createPending(ctx, ctx.Done()) // fails only when ctx ends
+	k.Failures.Report(firstUsersWork(), nil)
+	removal := failing.Work{Part: failing.Controller, Name: "expired delegation tokens"}
 	for tick.Sleep(ctx.Done(), k.Config.Tokens.CheckInterval) {
 		now := k.Wall().UnixMilli()
 		if !k.IsController() || len(delegation.Expired(k.Store.State().AllTokens(), now)) == 0 {
+			k.Failures.Report(removal, nil)
 			continue
 		}
 		err := k.Store.Alter(ctx, func(s *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
@@ -67,6 +75,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			}
 			return cmd, nil
 		})
+		k.Failures.Report(removal, err)
 		if err != nil && ctx.Err() == nil {
 			k.Logger.Warn("cannot remove expired delegation tokens", "err", err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
@@ -33,6 +34,7 @@ type Options struct {
 	Model        *readmodel.Model
 	StoreAnswers func(context.Context) bool
 	Logger       *slog.Logger
+	Failures     *failing.Tracker
 }
 
 // Balancer has no goroutine. The controller calls Step while karst.balance is auto.
@@ -73,10 +75,15 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 		if ctx.Err() != nil || !balance.IsOn(b.o.Cluster.View().Layers()) {
 			return
 		}
-		if err := b.o.Quorum.ProposeEach(ctx, []metadata.Command{c})[0]; err != nil {
-			if !controller.IsConflict(err) {
-				b.o.Logger.Warn("a command of balancing failed", "err", err)
-			}
+		err := b.o.Quorum.ProposeEach(ctx, []metadata.Command{c})[0]
+		if controller.IsConflict(err) {
+			return
+		}
+		b.o.Failures.Report(failing.Work{
+			Part: failing.Moves, Name: "balancing", Grace: failing.Failover, Expiry: failing.Recent,
+		}, err)
+		if err != nil {
+			b.o.Logger.Warn("a command of balancing failed", "err", err)
 			return
 		}
 	}

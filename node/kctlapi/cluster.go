@@ -158,6 +158,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()
 	}
+	out.Background = &private.Background{Failing: failingParts(h.o.Failures, publicWork)}
 	out.OfflineReplicas, _ = h.o.Set.Offline()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {

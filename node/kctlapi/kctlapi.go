@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/mirror/link/control"
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
@@ -37,6 +38,7 @@ type Options struct {
 	Mirrors  *control.Service
 	Archive  *Archive // nil without a store
 	Restores Restores
+	Failures *failing.Tracker
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 	Security      func() *private.Security // nil: not reported

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -39,7 +40,9 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.More = len(a.Logs) - maxProblems
 		a.Logs = a.Logs[:maxProblems]
 	}
-	hideLogs(&a, h.o.Guard.Caller(c))
+	who := h.o.Guard.Caller(c)
+	hideLogs(&a, who)
+	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return seesWork(who, w) })
 	return a
 }
 

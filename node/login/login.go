@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/certs"
@@ -33,6 +34,7 @@ type Options struct {
 	Port      *Port // nil: none was opened before
 	Audit     *audit.Logger
 	Logger    *slog.Logger
+	Failures  *failing.Tracker
 	Registry  prometheus.Registerer
 
 	Revocations func() Revocations // the newest metadata

@@ -191,7 +191,7 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 		}, nil
 	}
 	if l.keys == nil { // its settings cannot change at run time
-		keys, err := ls.openKeySet(o, jaas)
+		keys, err := ls.openKeySet(l.name, o, jaas)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", keySetOption, err)
 		}
@@ -205,7 +205,7 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 }
 
 // openKeySet takes the trust store for the issuer's server from the JAAS options, as Kafka does.
-func (ls *Listeners) openKeySet(o config.OAuth, jaas map[string]string) (*sasl.KeySet, error) {
+func (ls *Listeners) openKeySet(listener string, o config.OAuth, jaas map[string]string) (*sasl.KeySet, error) {
 	k, err := keySetOptions(o)
 	if err != nil {
 		return nil, err
@@ -217,5 +217,6 @@ func (ls *Listeners) openKeySet(o config.OAuth, jaas map[string]string) (*sasl.K
 	if k.Roots, err = trust.LoadTrust(); err != nil {
 		return nil, err
 	}
+	k.Failures, k.Listener = ls.o.Failures, listener
 	return sasl.OpenKeySet(ls.ctx, k, ls.o.Logger)
 }

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs"
@@ -39,7 +40,9 @@ func (m *Member) followKeys(ctx context.Context) error {
 	rejected := ""
 	for tick.Sleep(ctx.Done(), keysInterval) {
 		m.recheckPeers()
-		if err := m.reloadGossipKeys(); err == nil {
+		err := m.reloadGossipKeys()
+		m.o.Failures.Report(failing.Work{Part: failing.Keys, Name: "karst.gossip.key.file"}, err)
+		if err == nil {
 			rejected = ""
 		} else if err.Error() != rejected {
 			rejected = err.Error()

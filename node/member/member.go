@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -34,6 +35,7 @@ type Options struct {
 	Certs       *certs.Watcher
 	Lobby       *lobby.Lobby
 	Logger      *slog.Logger
+	Failures    *failing.Tracker
 	Registry    prometheus.Registerer
 	// Start runs a part until the node stops.
 	Start func(name string, run func(context.Context) error)

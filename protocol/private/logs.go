@@ -31,6 +31,8 @@ type Logs struct {
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
 	// Security is nil from a release up to level 2, and for a user who may not describe settings.
 	Security *Security `json:"security,omitempty"`
+	// Failing is Node.Background with the details that the caller may see.
+	Failing []FailingPart `json:"failing,omitempty"`
 }
 
 // Setting is a value that a release stored or ran with, and that would be refused or read

@@ -111,6 +111,9 @@ type Node struct {
 	Keys *ClusterKeys `json:"keys,omitempty"`
 	// Archive says that it has a store, or reports a restore. DescribeArchive tells more.
 	Archive bool `json:"archive,omitempty"`
+	// Background has only the details that anybody may see; Logs has those for its caller. It is
+	// nil from a release that does not report its background work.
+	Background *Background `json:"background,omitempty"`
 }
 
 // Certificate is the one that a listener uses.

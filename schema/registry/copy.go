@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -85,12 +86,23 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 	}
 	round := c.begun.Add(1)
 	if err := c.read(ctx, strict); err != nil {
+		c.leader.o.Failures.Retry(c.work(), err, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, shortPatience) // requests wait for their turn meanwhile
+			defer cancel()
+			_, err := c.catchUp(ctx, strict)
+			return err
+		})
 		return nil, err
 	}
+	c.leader.o.Failures.Report(c.work(), nil)
 	if c.done = round; strict {
 		c.doneStrict = round
 	}
 	return c.shown.Load(), nil
+}
+
+func (c *localCopy) work() failing.Work {
+	return failing.Work{Part: failing.Registry, Topic: c.leader.o.Topic, Grace: failing.Failover}
 }
 
 func (c *localCopy) read(ctx context.Context, strict bool) error {

@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
@@ -66,6 +67,7 @@ type Options struct {
 	Memory   *memory.Budget
 	Wall     func() time.Time
 	Logger   *slog.Logger
+	Failures *failing.Tracker
 	Registry prometheus.Registerer
 }
 

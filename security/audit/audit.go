@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/internal/failing"
 )
 
 // Kind is the kind of an event.
@@ -74,13 +76,17 @@ type gaps map[string]int
 
 // Logger writes the audit log. A nil Logger records nothing.
 type Logger struct {
+	Failures *failing.Tracker // may be set before Run
+
 	out  io.Writer
 	log  *slog.Logger
 	now  func() time.Time
 	wake chan struct{}
 	lost atomic.Uint64
 
-	failing bool // the last write failed; only Run uses it
+	// unwritten counts the events that failed writes have lost, until a line of the log says so.
+	// Only Run uses it.
+	unwritten map[class]int
 
 	// Run resets the counts every second. While it waits for the disk they stay, which bounds the queue.
 	mu      sync.Mutex
@@ -98,7 +104,7 @@ func New(out io.Writer, log *slog.Logger, now func() time.Time) *Logger {
 	return &Logger{
 		out: out, log: log, now: now, wake: make(chan struct{}, 1),
 		counts: map[account]int{}, repeats: map[Event]int{}, inCall: map[Event]bool{}, dropped: map[account]gaps{},
-		own: debts[account]{}, shared: debts[Kind]{},
+		own: debts[account]{}, shared: debts[Kind]{}, unwritten: map[class]int{},
 	}
 }
 
@@ -205,6 +211,9 @@ func (l *Logger) Lost() uint64 {
 func (l *Logger) Run(ctx context.Context) {
 	var second <-chan time.Time // nil while nothing has been counted, so that an idle broker does not wake
 	for done := false; !done; l.write() {
+		if second == nil && len(l.unwritten) > 0 { // the retry also shows when the cause is gone
+			second = time.After(time.Second)
+		}
 		select {
 		case <-l.wake:
 			if second == nil {
@@ -242,15 +251,31 @@ func (l *Logger) write() {
 	lines := l.queue
 	l.queue = nil
 	l.mu.Unlock()
-	enc := json.NewEncoder(l.out)
+	enc, failedBefore := json.NewEncoder(l.out), len(l.unwritten) > 0
+	err := l.writeGaps(enc)
 	for i := range lines {
-		err := enc.Encode(&lines[i])
-		if err != nil && !l.failing {
-			l.log.Error("cannot write the audit log; events are lost", "err", err)
+		if err == nil {
+			err = enc.Encode(&lines[i])
 		}
-		if l.failing = err != nil; l.failing {
-			l.lost.Add(uint64(len(lines) - i))
-			return
+		if err != nil {
+			l.lost.Add(1)
+			l.unwritten[class{kind: lines[i].Kind, allowed: lines[i].Allowed}] += max(1, lines[i].Dropped)
 		}
 	}
+	if err != nil && !failedBefore {
+		l.log.Error("cannot write the audit log; events are lost", "err", err)
+	}
+	l.Failures.Report(failing.Work{Part: failing.Audit}, err)
+}
+
+// writeGaps says in the log how many events of each class could not be written.
+func (l *Logger) writeGaps(enc *json.Encoder) error {
+	for c, n := range l.unwritten {
+		gap := line{Time: l.now().UTC().Format(timeLayout), Event: Event{Kind: c.kind, Allowed: c.allowed}, Dropped: n}
+		if err := enc.Encode(&gap); err != nil {
+			return err
+		}
+		delete(l.unwritten, c)
+	}
+	return nil
 }

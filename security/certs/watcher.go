@@ -8,6 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/karstlog/karst/internal/failing"
 )
 
 const (
@@ -18,6 +20,8 @@ const (
 
 // Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
 type Watcher struct {
+	Failures *failing.Tracker // may be set before the first Open
+
 	log                         *slog.Logger
 	expiry, failed, listProblem *prometheus.GaugeVec
 
@@ -117,6 +121,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 	if err == nil {
 		err = s.Current().revoked.outdated(s.config.CRL, now)
 	}
+	w.Failures.Report(failing.Work{Part: failing.Certificates, Name: "the revocation lists of " + s.name}, err)
 	if err == nil {
 		s.crlProblem = ""
 		w.listProblem.WithLabelValues(s.name).Set(0)
@@ -128,6 +133,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 }
 
 func (w *Watcher) report(s *Source, err error, now time.Time) {
+	w.Failures.Report(failing.Work{Part: failing.Certificates, Name: s.name}, err)
 	if err == nil {
 		s.failure = ""
 		w.failed.WithLabelValues(s.name).Set(0)

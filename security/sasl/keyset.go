@@ -17,6 +17,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -37,6 +38,8 @@ type KeySetOptions struct {
 	File, URL                    string
 	Roots                        *x509.CertPool // nil: the system's
 	Refresh, Backoff, MaxBackoff time.Duration
+	Failures                     *failing.Tracker
+	Listener                     string // names the set in a failure
 }
 
 // KeySet holds an issuer's public keys. Logins never wait for a fetch, and a failed fetch keeps the old keys.
@@ -45,7 +48,7 @@ type KeySet struct {
 	log     *slog.Logger
 	keys    atomic.Pointer[[]jose.JSONWebKey]
 	unknown chan struct{} // a token named a key that is not in the set
-	failing bool
+	failed  bool          // the last load
 }
 
 // OpenKeySet loads the keys. A bad file is an error. An unreachable issuer is only logged, so that it cannot keep the
@@ -65,7 +68,7 @@ func OpenKeySet(ctx context.Context, o KeySetOptions, log *slog.Logger) (*KeySet
 func (k *KeySet) Run(ctx context.Context) {
 	const minPause = 10 * time.Millisecond
 	for backoff := k.o.Backoff; ctx.Err() == nil; k.refresh(ctx) {
-		if k.failing {
+		if k.failed {
 			backoff = max(min(backoff, k.o.MaxBackoff), minPause)
 			tick.Sleep(ctx.Done(), backoff)
 			backoff *= 2
@@ -84,12 +87,13 @@ func (k *KeySet) Run(ctx context.Context) {
 
 func (k *KeySet) refresh(ctx context.Context) {
 	err := k.load(ctx)
-	if source := k.o.File + k.o.URL; err != nil && !k.failing && ctx.Err() == nil {
+	if source := k.o.File + k.o.URL; err != nil && !k.failed && ctx.Err() == nil {
 		k.log.Error("cannot load the OAUTHBEARER key set; retrying", "source", source, "keys_in_use", len(*k.keys.Load()), "err", err)
-	} else if err == nil && k.failing {
+	} else if err == nil && k.failed {
 		k.log.Info("OAUTHBEARER key set loaded", "source", source)
 	}
-	k.failing = err != nil
+	k.failed = err != nil
+	k.o.Failures.Report(failing.Work{Part: failing.Keys, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
 }
 
 func (k *KeySet) load(ctx context.Context) error {

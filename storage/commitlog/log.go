@@ -164,5 +164,15 @@ func (l *Log) Producers() []producer.Info {
 	return l.writer.mu.producers.Infos()
 }
 
+// ProducerCount is the number of producers in memory. It does not load the log.
+func (l *Log) ProducerCount() int {
+	if !l.segments.loaded() || l.Err() != nil {
+		return 0
+	}
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	return l.writer.mu.producers.Len()
+}
+
 // noLimit as ReadOptions.Before reads to the end.
 const noLimit = math.MaxInt64

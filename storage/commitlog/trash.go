@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -67,7 +68,7 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 	return due
 }
 
-// Unlink unlinks the files that are due, and on a full disk all. The next Open removes those that fail.
+// Unlink unlinks the files that are due, and on a full disk all. Those that fail stay due.
 func (t *Trash) Unlink(now time.Time) error {
 	if t.dir().fullError() != nil {
 		now = time.Time{}
@@ -75,7 +76,8 @@ func (t *Trash) Unlink(now time.Time) error {
 	var err error
 	for _, f := range t.take(now) {
 		if rerr := t.fs().Remove(f.name); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
-			err = errors.Join(err, rerr)
+			err = cmp.Or(err, rerr)
+			t.add(f.name, f.due)
 		}
 	}
 	return err

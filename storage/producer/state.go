@@ -253,6 +253,9 @@ type Info struct {
 	TxnFirst         int64 // first offset of its open transaction, -1 for none
 }
 
+// Len is the number of producers.
+func (ps *State) Len() int { return len(ps.byID) }
+
 // Infos describes all producers, ordered by id.
 func (ps *State) Infos() []Info {
 	var infos []Info

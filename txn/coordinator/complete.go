@@ -153,6 +153,7 @@ func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
 		return
 	}
 	_, err := c.propose(ctx, metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: c.wallMillis()})
+	c.reportProposal(err)
 	if err != nil { // the next sweep retries
 		c.o.Logger.Debug("transaction is marked but not completed", "txn", t.ID, "err", err)
 		return
@@ -167,6 +168,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 	epoch, err := c.epoch()
 	if err != nil {
 		c.o.Logger.Error("transactions cannot be completed", "err", err)
+		c.reportProposal(err)
 		return partitions, true
 	}
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
@@ -193,6 +195,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 		for i, err := range a.errs {
 			if err != nil {
 				missing = append(missing, a.partitions[i])
+				c.reportMissingMarker(im, t, a.partitions[i], err)
 				deposed = deposed || errors.As(err, new(*producer.CoordinatorEpochError))
 			}
 		}

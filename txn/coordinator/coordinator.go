@@ -20,6 +20,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -69,6 +70,7 @@ type Options struct {
 	Wall                          func() time.Time // nil: time.Now
 	Steady                        func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
 	Logger                        *slog.Logger
+	Failures                      *failing.Tracker
 	Registry                      prometheus.Registerer // nil: metrics are not registered
 }
 

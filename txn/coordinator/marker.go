@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
@@ -36,12 +37,13 @@ type Offsets interface {
 
 // marker writes the markers of the partitions that this broker leads.
 type marker struct {
-	set     *replica.Set
-	offsets Offsets
-	wall    func() time.Time
-	quorum  Quorum
-	logger  *slog.Logger
-	metrics *metrics
+	set      *replica.Set
+	offsets  Offsets
+	wall     func() time.Time
+	quorum   Quorum
+	logger   *slog.Logger
+	failures *failing.Tracker
+	metrics  *metrics
 
 	mu struct {
 		sync.Mutex
@@ -71,6 +73,7 @@ const (
 
 func (m *marker) init(o Options, counted *metrics) {
 	m.set, m.offsets, m.wall, m.quorum, m.logger, m.metrics = o.Set, o.Offsets, o.Wall, o.Quorum, o.Logger, counted
+	m.failures = o.Failures
 }
 
 // Mark writes the markers of partitions that this broker leads, for the coordinator of transactions, which may be another
@@ -215,6 +218,7 @@ func (m *marker) write(p *replica.Partition, d metadata.Decision, g *producer.Tx
 			m.write(p, d, g, fenced.Newest, done)
 			return
 		}
+		m.reportWrite(p, err)
 		done(err)
 	})
 }

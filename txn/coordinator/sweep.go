@@ -85,6 +85,7 @@ func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) {
 			return
 		}
 		for i, err := range c.o.Quorum.ProposeEach(ctx, cs) {
+			c.reportProposal(err)
 			if err == nil {
 				c.proposed(cs[i])
 			}

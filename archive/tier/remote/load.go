@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -68,6 +69,12 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 // failLocked gives a span's error to its next reader, after a delay.
 func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	r.metrics.failures.Inc()
+	if r.o.Failures != nil { // a read of other offsets proves nothing, so only the expiry ends it
+		r.o.Failures.Report(failing.Work{
+			Part: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
+			Grace: failing.Failover, Expiry: failing.Recent,
+		}, fmt.Errorf("offset %d: %w", s.from, err))
+	}
 	if time.Since(r.warned) >= warnInterval {
 		r.warned = time.Now()
 		r.o.Logger.Error("cannot read archived records; consumers retry",

@@ -22,9 +22,11 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -47,6 +49,9 @@ type Options struct {
 	Pointer  func(metadata.PartitionID) metadata.Pointer
 	Memory   *memory.Budget // with a StoreCache
 	Logger   *slog.Logger
+	Failures *failing.Tracker
+	// Topic names a topic in a failure. It must not block, and may be nil without Failures.
+	Topic    func(uuid.UUID) string
 	Registry prometheus.Registerer // nil: metrics are not registered
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/tick"
@@ -48,6 +49,7 @@ type Options struct {
 	Memory   *memory.Budget
 	Now      func() time.Time // the clock of retention
 	Logger   *slog.Logger
+	Failures *failing.Tracker
 	Registry prometheus.Registerer
 }
 
@@ -132,7 +134,28 @@ func (u *Uploader) needsJob(v *view) bool {
 		err = u.o.Owner.Halted()
 	}
 	t := u.track(v, func(t *track) { t.decided(now, due, err) })
+	u.report(v, t.err)
 	return due && err == nil && !now.Before(t.retryAt)
+}
+
+// report allows for the moment in which a broker has not yet read who owns the store.
+func (u *Uploader) report(v *view, err error) {
+	u.o.Failures.Report(failing.Work{
+		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: trackedID{u, v.id},
+		Grace: failing.Failover,
+	}, err)
+}
+
+// trackedID lasts while the uploader has work for a partition.
+type trackedID struct {
+	u  *Uploader
+	id metadata.PartitionID
+}
+
+func (t trackedID) Ended() bool {
+	t.u.mu.Lock()
+	defer t.u.mu.Unlock()
+	return t.u.mu.tracks[t.id] == nil
 }
 
 // start runs the job for which the caller has taken a place in u.jobs.
@@ -175,6 +198,7 @@ func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
 	t.job = nil
 	t.ended(time.Now(), j, err, u.o.Config.TaskInterval)
 	failures := t.failures
+	u.report(v, t.err)
 	u.mu.Unlock()
 	if err == nil {
 		return

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
@@ -30,7 +31,9 @@ var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 // forward writes the queue's dead letters (KIP-1191) until none is left. A record stays in flight until its letter is
 // committed and synced, so a failover or a power cut may repeat a letter and cannot lose one.
 func (q *queue) forward(ctx context.Context) {
-	for failing := false; !q.closed.Load(); {
+	work := q.failingWork(failing.DeadLetters)
+	defer q.s.o.Failures.Report(work, nil)
+	for failed := false; !q.closed.Load(); {
 		var due []share.Batch
 		q.update(func(p *share.Partition) {
 			due = p.DeadLetters(maxLetters)
@@ -47,13 +50,14 @@ func (q *queue) forward(ctx context.Context) {
 			q.s.metrics.dropped(q, due, err)
 			err = nil
 		}
+		q.s.o.Failures.Report(work, err)
 		if err == nil {
 			q.update(func(p *share.Partition) { p.Archive(due) })
 			q.flush()
-		} else if !failing {
+		} else if !failed {
 			q.warn("cannot write dead letters; retrying", err)
 		}
-		if failing = err != nil; failing && !tick.Sleep(ctx.Done(), sweepInterval) {
+		if failed = err != nil; failed && !tick.Sleep(ctx.Done(), sweepInterval) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/internal/failing"
 )
 
 const (
@@ -202,7 +203,23 @@ func (q *queue) outcomeLocked(err error) {
 		}
 	}
 	q.failure = err
+	if !errors.Is(err, store.ErrNotAvailable) {
+		err = nil // other errors are answers about the group, and no failure of the coordinator
+	}
+	work := q.failingWork(failing.ShareGroups)
+	work.Expiry = failing.Recent // it is tried again only while members fetch
+	q.s.o.Failures.Report(work, err)
 }
+
+func (q *queue) failingWork(part failing.Part) failing.Work {
+	return failing.Work{
+		Part: part, Topic: q.part.Topic(), Partition: q.key.Partition, Group: q.key.Group, Owner: q,
+		Grace: failing.Failover,
+	}
+}
+
+// Ended reports whether the queue is closed.
+func (q *queue) Ended() bool { return q.closed.Load() }
 
 func (q *queue) warn(message string, err error) {
 	q.s.o.Logger.Warn(message, "group", q.key.Group, "topic", q.part.Topic(), "partition", q.key.Partition, "err", err)

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -39,6 +40,7 @@ type Options struct {
 	CreateDeadLetterTopic func(ctx context.Context, name string) error
 	Wall                  func() time.Time
 	Logger                *slog.Logger
+	Failures              *failing.Tracker
 	Registry              prometheus.Registerer
 }
 

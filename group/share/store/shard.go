@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -91,11 +92,8 @@ func founds(op *share.Op, old, next *share.State) bool {
 func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, err error) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if sh.states == nil {
-		if err := sh.load(); err != nil {
-			sh.states = nil
-			return nil, 0, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
-		}
+	if err := sh.loadLocked(); err != nil {
+		return nil, 0, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
 	}
 	now, im := sh.store.o.Wall().UnixMilli(), sh.store.o.Set.Image()
 	changed, founding := map[share.Key]*share.State{}, false
@@ -126,6 +124,35 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, er
 		sh.founded = sh.end
 	}
 	return results, sh.end, sh.founded, err
+}
+
+// loadLocked loads the states, unless that is done. After a failure it is retried without a
+// request.
+func (sh *shard) loadLocked() error {
+	if sh.states != nil {
+		return nil
+	}
+	work := failing.Work{
+		Part: failing.ShareGroups, Topic: Topic, Partition: sh.part.Index(), Owner: sh, Grace: failing.Failover,
+	}
+	err := sh.load()
+	if err == nil {
+		sh.store.o.Failures.Report(work, nil)
+		return nil
+	}
+	sh.states = nil
+	sh.store.o.Failures.Retry(work, err, func(context.Context) error {
+		sh.mu.Lock()
+		defer sh.mu.Unlock()
+		return sh.loadLocked()
+	})
+	return err
+}
+
+// Ended reports whether the leadership is over.
+func (sh *shard) Ended() bool {
+	_, err := sh.part.Ends(sh.epoch)
+	return err != nil
 }
 
 func isCurrent(im *metadata.Image, op *share.Op) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -40,6 +41,7 @@ type Options struct {
 	CreateTopic func()
 	Wall        func() time.Time
 	Logger      *slog.Logger
+	Failures    *failing.Tracker
 }
 
 // Store is this broker's part of the state and its way to the other parts.
@@ -72,7 +74,7 @@ func (s *Store) Run(ctx context.Context) error {
 	for tick.Sleep(ctx.Done(), time.Minute) {
 		s.mu.Lock()
 		for i, sh := range s.shards {
-			if _, err := sh.part.Ends(sh.epoch); err != nil {
+			if sh.Ended() {
 				delete(s.shards, i)
 			}
 		}

@@ -41,9 +41,10 @@ type Finding struct {
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
 
-	unhealthy bool    // see Reasons
-	brokers   []int32 // it follows from their absence, if they are all down
-	ownFix    bool    // Fix says more than to start those
+	unhealthy bool     // see Reasons
+	brokers   []int32  // it follows from their absence, if they are all down
+	ownFix    bool     // Fix says more than to start those
+	toldBy    []string // see withoutRepeats
 }
 
 // Check is the rule for one id.
@@ -83,6 +84,9 @@ func Checks() []Check {
 		{"replicas-differ", "replicas with other records than their leader", Logs | Topics, replicasDiffer, nil},
 		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", Logs, replicasAhead, nil},
 		{"leader-behind-archive", "leaders that wait for archived records", Logs, leadersBehindArchive, nil},
+		{backgroundFailing, "coordinators and background work that fail", Logs, failingWork(false), nil},
+		{"background-unknown", "brokers that do not report their background work", 0, backgroundUnknown, nil},
+		{memoryOverLimit, "brokers whose memory stays above their limit", Logs, failingWork(true), nil},
 		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, held, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
 		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},
@@ -121,6 +125,7 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 			ID: NotChecked, Severity: Info, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
 		})
 	}
+	found = withoutRepeats(found)
 	Sort(found)
 	return underCauses(found)
 }

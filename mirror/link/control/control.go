@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/extras"
@@ -37,6 +38,7 @@ type Options struct {
 	Progress func(mirror string) []mirror.Progress
 	Wall     func() time.Time
 	Logger   *slog.Logger
+	Failures *failing.Tracker
 }
 
 // Service is one broker's part. Without a mirror it only waits for images.

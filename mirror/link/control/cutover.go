@@ -287,6 +287,7 @@ func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metad
 		delete(c.frozenAt, t.Name)
 	}
 	err := c.source.thaw(limited, m, topics)
+	c.report("the freeze at the source", c.thawing, err)
 	if err != nil && ctx.Err() == nil {
 		c.log.Warn("cannot lift the freeze at the source yet", "err", err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/extras"
@@ -41,6 +42,9 @@ type poller struct {
 	due    time.Time // of the next refresh; only the main goroutine uses it
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
+	// copying lasts while the poller runs and the mirror fetches; thawing, while it has a freeze to
+	// lift.
+	copying, thawing failing.Owner
 
 	mu struct {
 		sync.Mutex
@@ -63,6 +67,14 @@ func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
 }
 
 func (p *poller) run(ctx context.Context) {
+	while := func(wanted func(*metadata.Mirror) bool) failing.Owner {
+		return failing.While(func() bool {
+			m, exists := p.current()
+			return ctx.Err() == nil && exists && wanted(m)
+		})
+	}
+	p.copying = while(func(m *metadata.Mirror) bool { return m.State.Fetches() })
+	p.thawing = while(func(m *metadata.Mirror) bool { return len(mirror.ToThaw(m)) > 0 })
 	var err error
 	if p.source, err = connect(p.s.o.Config.Key, p.head); err != nil {
 		p.polled(err)
@@ -125,12 +137,13 @@ func (p *poller) current() (*metadata.Mirror, bool) {
 
 // holdFailed stops retention and compaction on the partitions that have failed.
 func (p *poller) holdFailed(ctx context.Context, m *metadata.Mirror) {
-	if mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
-		return
+	var err error
+	if !mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
+		err = p.s.change(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+			return mirror.Roles(v.Image, t.Mirror), nil
+		})
 	}
-	err := p.s.change(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		return mirror.Roles(v.Image, t.Mirror), nil
-	})
+	p.report("its failed partitions", failing.Until(ctx), err)
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn("cannot stop the retention of failed partitions yet", "err", err)
 	}
@@ -192,11 +205,18 @@ func (p *poller) polled(err error) {
 		p.mu.polledAt = time.Now()
 	}
 	p.mu.Unlock()
+	p.report("the source's topics", p.copying, err)
 	if err != nil && !failed {
 		p.log.Warn("cannot follow the source's topics", "err", err)
 	} else if err == nil && failed {
 		p.log.Info("following the source's topics again")
 	}
+}
+
+func (p *poller) report(what string, owner failing.Owner, err error) {
+	p.s.o.Failures.Report(failing.Work{
+		Part: failing.Mirrors, Name: "mirror " + p.name + ", " + what, Owner: owner, Grace: failing.Failover,
+	}, err)
 }
 
 func errorText(err error) string {
@@ -250,6 +270,7 @@ func (p *poller) runExtras(ctx context.Context) {
 		p.mu.Lock()
 		p.mu.extrasError = errorText(err)
 		p.mu.Unlock()
+		p.report("group offsets, ACLs and quotas", p.copying, err)
 		tick.Sleep(ctx.Done(), p.s.o.Config.Refresh/2)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/batch"
@@ -160,7 +161,17 @@ func (p *partition) delay(now time.Time, err error) {
 	p.mu.follower.Recheck()
 	p.mu.retryAt = now.Add(min(firstPause<<min(p.mu.attempts, 10), longestPause))
 	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
+	p.report(err)
 }
+
+func (p *partition) report(err error) {
+	p.source.set.o.Failures.Report(failing.Work{
+		Part: failing.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: failing.Failover,
+	}, err)
+}
+
+// Ended reports whether nobody will try to copy the partition again.
+func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Load() }
 
 // lastingProblem returns the error that keeps recurring, or nil.
 func (p *partition) lastingProblem() error {
@@ -184,6 +195,7 @@ func (p *partition) succeeded() {
 	defer p.mu.Unlock()
 	if p.mu.follower.Verified() {
 		p.mu.attempts, p.mu.problem = 0, nil
+		p.report(nil)
 	}
 }
 
@@ -193,6 +205,7 @@ func (p *partition) fail(f *mirror.Failure) {
 	p.mu.follower.Recheck()
 	p.mu.failure = f
 	p.mu.Unlock()
+	p.report(nil) // it is no longer retried, and the mirror's state says so
 	p.source.logger.Error("mirrored partition has failed and keeps its records; see kctl mirror recover",
 		"topic", p.key.topic, "partition", p.key.index, "offset", f.At, "err", f.Text)
 	p.source.recorder.touch(p)

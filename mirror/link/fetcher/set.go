@@ -27,6 +27,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/mirror"
@@ -40,6 +41,7 @@ type Options struct {
 	Propose   func(context.Context, metadata.Command) error
 	Memory    *memory.Pool
 	Logger    *slog.Logger
+	Failures  *failing.Tracker
 }
 
 // Set is the fetchers of all mirrors on this broker. Without a mirror it only waits for images.

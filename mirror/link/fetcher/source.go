@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/security/dial"
 )
@@ -45,6 +46,7 @@ type source struct {
 	clients []*kgo.Client
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+	stopped atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -105,6 +107,9 @@ func (s *source) connect() error {
 
 func (s *source) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
+	s.set.o.Failures.Report(failing.Work{
+		Part: failing.Mirrors, Name: "mirror " + s.name, Owner: failing.Until(ctx),
+	}, s.unusable)
 	if s.unusable == nil {
 		s.running.Go(func() { s.router.run(ctx) })
 		s.running.Go(func() { s.recorder.run(ctx) })
@@ -112,6 +117,7 @@ func (s *source) start(ctx context.Context) {
 }
 
 func (s *source) stop() {
+	s.stopped.Store(true)
 	s.cancel()
 	for _, c := range s.clients {
 		c.Close() // also ends a request that is still connecting

@@ -4,6 +4,8 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/internal/memory"
 )
 
 const (
@@ -18,7 +20,7 @@ const (
 type headroom struct{ given atomic.Bool }
 
 func (h *headroom) brokerGone() {
-	if liveHeap() >= largeHeap {
+	if memory.LiveHeap() >= largeHeap {
 		h.give(func(end func()) { time.AfterFunc(failoverTime, end) })
 	}
 }

@@ -4,8 +4,9 @@ import (
 	"context"
 	"runtime"
 	"runtime/debug"
-	"runtime/metrics"
 	"time"
+
+	"github.com/karstlog/karst/internal/memory"
 )
 
 const (
@@ -19,10 +20,10 @@ const (
 // since. Making or recovering many partitions leaves as much garbage as they need themselves, and
 // Go would keep that memory. The function sleeps between collections, and returns when ctx ends.
 func releaseAfterGrowth(ctx context.Context, quietFor time.Duration, release func()) {
-	var settled uint64 // the live heap after the last release
+	var settled int64 // the live heap after the last release
 	for collected := nextCollection(); ; {
 		var quiet <-chan time.Time
-		live := liveHeap()
+		live := memory.LiveHeap()
 		if settled = min(settled, live); live-settled > max(leastGrowth, settled/8) {
 			quiet = time.After(quietFor)
 		}
@@ -33,7 +34,7 @@ func releaseAfterGrowth(ctx context.Context, quietFor time.Duration, release fun
 			collected = nextCollection()
 		case <-quiet:
 			release()
-			settled = liveHeap()
+			settled = memory.LiveHeap()
 		}
 	}
 }
@@ -49,11 +50,4 @@ func nextCollection() <-chan struct{} {
 	done := make(chan struct{})
 	runtime.AddCleanup(new([32]byte), func(c chan struct{}) { close(c) }, done)
 	return done
-}
-
-// liveHeap is the bytes that the last collection found in use.
-func liveHeap() uint64 {
-	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(sample)
-	return sample[0].Value.Uint64()
 }

@@ -7,19 +7,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestMemoryIsReleasedOnceAfterEachGrowth(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	var largest atomic.Uint64 // live heap at a release
+	var largest atomic.Int64 // live heap at a release
 	var repeated atomic.Bool
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		releaseAfterGrowth(ctx, time.Millisecond, func() {
 			releaseMemory()
-			if live := liveHeap(); live < largest.Swap(live)+leastGrowth/2 {
+			if live := memory.LiveHeap(); live < largest.Swap(live)+leastGrowth/2 {
 				repeated.Store(true)
 			}
 		})

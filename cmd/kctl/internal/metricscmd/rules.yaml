@@ -84,6 +84,24 @@ groups:
         expr: increase(karst_cluster_unclean_elections_total[1h]) > 0 or increase(karst_replica_committed_truncations_total[1h]) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} saw an unclean election or truncated committed records"}
+      - alert: KarstClientsBlocked
+        expr: >-
+          karst_background_failing_seconds{part=~"(group|share|transaction)-coordinator|transaction-markers|schema-registry|syncs"}
+          > 30
+        labels: {severity: critical}
+        annotations: {summary: "Clients wait because the part {{ $labels.part }} of {{ $labels.instance }} fails; run kctl doctor"}
+      - alert: KarstAuditLogFailing
+        expr: karst_background_failures{part="audit-log"} > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot write its audit log, and loses events; run kctl doctor"}
+      - alert: KarstMemoryOverLimit
+        expr: karst_background_failing_seconds{part="memory"} > 60
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} needs more memory than its limit allows; run kctl doctor"}
+      - alert: KarstBackgroundWorkFailing
+        expr: karst_background_failing_seconds{part!="memory"} > 600
+        labels: {severity: warning}
+        annotations: {summary: "The part {{ $labels.part }} of {{ $labels.instance }} has failed for {{ $value | humanizeDuration }}; run kctl doctor"}
       - alert: KarstGroupBehind
         expr: karst_group_time_lag_seconds > 600
         for: 10m

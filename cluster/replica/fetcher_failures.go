@@ -1,0 +1,30 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/internal/failing"
+)
+
+// report records whether the follower could write what its leader has sent. A replica that a
+// reassignment adds is not counted as out of sync, so its failure is the only sign of a stuck move.
+func (d *followed) report(err error) {
+	set := d.f.all.set
+	work := failing.Work{
+		Part: failing.Replication, Topic: d.p.Topic(), Partition: d.p.Index(), Owner: d, Grace: failing.Failover,
+	}
+	other := work
+	other.Part = failing.Moves
+	if slices.Contains(d.p.role.Load().meta.Adding, set.self) {
+		work, other = other, work
+	}
+	set.failures.Report(other, nil) // a move may have begun or ended since the last report
+	set.failures.Report(work, err)
+}
+
+// Ended reports whether the partition is no longer fetched in this way.
+func (d *followed) Ended() bool {
+	d.f.mu.Lock()
+	defer d.f.mu.Unlock()
+	return d.gone
+}

@@ -1,0 +1,94 @@
+package failing
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+var errFirst, errSecond = errors.New("first"), errors.New("second")
+
+func expect(t *testing.T, tr *Tracker, failures int) {
+	t.Helper()
+	if got := tr.Failures(); len(got) != failures {
+		t.Fatalf("want %d failures, got %+v", failures, got)
+	}
+}
+
+func TestFailureHasItsStartAndItsLastError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr, w := NewTracker(), Work{Part: Retention, Topic: "t", Partition: 3}
+		other := Work{Part: Retention, Topic: "u"}
+		tr.Report(w, errFirst)
+		time.Sleep(time.Minute)
+		tr.Report(other, errFirst)
+		tr.Report(w, errSecond)
+		s := tr.Summaries()
+		if len(s) != 1 || s[0].Count != 2 || s[0].Subject() != "t-3" ||
+			s[0].Err != errSecond || s[0].For != time.Minute {
+			t.Errorf("%+v", s)
+		}
+		tr.Report(other, nil)
+		expect(t, tr, 1)
+		tr.Report(w, nil)
+		expect(t, tr, 0)
+	})
+}
+
+func TestFailureEndsWithItsOwner(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	tr := NewTracker()
+	tr.Report(Work{Part: Groups, Owner: Until(ctx)}, errFirst)
+	tr.Report(Work{Part: Groups, Owner: Until(ctx)}, errSecond)
+	expect(t, tr, 1)
+	cancel()
+	expect(t, tr, 0)
+}
+
+func TestShortFailuresAreNotShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := NewTracker()
+		waits, repeats := Work{Part: Groups, Grace: Failover}, Work{Part: Markers, Grace: Failover, Expiry: Recent}
+		tr.Report(waits, errFirst)
+		tr.Report(repeats, errFirst)
+		expect(t, tr, 0)
+		time.Sleep(Failover)
+		expect(t, tr, 1) // one failed attempt says nothing of work that may have been dropped
+		tr.Report(waits, nil)
+		tr.Report(repeats, errFirst)
+		expect(t, tr, 1)
+		time.Sleep(Recent + time.Second)
+		tr.Report(repeats, errFirst) // it begins a new row
+		expect(t, tr, 0)
+	})
+}
+
+func TestRetryNoticesThatTheCauseIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr, w := NewTracker(), Work{Part: Registry}
+		defer testkit.Run(t, tr.Run)()
+		var calls atomic.Int32
+		again := func(context.Context) error {
+			if calls.Add(1)%3 != 0 {
+				return errSecond
+			}
+			return nil
+		}
+		for round := int32(1); round <= 2; round++ {
+			tr.Retry(w, errFirst, again)
+			tr.Retry(w, errFirst, again)
+			time.Sleep(5 * retryInterval / 2)
+			expect(t, tr, 1)
+			time.Sleep(time.Minute)
+			expect(t, tr, 0)
+			if calls.Load() != 3*round {
+				t.Fatalf("%d calls after round %d", calls.Load(), round)
+			}
+		}
+	})
+}

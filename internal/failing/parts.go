@@ -1,0 +1,60 @@
+package failing
+
+// Part is a kind of background work. Its text is a label of metrics, and stays in every release.
+type Part string
+
+// The parts.
+const (
+	Groups       Part = "group-coordinator"
+	ShareGroups  Part = "share-coordinator"
+	Transactions Part = "transaction-coordinator"
+	Markers      Part = "transaction-markers"
+	Registry     Part = "schema-registry"
+	DeadLetters  Part = "dead-letters"
+	Replication  Part = "replication"
+	Moves        Part = "moves"
+	Syncs        Part = "syncs"
+	Checkpoints  Part = "checkpoints"
+	Compaction   Part = "compaction"
+	Retention    Part = "retention"
+	Scrubber     Part = "scrubber"
+	Uploads      Part = "uploads"
+	ArchiveReads Part = "archive-reads"
+	Backups      Part = "backups"
+	Sweep        Part = "sweep"
+	Mirrors      Part = "mirrors"
+	Audit        Part = "audit-log"
+	Certificates Part = "certificates"
+	Keys         Part = "keys"
+	Controller   Part = "controller"
+	Setup        Part = "setup"
+	Memory       Part = "memory"
+)
+
+// Parts lists all parts.
+func Parts() []Part {
+	return []Part{
+		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Replication, Moves, Syncs, Checkpoints,
+		Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit, Certificates, Keys,
+		Controller, Setup, Memory,
+	}
+}
+
+// Summary is the failures of one Part: the oldest, and how many there are.
+type Summary struct {
+	Failure
+	Count int
+}
+
+// Summaries sums up Failures for each part that has any.
+func (t *Tracker) Summaries() (out []Summary) {
+	at := map[Part]int{}
+	for _, f := range t.Failures() {
+		if _, seen := at[f.Part]; !seen {
+			at[f.Part] = len(out)
+			out = append(out, Summary{Failure: f})
+		}
+		out[at[f.Part]].Count++
+	}
+	return out
+}

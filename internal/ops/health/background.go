@@ -1,0 +1,170 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The ids of the findings that come from package failing.
+const (
+	backgroundFailing = "background-failing"
+	memoryOverLimit   = "memory-over-limit"
+)
+
+// partRule says what the failure of a part means.
+type partRule struct {
+	effect   string
+	severity Severity
+	// stopsClients makes the cluster unhealthy. Other failures do not hold up a rolling restart,
+	// which may be what mends them.
+	stopsClients bool
+	fix          string   // default: retriedFix
+	toldBy       []string // findings that say more about it, and then stand alone
+}
+
+const retriedFix = "remove the cause; the broker tries again by itself"
+
+func ruleOf(part failing.Part) partRule {
+	stops := func(effect string) partRule { return partRule{effect: effect, severity: Critical, stopsClients: true} }
+	warns := func(effect string, toldBy ...string) partRule {
+		return partRule{effect: effect, severity: Warning, toldBy: toldBy}
+	}
+	switch part {
+	case failing.Groups:
+		return stops("groups can neither join nor commit, because their coordinator has not loaded")
+	case failing.ShareGroups:
+		return stops("share groups get no records, because their state cannot be loaded or saved")
+	case failing.Transactions:
+		return stops("transactions are not completed, so their producers and read_committed consumers wait")
+	case failing.Markers:
+		return stops("transaction markers are not written, so read_committed consumers wait")
+	case failing.Registry:
+		return stops("the schema registry cannot read its topic")
+	case failing.Syncs:
+		return stops("logs are not synced, so a power cut may lose their records and karst.durability=fsync waits")
+	case failing.Audit:
+		return partRule{effect: "the audit log cannot be written, and its events are lost", severity: Critical}
+	case failing.ArchiveReads:
+		return partRule{effect: "consumers cannot read archived records", severity: Critical, fix: checkStore}
+	case failing.DeadLetters:
+		return warns("dead letters of share groups are not written, and their records stay in flight")
+	case failing.Replication:
+		return warns("followers cannot write what their leaders send")
+	case failing.Moves:
+		r := warns("replicas are not moved")
+		r.fix = "remove the cause. A reassignment then goes on by itself. A move between log directories must be " +
+			"requested again; to give it up, request a move to the directory that has the log"
+		return r
+	case failing.Checkpoints:
+		return warns("checkpoints are not written, so a start after a crash takes longer")
+	case failing.Compaction:
+		return warns("logs are not compacted, and grow")
+	case failing.Retention:
+		return warns("old records are not deleted from the disk")
+	case failing.Scrubber:
+		return warns("checksums are not verified, so damage stays unnoticed")
+	case failing.Uploads:
+		return warns("records are not uploaded to the store", "upload-failing", "store-halted")
+	case failing.Backups:
+		return warns("no complete backup is made", "backup-failing")
+	case failing.Sweep:
+		return warns("objects that nothing needs stay in the store", "sweep-failing")
+	case failing.Mirrors:
+		return warns("a mirror does not follow its source", "mirror-source-down", "mirror-stalled")
+	case failing.Certificates:
+		return warns("renewed certificates or revocation lists are not in use",
+			"certificate-renewal-rejected", "crl-outdated")
+	case failing.Keys:
+		return warns("keys are not reloaded, and the old ones stay in use")
+	case failing.Controller:
+		return warns("the controller cannot record a change of the metadata")
+	case failing.Setup:
+		return warns("topics or users that the settings name are not created")
+	case failing.Memory:
+		r := warns("it needs more memory than its limit allows, so it is slow and a container may kill it")
+		r.fix = "raise karst.memory.limit and the container's limit, add brokers, or reduce what the largest owner " +
+			"holds; docs/memory.md says what bounds each"
+		return r
+	}
+	return warns("background work fails") // of a later release
+}
+
+// failingWork returns the rule for the part Memory, or for all others.
+func failingWork(memory bool) func(*Snapshot) []Finding {
+	return func(s *Snapshot) (out []Finding) {
+		for _, m := range s.Members() {
+			for _, p := range s.failingOn(m) {
+				if (failing.Part(p.Part) == failing.Memory) == memory {
+					out = append(out, s.failureFinding(m.ID, p))
+				}
+			}
+		}
+		return out
+	}
+}
+
+// failingOn prefers the answer about the logs, which has more details.
+func (s *Snapshot) failingOn(m Member) []private.FailingPart {
+	if m.Node.Background == nil {
+		return nil
+	}
+	i := slices.IndexFunc(s.Logs, func(l private.Logs) bool { return l.Broker == m.ID })
+	if i >= 0 && len(s.Logs[i].Failing) > 0 {
+		return s.Logs[i].Failing
+	}
+	return m.Node.Background.Failing
+}
+
+func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
+	rule := ruleOf(failing.Part(p.Part))
+	f := Finding{
+		Severity: rule.severity, Subject: BrokerSubject(broker) + " " + p.Part, Fix: cmp.Or(rule.fix, retriedFix),
+		Evidence:  fmt.Sprintf("for %s, %s", millis(p.ForMs), rule.effect),
+		unhealthy: rule.stopsClients, toldBy: rule.toldBy,
+	}
+	switch {
+	case p.Reason == "" && len(s.Logs) == 0:
+		f.Fix = "`kctl doctor` names the cause"
+	case p.Reason == "":
+		f.Fix = "ask a user with Describe on all topics and groups, and DescribeConfigs on the cluster, to run " +
+			"`kctl doctor`"
+	case p.Subject == "":
+		f.Evidence += ": " + p.Reason + andMore(p.Count)
+	default:
+		f.Evidence += ": " + p.Subject + ": " + p.Reason + andMore(p.Count)
+	}
+	return f
+}
+
+// withoutRepeats drops each failure of background work that another finding describes.
+func withoutRepeats(found []Finding) []Finding {
+	ids := map[string]bool{}
+	for _, f := range found {
+		ids[f.ID] = true
+	}
+	return slices.DeleteFunc(found, func(f Finding) bool {
+		return slices.ContainsFunc(f.toldBy, func(id string) bool { return ids[id] })
+	})
+}
+
+// backgroundUnknown is only info, so that a rolling upgrade fails no check.
+func backgroundUnknown(s *Snapshot) []Finding {
+	var ids []int32
+	for _, m := range s.Members() {
+		if m.Responded && m.Node.Background == nil {
+			ids = append(ids, m.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	return []Finding{{
+		Severity: Info, Subject: BrokerList(ids),
+		Fix:      "finish the upgrade; until then only the log shows such failures",
+		Evidence: "an earlier release does not report whether its coordinators and background work fail",
+	}}
+}

@@ -1,0 +1,37 @@
+package kctlapi
+
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// failingParts lists every part that fails, whoever asks, and the details of those that are
+// visible.
+func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (out []private.FailingPart) {
+	for _, s := range failures.Summaries() {
+		p := private.FailingPart{Part: string(s.Part), Count: s.Count, ForMs: s.For.Milliseconds()}
+		if visible(s.Work) {
+			p.Subject, p.Reason = s.Subject(), s.Err.Error()
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+// publicWork reports whether a failure can name nothing that ACLs hide.
+func publicWork(w failing.Work) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
+
+// seesWork asks for DescribeConfigs where an error may quote a setting, such as a path or a URL.
+func seesWork(who caller, w failing.Work) bool {
+	switch {
+	case publicWork(w):
+		return true
+	case w.Group != "" && !who.Sees(acl.Group, w.Group):
+		return false
+	case w.Topic != "":
+		return who.Sees(acl.Topic, w.Topic)
+	}
+	return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+}

@@ -1,0 +1,93 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol"
+)
+
+// The limit bounds requests and buffers. Groups, producers and partitions take what they need, and
+// once they fill the limit, Go collects garbage all the time and a container is close to its kill.
+
+const (
+	memoryInterval = 2 * time.Second
+	// memoryLooks is how many looks in a row must find the heap too large. A burst passes sooner.
+	memoryLooks = 3
+	// ownerLooks is after how many further looks the largest owner is estimated again.
+	ownerLooks = 30
+)
+
+// watchMemory reports a live heap that stays above the limit of Go's runtime, if that has one.
+func (n *Node) watchMemory(ctx context.Context) error {
+	collectorLimit := memory.RuntimeLimit()
+	if collectorLimit == 0 {
+		return nil
+	}
+	limit := humanize.Size(cmp.Or(n.o.Config.Process.MemoryLimit, collectorLimit))
+	work, owner := failing.Work{Part: failing.Memory}, memoryOwner{}
+	for above := 0; tick.Sleep(ctx.Done(), tick.Until(time.Now(), memoryInterval)); {
+		live := memory.LiveHeap()
+		if live <= collectorLimit {
+			above = 0
+			n.failures.Report(work, nil)
+			continue
+		}
+		above++
+		if above < memoryLooks {
+			continue
+		}
+		if (above-memoryLooks)%ownerLooks == 0 {
+			owner = n.largestMemoryOwner()
+		}
+		err := fmt.Errorf("%s are in use with a limit of %s; the largest owner is %s, with about %s",
+			humanize.Size(live), limit, owner.name, humanize.Size(owner.bytes))
+		n.failures.Report(work, err)
+		if above == memoryLooks {
+			n.log.Warn("the broker needs more memory than its limit allows", "err", err)
+		}
+	}
+	return nil
+}
+
+type memoryOwner struct {
+	name  string
+	bytes int64
+}
+
+// largestMemoryOwner estimates from counts, since a heap profile would be too costly to keep. The
+// sizes are rough; the owner that has outgrown the limit is ahead by far.
+func (n *Node) largestMemoryOwner() memoryOwner {
+	const perGroup, perMember, perOffset = 2 << 10, 1 << 10, 100
+	const perProducer, perTxn, perReplica, perConnection = 250, 400, 5 << 10, 30 << 10
+	var groups, replicas, producers, connections int
+	_ = n.groups.Each(func(g *group.Group) { // those that are still loading are left out
+		groups += perGroup + perMember*g.Members()
+		for _, o := range g.Offsets() {
+			groups += perOffset + len(o.Metadata)
+		}
+	})
+	for _, dir := range n.dirs.Describe() {
+		for _, info := range dir.Logs {
+			if l, ok := n.dirs.Get(info.TopicPartition); ok {
+				replicas, producers = replicas+1, producers+l.ProducerCount()
+			}
+		}
+	}
+	n.server.EachConn(func(protocol.ConnUsage) { connections++ })
+	return slices.MaxFunc([]memoryOwner{
+		{"groups and their offsets", int64(groups)},
+		{"producers", int64(producers) * perProducer},
+		{"transactional ids", int64(n.quorum.Image().TxnCount()) * perTxn},
+		{"partitions", int64(replicas) * perReplica},
+		{"connections", int64(connections) * perConnection},
+	}, func(a, b memoryOwner) int { return cmp.Compare(a.bytes, b.bytes) })
+}

@@ -1,0 +1,16 @@
+package private
+
+// Background is what a broker says about its background work.
+type Background struct {
+	Failing []FailingPart `json:"failing,omitempty"`
+}
+
+// FailingPart sums up the failures of one part, and describes the oldest.
+type FailingPart struct {
+	Part  string `json:"part"` // a failing.Part
+	Count int    `json:"count"`
+	ForMs int64  `json:"for_ms"`
+	// These are empty where they could name what the caller may not describe.
+	Subject string `json:"subject,omitempty"`
+	Reason  string `json:"reason,omitempty"`
+}

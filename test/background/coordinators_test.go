@@ -1,0 +1,113 @@
+package background
+
+import (
+	"context"
+	"runtime/debug"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/security/certs/certstest"
+)
+
+// restartUnreadable restarts with a topic whose log opens, and whose records then cannot be read.
+func (s *site) restartUnreadable(topic string) {
+	s.stop()
+	s.breakDiskIf(func(op vfs.Op) bool {
+		return op.Kind == vfs.Read && strings.Contains(op.Path, topic) &&
+			strings.Contains(string(debug.Stack()), "commitlog.(*Slice)")
+	})
+	s.boot()
+}
+
+func groupsDoNotLoad(s *site) {
+	s.start(1)
+	s.createTopic("t")
+	var offsets kadm.Offsets
+	offsets.AddOffset("t", 0, 7, -1)
+	s.must(kadm.NewClient(s.client()).CommitAllOffsets(s.patience(), "g", offsets))
+	s.restartUnreadable("__consumer_offsets")
+	s.fails("__consumer_offsets-0", stopped)
+	if status, body := s.Broker(1).Ready(); status != 200 {
+		s.Errorf("one stuck partition has taken the broker out of service: %s", body)
+	}
+	s.mend()
+	s.recovers()
+	fetched, err := kadm.NewClient(s.client()).FetchOffsets(s.patience(), "g")
+	if o, _ := fetched.Lookup("t", 0); err != nil || o.At != 7 {
+		s.Errorf("%+v, %v", o, err)
+	}
+}
+
+func (s *site) worker(topic string) *kgo.Client {
+	s.MustKctl("config", "set", "group", "workers", "share.auto.offset.reset=earliest")
+	return s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))
+}
+
+// The only request has given up before the cause goes, so the broker must notice that by itself.
+func shareStateDoesNotLoad(s *site) {
+	s.start(1, "share.coordinator.write.timeout.ms=500")
+	s.createTopic("t")
+	s.produce("t", "a")
+	worker := s.worker("t")
+	s.poll(worker, "a")
+	worker.Close()
+	s.restartUnreadable("__share_group_state")
+	s.Kctl("group", "describe", "workers", "--timeout", "3s")
+	s.fails("__share_group_state-0", stopped)
+	s.mend()
+	s.recovers()
+}
+
+func deadLetterIsNotWritten(s *site) {
+	s.start(1)
+	s.createTopic("t")
+	s.createTopic("dlq.t", "errors.deadletterqueue.group.enable=true")
+	s.MustKctl("config", "set", "group", "workers", "errors.deadletterqueue.topic.name=dlq.t",
+		"errors.deadletterqueue.copy.record.enable=true")
+	s.produce("t", "bad")
+	s.produce("dlq.t", "first")
+	s.breakAppends("dlq.t")
+	worker := s.worker("t")
+	s.poll(worker, "bad").Ack(kgo.AckReject)
+	s.must(worker.FlushAcks(s.patience()))
+	s.fails("t-0", working)
+	s.mend()
+	s.recovers()
+	s.poll(s.client(kgo.ConsumeTopics("dlq.t")), "bad")
+}
+
+func markerIsNotWritten(s *site) {
+	s.start(1)
+	s.createTopic("t")
+	producer := s.client(kgo.TransactionalID("p"))
+	s.must(producer.BeginTransaction())
+	s.must(producer.ProduceSync(s.patience(), &kgo.Record{Topic: "t", Value: []byte("a")}).FirstErr())
+	s.breakAppends("t")
+	ended := make(chan struct{})
+	ctx, cancel := context.WithCancel(s.Context())
+	go func() {
+		defer close(ended)
+		_ = producer.EndTransaction(ctx, kgo.TryCommit) // the decision stands, also if the answer is late
+	}()
+	defer func() { cancel(); <-ended }()
+	s.fails(errDisk.Error(), stopped)
+	s.mend()
+	s.recovers()
+	s.poll(s.client(kgo.ConsumeTopics("t"), kgo.FetchIsolationLevel(kgo.ReadCommitted())), "a")
+}
+
+func schemasDoNotLoad(s *site) {
+	s.start(1)
+	s.MustKctl("schema", "register", "t-value", "-f", certstest.File(s.T, `{"type":"string"}`), "--type", "avro")
+	s.restartUnreadable("_schemas")
+	s.Kctl("schema", "list", "--timeout", "3s")
+	s.fails("_schemas-0", stopped)
+	s.mend()
+	s.recovers()
+	if out := s.MustKctl("schema", "list"); !strings.Contains(out, "t-value") {
+		s.Error(out)
+	}
+}

@@ -1,0 +1,132 @@
+package background
+
+import (
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// segments writes n segments. The topic must have segment.ms=1.
+func (s *site) segments(topic string, n int) {
+	s.Helper()
+	cl := s.client()
+	defer cl.Close()
+	for i := range n {
+		at := time.Now().Add(time.Duration(i-n) * time.Second)
+		r := &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte("v"), Timestamp: at}
+		s.must(cl.ProduceSync(s.patience(), r).FirstErr())
+	}
+}
+
+// failsUntilMended is the end of a case whose only cause is the disk.
+func (s *site) failsUntilMended(clients effect) {
+	s.Helper()
+	s.fails(errDisk.Error(), clients)
+	s.mend()
+	s.recovers()
+}
+
+func syncFails(s *site) {
+	s.start(1)
+	s.createTopic("t", "segment.ms=1")
+	s.segments("t", 1)
+	s.breakDisk(vfs.SyncDir, "/t-0")
+	s.segments("t", 3)
+	s.failsUntilMended(stopped)
+}
+
+func checkpointIsNotWritten(s *site) {
+	s.start(1)
+	s.createTopic("t")
+	s.breakDisk(vfs.Create, "replication-offset-checkpoint")
+	s.produce("t", "a")
+	s.failsUntilMended(working)
+}
+
+func compactionFails(s *site) {
+	s.start(1)
+	s.breakDisk(vfs.Create, ".cleaned")
+	s.createTopic("t", "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0.01")
+	s.segments("t", 4)
+	s.failsUntilMended(working)
+}
+
+func segmentIsNotDeleted(s *site) {
+	s.start(1)
+	s.createTopic("t", "segment.ms=1")
+	s.segments("t", 3)
+	s.breakDisk(vfs.Create, "/t-0/karst")
+	s.MustKctl("config", "set", "topic", "t", "retention.bytes=1")
+	s.failsUntilMended(working)
+}
+
+func segmentIsNotUnlinked(s *site) {
+	s.start(1)
+	s.createTopic("t", "segment.ms=1", "file.delete.delay.ms=1")
+	s.segments("t", 3)
+	s.breakDisk(vfs.Remove, ".deleted")
+	s.MustKctl("config", "set", "topic", "t", "retention.bytes=1")
+	s.failsUntilMended(working)
+}
+
+func scrubberCannotRead(s *site) {
+	s.start(1, "karst.scrub.interval.ms=1000")
+	s.createTopic("t", "segment.ms=1")
+	s.segments("t", 3)
+	s.breakDisk(vfs.Read, "/t-0/00000000000000000000.log")
+	s.failsUntilMended(working)
+}
+
+func (s *site) breakAppends(topic string) {
+	s.breakDiskIf(func(op vfs.Op) bool {
+		return op.Kind == vfs.Write && strings.Contains(op.Path, "/"+topic+"-0/") && strings.HasSuffix(op.Path, ".log")
+	})
+}
+
+func followerCannotWrite(s *site) {
+	s.start(2)
+	s.MustKctl("topic", "create", "t", "--assignments", "0:1,2", "-c", "min.insync.replicas=1")
+	s.breakAppends("t")
+	cl := s.client(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite())
+	s.must(cl.ProduceSync(s.patience(), &kgo.Record{Topic: "t"}).FirstErr())
+	s.failsUntilMended(working)
+}
+
+func newReplicaCannotWrite(s *site) {
+	s.start(2)
+	s.MustKctl("topic", "create", "t", "--assignments", "0:1")
+	s.produce("t", "a")
+	s.breakAppends("t")
+	s.MustKctl("partition", "reassign", "t", "--away-from", "1", "--yes")
+	s.failsUntilMended(working)
+}
+
+func logCannotChangeDirectory(s *site) {
+	s.start(1, "log.dirs={data}/a,{data}/b")
+	s.createTopic("t")
+	s.produce("t", "a")
+	admin := kadm.NewClient(s.client())
+	dirs, err := admin.DescribeBrokerLogDirs(s.patience(), 1, nil)
+	s.must(err)
+	to := filepath.Join(s.Broker(1).Data, "a")
+	if _, there := dirs.Lookup(to, "t", 0); there {
+		to = filepath.Join(s.Broker(1).Data, "b")
+	}
+	move := func() {
+		var req kadm.AlterReplicaLogDirsReq
+		req.Add(to, kadm.TopicsSet{"t": {0: {}}})
+		_, err := admin.AlterBrokerReplicaLogDirs(s.patience(), 1, req)
+		s.must(err)
+	}
+	s.breakDisk(vfs.Mkdir, "-future")
+	move()
+	s.fails(errDisk.Error(), working)
+	s.mend()
+	move()
+	s.recovers()
+}

@@ -1,0 +1,87 @@
+package background
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+var cases = map[failing.Part][]func(*site){
+	failing.Groups:       {groupsDoNotLoad},
+	failing.ShareGroups:  {shareStateDoesNotLoad},
+	failing.Transactions: {markerIsNotWritten},
+	failing.Markers:      {markerIsNotWritten},
+	failing.Registry:     {schemasDoNotLoad},
+	failing.DeadLetters:  {deadLetterIsNotWritten},
+	failing.Replication:  {followerCannotWrite},
+	failing.Moves:        {newReplicaCannotWrite, logCannotChangeDirectory},
+	failing.Syncs:        {syncFails},
+	failing.Checkpoints:  {checkpointIsNotWritten},
+	failing.Compaction:   {compactionFails},
+	failing.Retention:    {segmentIsNotDeleted, segmentIsNotUnlinked},
+	failing.Scrubber:     {scrubberCannotRead},
+	failing.Uploads:      {uploadFails},
+	failing.ArchiveReads: {archiveCannotBeRead},
+	failing.Backups:      {backupFails},
+	failing.Sweep:        {sweepFails},
+	failing.Mirrors:      {sourceIsDown},
+	failing.Audit:        {auditLogCannotBeWritten},
+	failing.Certificates: {renewalIsRejected},
+	failing.Keys:         {keySetIsBroken, gossipKeyIsBroken},
+	failing.Setup:        {initialTopicLacksBrokers},
+}
+
+// testedElsewhere has the parts that cannot be made to fail here.
+var testedElsewhere = map[failing.Part]string{
+	failing.Memory:     "TestMemoryOverTheLimit needs a process of its own",
+	failing.Controller: "package cluster gives the controller a command that the metadata log refuses",
+}
+
+func TestEveryPartHasACase(t *testing.T) {
+	for _, part := range failing.Parts() {
+		if len(cases[part]) == 0 && testedElsewhere[part] == "" {
+			t.Errorf("no test makes %s fail", part)
+		}
+	}
+}
+
+// The cases mostly wait for a grace period, so they all run at once, whatever -parallel says.
+func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
+	testkit.Slow(t)
+	var all sync.WaitGroup
+	for part, tests := range cases {
+		for i, test := range tests {
+			all.Go(func() {
+				t.Run(fmt.Sprint(part, "-", i+1), func(t *testing.T) { test(&site{T: t, part: part}) })
+			})
+		}
+	}
+	all.Wait()
+}
+
+func TestEveryPartHasAnAlert(t *testing.T) {
+	rules := proc.NewCluster(t, 1).MustKctl("metrics", "rules")
+	var selected []failing.Part
+	selector := regexp.MustCompile(`karst_background_\w+\{part(=~|=|!=)"([^"]+)"\}`)
+	for _, m := range selector.FindAllStringSubmatch(rules, -1) {
+		matches := regexp.MustCompile("^(" + m[2] + ")$")
+		parts := slices.DeleteFunc(failing.Parts(), func(p failing.Part) bool {
+			return matches.MatchString(string(p)) == (m[1] == "!=")
+		})
+		if len(parts) == 0 {
+			t.Errorf("%s selects no part", m[0])
+		}
+		selected = append(selected, parts...)
+	}
+	for _, part := range failing.Parts() {
+		if !slices.Contains(selected, part) {
+			t.Errorf("no alert for %s", part)
+		}
+	}
+}

@@ -1,0 +1,117 @@
+package background
+
+import (
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+)
+
+func (s *site) startWithStore(extra ...string) *s3test.Server {
+	store := s3test.Start(s.T)
+	all := []string{
+		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=100", "karst.backup.interval.ms=0",
+	}
+	for name, value := range store.Settings() {
+		all = append(all, name+"="+value)
+	}
+	s.start(1, append(all, extra...)...)
+	await(s.T, "the broker may upload", func() bool {
+		found, _, ok := s.Findings("store-halted")
+		return ok && len(found) == 0
+	})
+	return store
+}
+
+var denied = objectstest.Fault{Err: objects.ErrDenied}
+
+// toldOnceBy checks that doctor leaves the failure to the finding that says more about it.
+func (s *site) toldOnceBy(id string) {
+	s.Helper()
+	out, _, _ := s.Kctl("doctor", "--only", "background-failing,"+id)
+	if !strings.Contains(out, id) || strings.Contains(out, "broker 1 "+string(s.part)) {
+		s.Errorf("want only %s:\n%s", id, out)
+	}
+}
+
+func uploadFails(s *site) {
+	store := s.startWithStore()
+	s.createTopic("t", "remote.storage.enable=true", "segment.ms=1")
+	store.SetFault(denied, objects.Put)
+	s.segments("t", 3)
+	s.fails("t-0", working)
+	s.toldOnceBy("upload-failing")
+	store.SetFaults(nil)
+	s.recovers()
+}
+
+func archiveCannotBeRead(s *site) {
+	store := s.startWithStore()
+	s.createTopic("t", "remote.storage.enable=true", "segment.ms=1", "local.retention.ms=1")
+	s.produce("t", "old")
+	s.segments("t", 3)
+	admin := kadm.NewClient(s.client())
+	await(s.T, "the first record is only in the store", func() bool {
+		starts, err := admin.ListLocalLogStartOffsets(s.patience(), "t")
+		start, _ := starts.Lookup("t", 0)
+		return err == nil && start.Offset > 0
+	})
+	store.SetFaults(func(r objectstest.Request) objectstest.Fault {
+		if r.Op == objects.Get && r.Name != "owner" {
+			return denied
+		}
+		return objectstest.Fault{}
+	})
+	consumer, read := s.client(kgo.ConsumeTopics("t")), make(chan struct{})
+	go func() {
+		defer close(read)
+		for s.Context().Err() == nil && consumer.PollFetches(s.Context()).NumRecords() == 0 {
+		}
+	}()
+	s.Cleanup(func() { <-read })
+	s.fails("t-0", working)
+	store.SetFaults(nil)
+	s.recovers()
+}
+
+func backupFails(s *site) {
+	store := s.startWithStore("karst.backup=true", "karst.backup.interval.ms=1000")
+	s.createTopic("t")
+	store.SetFault(denied, objects.Put)
+	s.fails("no complete backup", working)
+	s.toldOnceBy("backup-failing")
+	store.SetFaults(nil)
+	s.recovers()
+}
+
+func sweepFails(s *site) {
+	store := s.startWithStore("karst.store.sweep.interval.ms=500")
+	store.SetFault(denied, objects.List)
+	s.fails("stay in the store", working)
+	s.toldOnceBy("sweep-failing")
+	store.SetFaults(nil)
+	s.recovers()
+}
+
+func sourceIsDown(s *site) {
+	source := &site{T: s.T}
+	source.start(1)
+	source.createTopic("t")
+	source.produce("t", "a")
+	s.start(1, "mirror.metadata.refresh.interval.ms=500")
+	s.MustKctl("mirror", "create", "old", "--from", source.Broker(1).Addr)
+	s.poll(s.client(kgo.ConsumeTopics("t")), "a")
+	source.stop()
+	s.fails("does not follow its source", working)
+	source.boot()
+	s.recovers()
+
+	source.stop() // a mirror that is given up no longer fails
+	s.fails("does not follow its source", working)
+	s.MustKctl("mirror", "failover", "old", "--yes")
+	s.recovers()
+}

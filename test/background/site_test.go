@@ -1,0 +1,241 @@
+// Package background makes each kind of background work fail, and checks that the metric, the
+// finding and the status of `kctl doctor` say so, and that they stop saying so when the cause is
+// gone.
+//
+// The brokers run in this process, so that their disks can fail in single operations. kctl is the
+// real binary.
+package background
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
+
+// site is a cluster at the addresses of a proc.Cluster, whose processes are never started.
+type site struct {
+	*testing.T
+	*proc.Cluster
+	part     failing.Part
+	settings []string
+	disks    []*vfs.Faulty
+	stops    []func()
+}
+
+// start starts n brokers. In a setting, {data} stands for the broker's data directory, {addr} for
+// its address, and {spare} for another one that a single broker does not use.
+func (s *site) start(n int, extra ...string) {
+	s.Cluster = proc.NewCluster(s.T, n)
+	s.settings = append([]string{
+		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
+		"group.initial.rebalance.delay.ms=0", "log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=100",
+		"replica.high.watermark.checkpoint.interval.ms=200", "karst.disk.reserve=1MiB",
+	}, extra...)
+	for range n {
+		s.disks = append(s.disks, vfs.NewFaulty(vfs.NewMem(1)))
+	}
+	s.Cleanup(s.stop)
+	s.boot()
+}
+
+func (s *site) boot() {
+	s.Helper()
+	var nodes []*node.Node
+	for i, b := range s.Brokers {
+		sets := []string{
+			"karst.data=" + b.Data, "listeners=" + b.Addr, "karst.http.addr=" + b.HTTP, fmt.Sprint("node.id=", i+1),
+		}
+		if len(s.Brokers) > 1 {
+			sets = append(sets, "karst.cluster.addr="+b.Cluster, "karst.gossip.addr="+b.Gossip, "karst.join="+s.Seeds(),
+				fmt.Sprint("karst.bootstrap.expect=", len(s.Brokers)))
+		}
+		places := strings.NewReplacer("{data}", b.Data, "{addr}", b.Addr, "{spare}", b.Cluster)
+		for _, set := range s.settings {
+			sets = append(sets, places.Replace(set))
+		}
+		loaded, err := settings.Load(settings.Options{Sets: sets, Embedded: true})
+		s.must(err)
+		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
+		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: s.disks[i], Logger: logger})
+		nodes, s.stops = append(nodes, n), append(s.stops, testkit.Run(s.T, n.Run))
+	}
+	for _, n := range nodes {
+		select {
+		case <-n.Ready():
+		case <-time.After(time.Minute):
+			s.Fatal("a broker is not ready")
+		}
+	}
+}
+
+func (s *site) stop() {
+	s.mend()
+	for _, stop := range s.stops {
+		stop()
+	}
+	s.stops = nil
+}
+
+func (s *site) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+// errDisk is an error that does not take a log directory offline.
+const errDisk = syscall.EMFILE
+
+// breakDisk fails the last broker's operations of one kind on the paths that contain text.
+func (s *site) breakDisk(kind vfs.Kind, text string) {
+	s.breakDiskIf(func(op vfs.Op) bool { return op.Kind == kind && strings.Contains(op.Path, text) })
+}
+
+func (s *site) breakDiskIf(fails func(vfs.Op) bool) {
+	s.disks[len(s.disks)-1].SetHook(func(op vfs.Op) *vfs.Fault {
+		if fails(op) {
+			return &vfs.Fault{Err: errDisk}
+		}
+		return nil
+	})
+}
+
+func (s *site) mend() {
+	for _, d := range s.disks {
+		d.SetHook(nil)
+	}
+}
+
+func (s *site) patience() context.Context {
+	ctx, cancel := context.WithTimeout(s.Context(), 2*time.Minute)
+	s.Cleanup(cancel)
+	return ctx
+}
+
+func (s *site) client(opts ...kgo.Opt) *kgo.Client {
+	s.Helper()
+	cl, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(s.Bootstrap()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(0),
+		kgo.FetchMaxWait(200 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
+		kgo.RequestRetries(1000), kgo.RetryTimeout(2 * time.Minute), kgo.UnknownTopicRetries(-1),
+	}, opts...)...)
+	s.must(err)
+	s.Cleanup(cl.Close)
+	return cl
+}
+
+func (s *site) createTopic(name string, configs ...string) {
+	s.Helper()
+	args := []string{"topic", "create", name, "-p", "1"}
+	for _, c := range configs {
+		args = append(args, "-c", c)
+	}
+	s.MustKctl(args...)
+}
+
+// produce writes each value in a batch of its own, with the same key.
+func (s *site) produce(topic string, values ...string) {
+	s.Helper()
+	cl := s.client()
+	defer cl.Close()
+	for _, v := range values {
+		s.must(cl.ProduceSync(s.patience(), &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(v)}).FirstErr())
+	}
+}
+
+// poll waits for a record with a value.
+func (s *site) poll(cl *kgo.Client, value string) *kgo.Record {
+	s.Helper()
+	for ctx := s.patience(); ctx.Err() == nil; {
+		for _, r := range cl.PollFetches(ctx).Records() {
+			if string(r.Value) == value {
+				return r
+			}
+		}
+	}
+	s.Fatalf("no record %q", value)
+	return nil
+}
+
+// metric is the sum over all brokers, for the part under test.
+func (s *site) metric(name string) (sum float64) {
+	for _, b := range s.Brokers {
+		sum += b.Metric(fmt.Sprintf("%s{part=%q}", name, s.part))
+	}
+	return sum
+}
+
+func (s *site) findings() (found []proc.Finding, status int, ok bool) {
+	found, status, ok = s.Findings("background-failing")
+	return slices.DeleteFunc(found, func(f proc.Finding) bool {
+		return !strings.HasSuffix(f.Subject, " "+string(s.part))
+	}), status, ok
+}
+
+// fails waits until the part is reported with a cause. If that stops clients, the cluster must be
+// unhealthy.
+func (s *site) fails(cause string, clients effect) {
+	s.Helper()
+	await(s.T, "the metric shows the failure", func() bool { return s.metric("karst_background_failures") > 0 })
+	if s.metric("karst_background_failing_seconds") <= 0 {
+		s.Error("the failure has no age")
+	}
+	found, status, _ := s.findings()
+	if status != 10 || len(found) == 0 || !strings.Contains(found[0].Evidence, cause) {
+		s.Fatalf("want status 10 and the cause %q, got %d and %+v", cause, status, found)
+	}
+	out, _, status := s.Kctl("cluster", "health")
+	if named := strings.Contains(out, string(s.part)); named != bool(clients) || clients == stopped && status != 10 {
+		s.Errorf("cluster health has the status %d:\n%s", status, out)
+	}
+	if clients == stopped && found[0].Severity != "critical" {
+		s.Errorf("%+v", found[0])
+	}
+}
+
+// effect says whether a failure stops clients.
+type effect bool
+
+const stopped, working effect = true, false
+
+// recovers waits until nothing is reported as failing.
+func (s *site) recovers() {
+	s.Helper()
+	await(s.T, "the metric shows no failure", func() bool {
+		return s.metric("karst_background_failures")+s.metric("karst_background_failing_seconds") == 0
+	})
+	await(s.T, "doctor exits with 0", func() bool {
+		found, status, ok := s.Findings("background-failing")
+		return ok && status == 0 && len(found) == 0
+	})
+}
+
+// await is testkit.Eventually for conditions that are costly to check and take seconds.
+func await(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	testkit.Eventually(t, what, func() bool {
+		done := ok()
+		if !done {
+			time.Sleep(200 * time.Millisecond)
+		}
+		return done
+	})
+}

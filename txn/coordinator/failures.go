@@ -1,0 +1,74 @@
+package coordinator
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// retried describes work that fails during every failover, and that another broker may take over.
+func retried(part failing.Part, owner failing.Owner) failing.Work {
+	return failing.Work{Part: part, Owner: owner, Grace: failing.Failover, Expiry: failing.Recent}
+}
+
+// controllerRole lasts while this broker is the coordinator.
+type controllerRole struct{ c *Coordinator }
+
+func (r controllerRole) Ended() bool { return !r.c.o.Quorum.IsLeader() }
+
+// undone lasts while this broker has to complete a prepared transaction.
+type undone struct {
+	controllerRole
+	id       string
+	revision uint64
+}
+
+func (u undone) Ended() bool {
+	t, ok := u.c.o.Quorum.Image().Txn(u.id)
+	return !ok || t.Revision != u.revision || u.controllerRole.Ended()
+}
+
+// reportProposal records the outcome of a command that the coordinator has made by itself. One that
+// finds the transaction changed shows that the metadata log works.
+func (c *Coordinator) reportProposal(err error) {
+	if errors.As(err, new(*metadata.TxnConflictError)) {
+		err = nil
+	}
+	c.o.Failures.Report(retried(failing.Transactions, controllerRole{c}), err)
+}
+
+// reportMissingMarker records that a transaction cannot be completed, because a leader has not
+// written its marker. A partition without a leader has a finding of its own.
+func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, at metadata.TxnPartition, err error) {
+	work := retried(failing.Transactions, undone{controllerRole{c}, t.ID, t.Revision})
+	work.Topic, _ = partitionOf(im, at)
+	work.Partition = at.Partition
+	c.o.Failures.Report(work, fmt.Errorf("its leader does not write the marker that ends a transaction: %w", err))
+}
+
+// leadership lasts while this broker leads a partition in one epoch.
+type leadership struct {
+	p     *replica.Partition
+	epoch metadata.LeaderEpoch
+}
+
+func (l leadership) Ended() bool {
+	_, err := l.p.Ends(l.epoch)
+	return err != nil
+}
+
+// reportWrite records the outcome of a marker's append. A marker that the producer's state refuses
+// shows that the log works.
+func (m *marker) reportWrite(p *replica.Partition, err error) {
+	if err != nil && (errors.As(err, new(*producer.EpochError)) || errors.As(err, new(*producer.TxnChangedError))) {
+		err = nil
+	}
+	_, epoch := p.Leader()
+	work := retried(failing.Markers, leadership{p, epoch})
+	work.Topic, work.Partition = p.Topic(), p.Index()
+	m.failures.Report(work, err)
+}
