@@ -144,11 +144,6 @@ func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error
 }
 
 func (l *loader) batch(b batch.Batch) error {
-	// Compaction keeps some batches without their records. It empties a marker only after all
-	// batches of its transaction are gone, so an emptied marker has nothing left to end.
-	if b.RecordCount() == 0 {
-		return nil
-	}
 	if b.Control() {
 		return l.marker(b)
 	}
@@ -176,7 +171,7 @@ func (l *loader) batch(b batch.Batch) error {
 // marker applies or discards the pending offsets of a transaction.
 func (l *loader) marker(b batch.Batch) error {
 	kind, _, err := batch.ParseControl(b)
-	if err != nil {
+	if !kind.EndsTxn() { // damaged, or emptied by compaction
 		return err
 	}
 	for _, g := range l.open[b.ProducerID()] {

@@ -58,8 +58,21 @@ func TestParseControlToleratesUnknownTypesAndLaterVersions(t *testing.T) {
 	_ = wantError[*InvalidError](t, err)
 	_, _, err = ParseControl(build(t, o, Record{Key: []byte{0}}))
 	_ = wantError[*InvalidError](t, err)
-	_, _, err = ParseControl(build(t, BuilderOptions{}, Record{}))
-	_ = wantError[*InvalidError](t, err)
+}
+
+func TestOnlyAWholeMarkerEndsATransaction(t *testing.T) {
+	for name, b := range map[string]Batch{
+		"data":              build(t, BuilderOptions{}, Record{Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}),
+		"an emptied commit": WithoutRecords(EndTxnMarker(Marker{ProducerID: 7, Commit: true})),
+		"an emptied abort":  WithoutRecords(EndTxnMarker(Marker{ProducerID: 7})),
+	} {
+		if kind, _, err := ParseControl(b); kind != ControlNone || kind.EndsTxn() || err != nil {
+			t.Errorf("%s is of type %d: %v", name, kind, err)
+		}
+	}
+	if kind, _, _ := ParseControl(build(t, BuilderOptions{Control: true}, Record{Key: []byte{0}})); kind.EndsTxn() {
+		t.Error("a damaged marker ends a transaction")
+	}
 }
 
 func TestBatchesOfOtherClientsAreRead(t *testing.T) {

@@ -7,9 +7,13 @@ type ControlType int16
 
 // The control records that the data path knows; others (of the KRaft metadata log) are possible.
 const (
+	ControlNone   ControlType = -1 // a batch of data, or a control batch that compaction has emptied
 	ControlAbort  ControlType = 0
 	ControlCommit ControlType = 1
 )
+
+// EndsTxn reports whether t is a commit or an abort.
+func (t ControlType) EndsTxn() bool { return t == ControlAbort || t == ControlCommit }
 
 // Marker says how a transaction ended (EndTransactionMarker in Kafka, KIP-98).
 type Marker struct {
@@ -53,30 +57,34 @@ func EndTxnMarker(m Marker) Batch {
 	return b
 }
 
-// ParseControl reads a control batch. coordinatorEpoch is that of a commit or abort marker, -1 for other types, which
-// are not an error; nor are later versions of key and value, which may only add fields.
+// ParseControl says what any batch means to the transaction of its producer. Readers ask it, and
+// not Batch.Control: that bit stays set when compaction empties a marker, which it does only after
+// all records of the transaction are gone. Such a batch ends nothing, here as in Kafka.
+//
+// coordinatorEpoch is that of a commit or abort marker, and -1 for other types. Those are not an
+// error; nor are later versions of key and value, which may only add fields.
 func ParseControl(b Batch) (kind ControlType, coordinatorEpoch int32, err error) {
 	if !b.Control() || b.RecordCount() < 1 {
-		return 0, -1, invalidf("not a control batch")
+		return ControlNone, -1, nil
 	}
 	r := NewReader(0)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {
-		return 0, -1, err
+		return ControlNone, -1, err
 	}
 	if !r.Next() {
-		return 0, -1, r.Err()
+		return ControlNone, -1, r.Err()
 	}
 	key, value := r.rec.Key, r.rec.Value
 	if len(key) < 4 {
-		return 0, -1, invalidf("control record has a key of %d bytes", len(key))
+		return ControlNone, -1, invalidf("control record has a key of %d bytes", len(key))
 	}
 	kind = ControlType(binary.BigEndian.Uint16(key[2:]))
-	if kind != ControlAbort && kind != ControlCommit {
+	if !kind.EndsTxn() {
 		return kind, -1, nil
 	}
 	if len(value) < 6 {
-		return 0, -1, invalidf("transaction marker has a value of %d bytes", len(value))
+		return ControlNone, -1, invalidf("transaction marker has a value of %d bytes", len(value))
 	}
 	return kind, int32(binary.BigEndian.Uint32(value[2:])), nil
 }

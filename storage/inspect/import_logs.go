@@ -40,13 +40,8 @@ func ImportProducers(fsys vfs.FS, dir string, end int64) ([]producer.Info, error
 		}
 		path := files.SegmentPath(dir, base, files.SuffixLog)
 		err = errors.Join(err, commitlog.WalkFile(fsys, path, base, func(_ int64, b batch.Batch, bad error) error {
-			if bad != nil || b.BaseOffset() < from {
-				return nil
-			}
-			if m, ok := producer.ParseMarker(b); ok {
-				state.ApplyMarker(m, 0)
-			} else if !b.Control() {
-				state.Apply(b, 0)
+			if bad == nil && b.BaseOffset() >= from {
+				state.Replay(b, 0)
 			}
 			return nil
 		}))

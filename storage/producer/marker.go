@@ -18,19 +18,25 @@ type Marker struct {
 	Decision         uint64 // see batch.Marker
 }
 
-// ParseMarker reads a commit or abort marker whose offset is stamped.
+// ParseMarker reads a commit or abort marker whose offset is stamped. An emptied one is none.
 func ParseMarker(b batch.Batch) (Marker, bool) {
-	if !b.Control() || !b.Transactional() || b.ProducerID() < 0 {
-		return Marker{}, false
-	}
-	kind, epoch, err := batch.ParseControl(b)
-	if err != nil || kind != batch.ControlAbort && kind != batch.ControlCommit {
+	kind, epoch, _ := batch.ParseControl(b) // a damaged one ends nothing
+	if !kind.EndsTxn() || !b.Transactional() || b.ProducerID() < 0 {
 		return Marker{}, false
 	}
 	return Marker{
 		ProducerID: b.ProducerID(), Epoch: b.ProducerEpoch(), Commit: kind == batch.ControlCommit,
 		CoordinatorEpoch: epoch, Offset: b.BaseOffset(), Timestamp: b.MaxTimestamp(), Decision: batch.MarkerDecision(b),
 	}, true
+}
+
+// Replay applies any batch of a log: data, a marker, or a control batch that ends nothing.
+func (ps *State) Replay(b batch.Batch, nowMs int64) {
+	if !b.Control() {
+		ps.Apply(b, nowMs)
+	} else if m, ok := ParseMarker(b); ok {
+		ps.ApplyMarker(m, nowMs)
+	}
 }
 
 // CheckMarker returns an *EpochError or a *CoordinatorEpochError for a fenced marker. It accepts a marker for a finished

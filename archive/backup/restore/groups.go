@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"math"
 	"slices"
 	"sync"
 
@@ -81,15 +81,11 @@ func (s *source) groups(ctx context.Context, restored metadata.RestoredTopic) ([
 
 // replay calls each with the batches that a restored log would have, without its aborts.
 func (s *source) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
-	open := map[int64]producer.Info{}
+	producers := producer.NewState(math.MaxInt)
 	for _, span := range []plan.Span{part.Cut, part.Later} {
 		if _, err := s.scan(ctx, part.ID, span, 0, func(batches []byte) error {
 			for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
-				if _, begun := open[b.ProducerID()]; b.Control() {
-					delete(open, b.ProducerID())
-				} else if b.Transactional() && !begun {
-					open[b.ProducerID()] = producer.Info{ID: b.ProducerID(), Epoch: b.ProducerEpoch(), TxnFirst: b.BaseOffset()}
-				}
+				producers.Replay(b, 0)
 				if err := each(b); err != nil {
 					return err
 				}
@@ -99,7 +95,7 @@ func (s *source) replay(ctx context.Context, part plan.Part, each func(batch.Bat
 			return err
 		}
 	}
-	for _, marker := range s.Commits(part, slices.Collect(maps.Values(open)), 0) {
+	for _, marker := range s.Commits(part, producers.Infos(), 0) {
 		if err := each(marker); err != nil {
 			return err
 		}

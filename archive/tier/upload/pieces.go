@@ -72,7 +72,7 @@ func (j *job) draft(ctx context.Context, from, before int64, producers *producer
 	d.batches, err = j.log.Verify(o, func(b batch.Batch) error {
 		d.sum, end = crc32.Update(d.sum, table, b), b.NextOffset()
 		if producers != nil {
-			apply(producers, b, now)
+			producers.Replay(b, now)
 		}
 		return errors.Join(w.Add(b), ctx.Err())
 	})
@@ -185,12 +185,4 @@ func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 		c.Stable = c.End
 	}
 	return nil
-}
-
-func apply(ps *producer.State, b batch.Batch, nowMs int64) {
-	if !b.Control() {
-		ps.Apply(b, nowMs)
-	} else if m, ok := producer.ParseMarker(b); ok {
-		ps.ApplyMarker(m, nowMs)
-	}
 }
