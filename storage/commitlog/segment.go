@@ -109,12 +109,13 @@ type located struct {
 	producerID int64
 	epoch      int32
 	control    bool
+	emptied    bool // by compaction
 }
 
 func locate(h batch.Batch, pos int64) located {
 	return located{
 		pos: pos, size: int64(h.Size()), base: h.BaseOffset(), next: h.NextOffset(), maxTime: h.MaxTimestamp(),
-		producerID: h.ProducerID(), epoch: h.LeaderEpoch(), control: h.Control(),
+		producerID: h.ProducerID(), epoch: h.LeaderEpoch(), control: h.Control(), emptied: h.RecordCount() == 0,
 	}
 }
 

@@ -51,14 +51,14 @@ func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error
 }
 
 // abortedMatch verifies a transaction index against the log, because it has no checksum. It skips deleted and compacted
-// batches.
+// batches. An emptied marker must have no entry: to readers, that transaction would never end.
 func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
 		if err != nil {
 			return false, err
 		}
-		if !ok || b.base <= e.Last && (b.base != e.Last || b.producerID != e.ProducerID || !b.control) {
+		if !ok || b.base <= e.Last && (b.base != e.Last || b.producerID != e.ProducerID || !b.control || b.emptied) {
 			return false, nil
 		}
 		if e.First < segs[0].base {

@@ -188,11 +188,12 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 func (v *verifier) transaction(b batch.Batch) {
 	id := b.ProducerID()
 	first, open := v.open[id]
+	kind, _, _ := batch.ParseControl(b) // a damaged marker ends nothing
 	switch {
 	case !b.Transactional():
 	case !b.Control() && !open:
 		v.open[id] = b.BaseOffset()
-	case b.Control():
+	case kind.EndsTxn():
 		if len(v.aborted) > 0 && v.aborted[0].Last == b.BaseOffset() && v.aborted[0].ProducerID == id &&
 			(!open || v.aborted[0].First <= first) { // compaction may have taken the first batches
 			v.aborted = v.aborted[1:]
