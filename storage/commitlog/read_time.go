@@ -37,34 +37,43 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 		return TimeOffset{}, false, err
 	}
 	return l.reader.retryRetired(func() (TimeOffset, bool, error) {
-		start, end := l.start.Load(), l.end.Load()
-		largest := int64(-1)
-		segs := l.segments.all()
-		for _, s := range segs[segmentOf(segs, start):] {
-			t, offset, err := s.maxTime()
-			if err != nil {
-				return TimeOffset{}, false, err
-			}
-			if offset < start && t >= 0 { // the maximum lies below the log start: scan the rest
-				t, err = maxTimeFrom(s, start)
-			}
-			if err != nil {
-				return TimeOffset{}, false, err
-			}
-			largest = max(largest, t)
+		t, ok, err := l.reader.searchLargest(false)
+		if ok || err != nil {
+			return t, ok, err
 		}
-		if largest < 0 {
-			return TimeOffset{}, false, nil
-		}
-		return l.reader.search(largest, start, end)
+		return l.reader.searchLargest(true)
 	})
 }
 
-// maxTimeFrom is the largest timestamp of the batches of s that reach above start.
+// searchLargest takes the largest timestamp from the indexes, or with scan from the batches. The
+// indexes also count batches that compaction has emptied, whose timestamp no record has.
+func (r *reader) searchLargest(scan bool) (TimeOffset, bool, error) {
+	start, end := r.start.Load(), r.end.Load()
+	largest := int64(-1)
+	segs := r.segments.all()
+	for _, s := range segs[segmentOf(segs, start):] {
+		t, offset, err := s.maxTime()
+		if err == nil && t >= 0 && (scan || offset < start) { // a maximum below the log start does not count
+			t, err = maxTimeFrom(s, start)
+		}
+		if err != nil {
+			return TimeOffset{}, false, err
+		}
+		largest = max(largest, t)
+	}
+	if largest < 0 {
+		return TimeOffset{}, false, nil
+	}
+	return r.search(largest, start, end)
+}
+
+// maxTimeFrom is the largest timestamp of the batches of s that have records and reach above start.
 func maxTimeFrom(s *segment, start int64) (largest int64, err error) {
 	largest = -1
 	err = walk([]*segment{s}, start, math.MaxInt64, func(w *walked) error {
-		largest = max(largest, w.header.MaxTimestamp())
+		if w.header.RecordCount() > 0 {
+			largest = max(largest, w.header.MaxTimestamp())
+		}
 		return nil
 	})
 	return largest, err
