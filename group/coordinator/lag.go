@@ -142,10 +142,11 @@ func (c *Coordinator) Measure(p Place) Distance {
 }
 
 // timestampAt is when the record at an offset was written. The batch's header gives it for the
-// first and the last record of the batch; in between, it is interpolated.
+// first and the last record of the batch; in between, it is interpolated. In a batch that
+// compaction has emptied or given a delete horizon, only the last one is left.
 func timestampAt(b batch.Batch, offset int64) int64 {
 	first, last := b.BaseTimestamp(), b.MaxTimestamp()
-	if b.LogAppendTime() {
+	if _, horizon := b.DeleteHorizon(); horizon || b.RecordCount() == 0 || b.LogAppendTime() {
 		return last
 	}
 	n := int64(b.LastOffsetDelta())
