@@ -128,7 +128,6 @@ func (f *fetch) records(it *fetchItem, out *protocol.FetchPartitionResult) {
 		return
 	}
 	out.Bytes, it.err = f.convert(it, &slice)
-	slice.Release()
 }
 
 // openSession selects the partitions to read, from the request or from its session (KIP-227).

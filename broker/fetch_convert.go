@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -34,8 +35,8 @@ func newConversions() *conversions { return &conversions{} }
 type conversion struct {
 	claim       memory.Claim
 	claimed     int
-	raw         int // bytes of batches
-	recordBytes int // the largest record that the claim covers; 0: nothing may be converted
+	raw         int // bytes of batches that the claim covers; 0: nothing may be converted
+	recordBytes int // the largest record that it covers
 }
 
 // bytesInMemory bounds the converted or archived records of a response, so that several fit.
@@ -65,41 +66,75 @@ func (f *fetch) endConversion() {
 	f.converting = conversion{}
 }
 
-// convert builds a message set for a request of version 0 to 3. It returns nil if memory is short.
+// convert builds a message set for a request of version 0 to 3, and releases the slice. It returns
+// nil if memory is short.
+//
+// A message set cannot say that offsets have no records. After a slice of markers, or of batches
+// that compaction has emptied, the client would ask for the same offset for ever. So convert reads
+// on until it has a record.
 func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
-	set, err := f.convertClaimed(it, slice)
+	for {
+		set, next, err := f.convertSlice(it, slice)
+		slice.Release()
+		if len(set) > 0 || err != nil || next <= it.from || f.call.Ctx().Err() != nil {
+			return set, err
+		}
+		it.from = next
+		it.res, err = it.part.Read(replica.ReadRequest{
+			From: next, MaxBytes: min(f.maxBytes, int(it.maxBytes)), WholeFirst: f.wholeFirst(it),
+			CurrentEpoch: -1, FetchedEpoch: -1, Reader: f.call.Conn().ID,
+		})
+		if err != nil || it.res.Slice.Len() == 0 {
+			return nil, err
+		}
+		*slice, it.res.Slice = it.res.Slice, commitlog.Slice{}
+		f.api.quotas.fetched(f.call, slice.Len())
+		if slice.Len() > f.converting.raw && f.out.spent == 0 { // it must not wait while it holds message sets
+			f.beginConversion(slice.Len(), usualRecordBytes)
+		}
+	}
+}
+
+// convertSlice claims more memory for a large record if it must. next is that of batch.DownConvert.
+func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
+	set, next, err = f.convertClaimed(it, slice)
 	largest := max(f.call.Memory().RecordBytes, it.part.Rules().MaxBytes)
 	if _, large := errors.AsType[*batch.TooLargeError](err); !large || f.converting.recordBytes >= largest {
-		return set, err
+		return set, next, err
 	}
 	if f.out.spent > 0 { // it must not wait while it holds message sets
-		return nil, nil
+		return nil, it.from, nil
 	}
 	f.beginConversion(f.converting.raw, largest)
 	return f.convertClaimed(it, slice)
 }
 
 // convertClaimed keeps to the client's limits, except for the first batch. The topic's decompression limit also applies.
-func (f *fetch) convertClaimed(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
-	if f.converting.recordBytes == 0 || f.out.spent > 0 && f.out.spent >= f.maxBytes {
-		return nil, nil
+func (f *fetch) convertClaimed(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
+	if slice.Len() > f.converting.raw || f.out.spent > 0 && f.out.spent >= f.maxBytes {
+		return nil, it.from, nil
 	}
 	batches, err := slice.Append(make([]byte, 0, slice.Len()))
 	if err != nil {
-		return nil, err
+		return nil, it.from, err
 	}
 	magic := int8(1)
 	if f.version < 2 {
 		magic = 0
 	}
 	f.api.metrics.fetchConverted(magic)
-	set, err := batch.DownConvert(nil, batches, magic, batch.DownOptions{
+	set, next, err = batch.DownConvert(nil, batches, magic, batch.DownOptions{
 		From: it.from, MaxBytes: max(1, min(f.maxBytes-f.out.spent, int(it.maxBytes))),
-		WholeFirst:           f.version == 3 || f.out.spent == 0 && f.wantsMore(it),
+		WholeFirst:           f.wholeFirst(it),
 		MaxDecompressedBytes: it.part.Rules().MaxDecompressedBytes, MaxRecordBytes: f.converting.recordBytes,
 	})
 	f.out.spent += len(set)
-	return set, err
+	return set, next, err
+}
+
+// wholeFirst reports whether a partition's first batch may exceed the limits.
+func (f *fetch) wholeFirst(it *fetchItem) bool {
+	return f.version == 3 || f.out.spent == 0 && f.wantsMore(it)
 }
 
 // wantsMore reports whether a client below version 3 allows more than the broker gives in one response. It gets the first

@@ -136,7 +136,7 @@ func BenchmarkDownConvert(b *testing.B) {
 			var dst []byte
 			for b.Loop() {
 				var err error
-				if dst, err = DownConvert(dst[:0], batch, 1, DownOptions{}); err != nil {
+				if dst, _, err = DownConvert(dst[:0], batch, 1, DownOptions{}); err != nil {
 					b.Fatal(err)
 				}
 			}

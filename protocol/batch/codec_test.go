@@ -276,7 +276,7 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 		})
 		t.Run("down-convert "+name, func(t *testing.T) {
 			n := allocated(func() {
-				if _, err := DownConvert(nil, b, 1, DownOptions{MaxDecompressedBytes: 8 << 20}); err == nil {
+				if _, _, err := DownConvert(nil, b, 1, DownOptions{MaxDecompressedBytes: 8 << 20}); err == nil {
 					t.Error("converted")
 				}
 			})

@@ -77,13 +77,13 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 		t.Errorf("positions: %d KiB allocated", n>>10)
 	}
 	n = cold(func() {
-		_, err := DownConvert(nil, b, 1, DownOptions{MaxBytes: 1000, WholeFirst: true, MaxRecordBytes: 1 << 20})
+		_, _, err := DownConvert(nil, b, 1, DownOptions{MaxBytes: 1000, WholeFirst: true, MaxRecordBytes: 1 << 20})
 		_ = wantError[*TooLargeError](t, err)
 	})
 	if n > few {
 		t.Errorf("conversion for a consumer: %d KiB allocated", n>>10)
 	}
-	set, err := DownConvert(nil, b, 1, DownOptions{})
+	set, _, err := DownConvert(nil, b, 1, DownOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,25 +25,29 @@ type DownOptions struct {
 // becomes a wrapper. Offsets are kept. The conversion drops record headers, producer ids, control batches and, in magic 0,
 // timestamps.
 //
+// next is the offset after the batches that were converted whole, and at least o.From. If it is
+// above o.From although nothing was appended, the offsets below it have no record for a client.
+//
 // If the first batch cannot be converted, it returns dst unchanged and an error: *UnsupportedCodecError for zstd,
 // *CorruptError, *InvalidError or *TooLargeError. A later such batch ends the set, and the client's next fetch starts there.
-func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) ([]byte, error) {
+func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) (set []byte, next int64, err error) {
 	d := downConverter{o: o, magic: magic, dst: dst, start: len(dst), r: NewReader(o.MaxDecompressedBytes)}
 	defer d.r.Close()
 	d.r.maxRecord, d.r.noHeaders = o.MaxRecordBytes, true
-	for {
+	for next = o.From; ; {
 		b, rest, err := Next(batches)
 		if err == nil {
 			batches = rest
 			err = d.batch(b)
 		}
 		if err == nil {
+			next = max(next, b.NextOffset())
 			continue
 		}
 		if len(d.dst) > d.start || errors.Is(err, ErrShort) || errors.Is(err, errFull) {
-			return d.dst, nil
+			return d.dst, next, nil
 		}
-		return dst, err
+		return dst, next, err
 	}
 }
 
@@ -130,6 +134,10 @@ func (d *downConverter) wrapper(b Batch) error {
 			return errFull
 		}
 		return err
+	}
+	if last < d.o.From { // compaction has removed the batch's later records
+		d.dst = d.dst[:start]
+		return nil
 	}
 	w.timestamp = maxTimestamp
 	e := d.dst[start:]

@@ -10,7 +10,7 @@ import (
 
 func down(t testing.TB, batches []byte, magic int8, o DownOptions) []byte {
 	t.Helper()
-	out, err := DownConvert(nil, batches, magic, o)
+	out, _, err := DownConvert(nil, batches, magic, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func TestDownConvertKeepsWrappersWhole(t *testing.T) {
 	wantSame(t, len(down(t, all, 0, DownOptions{MaxBytes: 1, WholeFirst: true})), len(one))
 	wantSame(t, down(t, all, 0, DownOptions{From: 5}), down(t, c, 0, DownOptions{}))
 	prefix := []byte("before")
-	got, err := DownConvert(slices.Clone(prefix), all, 0, DownOptions{MaxBytes: len(one)})
+	got, _, err := DownConvert(slices.Clone(prefix), all, 0, DownOptions{MaxBytes: len(one)})
 	if err != nil || !bytes.Equal(got, append(prefix, one...)) {
 		t.Error(err, "dst is not kept")
 	}
@@ -174,11 +174,11 @@ func TestDownConvertKeepsWrappersWhole(t *testing.T) {
 
 func TestDownConvertCannotGiveZstd(t *testing.T) {
 	z := build(t, BuilderOptions{Codec: Zstd, BaseOffset: 4}, some(4)...)
-	_, err := DownConvert(nil, z, 1, DownOptions{})
+	_, _, err := DownConvert(nil, z, 1, DownOptions{})
 	_ = wantError[*UnsupportedCodecError](t, err)
 	before := build(t, BuilderOptions{}, some(4)...)
 	wantSame(t, down(t, slices.Concat(before, z), 1, DownOptions{}), down(t, before, 1, DownOptions{}))
-	_, err = DownConvert(nil, change(before, func(b Batch) { b[posMagic] = 1 }), 1, DownOptions{})
+	_, _, err = DownConvert(nil, change(before, func(b Batch) { b[posMagic] = 1 }), 1, DownOptions{})
 	_ = wantError[*CorruptError](t, err)
 }
 

@@ -145,7 +145,7 @@ func FuzzDownConvert(f *testing.F) {
 			for _, o := range []DownOptions{
 				{MaxDecompressedBytes: fuzzLimit}, {MaxBytes: 500, From: 3, WholeFirst: true, MaxDecompressedBytes: fuzzLimit},
 			} {
-				set, err := DownConvert(nil, renewed(p), magic, o)
+				set, _, err := DownConvert(nil, renewed(p), magic, o)
 				if err != nil && len(set) > 0 {
 					t.Fatal("both an error and a set")
 				}
