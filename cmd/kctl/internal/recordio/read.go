@@ -154,7 +154,7 @@ func (r *reader) lookAhead(ctx context.Context) error {
 		if sp.End == NoEnd || sp.End > sp.Log.End {
 			continue // records to come
 		}
-		next, err := r.skipEmpty(ctx, sp)
+		next, err := SkipEmpty(ctx, r.l, *sp, r.q.Isolation)
 		if err != nil {
 			return err
 		}
@@ -165,16 +165,16 @@ func (r *reader) lookAhead(ctx context.Context) error {
 	return nil
 }
 
-// skipEmpty returns the first offset from sp.From on that holds a record, or the end.
-func (r *reader) skipEmpty(ctx context.Context, sp *Span) (int64, error) {
+// SkipEmpty returns the first offset from sp.From on that holds a record, or the end.
+func SkipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
 	next := sp.From
 	for next < sp.End {
-		part, err := fetch(ctx, r.l, sp.Log, next, r.q.Isolation)
+		part, err := fetch(ctx, l, sp.Log, next, isolation)
 		if err != nil || part == nil {
 			return next, err
 		}
 		fp, after := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
-			Offset: next, IsolationLevel: r.q.Isolation, Topic: sp.Log.Topic, Partition: sp.Log.Partition,
+			Offset: next, IsolationLevel: isolation, Topic: sp.Log.Topic, Partition: sp.Log.Partition,
 		}, part, kgo.DefaultDecompressor(), nil)
 		if len(fp.Records) > 0 {
 			return min(fp.Records[0].Offset, sp.End), nil

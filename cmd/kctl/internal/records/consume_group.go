@@ -27,18 +27,20 @@ import (
 // groupReading consumes as a group member from the committed offsets. -s applies to partitions without one.
 type groupReading struct {
 	s      *ui.Session
+	l      *admin.Client
 	cl     *kgo.Client
 	q      consumption
 	out    *recordOutput
-	commit string                       // every, end, none
-	ends   map[ops.TopicPartition]int64 // as they were at the beginning; nil: no end
+	commit string                                  // every, end, none
+	logs   map[ops.TopicPartition]ops.PartitionLog // as they were at the beginning; nil: no end
 	mu     struct {
 		sync.Mutex
 		assigned map[ops.TopicPartition]bool // true once its start position is known
 		joined   bool
 	}
-	next  map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
-	quiet time.Time
+	next    map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
+	skipped map[ops.TopicPartition]bool  // next is an end that no record has led to; see lookAhead
+	quiet   time.Time
 }
 
 // checkGroup refuses flags that a group has no use for.
@@ -78,9 +80,10 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	}
 	defer out.noteDoubt()
 	r := &groupReading{
-		s: s, q: q, out: out, commit: cmp.Or(c.String("commit"), "every"),
-		next:  map[ops.TopicPartition]int64{},
-		quiet: s.Now(),
+		s: s, l: l, q: q, out: out, commit: cmp.Or(c.String("commit"), "every"),
+		next:    map[ops.TopicPartition]int64{},
+		skipped: map[ops.TopicPartition]bool{},
+		quiet:   s.Now(),
 	}
 	r.mu.assigned = map[ops.TopicPartition]bool{}
 	if err := r.findEnds(c, l); err != nil {
@@ -105,7 +108,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	if r.commit != "none" && (err == nil || errors.Is(err, context.Canceled)) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), 5*time.Second)
 		defer cancel()
-		if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+		if err := r.commitLast(ctx); err != nil {
 			return fmt.Errorf("commit: %w", err) // not hidden behind the interrupt
 		}
 		if !r.started() {
@@ -134,9 +137,9 @@ func (r *groupReading) findEnds(c *cli.Context, l *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	r.ends = map[ops.TopicPartition]int64{}
+	r.logs = map[ops.TopicPartition]ops.PartitionLog{}
 	for _, g := range logs {
-		r.ends[g.TopicPartition] = g.End
+		r.logs[g.TopicPartition] = g
 		r.next[g.TopicPartition] = g.Start
 		if r.q.start != nil && r.q.start.Kind == ops.AtEnd {
 			r.next[g.TopicPartition] = g.End
@@ -203,6 +206,11 @@ func (r *groupReading) run(ctx context.Context) error {
 		if !more {
 			return nil
 		}
+		if fetches.Empty() {
+			if err := r.lookAhead(ctx); err != nil {
+				return err
+			}
+		}
 		r.hint(fetches.Empty())
 	}
 }
@@ -225,7 +233,8 @@ func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
 			if err != nil {
 				return
 			}
-			r.next[ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}] = rec.Offset + 1
+			tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+			r.next[tp], r.skipped[tp] = rec.Offset+1, false
 			if !rec.Attrs.IsControl() {
 				more, err = r.out.take(&f.FetchPartition, rec)
 			}
@@ -237,15 +246,65 @@ func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
+// lookAhead finishes partitions that end in aborted records or in batches that compaction has
+// emptied. The client skips those silently.
+func (r *groupReading) lookAhead(ctx context.Context) error {
+	for _, tp := range r.owned() {
+		g, ok := r.logs[tp]
+		if !ok || r.next[tp] >= g.End {
+			continue
+		}
+		rest := recordio.Span{Log: g, From: max(r.next[tp], g.Start), End: g.End}
+		next, err := recordio.SkipEmpty(ctx, r.l, rest, r.q.isolation)
+		if err != nil {
+			return err
+		}
+		if next >= g.End {
+			r.next[tp], r.skipped[tp] = g.End, true
+		}
+	}
+	return nil
+}
+
+// owned lists the partitions in which the member has a position.
+func (r *groupReading) owned() (partitions []ops.TopicPartition) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp, positioned := range r.mu.assigned {
+		if positioned {
+			partitions = append(partitions, tp)
+		}
+	}
+	return partitions
+}
+
+// commitLast commits what was read, and then what lookAhead has skipped, which would count as lag.
+func (r *groupReading) commitLast(ctx context.Context) error {
+	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+		return err
+	}
+	var last []*kgo.Record
+	committed := r.cl.CommittedOffsets() // another member may have read further
+	for _, tp := range r.owned() {
+		if at := r.next[tp]; r.skipped[tp] && committed[tp.Topic][tp.Partition].Offset < at {
+			last = append(last, &kgo.Record{Topic: tp.Topic, Partition: tp.Partition, Offset: at - 1, LeaderEpoch: -1})
+		}
+	}
+	if len(last) == 0 {
+		return nil
+	}
+	return r.cl.CommitRecords(ctx, last...)
+}
+
 // finished says whether all assigned partitions are read to where they ended.
 func (r *groupReading) finished() bool {
-	if r.ends == nil || r.out.full() {
+	if r.logs == nil || r.out.full() {
 		return r.out.full()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for tp, positioned := range r.mu.assigned {
-		if !positioned || r.next[tp] < r.ends[tp] {
+		if !positioned || r.next[tp] < r.logs[tp].End {
 			return false
 		}
 	}
