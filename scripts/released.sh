@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
-#   scripts/released.sh [3b7efb8|603f0a9]     cluster level 1 (the default) or 2
+#   scripts/released.sh [3b7efb8|603f0a9|eb398c0c]     cluster level 1 (the default), 2 or 3
 # The status is 3 if the history is missing.
 set -eu
 commit=${1:-3b7efb8}

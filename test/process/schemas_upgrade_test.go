@@ -76,7 +76,11 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 		first := s.Broker(1)
 		restart(first, proc.Binary(t))
 		restart(s.Broker(2), proc.Binary(t))
-		demandText(t, awaitRegistry(t, first, http.StatusServiceUnavailable, "GET", "/subjects", ""), "broker 3")
+		if released == proc.ReleasedAt(t, 3) { // the registry's level
+			awaitRegistry(t, first, http.StatusOK, "GET", "/subjects", "")
+		} else {
+			demandText(t, awaitRegistry(t, first, http.StatusServiceUnavailable, "GET", "/subjects", ""), "broker 3")
+		}
 		restart(s.Broker(3), proc.Binary(t))
 		const body = `{"schema":"\"int\""}`
 		demandText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")

@@ -91,11 +91,16 @@ func (u *upgrade) end() {
 	u.ledger.check()
 }
 
-// No feature of a later level is used, so the way back stays open, also after a kill.
-func TestRollingUpgradeFromLevelTwoAndBack(t *testing.T) {
+// No feature of a later level is used, so the way back stays open, also after a kill. The first
+// release has the next test.
+func TestRollingUpgradeAndBack(t *testing.T) {
 	t.Parallel()
-	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
-	u := beginUpgrade(t, old)
+	proc.EachReleaseIn(t, 2, 3, upgradeAndGoBack)
+}
+
+func upgradeAndGoBack(t *testing.T, old string) {
+	t.Parallel()
+	u, current := beginUpgrade(t, old), proc.Binary(t)
 	for id := 1; id <= 3; id++ {
 		u.restart(id, current)
 	}

@@ -21,6 +21,7 @@ var releases = []struct {
 }{
 	{"3b7efb8", releasedBinary("3b7efb8", "KCTL_RELEASED")},
 	{"603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
+	{"eb398c0c", releasedBinary("eb398c0c", "KCTL_RELEASED_LEVEL_3")},
 }
 
 var errNoHistory = errors.New("this test builds a release from git history, which is missing")
@@ -68,8 +69,13 @@ func ReleasedAt(t testing.TB, level int) string {
 
 // EachRelease runs a subtest with the kctl of each release.
 func EachRelease(t *testing.T, test func(t *testing.T, released string)) {
-	for i, r := range releases {
-		t.Run(r.commit, func(t *testing.T) { test(t, ReleasedAt(t, i+1)) })
+	EachReleaseIn(t, 1, len(releases), test)
+}
+
+// EachReleaseIn is EachRelease for the releases with the cluster levels from first to last.
+func EachReleaseIn(t *testing.T, first, last int, test func(t *testing.T, released string)) {
+	for level := first; level <= last; level++ {
+		t.Run(releases[level-1].commit, func(t *testing.T) { test(t, ReleasedAt(t, level)) })
 	}
 }
 
