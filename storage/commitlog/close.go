@@ -56,6 +56,9 @@ func (sy *syncer) closeFiles() error {
 			return err
 		}
 	}
+	if x := active.mem.Load(); x != nil {
+		active.seal(x)
+	}
 	if err := sy.writer.writeEpochs(); err != nil {
 		return err
 	}

@@ -112,8 +112,8 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 // readIndex reads the valid entries of the index files and returns the position from which the log must be scanned for the
 // rest.
 //
-// Either file may have lost its end, so only their common part is used. After a crash only entries below point, the
-// recovery point, are used; otherwise point is noLimit.
+// Either file may have lost its end, so only their common part is used, unless they are sealed.
+// After a crash only entries below point, the recovery point, are used; otherwise point is noLimit.
 func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, error) {
 	x := newMemIndex()
 	if point <= s.base || s.tooSmallForEntry(size) {
@@ -128,17 +128,22 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 		return nil, 0, err
 	}
 	times, _ := files.DecodeTimes(p, files.MaxRelOffset)
+	sealed := s.sealed(offsets, times)
 	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= point })]
 	if len(offsets) == 0 {
 		return x, 0, nil
 	}
-	last := offsets[len(offsets)-1].Rel
-	times = times[:sort.Search(len(times), func(i int) bool { return times[i].Rel > last })]
-	if len(times) == 0 {
+	times = timesUpTo(times, offsets[len(offsets)-1].Rel)
+	if len(times) == 0 && !sealed {
 		return x, 0, nil
 	}
-	t := times[len(times)-1]
-	offsets = offsets[:1+sort.Search(len(offsets), func(i int) bool { return offsets[i].Rel >= t.Rel })]
+	t := x.maxTime() // none
+	if len(times) > 0 {
+		t = times[len(times)-1]
+	}
+	if !sealed {
+		offsets = offsets[:1+sort.Search(len(offsets), func(i int) bool { return offsets[i].Rel >= t.Rel })]
+	}
 	x.offsets.set(offsets)
 	x.times.set(times)
 	x.max.entry = t
@@ -149,11 +154,15 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	return x, int64(end.Pos), nil
 }
 
+func timesUpTo(times []files.TimeEntry, rel int32) []files.TimeEntry {
+	return times[:sort.Search(len(times), func(i int) bool { return times[i].Rel > rel })]
+}
+
 func (s *segment) tooSmallForEntry(size int64) bool {
 	return size <= int64(s.dir.log.config.Load().IndexIntervalBytes)
 }
 
-// confirm verifies the last offset entry and a time entry against the log.
+// confirm verifies the last offset entry and a time entry, if there is one, against the log.
 func (s *segment) confirm(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
@@ -161,6 +170,9 @@ func (s *segment) confirm(f vfs.File, offsets []files.OffsetEntry, size int64, t
 	h, err := sc.header()
 	if err != nil || h.LastOffset() != s.base+int64(last.Rel) {
 		return false
+	}
+	if t.Timestamp < 0 {
+		return true
 	}
 	e, _ := searchOffsets(offsets, int64(t.Rel))
 	sc.pos, sc.next = int64(e.Pos), s.base
@@ -225,6 +237,7 @@ func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view()), max: x.maxTime()}
 	d.offsets = s.mapped(files.SuffixIndex, d.nOffsets*files.OffsetEntrySize)
 	d.times = s.mapped(files.SuffixTime, d.nTimes*files.TimeEntrySize)
+	s.seal(x)
 	s.disk.Store(d)
 	s.mem.Store(nil)
 	return d

@@ -1,0 +1,57 @@
+package commitlog
+
+import (
+	"hash/crc32"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A time index gets no entry while the largest timestamp stays the same. So one that ends long
+// before the offset index is either complete, or has lost its end: index files are not always
+// synced, and Kafka's format has no checksum. Only a walk through the rest of the segment tells
+// which, and a wrong guess would let retention delete records early.
+//
+// A seal spares that walk. It is a checksum of the entries of both files, taken when they are known
+// to be complete: at a roll, a clean stop, a compaction, or after such a walk. It is stored as the
+// nanoseconds of the time index's modification time. That needs no space and no sync, goes with the
+// file, and leaves the files as Kafka writes them. If either file changes in any way, or is copied
+// without its times, or if the file system rounds them, the segment is walked again.
+
+// sealFrom is the length of a walk, in bytes, that is worth a seal.
+const sealFrom = 256 << 10
+
+// sealOf returns the seal of an index, and false if it needs none.
+func sealOf(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
+	if len(offsets) == 0 {
+		return 0, false
+	}
+	var from files.OffsetEntry
+	last := offsets[len(offsets)-1]
+	if below := timesUpTo(times, last.Rel); len(below) > 0 {
+		from, _ = searchOffsets(offsets, int64(below[len(below)-1].Rel))
+	}
+	if last.Pos-from.Pos < sealFrom {
+		return 0, false
+	}
+	sum := crc32.ChecksumIEEE(files.EncodeTimes(files.EncodeOffsets(nil, offsets), times))
+	return 1 + int(sum%(1e9-1)), true
+}
+
+// seal records that index files with exactly the entries of x are complete.
+func (s *segment) seal(x *memIndex) {
+	if nanos, needed := sealOf(x.offsets.view(), x.times.view()); needed {
+		at := time.Unix(s.dir.log.o.Wall().Unix()-1, int64(nanos))
+		_ = s.dir.fs.SetModTime(s.stem+files.SuffixTime, at) // a failure costs a walk
+	}
+}
+
+// sealed reports whether the entries from the index files are those that were sealed.
+func (s *segment) sealed(offsets []files.OffsetEntry, times []files.TimeEntry) bool {
+	nanos, needed := sealOf(offsets, times)
+	if !needed {
+		return false
+	}
+	info, err := s.dir.fs.Stat(s.stem + files.SuffixTime)
+	return err == nil && info.ModTime().Nanosecond() == nanos
+}
