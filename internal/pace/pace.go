@@ -1,5 +1,5 @@
-// Package pace limits work to a rate: of replication, compaction, moves between disks, scrubbing
-// and kctl's producers.
+// Package pace limits work to a rate: of replication, replays, compaction, moves between disks,
+// scrubbing and kctl's producers.
 //
 // A Pacer is a token bucket that may go into debt, because most callers learn a size only after
 // they have transferred it. golang.org/x/time/rate does not fit: it refuses amounts above its
@@ -66,24 +66,41 @@ func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	return pauseFor(p.mu.taken-p.mu.earned, *rate)
 }
 
+// Turn is a place in a Pacer's queue. It comes when all units before it are paid for.
+type Turn float64
+
+// Queue counts n units and returns the place after them. It is Wait for a caller that cannot sleep.
+func (p *Pacer) Queue(n int64, now time.Time) Turn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if rate := p.rate.Load(); rate != nil {
+		p.earnLocked(*rate, now)
+		p.mu.taken += float64(n)
+	}
+	return Turn(p.mu.taken)
+}
+
+// Until returns 0 if the turn has come, and otherwise the pause before the next call.
+func (p *Pacer) Until(turn Turn, now time.Time) time.Duration {
+	rate := p.rate.Load()
+	if rate == nil {
+		return 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.earnLocked(*rate, now)
+	return pauseFor(float64(turn)-p.mu.earned, *rate)
+}
+
 // Wait counts n units and returns when all that were counted before them are paid for, or when ctx
 // ends. Callers therefore go in the order of their calls, and the first does not wait.
 func (p *Pacer) Wait(ctx context.Context, n int64) error {
-	for turn := math.Inf(1); ctx.Err() == nil; n = 0 {
-		rate := p.rate.Load()
-		if rate == nil {
-			break
-		}
-		now := p.now()
-		p.mu.Lock()
-		p.earnLocked(*rate, now)
-		turn = min(turn, p.mu.taken)
-		p.mu.taken += float64(n)
-		pause := pauseFor(turn-p.mu.earned, *rate)
-		p.mu.Unlock()
-		if pause <= p.Slack {
-			break
-		}
+	if ctx.Err() != nil || !p.Limits() {
+		return ctx.Err()
+	}
+	now := p.now()
+	turn := p.Queue(n, now) - Turn(n)
+	for pause := p.Until(turn, now); pause > p.Slack && ctx.Err() == nil; pause = p.Until(turn, p.now()) {
 		tick.Sleep(ctx.Done(), pause)
 	}
 	return ctx.Err()
