@@ -50,6 +50,7 @@ type conn struct {
 	hasLate bool
 
 	stopped func() bool // the server is
+	relayed bool        // see Server.ServeAs
 
 	ending sync.Once
 	reason error // why it ended; set once, before cancel

@@ -12,7 +12,11 @@ func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, 
 	l := &listener{ListenerOptions: ListenerOptions{Name: listenerName}, metrics: s.metrics.listener(who.Listener)}
 	if c := s.admit(ctx, l, nc); c != nil {
 		c.identity.Store(&who)
+		c.relayed = true
 		defer context.AfterFunc(ctx, func() { c.stop(stopGrace) })()
 		c.run()
 	}
 }
+
+// Relayed reports whether the call's connection is served by ServeAs.
+func (c *Call) Relayed() bool { return c.conn.relayed }
