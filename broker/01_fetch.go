@@ -15,6 +15,7 @@ import (
 // Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
 // Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
 // Archived records wake it when they are loaded, and are sent whatever min bytes says, as in Kafka.
+// Records that must come from the disk may be held back; see fetch_replay.go.
 // v0-v1 message sets of magic 0
 // v2-v3 of magic 1 (KIP-31, KIP-32)
 // v3 max bytes, the first batch whole (KIP-74)
@@ -82,6 +83,8 @@ type fetch struct {
 	timed bool // the timer was started for this request
 	holds int  // its share of fetchAPI.parked
 	out   fetchAnswer
+	// paused is set once it has waited only because of the limit on replays.
+	paused bool
 
 	converting conversion
 }
@@ -121,7 +124,7 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	f.follower = r.ReplicaID >= 0
 	f.anywhere, f.rack = f.version >= 11, r.Rack
 	f.wait.Anywhere = f.anywhere
-	f.session, f.full, f.over, f.timed = nil, true, false, false
+	f.session, f.full, f.over, f.timed, f.paused = nil, true, false, false, false
 	f.items = f.items[:0]
 }
 
@@ -139,8 +142,12 @@ func (f *fetch) resume() {
 // attempt reports that f was answered and may be reused.
 func (f *fetch) attempt() (reuse bool) {
 	f.wait.Unpark()
-	bytes, due := f.read()
+	bytes, due, replay := f.readLimited()
+	if replay.held {
+		f.answerWithin(replay.pause)
+	}
 	if !due && bytes < f.minBytes && len(f.items) > 0 && time.Now().Before(f.deadline) && f.mayPark() {
+		f.paused = replay.held && replay.alone
 		f.park(bytes)
 		return false
 	}
@@ -150,12 +157,44 @@ func (f *fetch) attempt() (reuse bool) {
 		f.beginConversion(bytes, usualRecordBytes)
 		defer f.endConversion()
 	}
-	f.call.ReplyFetch(f.answer())
+	resp := f.answer()
+	if f.paused && replay.alone {
+		resp.ThrottleTime = min(time.Since(f.call.Received()), replayPause)
+	}
+	f.call.ReplyFetch(resp)
 	return !f.timed || f.timer.Stop()
 }
 
+// readLimited is read under the limit on replays, if there is one.
+func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
+	r := f.api.quotas.replayer(f.call)
+	if r == nil {
+		bytes, due = f.read(nil)
+		return bytes, due, replay
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i := range f.items {
+		f.items[i].find(f)
+	}
+	r.begin(f.items, time.Now())
+	bytes, due = f.read(r)
+	replay = r.end()
+	return bytes, due || replay.served, replay
+}
+
+// answerWithin brings the deadline forward.
+func (f *fetch) answerWithin(d time.Duration) {
+	if at := time.Now().Add(d); at.Before(f.deadline) {
+		f.deadline = at
+		if f.timed && f.timer.Stop() { // otherwise tick is about to run, and sets the timer
+			f.timer.Reset(d)
+		}
+	}
+}
+
 // read reads each partition in order, within the remaining byte limits. due means that the response must not wait.
-func (f *fetch) read() (bytes int, due bool) {
+func (f *fetch) read(replays *replayer) (bytes int, due bool) {
 	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
 	// Every attempt authorizes again, so that a revoked right also stops a session and a parked fetch.
@@ -171,7 +210,7 @@ func (f *fetch) read() (bytes int, due bool) {
 			continue
 		}
 		it.seen = it.part.Readable()
-		it.res, it.err = it.part.Read(replica.ReadRequest{
+		it.res, it.err = replays.read(it, replica.ReadRequest{
 			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), Committed: f.committed,
 			WholeFirst:   whole || bytes == 0 && f.wantsMore(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),

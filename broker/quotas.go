@@ -38,6 +38,7 @@ type Quotas struct {
 	limiter         *quota.Limiter
 	connectionRates atomic.Pointer[map[string]int32]
 	throttled       *prometheus.CounterVec
+	replays         *replays
 
 	index    atomic.Pointer[quotaIndex]
 	indexing sync.Mutex
@@ -55,7 +56,8 @@ func NewQuotas(c config.Quotas, state func() *metadata.Security, r prometheus.Re
 	}, []string{"quota"})}
 	q.index.Store(&quotaIndex{rules: quota.NewRules(nil)})
 	q.SetConnectionRates(c.ConnectionRates)
-	r.MustRegister(q.throttled)
+	q.replays = newReplays()
+	r.MustRegister(q.throttled, q.replays.throttled)
 	return q
 }
 

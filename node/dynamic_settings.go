@@ -52,6 +52,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
+	n.quotas.SetReplayRate(replayRate(b.Storage))
 	n.dirs.SetCleaner(cleaner(b.Storage.Cleaner))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)

@@ -88,7 +88,7 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	l := dirsLimits(b.Storage)
-	if l.PageWindow != 4096 || l.ReplayRate != 77 {
+	if l.PageWindow != 4096 || replayRate(b.Storage) != 77 {
 		t.Errorf("%+v", l)
 	}
 	if l.FlushInterval != 250*time.Millisecond || l.Stall != 3*time.Second || l.Reserve.MaxBytes != 123456 || !reflect.DeepEqual(l.Cordoned, []string{"/a"}) {

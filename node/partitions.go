@@ -58,13 +58,18 @@ func dirsLimits(c config.Storage) storage.DirsLimits {
 	if c.PageWindow < 0 {
 		c.PageWindow = storage.PageWindowFor(memory.Total(os.DirFS("/")))
 	}
-	if c.ReplayBytesPerSecond < 0 {
-		c.ReplayBytesPerSecond = storage.ReplayRateFor(runtime.GOMAXPROCS(0))
-	}
 	return storage.DirsLimits{
 		FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: reserve(c.DiskReserve), Cordoned: c.Cordoned,
-		PageWindow: c.PageWindow, ReplayRate: c.ReplayBytesPerSecond,
+		PageWindow: c.PageWindow,
 	}
+}
+
+// replayRate resolves karst.replay.bytes.per.second, of which -1 means 128 MiB for each core.
+func replayRate(c config.Storage) int64 {
+	if c.ReplayBytesPerSecond < 0 {
+		return int64(runtime.GOMAXPROCS(0)) * 128 << 20
+	}
+	return c.ReplayBytesPerSecond
 }
 
 func cleaner(c config.Cleaner) storage.CleanerOptions {

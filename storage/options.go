@@ -73,7 +73,6 @@ type DirsLimits struct {
 	Reserve       DiskReserve   // karst.disk.reserve
 	Cordoned      []string      // cordoned.log.dirs: paths that get no new logs
 	PageWindow    int64         // karst.page.cache.window.bytes; 0 leaves the page cache to the kernel
-	ReplayRate    int64         // karst.replay.bytes.per.second; 0: no limit
 }
 
 // SetLimits replaces the limits at run time. A new reserve applies within two seconds, a new flush interval within ten.
@@ -85,7 +84,6 @@ func (d *Dirs) SetLimits(l DirsLimits) {
 func (d *Dirs) storeLimits(l DirsLimits) {
 	d.limits.Store(&l)
 	d.cache.Evictions.On.Store(l.PageWindow > 0)
-	d.cache.Replays.SetRate(l.ReplayRate)
 }
 
 // DiskReserve is the disk space that appends must leave free: Percent of the disk, at most MaxBytes, or MaxBytes if

@@ -110,6 +110,3 @@ func fairShare(total int64, sizes []int64) int64 {
 // PageWindowFor is the default of DirsLimits.PageWindow for a machine or container with that much
 // memory: a twentieth, but at least 1 GiB or half of it.
 func PageWindowFor(memory int64) int64 { return max(memory/20, min(memory/2, 1<<30)) }
-
-// ReplayRateFor is the default of DirsLimits.ReplayRate for a process that may use that many cores.
-func ReplayRateFor(cores int) int64 { return int64(cores) * 128 << 20 }

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"io"
 	"io/fs"
 	"strings"
 	"sync/atomic"
@@ -89,52 +88,6 @@ func TestMovedLogHasOneWindow(t *testing.T) {
 		}
 		if stop(); len(d.pages.windows) != 1 {
 			t.Errorf("%d windows", len(d.pages.windows))
-		}
-	})
-}
-
-// emptyCache is a file system that has nothing in the page cache.
-type emptyCache struct{ vfs.FS }
-
-type uncachedFile struct{ vfs.File }
-
-func (c emptyCache) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
-	f, err := c.FS.OpenFile(name, flag, perm)
-	return uncachedFile{f}, err
-}
-
-func (uncachedFile) Cached(int64) bool { return false }
-
-func TestReplayRateChangesAtRunTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.FS, r.o.Wall = emptyCache{r.disk}, time.Now
-		d, err := OpenDirs(r.o)
-		r.must(err)
-		old, live := r.logOfSize(d, orders, 64<<20), r.logOfSize(d, clicks, 64<<20)
-		defer r.run(d)()
-		for range 20 {
-			mustAppend(t, old, fixture.Spec{Size: 1 << 20})
-		}
-		mustAppend(t, live, fixture.Spec{Size: 100})
-		send := func(l *commitlog.Log, reader uint64) {
-			s, err := l.Read(commitlog.ReadOptions{Before: l.End(), MaxBytes: 1 << 20, Reader: reader})
-			r.must(err)
-			defer s.Release()
-			_, err = s.WriteTo(io.Discard)
-			r.must(err)
-		}
-		for i, c := range []struct {
-			rate int64
-			want time.Duration
-		}{{4 << 20, time.Second / 4}, {0, 0}, {2 << 20, time.Second / 2}} {
-			d.SetLimits(DirsLimits{PageWindow: 1 << 30, ReplayRate: c.rate})
-			time.Sleep(time.Second)
-			send(live, 1)
-			began := time.Now()
-			if send(old, uint64(2+i)); (time.Since(began) - c.want).Abs() > c.want/50 {
-				t.Errorf("1 MiB at %d bytes a second took %v", c.rate, time.Since(began))
-			}
 		}
 	})
 }

@@ -42,6 +42,8 @@ type Partition struct {
 	differs  atomic.Pointer[Difference]
 	// ahead is set while this follower refuses to truncate committed records.
 	ahead atomic.Pointer[Difference]
+	// throttledRead is nil until the limit on replays holds back a consumer.
+	throttledRead atomic.Pointer[throttledRead]
 	// savedStart is a log start that is on the disk. See durableStart.
 	savedStart atomic.Int64
 	// doubted is set if the leadership may be in doubt; see confirmer. It changes under mu.

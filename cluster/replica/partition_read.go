@@ -27,6 +27,7 @@ type ReadRequest struct {
 	Asked        time.Time            // when the request arrived; zero: now
 	LocalOnly    bool                 // the response has no more room for archived records, which take memory
 	Reader       uint64               // the client's connection; see commitlog.ReadOptions
+	Replay       *commitlog.Replay    // limits local records that are not in the page cache; nil: no limit
 }
 
 // ReadResult is one partition of a fetch response. Release Slice after sending it.
@@ -191,7 +192,7 @@ func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) 
 		return commitlog.Slice{}, nil
 	}
 	o := commitlog.ReadOptions{
-		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
+		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader, Replay: q.Replay,
 	}
 	s, err := p.log.Read(o)
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
@@ -207,7 +208,7 @@ func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) 
 // firstFits reports whether the first batch fits into o.MaxBytes.
 func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
 	limit := o.MaxBytes
-	o.MaxBytes = min(limit, peekBytes)
+	o.MaxBytes, o.Replay = min(limit, peekBytes), nil
 	s, err := p.log.Read(o)
 	if err != nil {
 		return false, err

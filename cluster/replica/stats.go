@@ -24,6 +24,8 @@ type LogStats struct {
 	// Leads reports whether this is a confirmed leader whose high watermark may be shown to clients.
 	Leads                                   bool
 	Start, Stable, HighWatermark, End, Size int64
+	// ThrottledBelow is the offset below which the limit on replays is slowing consumers down.
+	ThrottledBelow int64
 }
 
 // Stats reads a topic's counters without touching a disk. It returns false if this broker has no replica of the topic.
@@ -78,7 +80,7 @@ func appendStats(logs []LogStats, p *Partition) []LogStats {
 	}
 	l := LogStats{
 		Index: p.index, Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(),
-		End: p.log.End(), Size: p.log.Size(),
+		End: p.log.End(), Size: p.log.Size(), ThrottledBelow: p.throttledBelow(),
 	}
 	l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.Confirmed()
 	return append(logs, l)

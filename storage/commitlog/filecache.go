@@ -12,7 +12,8 @@ import (
 // entries are in use.
 type FileCache struct {
 	Evictions Evictions // of the files' pages from the page cache
-	Replays   Replays
+
+	tailAt atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
 	max   int
 	used  atomic.Int64 // entries in use, which cannot be closed
@@ -28,9 +29,7 @@ type FileCache struct {
 
 // NewFileCache returns a cache that holds maxOpen files and mappings at most.
 func NewFileCache(maxOpen int) *FileCache {
-	c := &FileCache{max: max(maxOpen, 8)}
-	c.Replays.pacer.Burst = replayBurst
-	return c
+	return &FileCache{max: max(maxOpen, 8)}
 }
 
 // Open is the number of files and mappings that are open now.

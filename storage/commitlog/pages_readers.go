@@ -36,7 +36,6 @@ type position struct {
 	at     place // where its last read began; it has passed what lies before
 	end    int64 // of that read, in the same segment
 	readAt int64 // wall clock, ms
-	logEnd place // at that time
 
 	unchecked int64 // bytes read since its last look at the page cache
 	// It loads the bytes from coldFrom to coldTo from the disk, and evicts them when it has passed.
@@ -66,30 +65,28 @@ func (ps *positions) passed(to place, now time.Time) place {
 // noteRead records that n bytes of s are being read. A reader of records that are not in the page
 // cache evicts them behind itself, or it would push out the records that everybody else needs.
 // Records that it finds in the cache stay there. all says that s has no more for this reader.
-func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, all bool) coldness {
+// The result says whether the reader loads records from the disk.
+func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, all bool) (cold bool) {
 	cache := r.dir().cache
 	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a look at one header is no reader
-		return coldness{}
+		return false
 	}
 	if r.positions.Load() == nil {
 		r.positions.CompareAndSwap(nil, new(positions))
 	}
 	segs, now := r.segments.all(), r.o.Wall().UnixMilli()
-	read := position{reader: reader, at: place{s.base, pos}, end: pos + n, readAt: now, logEnd: endPlace(segs)}
-	due, cold, grown := r.positions.Load().move(segs, read)
+	read := position{reader: reader, at: place{s.base, pos}, end: pos + n, readAt: now}
+	due, cold := r.positions.Load().move(segs, read)
 	if cold {
 		giveWay() // an eviction takes up to a millisecond, and a fetch may have one for each partition
 	}
 	if due && r.lookAtCache(segs, read) {
 		cold = true
 	}
-	if !cold && all && s.base == read.logEnd.base {
-		cache.Replays.noteTail(now)
+	if !cold && all && s.base == endPlace(segs).base {
+		cache.noteTail(now)
 	}
-	if !cold || reader == 0 { // a follower must catch up, and has a throttle of its own
-		return coldness{cold: cold}
-	}
-	return coldness{cold: true, charged: int32(cache.Replays.charge(n, grown, now))}
+	return cold
 }
 
 // lookAtCache evicts what a reader has loaded and passed, and reports whether it is loading more.
@@ -105,26 +102,24 @@ func (r *reader) lookAtCache(segs []*segment, read position) (cold bool) {
 	return ahead != read.at
 }
 
-// move records a read. It reports whether its reader is due for a look at the page cache, whether
-// an earlier look has found these bytes missing, and by how many bytes the log has grown since the
-// reader's last read.
-func (ps *positions) move(segs []*segment, read position) (due, cold bool, grown int64) {
+// move records a read. It reports whether its reader is due for a look at the page cache, and
+// whether an earlier look has found these bytes missing.
+func (ps *positions) move(segs []*segment, read position) (due, cold bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p := ps.continuedLocked(segs, read)
 	if p == nil {
-		return ps.addLocked(read), false, 0
+		return ps.addLocked(read), false
 	}
 	if p.at == read.at {
 		read.end = max(read.end, p.end)
 	}
 	p.unchecked += bytesBetween(segs, p.at, read.at)
-	grown = bytesBetween(segs, p.logEnd, read.logEnd)
-	p.at, p.end, p.readAt, p.logEnd = read.at, read.end, read.readAt, read.logEnd
+	p.at, p.end, p.readAt = read.at, read.end, read.readAt
 	if due = p.unchecked >= checkEvery; due {
 		p.unchecked = 0
 	}
-	return due, p.at.before(p.coldTo), grown
+	return due, p.at.before(p.coldTo)
 }
 
 // continuedLocked returns the reader that read continues, or else one that it repeats.

@@ -16,7 +16,8 @@ type ReadOptions struct {
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
 
-	Reader uint64 // tells readers at the same offset apart, for the page cache; 0 will do
+	Reader uint64  // tells readers at the same offset apart, for the page cache; 0 will do
+	Replay *Replay // nil: no limit
 }
 
 // Read returns bytes from the batch that holds o.From on, all from one segment. It is empty when there is nothing to read
@@ -62,7 +63,7 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	if o.From < segs[0].base {
 		return Slice{}, &NotLocalError{Offset: o.From, LocalStart: segs[0].base}
 	}
-	if r.repeats.note(o.From) {
+	if !o.Replay.waiting() && r.repeats.note(o.From) {
 		r.recheck(o.From)
 	}
 	for i := segmentOf(segs, o.From); i < len(segs); i++ {
@@ -103,14 +104,21 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	if !o.WholeFirst && s.file.cache.crowded() {
 		return Slice{}, nil
 	}
-	if _, err := s.file.acquire(); err != nil {
+	f, err := s.file.acquire()
+	if err != nil {
 		return Slice{}, err
+	}
+	if o.Replay != nil {
+		if n, err = r.limitReplay(o.Replay, s, f, b, n, limit); n == 0 {
+			s.file.release()
+			return Slice{}, err
+		}
 	}
 	cold := r.noteRead(o.Reader, s, b.pos, n, n == limit-b.pos)
 	if n == limit-b.pos { // read to the end: the reader comes back here
 		r.hints.put(s, before, limit)
 	}
-	return Slice{file: s.file, pos: b.pos, n: int(n), coldness: cold}, nil
+	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold}, nil
 }
 
 // limit is the position in segment i after the last batch that lies below before as a whole.

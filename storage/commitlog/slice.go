@@ -16,7 +16,7 @@ type Slice struct {
 	view   *mapping            // held since Mapped
 	pos    int64
 	n      int
-	coldness
+	cold   bool // its reader loads records from the disk
 }
 
 // MemorySlice returns n bytes of a buffer that nobody changes any more, from at on.

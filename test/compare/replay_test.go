@@ -34,7 +34,7 @@ var (
 	replayMemory = flag.Int64("replay-memory", 1024, "MiB of memory for the broker, page cache included")
 	replayQuiet  = flag.Duration("replay-quiet", 10*time.Second, "measured before and after the replay")
 	replayWindow = flag.Int64("replay-window", 512, "karst.page.cache.window.bytes in MiB; 0 switches it off")
-	replayRate   = flag.Int64("replay-rate", -1, "karst.replay.bytes.per.second")
+	replayRate   = flag.Int64("replay-rate", -1, "karst.replay.bytes.per.second; -1: 128 MiB a core; 0: no limit")
 	replayClient = flag.Bool("replay-client", false, "replay with franz-go, which decodes every record")
 )
 
@@ -83,7 +83,8 @@ func TestReplayBesideTailReaders(t *testing.T) {
 	}
 
 	p99 := func(d []time.Duration) float64 { slices.Sort(d); return millis(d[len(d)*99/100]) }
-	what := fmt.Sprintf("replay of %s MiB, with %s", thousands(*replayMiB), memory)
+	what := fmt.Sprintf("replay of %s MiB, with %s and `karst.replay.bytes.per.second=%d`",
+		thousands(*replayMiB), memory, *replayRate)
 	f.add(what, float64(read)/1e6/took.Seconds(), "MB/s")
 	f.add("left in the page cache", float64(cachedBytes(t, broker.Data, "old-")>>20), "MiB")
 	f.add("end-to-end p99 at the tail, before and after", p99(quiet), "ms")
@@ -101,7 +102,7 @@ func replay(t *testing.T, addr, topic string, partitions int32) {
 	for i := range partitions {
 		wanted[i] = kmsg.FetchRequestTopicPartition{Partition: i, PartitionMaxBytes: 1 << 20}
 	}
-	req := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxBytes: 50 << 20}
+	req := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MinBytes: 1, MaxWaitMillis: 500, MaxBytes: 50 << 20}
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, Partitions: wanted}}
 	buf := make([]byte, (partitions+1)<<20)
 	for more := true; more; {
@@ -120,8 +121,9 @@ func replay(t *testing.T, addr, topic string, partitions int32) {
 		for _, p := range resp.Topics[0].Partitions {
 			must(t, kerr.ErrorForCode(p.ErrorCode))
 			for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
-				wanted[p.Partition].FetchOffset, more = b.NextOffset(), true
+				wanted[p.Partition].FetchOffset = b.NextOffset()
 			}
+			more = more || wanted[p.Partition].FetchOffset < p.HighWatermark // the limit may have held it back
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Reader is the reading side of a log.
-type Reader[O readOptions, S any] interface {
+type Reader[O, S any] interface {
 	Read(O) (S, error)
 	AbortedTxns(from, before int64) ([]files.AbortedTxn, error)
 	Start() int64
@@ -21,12 +21,13 @@ type Reader[O readOptions, S any] interface {
 	StableOffset() int64
 }
 
-type readOptions interface {
+type readOptions[R any] interface {
 	~struct {
 		From, Before int64
 		MaxBytes     int
 		WholeFirst   bool
 		Reader       uint64
+		Replay       R
 	}
 }
 
@@ -37,7 +38,9 @@ type slice[S any] interface {
 }
 
 // ReadAll reads [from, end) and returns the batches, checked.
-func ReadAll[O readOptions, S any, P slice[S]](t testing.TB, l Reader[O, S], from int64) []batch.Batch {
+func ReadAll[O readOptions[R], S any, P slice[S], R any](
+	t testing.TB, l Reader[O, S], from int64,
+) []batch.Batch {
 	t.Helper()
 	all, err := TryReadAll[O, S, P](l, from, 1<<20)
 	if err != nil {
@@ -46,7 +49,9 @@ func ReadAll[O readOptions, S any, P slice[S]](t testing.TB, l Reader[O, S], fro
 	return all
 }
 
-func TryReadAll[O readOptions, S any, P slice[S]](l Reader[O, S], from int64, maxBytes int) ([]batch.Batch, error) {
+func TryReadAll[O readOptions[R], S any, P slice[S], R any](
+	l Reader[O, S], from int64, maxBytes int,
+) ([]batch.Batch, error) {
 	var all []batch.Batch
 	for from < l.End() {
 		s, err := l.Read(O{From: from, Before: math.MaxInt64, MaxBytes: maxBytes, WholeFirst: true})
@@ -99,7 +104,7 @@ func (s Record) String() string { return fmt.Sprintf("%d:%s=%s", s.Offset, s.Key
 
 // Consume reads the log as a client at read_committed does: it leaves out control batches, and batches of a producer
 // while one of its transactions on the list is open.
-func Consume[O readOptions, S any, P slice[S]](l Reader[O, S], from int64) ([]Record, error) {
+func Consume[O readOptions[R], S any, P slice[S], R any](l Reader[O, S], from int64) ([]Record, error) {
 	var out []Record
 	for {
 		stable := l.StableOffset() // reread: a newer record of a key may have been appended
@@ -173,7 +178,7 @@ func consumeBytes(out []Record, p []byte, from int64, aborted []files.AbortedTxn
 	}
 }
 
-func MustConsume[O readOptions, S any, P slice[S]](t testing.TB, l Reader[O, S]) []Record {
+func MustConsume[O readOptions[R], S any, P slice[S], R any](t testing.TB, l Reader[O, S]) []Record {
 	t.Helper()
 	all, err := Consume[O, S, P](l, l.Start())
 	if err != nil {

@@ -1,0 +1,254 @@
+package broker
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// karst.replay.bytes.per.second is a fetch quota on the records that must come from the disk; see
+// commitlog.Replay. All connections share it, and take turns: a connection gets one portion when
+// all that was sent up to its last portion is paid for. The portion goes to those of its partitions
+// that have waited longest, and has at least one batch, so every partition makes progress.
+//
+// It differs from consumer_byte_rate in that it concerns only some partitions of a fetch. Those are
+// held back, and the others are served as always. So it never mutes a connection, and it reports a
+// throttle time only to one that reads nothing else, because clients pause for that time.
+
+const (
+	// replayPause is the longest that a fetch with held partitions waits, and so the longest throttle
+	// time. A portion is what the rate allows in that time.
+	replayPause = 100 * time.Millisecond
+	// brieflyPaused replaces it for a fetch that lacks its connection's other partitions. The Java
+	// client leaves out those of which it has records in its buffer, and has one fetch in flight.
+	brieflyPaused = 10 * time.Millisecond
+	// gainOnEnd times a partition's growth is free for each of its readers, so that all catch up.
+	gainOnEnd = 2
+	// probeEvery is how often a held partition is looked for in the page cache.
+	probeEvery = 250 * time.Millisecond
+	// lately is how long a connection's last fetch counts as what it is doing.
+	lately = time.Second
+	// forgetAfter is how long a partition keeps its credit without a fetch: the default of
+	// max.poll.interval.ms.
+	forgetAfter = 5 * time.Minute
+)
+
+// replays is the state of the limit on replays.
+type replays struct {
+	pacer     pace.Pacer
+	portion   atomic.Int64 // bytes
+	readers   sync.Map     // *replayer, by the id of its connection
+	throttled prometheus.Counter
+}
+
+func newReplays() *replays {
+	return &replays{
+		pacer: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
+		throttled: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "karst_replay_throttle_seconds_total",
+			Help: "Time for which karst.replay.bytes.per.second has held back records, summed over connections.",
+		}),
+	}
+}
+
+// SetReplayRate changes karst.replay.bytes.per.second. 0 is no limit.
+func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
+
+func (all *replays) setRate(perSecond int64) {
+	if perSecond <= 0 {
+		perSecond = pace.Unlimited
+	}
+	all.portion.Store(min(max(1, perSecond/int64(time.Second/replayPause)), 1<<30))
+	all.pacer.SetRate(float64(perSecond))
+}
+
+// replayer returns the state of the call's connection, or nil if no limit applies. None does to the
+// console and the HTTP API, whose requests share connections and need an answer at once.
+func (q *Quotas) replayer(c *protocol.Call) *replayer {
+	if q == nil || !q.replays.pacer.Limits() || c.Relayed() {
+		return nil
+	}
+	all, id := q.replays, c.Conn().ID
+	r, known := all.readers.Load(id)
+	if !known {
+		r, _ = all.readers.LoadOrStore(id, all.newReplayer(time.Now()))
+		context.AfterFunc(c.Ctx(), func() { all.readers.Delete(id) })
+	}
+	return r.(*replayer)
+}
+
+func (all *replays) newReplayer(now time.Time) *replayer {
+	return &replayer{all: all, turn: all.pacer.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
+}
+
+// replayer is one connection. A fetch calls begin, then allow and got for each partition, and then
+// end. It holds mu meanwhile, since a connection may have several fetches in flight.
+type replayer struct {
+	all *replays
+
+	mu       sync.Mutex
+	turn     pace.Turn
+	parts    map[*replica.Partition]*replayed // that it has replayed
+	sweptAt  time.Time
+	othersAt time.Time // when it last fetched a partition that it does not replay
+	heldAt   time.Time // of its last attempt, if that held a partition back
+
+	// The rest is about the current attempt.
+	now                  time.Time
+	spare                int              // of the portion, for partitions that turn out to be replayed
+	limit                commitlog.Replay // of the current read
+	charged              int64
+	held, served, others bool
+}
+
+// replayed is a partition that a connection replays, or has replayed.
+type replayed struct {
+	readable  int64     // the partition's counter of bytes at the last read
+	credit    int64     // bytes that are free because it has grown; negative after a larger batch
+	share     int       // of the current portion
+	wanted    int       // bytes, at the last read; 0: that was no replay
+	from      int64     // offset of that read
+	since     time.Time // of its first replay
+	probedAt  time.Time // the time of that read
+	offeredAt time.Time // when it last got a share
+}
+
+// begin deals out a portion if it is the connection's turn.
+func (r *replayer) begin(items []fetchItem, now time.Time) {
+	r.now, r.spare, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
+	if now.Sub(r.sweptAt) > forgetAfter {
+		r.sweptAt = now
+		maps.DeleteFunc(r.parts, func(_ *replica.Partition, p *replayed) bool {
+			return now.Sub(p.probedAt) > forgetAfter
+		})
+	}
+	if r.all.pacer.Until(r.turn, now) > 0 {
+		return
+	}
+	var waiting []*replayed
+	for i := range items {
+		if p := r.parts[items[i].part]; p != nil && p.wanted > 0 {
+			waiting = append(waiting, p)
+		}
+	}
+	slices.SortStableFunc(waiting, func(a, b *replayed) int { return a.offeredAt.Compare(b.offeredAt) })
+	r.spare = int(r.all.portion.Load())
+	for _, p := range waiting {
+		if r.spare > 0 {
+			p.share, p.offeredAt = min(r.spare, p.wanted), now
+			r.spare -= p.share
+		}
+	}
+}
+
+// allow returns the limit for a read of the item, or nil if the item is held back without one.
+func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
+	p := r.parts[it.part]
+	if p == nil {
+		r.limit = commitlog.Replay{Allowed: r.spare}
+		return &r.limit
+	}
+	p.credit += gainOnEnd * (it.seen - p.readable)
+	p.readable = it.seen
+	if p.wanted == 0 {
+		p.share = r.spare
+	}
+	r.limit = commitlog.Replay{Allowed: int(min(max(p.credit, 0), 1<<29)) + p.share, Ongoing: p.wanted > 0}
+	if r.limit.Ongoing && r.limit.Allowed == 0 && p.from == it.from && r.now.Sub(p.probedAt) < probeEvery {
+		r.held = true
+		return nil
+	}
+	return &r.limit
+}
+
+// got counts the n bytes of the read that allow has limited. It reports whether the limit has been
+// slowing that partition down for a while.
+func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
+	p, wanted := r.parts[it.part], r.limit.Wanted
+	if p == nil && wanted > 0 {
+		p = &replayed{readable: it.seen, share: r.spare}
+		r.parts[it.part] = p
+	}
+	if wanted == 0 {
+		r.others = true
+		if p != nil {
+			*p = replayed{readable: it.seen, since: p.since, probedAt: r.now}
+		}
+		return false
+	}
+	if p.since.IsZero() {
+		p.since = r.now
+	}
+	if p.share == 0 {
+		p.credit -= int64(n)
+	} else {
+		free := min(int64(n), max(p.credit, 0))
+		p.credit, r.charged = p.credit-free, r.charged+int64(n)-free
+	}
+	if !r.limit.Ongoing && n > 0 {
+		r.spare, p.offeredAt = max(0, r.spare-n), r.now
+	}
+	p.share, p.wanted, p.from, p.probedAt = 0, wanted, it.from, r.now
+	r.held, r.served = r.held || n == 0, r.served || n > 0
+	return n == 0 && r.now.Sub(p.since) >= lately
+}
+
+// replayOutcome is what the limit on replays means for the response to a fetch.
+type replayOutcome struct {
+	served bool          // it has bytes that were counted, so it must not be read again
+	held   bool          // a partition is held back
+	pause  time.Duration // with held: the longest that it may wait
+	alone  bool          // the connection reads nothing but replays
+}
+
+// end pays for what the attempt has read.
+func (r *replayer) end() replayOutcome {
+	if r.charged > 0 {
+		r.turn = r.all.pacer.Queue(r.charged, r.now)
+	}
+	if !r.heldAt.IsZero() {
+		r.all.throttled.Add(min(max(r.now.Sub(r.heldAt), 0), lately).Seconds())
+	}
+	r.heldAt = time.Time{}
+	if r.held {
+		r.heldAt = r.now
+	}
+	if r.others {
+		r.othersAt = r.now
+	}
+	o := replayOutcome{served: r.served, held: r.held, alone: r.now.Sub(r.othersAt) >= lately}
+	longest := replayPause
+	if !o.alone && !r.others {
+		longest = brieflyPaused
+	}
+	if o.held {
+		o.pause = min(r.all.pacer.Until(r.turn, r.now), longest)
+	}
+	return o
+}
+
+// read reads one partition of a fetch. A nil replayer limits nothing.
+func (r *replayer) read(it *fetchItem, q replica.ReadRequest) (replica.ReadResult, error) {
+	if r == nil {
+		return it.part.Read(q)
+	}
+	if q.Replay = r.allow(it); q.Replay == nil {
+		q.MaxBytes, q.WholeFirst = 0, false // the response still needs its offsets
+		return it.part.Read(q)
+	}
+	res, err := it.part.Read(q)
+	if r.got(it, res.Slice.Len()) {
+		it.part.NoteThrottled(it.from)
+	}
+	return res, err
+}

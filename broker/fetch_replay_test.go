@@ -1,0 +1,128 @@
+package broker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/replica"
+)
+
+// madeUpLog is a partition with batches of one size, and a reader's place in it.
+type madeUpLog struct {
+	part             *replica.Partition
+	batch            int64
+	size, read       int64 // bytes
+	growth           int64 // bytes per second
+	cached           bool
+	longestWait, got time.Duration // got: when it last got records
+}
+
+// madeUpReader is a connection that fetches 1 MiB of each log, always in the same order.
+type madeUpReader struct {
+	*replayer
+	logs []*madeUpLog
+	last replayOutcome
+}
+
+func (r *madeUpReader) fetch(began time.Time, at time.Duration) {
+	items := make([]fetchItem, len(r.logs))
+	for i, l := range r.logs {
+		items[i] = fetchItem{part: l.part, seen: l.growth * at.Milliseconds() / 1000}
+		items[i].from = l.read
+	}
+	r.begin(items, began.Add(at))
+	for i, l := range r.logs {
+		l.longestWait = max(l.longestWait, at-l.got)
+		limit := r.allow(&items[i])
+		if limit == nil {
+			continue
+		}
+		n := min(max(1<<20, l.batch), l.size+items[i].seen-l.read) / l.batch * l.batch
+		if !l.cached && n > 0 {
+			limit.Wanted = int(n)
+			n = min(n, max(int64(limit.Allowed)/l.batch, min(int64(limit.Allowed), 1))*l.batch)
+		}
+		if r.got(&items[i], int(n)); n > 0 {
+			l.read, l.got = l.read+n, at
+		}
+	}
+	r.last = r.end()
+}
+
+// replayFor lets each reader fetch every 10 ms, and returns the bytes that all have read.
+func replayFor(d time.Duration, rate int64, readers ...*madeUpReader) (read int64) {
+	all, began := newReplays(), time.Unix(1e9, 0)
+	all.setRate(rate)
+	for _, r := range readers {
+		r.replayer = all.newReplayer(began)
+	}
+	for at := time.Duration(0); at < d; at += 10 * time.Millisecond {
+		for _, r := range readers {
+			r.fetch(began, at)
+		}
+	}
+	for _, r := range readers {
+		for _, l := range r.logs {
+			read += l.read
+		}
+	}
+	return read
+}
+
+func readerOf(n int, like madeUpLog) *madeUpReader {
+	r := &madeUpReader{}
+	for range n {
+		l := like
+		l.part = new(replica.Partition)
+		r.logs = append(r.logs, &l)
+	}
+	return r
+}
+
+func TestReplaysShareTheRateAndAllProgress(t *testing.T) {
+	const rate, span = 1 << 20, 200 * time.Second
+	for _, batch := range []int64{1 << 10, 300 << 10, 2 << 20} {
+		old := madeUpLog{batch: batch, size: 1 << 40}
+		readers := []*madeUpReader{readerOf(24, old), readerOf(1, old)}
+		if read := replayFor(span, rate, readers...); read < 195*rate || read > 205*rate {
+			t.Errorf("batches of %d: %d bytes a second", batch, read/200)
+		}
+		round := time.Duration(2*24*max(batch, rate/10)) * time.Second / rate
+		for i, l := range readers[0].logs {
+			if l.longestWait > round+time.Second {
+				t.Errorf("batches of %d: partition %d has waited for %v", batch, i, l.longestWait)
+			}
+		}
+	}
+}
+
+func TestReplayCatchesUpWithAGrowingPartition(t *testing.T) {
+	for _, batch := range []int64{16 << 10, 900 << 10} {
+		readers := []*madeUpReader{readerOf(1, madeUpLog{batch: batch, size: 60 << 20, growth: 3 << 20})}
+		for range 50 {
+			readers = append(readers, readerOf(1, madeUpLog{batch: batch, size: 1 << 40}))
+		}
+		replayFor(25*time.Second, 1<<20, readers...)
+		if l := readers[0].logs[0]; l.size+25*l.growth-l.read > 2<<20 {
+			t.Errorf("batches of %d: it is %d bytes behind", batch, l.size+25*l.growth-l.read)
+		}
+	}
+}
+
+func TestCachedRecordsDoNotWaitForReplays(t *testing.T) {
+	r := readerOf(5, madeUpLog{batch: 1 << 20, size: 1 << 40})
+	warm := r.logs[4]
+	warm.cached = true
+	replayFor(10*time.Second, 1000, r)
+	if warm.longestWait > 10*time.Millisecond || !r.last.held || r.last.alone {
+		t.Errorf("cached records have waited for %v; %+v", warm.longestWait, r.last)
+	}
+	// The client leaves the cached partition out, first for a moment and then for good.
+	r.logs = r.logs[:4]
+	if r.fetch(r.now, time.Millisecond); r.last.alone || r.last.pause != brieflyPaused {
+		t.Errorf("after a moment: %+v", r.last)
+	}
+	if r.fetch(r.now, lately); !r.last.alone || r.last.pause != replayPause {
+		t.Errorf("later: %+v", r.last)
+	}
+}
