@@ -113,7 +113,7 @@ type Storage struct {
 	MetadataStall          time.Duration // karst.metadata.stall.ms: a slower write to the metadata log ends the process
 	DiskReserve            Reserve       // karst.disk.reserve
 	PageWindow             int64         // karst.page.cache.window.bytes; -1: by the size of the memory
-	ReplayBytesPerSecond   int64         // karst.replay.bytes.per.second; -1: by the number of cores
+	ReplayBytesPerSecond   int64         // karst.replay.bytes.per.second; 0: no limit; -1: by the number of cores
 	Cordoned               []string      // cordoned.log.dirs
 	MoveBytesPerSecond     int64         // replica.alter.log.dirs.io.max.bytes.per.second
 	Cleaner                Cleaner

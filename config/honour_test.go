@@ -251,7 +251,7 @@ var changedBy = map[string]string{
 	"karst.disk.stall.ms":                            "TestStallLimitIsChangedAtRunTime",
 	"karst.metadata.stall.ms":                        "TestStallLimitEndsTheNode",
 	"karst.flush.interval.ms":                        "TestFlushIntervalIsChangedAtRunTime",
-	"karst.replay.bytes.per.second":                  "TestReplayRateChangesAtRunTime",
+	"karst.replay.bytes.per.second":                  "TestLimitOnReplaysIsNamedAndCanBeLifted",
 	"karst.page.cache.window.bytes":                  "TestFastLogGivesWayInThePageWindow",
 	"leader.replication.throttled.rate":              "TestThrottledReplicaWaitsAndTheOthersDoNot",
 	"mirror.replication.throttled.rate":              "TestThrottleHoldsTheCopyBackUntilItIsLifted",
