@@ -40,6 +40,7 @@ type trackKey struct {
 type track struct {
 	samples window[sample]
 	stills  map[int32]still // the partitions with unread records, while a member subscribes
+	since   int64           // its first measurement, ms
 	used    bool            // since the last sweep
 }
 
@@ -73,10 +74,10 @@ func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
 	defer ts.mu.Unlock()
 	t := ts.of[key]
 	if t == nil {
-		t = &track{}
+		t = &track{since: nowMs}
 		ts.of[key] = t
 	}
-	t.used = true
+	t.used, o.WatchedMs = true, nowMs-t.since
 	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
 		now := o.waiting[partition]
 		if before, ok := t.stills[partition]; ok && before.offset == now.offset {
@@ -133,6 +134,7 @@ func (m *Model) progress(s *measurement, g *groupState) {
 			Topic: t.Name, Subscribed: lag.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
 		}}
 		s.observe(&o, t, lag.Positions)
+		o.findSlowest(lag.Positions)
 		if o.Lag > o.Uncommitted {
 			o.retention(m.retentionOf(s, t.Name))
 		}
@@ -172,6 +174,9 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 			continue
 		}
 		o.Lag += int64(lag)
+		if int64(next.offset) < log.ThrottledBelow {
+			o.Throttled++
+		}
 		held := open && int64(next.offset) == log.Stable
 		if first, ok := s.used[next]; held && ok {
 			stand(&o.Held, s.holder(next, first))
@@ -191,6 +196,28 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 	}
 	if readsUncommitted {
 		o.Held = private.Standing{}
+	}
+}
+
+// findSlowest compares the time lags of the partitions that have an offset.
+func (o *observation) findSlowest(positions []Position) {
+	if o.TimeLagMs == 0 {
+		return
+	}
+	var lags []int64
+	var slowest private.Standing
+	for i, p := range positions {
+		if !p.Committed.Known() || !p.TimeLagMs.Known() {
+			continue
+		}
+		lags = append(lags, int64(p.TimeLagMs))
+		if int64(p.TimeLagMs) == o.TimeLagMs && slowest.Partitions == 0 {
+			slowest = private.Standing{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
+		}
+	}
+	if others := len(lags) - 1; others > 0 {
+		slices.Sort(lags)
+		o.Slowest, o.OthersTimeLagMs = slowest, lags[(others-1)/2]
 	}
 }
 
@@ -233,9 +260,10 @@ func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
 func (o *observation) retention(limit config.Retention) {
 	if seconds := limit.Age.Seconds(); seconds > 0 {
 		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
+		o.ByAge.Limit = limit.Age.Milliseconds()
 	}
 	if limit.Bytes > 0 {
-		o.BySize.Used /= float64(limit.Bytes)
+		o.BySize.Used, o.BySize.Limit = o.BySize.Used/float64(limit.Bytes), limit.Bytes
 	} else {
 		o.BySize.Used = 0
 	}

@@ -293,6 +293,38 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	})
 }
 
+// The coordinator has not watched the group for long enough to call the partition stuck.
+func TestOnePartitionOfManyThatStandsStillIsNamed(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	s := newScene(t, karsttest.Topic("t", 12))
+	m, producer := s.joinClassic("g", "t"), s.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	topics, err := s.adm.ListTopics(t.Context(), "t")
+	s.check(err)
+	commit := func(offset int64) {
+		req := kmsg.OffsetCommitRequest{Group: "g", MemberID: m.id, Generation: m.generation}
+		req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t", TopicID: topics["t"].ID}}
+		for p := range int32(12) {
+			s.write(producer, "t", p, 120)
+			at := kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: offset, LeaderEpoch: -1}
+			if p == 4 {
+				at.Offset = 7
+			}
+			req.Topics[0].Partitions = append(req.Topics[0].Partitions, at)
+		}
+		done, err := req.RequestWith(t.Context(), s.cl)
+		s.check(err)
+		s.check(kerr.ErrorForCode(done.Topics[0].Partitions[0].ErrorCode))
+	}
+	commit(120)
+	s.measure()
+	commit(240)
+	s.passMinute()
+	s.explains("g", "falling-behind", "Is 233 records behind, and the lag grows by 2/s: reads 22/s while 24/s arrive. "+
+		"Partition 4 is 1 minute behind, most others at most 1 second.")
+	s.says("doctor --only group-trouble", exit.Unhealthy, "kctl consume t -p 4 -s 7 -n 1", "!add members")
+}
+
 func TestSentencesKeepToTheUsersRights(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()

@@ -72,7 +72,8 @@ func (h *Handlers) GroupLags(
 		}
 		if q.Trouble {
 			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p private.GroupProgress) bool {
-				return health.Explain(p)[0].Severity != health.Warning
+				_, inTrouble := health.Trouble(p)
+				return !inTrouble
 			})
 		}
 		return a

@@ -35,6 +35,15 @@ type TopicProgress struct {
 	BySize Retention `json:"by_size,omitzero"`
 	Stuck  Standing  `json:"stuck,omitzero"` // with unread records and a member
 	Held   Standing  `json:"held,omitzero"`  // at an open transaction
+
+	// Slowest is the partition with TimeLagMs. OthersTimeLagMs is the median of the other partitions
+	// with an offset. Slowest.Partitions is 0 if there are none, and otherwise 1.
+	Slowest         Standing `json:"slowest,omitzero"`
+	OthersTimeLagMs int64    `json:"others_time_lag_ms,omitempty"`
+	// WatchedMs is how long the coordinator has been measuring. Stuck takes StuckAfterMs of that.
+	WatchedMs int64 `json:"watched_ms,omitempty"`
+	// Throttled counts the partitions in which karst.replay.bytes.per.second slows the group down.
+	Throttled int `json:"throttled,omitempty"`
 }
 
 // Retention says how much of a limit the unread records use: at 1 they may be deleted.
@@ -42,6 +51,8 @@ type Retention struct {
 	Used float64 `json:"used"`
 	// PerSecond is how fast Used rises.
 	PerSecond float64 `json:"per_second"`
+	// Limit is the value of retention.ms or retention.bytes; 0 from an earlier release.
+	Limit int64 `json:"limit,omitempty"`
 }
 
 // Standing describes the partition in which a group has stood still for longest.

@@ -6,7 +6,9 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
@@ -22,6 +24,7 @@ const (
 	Held          Reason = "held"
 	Rebalancing   Reason = "rebalancing"
 	Stuck         Reason = "stuck"
+	Throttled     Reason = "throttled"
 	FallingBehind Reason = "falling-behind"
 	NotKnown      Reason = "unknown"
 	NoMembers     Reason = "no-members"
@@ -33,8 +36,8 @@ const (
 
 // Reasons in the order in which they are told, if they are equally urgent.
 var reasonOrder = [...]Reason{
-	Lost, WillLose, Held, Rebalancing, Stuck, FallingBehind, NotKnown, NoMembers, Behind, CatchingUp,
-	KeepsUp, UpToDate,
+	Lost, WillLose, Held, Rebalancing, Stuck, Throttled, FallingBehind, NotKnown, NoMembers, Behind,
+	CatchingUp, KeepsUp, UpToDate,
 }
 
 const (
@@ -46,6 +49,11 @@ const (
 	lossHorizon = 24 * time.Hour
 	// steadyBand is by which share two rates may differ and still count as equal.
 	steadyBand = 0.1
+	// commitNoise is the share of the arrivals up to which a lag's growth may come from the timing of
+	// commits alone.
+	commitNoise = 0.02
+	// farBehind times the time lag of most partitions singles out a partition.
+	farBehind = 5
 )
 
 // Sentence says one thing about a group. Its Severity is Warning for trouble, Info for what may be
@@ -55,7 +63,7 @@ type Sentence struct {
 	Severity     Severity
 	Text, Advice string
 	Topic        string // that it is about, if any
-	Partition    int32  // that is Held or Stuck
+	Partition    int32  // that is Held or Stuck, or far behind the others
 
 	weight float64 // among sentences of one reason, the heaviest is told
 }
@@ -68,7 +76,7 @@ func Explain(p private.GroupProgress) []Sentence {
 	}
 	all := rebalancing(p)
 	for _, t := range p.Topics {
-		x := topicProgress{t, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1}
+		x := topicProgress{t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1}
 		for _, s := range x.sentences() {
 			s.Topic = t.Topic
 			all = append(all, s)
@@ -132,6 +140,7 @@ func followsArrivals(t private.TopicProgress) bool {
 // topicProgress is what the sentences about one topic are made of.
 type topicProgress struct {
 	private.TopicProgress
+	group   string
 	members int
 	now     time.Time
 	several bool // the group has other topics, so sentences name this one
@@ -157,7 +166,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 	}
 	// Offsets of a topic that the members have given up stay for a while. They are no trouble.
 	if abandoned := t.members > 0 && !t.Subscribed; !abandoned {
-		all = slices.Concat(all, t.lost(), t.willLose(), t.held(), t.stuck())
+		all = slices.Concat(all, t.lost(), t.willLose(), t.held(), t.stuck(), t.throttled())
 	}
 	if t.Lag == 0 {
 		return all
@@ -165,7 +174,9 @@ func (t topicProgress) sentences() (all []Sentence) {
 	if !t.Subscribed && t.Read == 0 {
 		return append(all, t.unread())
 	}
-	explained := slices.ContainsFunc(all, func(s Sentence) bool { return s.Reason == Held || s.Reason == Stuck })
+	explained := slices.ContainsFunc(all, func(s Sentence) bool {
+		return s.Reason == Held || s.Reason == Stuck || s.Reason == Throttled
+	})
 	return append(all, t.pace(explained)...)
 }
 
@@ -173,11 +184,16 @@ func (t topicProgress) lost() []Sentence {
 	if t.Lost == 0 {
 		return nil
 	}
+	advice := "its consumers go on where auto.offset.reset says"
+	if t.members == 0 { // otherwise the offsets cannot be reset
+		advice += fmt.Sprintf("; to go on with the oldest records that are left: "+
+			"`kctl group reset %s --topic %s --to current --yes`", groupArgument(t.group), t.Topic)
+	}
 	return []Sentence{{
 		Reason: Lost, Severity: Warning, weight: float64(t.Lost),
 		Text: fmt.Sprintf("Has lost %s%s, which were deleted beyond its committed offsets.",
 			humanize.Count(t.Lost, "record"), t.of("of")),
-		Advice: "consumers go on where auto.offset.reset says; `kctl group reset` chooses another place",
+		Advice: advice,
 	}}
 }
 
@@ -186,12 +202,13 @@ func (t topicProgress) willLose() []Sentence {
 	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
 	}
-	left, setting := math.Inf(1), ""
+	left, setting, enough := math.Inf(1), "", ""
 	for i, r := range []private.Retention{t.ByAge, t.BySize} {
 		// A group that reads has ups and downs, which foretell nothing while the limit is far.
 		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindFrom
 		if seconds := (1 - r.Used) / r.PerSecond; near && r.PerSecond > 0 && seconds < left {
 			left, setting = seconds, [...]string{"retention.ms", "retention.bytes"}[i]
+			enough = enoughRetention(r)
 		}
 	}
 	if left > lossHorizon.Seconds() {
@@ -203,8 +220,19 @@ func (t topicProgress) willLose() []Sentence {
 	}
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
-		Advice: fmt.Sprintf("let it catch up, or raise the limit: `kctl config set topic %s %s=VALUE`", t.Topic, setting),
+		Advice: fmt.Sprintf("let it catch up or, if the disks have room, raise the limit: "+
+			"`kctl config set topic %s %s=%s`", t.Topic, setting, enough),
 	}}
+}
+
+// enoughRetention is a limit that lasts for twice the lossHorizon, rounded up to two digits.
+func enoughRetention(r private.Retention) string {
+	if r.Limit == 0 {
+		return "VALUE"
+	}
+	needed := min(float64(r.Limit)*(r.Used+2*lossHorizon.Seconds()*r.PerSecond), 1e18)
+	unit := math.Pow(10, max(0, math.Floor(math.Log10(needed))-1))
+	return strconv.FormatFloat(math.Ceil(needed/unit)*unit, 'f', 0, 64)
 }
 
 func (t topicProgress) held() []Sentence {
@@ -239,8 +267,25 @@ func (t topicProgress) stuck() []Sentence {
 		Reason: Stuck, Severity: Warning, Partition: s.Partition, weight: -float64(s.SinceMs),
 		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.of("of"),
 			clock(time.UnixMilli(s.SinceMs), t.now), others(s, "stands still", "stand still")),
-		Advice: fmt.Sprintf("read its member's log, and the next record: `kctl consume %s -p %d -s %d -n 1`",
-			t.Topic, s.Partition, s.Offset),
+		Advice: t.lookAt(s),
+	}}
+}
+
+// lookAt is the advice for a partition in which a group does not get on.
+func (t topicProgress) lookAt(s private.Standing) string {
+	return fmt.Sprintf("read its member's log, and the next record: `kctl consume %s -p %d -s %d -n 1`",
+		t.Topic, s.Partition, s.Offset)
+}
+
+func (t topicProgress) throttled() []Sentence {
+	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // it is somebody else who reads
+		return nil
+	}
+	return []Sentence{{
+		Reason: Throttled, Severity: Info, weight: float64(t.Lag),
+		Text: fmt.Sprintf("Is slowed by karst.replay.bytes.per.second in %s%s, whose records come from the disk.",
+			humanize.Count(t.Throttled, "partition"), t.of("of")),
+		Advice: "wait, raise the limit, or lift it: `kctl config set broker default karst.replay.bytes.per.second=0`",
 	}}
 }
 
@@ -273,14 +318,21 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	read, arrive := float64(t.Read), float64(t.Arrived)
 	seconds := float64(t.SpanMs) / 1000
 	rates := fmt.Sprintf("%s while %s arrive", Rate(read/seconds), Rate(arrive/seconds))
+	growth := fmt.Sprintf("Is %s, and the lag grows by %s: reads %s.", distance, Rate((arrive-read)/seconds), rates)
+	outlier := t.hasOutlier() && t.Subscribed
+	// One partition of many that stands still makes the rates differ little, but for good.
+	falls := arrive > read*(1+steadyBand) || arrive > read && (outlier || t.Stuck.Partitions > 0)
 	switch {
-	case behind && arrive > read*(1+steadyBand):
-		s.Reason, s.Text = FallingBehind, fmt.Sprintf("Reads %s, and is %s.", rates, distance)
+	case behind && falls:
+		s.Reason, s.Text = FallingBehind, growth
+		if arrive > read*(1+steadyBand) {
+			s.Text = fmt.Sprintf("Reads %s, and is %s.", rates, distance)
+		}
 		if t.timeLag() >= troubleFrom || t.Lag-t.Uncommitted > t.Arrived {
 			s.Severity = Warning
 		}
 		if !explained {
-			s.Advice = "make its members faster, or add members, up to one for each partition"
+			s.Advice = t.speedUp()
 		}
 	case explained, !behind && t.Uncommitted == 0:
 		return nil
@@ -292,10 +344,36 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	case t.secondsLeft() > 0:
 		s.Reason, s.Severity, s.weight = CatchingUp, "", t.secondsLeft()
 		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), spoken(s.weight), rates)
+	case arrive > read*(1+commitNoise):
+		s.Text = growth
+	case arrive > read:
+		s.Text = fmt.Sprintf("Is %s, and does not gain: reads %s.", distance, rates)
 	default:
 		s.Text = fmt.Sprintf("Stays %s: reads %s.", distance, rates)
 	}
+	if outlier && !explained && s.Reason != CatchingUp {
+		s.Text += fmt.Sprintf(" Partition %d is %s behind, most others at most %s.", t.Slowest.Partition,
+			spoken(t.timeLag().Seconds()), spoken(float64(t.OthersTimeLagMs)/1000))
+		s.Partition, s.Advice = t.Slowest.Partition, t.lookAt(t.Slowest)
+	}
 	return []Sentence{s}
+}
+
+// hasOutlier reports whether the time lag of one partition is far above that of most others.
+func (t topicProgress) hasOutlier() bool {
+	return t.Slowest.Partitions > 0 && t.timeLag() >= behindFrom && t.TimeLagMs >= farBehind*t.OthersTimeLagMs
+}
+
+// speedUp is the advice for a group that falls behind. More members do not help a stuck partition.
+func (t topicProgress) speedUp() string {
+	switch {
+	case t.Read == 0:
+		return "it has committed nothing lately; read the logs of its members"
+	case t.WatchedMs < private.StuckAfterMs:
+		return "its coordinator cannot tell yet whether a partition is stuck; ask again in " +
+			spoken(float64(private.StuckAfterMs-t.WatchedMs)/1000)
+	}
+	return "make its members faster, or add members, up to one for each partition"
 }
 
 // behind does not trust timestamps alone, which may lie in the future: more records than have
@@ -378,6 +456,18 @@ func named(name string) string {
 	return strconv.Quote(name)
 }
 
+// groupArgument is a group's name for a shell, or a placeholder if it cannot be printed as it is.
+func groupArgument(name string) string {
+	unfit := func(r rune) bool { return r == '`' || !unicode.IsPrint(r) }
+	switch {
+	case len(name) > 255 || strings.HasPrefix(name, "-") || strings.ContainsFunc(name, unfit):
+		return "GROUP"
+	case hostName().MatchString(name):
+		return name
+	}
+	return quoted(name)
+}
+
 // Visible returns the part of p that a user with the given rights to describe may know.
 func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) private.GroupProgress {
 	whole := p.Topics
@@ -400,18 +490,30 @@ func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) priv
 // maxGroupFindings keeps the findings about groups from burying the others.
 const maxGroupFindings = 20
 
+// Trouble is what the doctor says of a group: its most urgent warning, and that it is throttled.
+func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
+	all := Explain(p)
+	s = all[0]
+	throttled := slices.IndexFunc(all, func(s Sentence) bool { return s.Reason == Throttled })
+	if throttled > 0 { // the limit is the likely cause
+		s.Text, s.Advice = s.Text+" "+all[throttled].Text, all[throttled].Advice
+	}
+	return s, s.Severity == Warning || throttled >= 0
+}
+
 // groupsInTrouble only informs of groups without members: every trial with a consumer leaves one.
+// It also only informs of a group that is throttled and in no other trouble.
 func groupsInTrouble(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
-		first := Explain(p)[0]
-		if first.Severity != Warning {
+		first, ok := Trouble(p)
+		if !ok {
 			continue
 		}
 		f := Finding{
 			Severity: Warning, Subject: "group " + named(p.Group), Group: p.Group, Topic: first.Topic, Evidence: first.Text,
-			Fix: cmp.Or(first.Advice, "`kctl group describe` says more"),
+			Fix: cmp.Or(first.Advice, "`kctl group describe "+groupArgument(p.Group)+"` says more"),
 		}
-		if p.Members == 0 {
+		if p.Members == 0 || first.Severity != Warning {
 			f.Severity = Info
 		}
 		out = append(out, f)

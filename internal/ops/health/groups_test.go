@@ -28,6 +28,13 @@ func late(read, arrived int64) topic {
 	return topic{Lag: 3600, TimeLagMs: 600_000, SpanMs: 60_000, Read: read, Arrived: arrived}
 }
 
+// oneLate is late in partition 4 only.
+func oneLate(read, arrived int64) topic {
+	t := late(read, arrived)
+	t.Slowest, t.OthersTimeLagMs = private.Standing{Partitions: 1, Partition: 4, Offset: 7}, 3000
+	return t
+}
+
 // recent had nothing to read a minute ago, and is a few seconds behind.
 func recent(read, arrived int64) topic {
 	return topic{Lag: arrived - read, TimeLagMs: 4000, SpanMs: 60_000, Read: read, Arrived: arrived}
@@ -73,7 +80,41 @@ func TestExplain(t *testing.T) {
 		{reading(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: no leader answers."},
 		{reading(topic{Lag: 4, Uncommitted: 4}), "info: Has committed no offset yet in partitions with 4 records."},
 		{reading(topic{Lag: 4, TimeLagMs: 600_000}), "info: Is 4 records behind; its rate is not known yet."},
-		{reading(late(600, 610)), "info: Stays 3,600 records behind: reads 10/s while 10/s arrive."},
+		{reading(late(600, 600)), "info: Stays 3,600 records behind: reads 10/s while 10/s arrive."},
+		{reading(late(600, 610)), "info: Is 3,600 records behind, and does not gain: reads 10/s while 10/s arrive."},
+		{
+			reading(late(1320, 1440)),
+			"info: Is 3,600 records behind, and the lag grows by 2/s: reads 22/s while 24/s arrive.",
+		},
+		{
+			reading(oneLate(1320, 1440)),
+			"warning: Is 3,600 records behind, and the lag grows by 2/s: reads 22/s while 24/s arrive. " +
+				"Partition 4 is 10 minutes behind, most others at most 3 seconds.",
+		},
+		{
+			reading(with(oneLate(0, 0), func(t *topic) { t.SpanMs = 0 })),
+			"info: Is 3,600 records behind; its rate is not known yet. " +
+				"Partition 4 is 10 minutes behind, most others at most 3 seconds.",
+		},
+		{
+			reading(with(oneLate(600, 600), func(t *topic) { t.OthersTimeLagMs = 200_000 })),
+			"info: Stays 3,600 records behind: reads 10/s while 10/s arrive.",
+		},
+		{
+			reading(with(oneLate(1320, 1440), func(t *topic) {
+				t.Stuck = private.Standing{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
+			})),
+			"warning: Partition 4 has not moved since 19:00 UTC." +
+				"warning: Is 3,600 records behind, and the lag grows by 2/s: reads 22/s while 24/s arrive.",
+		},
+		{
+			reading(with(recent(46, 1800), func(t *topic) { t.Throttled = 2 })),
+			"info: Is slowed by karst.replay.bytes.per.second in 2 partitions, whose records come from the disk.",
+		},
+		{ // somebody else replays
+			private.GroupProgress{AtMs: ago(0), Topics: []topic{{Lag: 5, Throttled: 1}}},
+			"info: Has no members, and 5 records to read.",
+		},
 		{reading(late(1, 30)), "warning: Reads 0.017/s while 0.5/s arrive, and is 3,600 records behind."},
 		{byHand, ": Catches up in 6 minutes: reads 12/s while 2/s arrive."},
 		{ // timestamps in the future
@@ -128,6 +169,35 @@ func TestExplain(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("got  %s\nwant %s", got, c.want)
+		}
+	}
+}
+
+func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
+	watched := func(t topic, d time.Duration) topic { t.WatchedMs = d.Milliseconds(); return t }
+	slow := watched(late(240, 480), time.Hour)
+	for want, p := range map[string]topic{
+		"add members":                     slow,
+		"ask again in 1 minute":           watched(slow, time.Minute),
+		"kctl consume t0 -p 4 -s 7":       watched(oneLate(240, 480), time.Hour),
+		"committed nothing":               watched(late(0, 480), time.Hour),
+		"kctl consume t0 -p 2":            with(slow, func(t *topic) { t.Stuck.Partitions, t.Stuck.Partition = 1, 2 }),
+		"karst.replay.bytes.per.second=0": with(slow, func(t *topic) { t.Throttled = 1 }),
+	} {
+		s, _ := Trouble(reading(p))
+		all := fmt.Sprint(Explain(reading(p)))
+		if !strings.Contains(s.Advice, want) || strings.Contains(all, "add members") != (want == "add members") {
+			t.Errorf("the advice is %q, want %q, of %s", s.Advice, want, all)
+		}
+	}
+}
+
+func TestGroupArgument(t *testing.T) {
+	for name, want := range map[string]string{
+		"app.1": "app.1", "it's $HOME": `'it'\''s $HOME'`, "a`b": "GROUP", "a\nb": "GROUP", "--yes": "GROUP",
+	} {
+		if got := groupArgument(name); got != want {
+			t.Errorf("%q: got %s, want %s", name, got, want)
 		}
 	}
 }
