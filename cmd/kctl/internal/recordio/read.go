@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -30,7 +31,9 @@ type Span struct {
 type Reading struct {
 	Spans     []Span
 	Isolation kgo.IsolationLevel
-	Hint      func() // called once after a while of silence; may be nil
+	// Hint is called after a while of silence, with the number of spans that have records left. It
+	// is called at most once with 0, and once before that. It may be nil.
+	Hint func(unread int)
 }
 
 // Silence is the idle time before a hint is printed.
@@ -48,8 +51,19 @@ type reader struct {
 	take    take
 	pause   func() error // called before waiting
 	quiet   time.Time    // start of the idle period
-	hinted  bool
+	// Whether Hint was called with 0, and with more.
+	hintedEnd, hintedUnread bool
+	throttle                throttleWatch
 }
+
+// throttleWatch is a hook that notes when a broker last throttled the client.
+type throttleWatch struct{ at atomic.Int64 }
+
+func (w *throttleWatch) OnBrokerThrottle(kgo.BrokerMetadata, time.Duration, bool) {
+	w.at.Store(time.Now().UnixMilli())
+}
+
+func (w *throttleWatch) lately() bool { return time.Since(time.UnixMilli(w.at.Load())) < time.Second }
 
 // Read hands every record of the spans to take, in order within a partition. It returns when all spans are read or take
 // has enough.
@@ -73,6 +87,7 @@ func Read(ctx context.Context, l *admin.Client, q Reading, each take, pause func
 		kgo.ConsumePartitions(offsets),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // records lost to retention are an error
 		kgo.FetchIsolationLevel(q.Isolation),
+		kgo.WithHooks(&r.throttle),
 		kgo.KeepControlRecords(), // they move the position; without them the end after a marker is never seen
 	)
 	if err != nil {
@@ -105,7 +120,9 @@ func (r *reader) run(ctx context.Context) error {
 		if err := r.lookAhead(ctx); err != nil {
 			return err
 		}
-		r.giveHint()
+		if err := r.giveHint(ctx); err != nil {
+			return err
+		}
 	}
 	return r.pause()
 }
@@ -150,6 +167,9 @@ func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
 // lookAhead finishes spans that end in aborted transactions or in compacted or empty batches. The client skips those silently, so
 // lookAhead fetches the remainder from the leader.
 func (r *reader) lookAhead(ctx context.Context) error {
+	if r.throttle.lately() { // that explains the silence, and more fetches would prolong it
+		return nil
+	}
 	for tp, sp := range r.pending {
 		if sp.End == NoEnd || sp.End > sp.Log.End {
 			continue // records to come
@@ -227,11 +247,31 @@ func fetch(ctx context.Context, l *admin.Client, g ops.PartitionLog, from int64,
 	return nil, nil
 }
 
-// giveHint explains, once, why no records arrive.
-func (r *reader) giveHint() {
-	if r.q.Hint == nil || r.hinted || r.l.Session.Now().Sub(r.quiet) < Silence {
-		return
+// giveHint explains why no records arrive. Silence does not prove that the spans are at their ends:
+// a broker that throttles sends nothing either.
+func (r *reader) giveHint(ctx context.Context) error {
+	now := r.l.Session.Now()
+	if r.q.Hint == nil || r.hintedEnd || now.Sub(r.quiet) < Silence {
+		return nil
 	}
-	r.hinted = true
-	r.q.Hint()
+	r.quiet = now
+	unread := 0
+	for _, sp := range r.pending {
+		known := Span{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
+		if !r.throttle.lately() {
+			next, err := r.skipEmpty(ctx, &known)
+			if err != nil {
+				return err
+			}
+			known.From = next
+		}
+		if known.From < known.End {
+			unread++
+		}
+	}
+	if unread == 0 || !r.hintedUnread {
+		r.hintedEnd, r.hintedUnread = unread == 0, true
+		r.q.Hint(unread)
+	}
+	return nil
 }

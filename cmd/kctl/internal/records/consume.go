@@ -221,7 +221,7 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 	if out.full() {
 		return nil
 	}
-	hint := func() { l.Session.Say("%s", out.waiting(spans)) }
+	hint := func(unread int) { l.Session.Say("%s", out.waiting(spans, unread)) }
 	return recordio.Read(ctx, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
 		out.take, l.Session.Flush)
 }
@@ -354,7 +354,12 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumption) (*recordOut
 func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
 
 // waiting says why nothing is printed, and which flag would change that.
-func (o *recordOutput) waiting(spans []recordio.Span) string {
+func (o *recordOutput) waiting(spans []recordio.Span, unread int) string {
+	if unread > 0 {
+		return fmt.Sprintf("waiting for records in %s that the brokers have not sent yet; a quota, "+
+			"karst.replay.bytes.per.second, an open transaction or a missing leader can delay them",
+			humanize.Count(unread, "partition"))
+	}
 	text := fmt.Sprintf("at the end of %s, waiting for new records", humanize.Count(len(spans), "partition"))
 	if o.q.num > 0 {
 		text += fmt.Sprintf("; %d of %d so far, --exit stops at the end", o.written, o.q.num)
