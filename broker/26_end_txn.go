@@ -11,6 +11,7 @@ import (
 // EndTxn, key 26, versions 0-5: commits or aborts a transaction. The response is sent once the decision is in the metadata
 // log, which makes it final. The markers follow.
 // v2 PRODUCER_FENCED (KIP-588)
+// v4 TRANSACTION_ABORTABLE (KIP-890)
 // v5 the epoch goes up, the answer says to which (KIP-890)
 func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	if !checkNameLengths(c, req.TransactionalID) {
@@ -18,7 +19,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
 	p, err := h.end(c, req)
-	if resp.ErrorCode = codeSince(err, req.Version, 2); err != nil {
+	if resp.ErrorCode = endTxnCode(err, req.Version); err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
 	resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch

@@ -90,6 +90,7 @@ const (
 	codeSecurityDisabled     int16 = 54
 	codeStorage              int16 = 56
 	codeLogDirNotFound       int16 = 57
+	codeUnknownProducerID    int16 = 59
 	codeTokensDisabled       int16 = 61
 	codeTokenNotFound        int16 = 62
 	codeTokenOwnerMismatch   int16 = 63
@@ -221,6 +222,7 @@ var errorTable = []errorRow{
 	value(txn.ErrFenced, codeProducerFenced).orOld(codeInvalidProducerEpoch),
 	value(txn.ErrState, codeInvalidTxnState),
 	value(txn.ErrNotInTxn, codeTransactionAbortable).orOld(codeInvalidTxnState),
+	value(txn.ErrRecordsLost, codeTransactionAbortable).orOld(codeUnknownProducerID),
 	value(txn.ErrBusy, codeConcurrentTxns),
 	value(txn.ErrNotFound, codeTxnIDNotFound),
 

@@ -218,6 +218,9 @@ func TestOldVersionsGetCodesThatTheyRetry(t *testing.T) {
 		"TxnOffsetCommit v4":             {txnOffsetCommitCode(txn.ErrBusy, 4), 14},
 		"TxnOffsetCommit v4, guard lost": {txnOffsetCommitCode(moved, 4), 14},
 		"TxnOffsetCommit v5":             {txnOffsetCommitCode(txn.ErrBusy, 5), 51},
+		"EndTxn v3, records lost":        {endTxnCode(txn.ErrRecordsLost, 3), 59},
+		"EndTxn v4, records lost":        {endTxnCode(txn.ErrRecordsLost, 4), 120},
+		"EndTxn v2, fenced":              {endTxnCode(txn.ErrFenced, 2), 90},
 		"Heartbeat while loading":        {heartbeatCode(coordinator.ErrLoading), 0},
 		"Heartbeat elsewhere":            {heartbeatCode(coordinator.ErrNotCoordinator), 16},
 	} {

@@ -33,6 +33,7 @@ type Member struct {
 		sync.Mutex
 		incarnation uuid.UUID                // as registered; zero before
 		registered  *metadata.RegisterBroker // what was registered; nil before
+		intactSince uint64                   // see IntactSince
 		leaving     bool
 	}
 }
@@ -126,6 +127,9 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	}
 	m.mu.Lock()
 	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
+	if cmd.Proof != metadata.ProofFull {
+		m.mu.intactSince = m.Image().Index()
+	}
 	m.mu.Unlock()
 	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
 		m.ids.put(me.ProducerIDs)
@@ -190,4 +194,12 @@ func (m *Member) Incarnation() uuid.UUID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.incarnation
+}
+
+// IntactSince returns the index of the metadata log at which this process registered, if it could
+// not prove that its logs are complete, as after a power cut. Otherwise it returns 0.
+func (m *Member) IntactSince() (index uint64, registered bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.intactSince, m.mu.registered != nil
 }

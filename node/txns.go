@@ -1,7 +1,9 @@
 package node
 
 import (
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
@@ -11,12 +13,13 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 	c := n.o.Config.Transactions
 	var peers txncoordinator.Peers
 	if n.member != nil {
-		peers = n.peers
+		pool := &peerapi.Pool{Link: n.member.Link(), Level: metadata.FirstLevel, InForce: n.cluster.Level}
+		peers = peerapi.Txns{Link: n.member.Link(), Pool: pool}
 	}
 	return txncoordinator.New(txncoordinator.Options{
 		BrokerID: n.id, Quorum: txnQuorum(n), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
 		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
-		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry, IntactSince: n.cluster.IntactSince,
 	})
 }

@@ -28,6 +28,9 @@ var (
 	ErrNotFound        = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
 )
 
+// ErrRecordsLost refuses a commit that would not be whole; see MustSync. The producer must abort.
+var ErrRecordsLost = errors.New("a power cut may have taken records or offsets of the transaction")
+
 // MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
 const MaxEpoch = 32766
 

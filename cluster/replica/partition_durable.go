@@ -30,14 +30,32 @@ func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, 
 		}
 		synced := p.mu.lead.FollowersSynced(end)
 		if !synced && looks%askEvery == 0 {
-			for _, c := range p.mu.cursors {
-				c.syncNow = true
-				c.offerLocked(p.log.End(), p.log.HighWatermark(), nil)
-			}
+			p.askForSyncLocked()
 		}
 		looks++
 		return synced
 	})
+}
+
+// RequestDurable starts the syncs that WaitDurable waits for. Call it for several partitions first,
+// so that all their replicas sync at the same time.
+func RequestDurable(p *Partition, end int64) {
+	if p.log.SyncedEnd() < end {
+		p.env.requestSync(p.log)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.lead != nil && !p.mu.lead.FollowersSynced(end) {
+		p.askForSyncLocked()
+	}
+}
+
+// askForSyncLocked has the next response to each follower ask for a sync.
+func (p *Partition) askForSyncLocked() {
+	for _, c := range p.mu.cursors {
+		c.syncNow = true
+		c.offerLocked(p.log.End(), p.log.HighWatermark(), nil)
+	}
 }
 
 // WaitOnDisk is WaitCommitted, and also waits until this broker has synced the log up to end.

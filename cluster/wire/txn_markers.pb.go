@@ -23,6 +23,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type PbSyncOutcome int32
+
+const (
+	PbSyncOutcome_SYNC_UNKNOWN      PbSyncOutcome = 0 // the broker's release lacks PbTxnSync
+	PbSyncOutcome_SYNC_DONE         PbSyncOutcome = 1
+	PbSyncOutcome_SYNC_RETRY        PbSyncOutcome = 2
+	PbSyncOutcome_SYNC_RECORDS_LOST PbSyncOutcome = 3
+)
+
+// Enum value maps for PbSyncOutcome.
+var (
+	PbSyncOutcome_name = map[int32]string{
+		0: "SYNC_UNKNOWN",
+		1: "SYNC_DONE",
+		2: "SYNC_RETRY",
+		3: "SYNC_RECORDS_LOST",
+	}
+	PbSyncOutcome_value = map[string]int32{
+		"SYNC_UNKNOWN":      0,
+		"SYNC_DONE":         1,
+		"SYNC_RETRY":        2,
+		"SYNC_RECORDS_LOST": 3,
+	}
+)
+
+func (x PbSyncOutcome) Enum() *PbSyncOutcome {
+	p := new(PbSyncOutcome)
+	*p = x
+	return p
+}
+
+func (x PbSyncOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PbSyncOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_txn_markers_proto_enumTypes[0].Descriptor()
+}
+
+func (PbSyncOutcome) Type() protoreflect.EnumType {
+	return &file_txn_markers_proto_enumTypes[0]
+}
+
+func (x PbSyncOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PbSyncOutcome.Descriptor instead.
+func (PbSyncOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{0}
+}
+
 // PbMarks asks the leader of partitions for the markers of a decided transaction.
 type PbMarks struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
@@ -30,8 +82,11 @@ type PbMarks struct {
 	Revision         uint64                 `protobuf:"varint,2,opt,name=revision" json:"revision,omitempty"` // of the decision
 	CoordinatorEpoch int32                  `protobuf:"varint,3,opt,name=coordinator_epoch,json=coordinatorEpoch" json:"coordinator_epoch,omitempty"`
 	Partitions       []*PbMarkPartition     `protobuf:"bytes,4,rep,name=partitions" json:"partitions,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// If set, the call asks for this instead, and has no revision and no partitions. A release that
+	// lacks the field therefore writes nothing, and answers with no outcome.
+	Sync          *PbTxnSync `protobuf:"bytes,5,opt,name=sync" json:"sync,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PbMarks) Reset() {
@@ -92,6 +147,66 @@ func (x *PbMarks) GetPartitions() []*PbMarkPartition {
 	return nil
 }
 
+func (x *PbMarks) GetSync() *PbTxnSync {
+	if x != nil {
+		return x.Sync
+	}
+	return nil
+}
+
+// PbTxnSync asks for a sync of partitions on all in-sync replicas, before a commit is decided.
+type PbTxnSync struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Begun         uint64                 `protobuf:"varint,1,opt,name=begun" json:"begun,omitempty"` // the index of the metadata log at which the transaction began
+	Partitions    []*PbMarkPartition     `protobuf:"bytes,2,rep,name=partitions" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbTxnSync) Reset() {
+	*x = PbTxnSync{}
+	mi := &file_txn_markers_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbTxnSync) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbTxnSync) ProtoMessage() {}
+
+func (x *PbTxnSync) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_markers_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbTxnSync.ProtoReflect.Descriptor instead.
+func (*PbTxnSync) Descriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PbTxnSync) GetBegun() uint64 {
+	if x != nil {
+		return x.Begun
+	}
+	return 0
+}
+
+func (x *PbTxnSync) GetPartitions() []*PbMarkPartition {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
 type PbMarkPartition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -102,7 +217,7 @@ type PbMarkPartition struct {
 
 func (x *PbMarkPartition) Reset() {
 	*x = PbMarkPartition{}
-	mi := &file_txn_markers_proto_msgTypes[1]
+	mi := &file_txn_markers_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -114,7 +229,7 @@ func (x *PbMarkPartition) String() string {
 func (*PbMarkPartition) ProtoMessage() {}
 
 func (x *PbMarkPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[1]
+	mi := &file_txn_markers_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -127,7 +242,7 @@ func (x *PbMarkPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMarkPartition.ProtoReflect.Descriptor instead.
 func (*PbMarkPartition) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{1}
+	return file_txn_markers_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PbMarkPartition) GetTopic() []byte {
@@ -147,13 +262,14 @@ func (x *PbMarkPartition) GetPartition() int32 {
 type PbMarked struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcomes      []int32                `protobuf:"varint,1,rep,packed,name=outcomes" json:"outcomes,omitempty"` // for each partition in its place: 0 it has its marker, 1 not yet, 2 there is a newer coordinator
+	Sync          PbSyncOutcome          `protobuf:"varint,2,opt,name=sync,enum=karst.wire.PbSyncOutcome" json:"sync,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PbMarked) Reset() {
 	*x = PbMarked{}
-	mi := &file_txn_markers_proto_msgTypes[2]
+	mi := &file_txn_markers_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -165,7 +281,7 @@ func (x *PbMarked) String() string {
 func (*PbMarked) ProtoMessage() {}
 
 func (x *PbMarked) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[2]
+	mi := &file_txn_markers_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -178,7 +294,7 @@ func (x *PbMarked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMarked.ProtoReflect.Descriptor instead.
 func (*PbMarked) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{2}
+	return file_txn_markers_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PbMarked) GetOutcomes() []int32 {
@@ -188,24 +304,44 @@ func (x *PbMarked) GetOutcomes() []int32 {
 	return nil
 }
 
+func (x *PbMarked) GetSync() PbSyncOutcome {
+	if x != nil {
+		return x.Sync
+	}
+	return PbSyncOutcome_SYNC_UNKNOWN
+}
+
 var File_txn_markers_proto protoreflect.FileDescriptor
 
 const file_txn_markers_proto_rawDesc = "" +
 	"\n" +
 	"\x11txn_markers.proto\x12\n" +
-	"karst.wire\"\x9f\x01\n" +
+	"karst.wire\"\xca\x01\n" +
 	"\aPbMarks\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
 	"\x11coordinator_epoch\x18\x03 \x01(\x05R\x10coordinatorEpoch\x12;\n" +
 	"\n" +
 	"partitions\x18\x04 \x03(\v2\x1b.karst.wire.PbMarkPartitionR\n" +
+	"partitions\x12)\n" +
+	"\x04sync\x18\x05 \x01(\v2\x15.karst.wire.PbTxnSyncR\x04sync\"^\n" +
+	"\tPbTxnSync\x12\x14\n" +
+	"\x05begun\x18\x01 \x01(\x04R\x05begun\x12;\n" +
+	"\n" +
+	"partitions\x18\x02 \x03(\v2\x1b.karst.wire.PbMarkPartitionR\n" +
 	"partitions\"E\n" +
 	"\x0fPbMarkPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
-	"\tpartition\x18\x02 \x01(\x05R\tpartition\"&\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\"U\n" +
 	"\bPbMarked\x12\x1a\n" +
-	"\boutcomes\x18\x01 \x03(\x05R\boutcomesB4Z+github.com/karstlog/karst/cluster/wire;wire\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\boutcomes\x18\x01 \x03(\x05R\boutcomes\x12-\n" +
+	"\x04sync\x18\x02 \x01(\x0e2\x19.karst.wire.PbSyncOutcomeR\x04sync*W\n" +
+	"\rPbSyncOutcome\x12\x10\n" +
+	"\fSYNC_UNKNOWN\x10\x00\x12\r\n" +
+	"\tSYNC_DONE\x10\x01\x12\x0e\n" +
+	"\n" +
+	"SYNC_RETRY\x10\x02\x12\x15\n" +
+	"\x11SYNC_RECORDS_LOST\x10\x03B4Z+github.com/karstlog/karst/cluster/wire;wire\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_txn_markers_proto_rawDescOnce sync.Once
@@ -219,19 +355,25 @@ func file_txn_markers_proto_rawDescGZIP() []byte {
 	return file_txn_markers_proto_rawDescData
 }
 
-var file_txn_markers_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_txn_markers_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_txn_markers_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_txn_markers_proto_goTypes = []any{
-	(*PbMarks)(nil),         // 0: karst.wire.PbMarks
-	(*PbMarkPartition)(nil), // 1: karst.wire.PbMarkPartition
-	(*PbMarked)(nil),        // 2: karst.wire.PbMarked
+	(PbSyncOutcome)(0),      // 0: karst.wire.PbSyncOutcome
+	(*PbMarks)(nil),         // 1: karst.wire.PbMarks
+	(*PbTxnSync)(nil),       // 2: karst.wire.PbTxnSync
+	(*PbMarkPartition)(nil), // 3: karst.wire.PbMarkPartition
+	(*PbMarked)(nil),        // 4: karst.wire.PbMarked
 }
 var file_txn_markers_proto_depIdxs = []int32{
-	1, // 0: karst.wire.PbMarks.partitions:type_name -> karst.wire.PbMarkPartition
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	3, // 0: karst.wire.PbMarks.partitions:type_name -> karst.wire.PbMarkPartition
+	2, // 1: karst.wire.PbMarks.sync:type_name -> karst.wire.PbTxnSync
+	3, // 2: karst.wire.PbTxnSync.partitions:type_name -> karst.wire.PbMarkPartition
+	0, // 3: karst.wire.PbMarked.sync:type_name -> karst.wire.PbSyncOutcome
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_txn_markers_proto_init() }
@@ -244,13 +386,14 @@ func file_txn_markers_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_txn_markers_proto_rawDesc), len(file_txn_markers_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   3,
+			NumEnums:      1,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_txn_markers_proto_goTypes,
 		DependencyIndexes: file_txn_markers_proto_depIdxs,
+		EnumInfos:         file_txn_markers_proto_enumTypes,
 		MessageInfos:      file_txn_markers_proto_msgTypes,
 	}.Build()
 	File_txn_markers_proto = out.File

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
@@ -20,11 +21,16 @@ const (
 	notMyMarkers = 2 // there is a newer coordinator
 )
 
-// Mark implements txncoordinator.Peers.
-func (c Client) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinator.Marks) ([]error, error) {
-	q := &wire.PbMarks{Id: m.ID, Revision: m.Revision, CoordinatorEpoch: m.CoordinatorEpoch}
-	for _, at := range m.Partitions {
-		q.Partitions = append(q.Partitions, &wire.PbMarkPartition{Topic: at.Topic[:], Partition: at.Partition})
+// Txns implements txncoordinator.Peers.
+type Txns struct {
+	Link wire.Caller // for markers
+	Pool *Pool       // for syncs
+}
+
+// Mark asks a broker for markers.
+func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinator.Marks) ([]error, error) {
+	q := &wire.PbMarks{
+		Id: m.ID, Revision: m.Revision, CoordinatorEpoch: m.CoordinatorEpoch, Partitions: encodePartitions(m.Partitions),
 	}
 	a, err := wire.Mark.Call(ctx, c.Link, broker, q)
 	if err != nil {
@@ -48,13 +54,17 @@ func (c Client) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordin
 
 // serveMarks writes markers that the coordinator of transactions asks for.
 func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
-	m := txncoordinator.Marks{ID: q.GetId(), Revision: q.GetRevision(), CoordinatorEpoch: q.GetCoordinatorEpoch()}
-	for _, at := range q.GetPartitions() {
-		if len(at.GetTopic()) != len(uuid.UUID{}) {
-			c.Fail(errors.New("malformed topic id"))
-			return
-		}
-		m.Partitions = append(m.Partitions, metadata.TxnPartition{Topic: uuid.UUID(at.GetTopic()), Partition: at.GetPartition()})
+	if q.GetSync() != nil {
+		s.serveSync(c, q.GetId(), q.GetSync())
+		return
+	}
+	partitions, err := decodePartitions(q.GetPartitions())
+	if err != nil {
+		c.Fail(err)
+		return
+	}
+	m := txncoordinator.Marks{
+		ID: q.GetId(), Revision: q.GetRevision(), CoordinatorEpoch: q.GetCoordinatorEpoch(), Partitions: partitions,
 	}
 	s.txns.Mark(m, func(errs []error) {
 		a := &wire.PbMarked{Outcomes: make([]int32, len(errs))}
@@ -69,4 +79,55 @@ func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
 		}
 		wire.Mark.Reply(c, a)
 	})
+}
+
+// Sync asks a broker to sync partitions of a transaction. One of an earlier release cannot, and the
+// commit goes on without that: an upgrade must not stop transactions.
+func (c Txns) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinator.Syncs) error {
+	q := &wire.PbMarks{Id: s.ID, Sync: &wire.PbTxnSync{Begun: s.Begun, Partitions: encodePartitions(s.Partitions)}}
+	a, err := wire.Mark.Call(ctx, c.Pool, broker, q)
+	if err != nil {
+		return err
+	}
+	switch a.GetSync() {
+	case wire.PbSyncOutcome_SYNC_DONE, wire.PbSyncOutcome_SYNC_UNKNOWN:
+		return nil
+	case wire.PbSyncOutcome_SYNC_RECORDS_LOST:
+		return txn.ErrRecordsLost
+	default:
+		return fmt.Errorf("broker %d has not synced the partitions", broker)
+	}
+}
+
+func (s *Server) serveSync(c *protocol.Call, id string, q *wire.PbTxnSync) {
+	partitions, err := decodePartitions(q.GetPartitions())
+	if err != nil {
+		c.Fail(err)
+		return
+	}
+	a := &wire.PbMarked{Sync: wire.PbSyncOutcome_SYNC_RETRY}
+	switch err := s.txns.Sync(c.Ctx(), txncoordinator.Syncs{ID: id, Begun: q.GetBegun(), Partitions: partitions}); {
+	case err == nil:
+		a.Sync = wire.PbSyncOutcome_SYNC_DONE
+	case errors.Is(err, txn.ErrRecordsLost):
+		a.Sync = wire.PbSyncOutcome_SYNC_RECORDS_LOST
+	}
+	wire.Mark.Reply(c, a)
+}
+
+func encodePartitions(partitions []metadata.TxnPartition) (out []*wire.PbMarkPartition) {
+	for _, at := range partitions {
+		out = append(out, &wire.PbMarkPartition{Topic: at.Topic[:], Partition: at.Partition})
+	}
+	return out
+}
+
+func decodePartitions(partitions []*wire.PbMarkPartition) (out []metadata.TxnPartition, err error) {
+	for _, at := range partitions {
+		if len(at.GetTopic()) != len(uuid.UUID{}) {
+			return nil, errors.New("malformed topic id")
+		}
+		out = append(out, metadata.TxnPartition{Topic: uuid.UUID(at.GetTopic()), Partition: at.GetPartition()})
+	}
+	return out, nil
 }

@@ -32,6 +32,8 @@ import (
 const (
 	synced   = "fsync"
 	unsynced = "cache"
+	// byDefault gives the internal topics the durability that they have with default settings.
+	byDefault = "karst.durability=" + unsynced
 )
 
 // site is a cluster whose machines share one power supply.
@@ -40,6 +42,8 @@ type site struct {
 	machines []*machine
 	reads    int
 	ahead    atomic.Int64 // of the brokers' wall clocks, as a time.Duration
+	// mayLose is set once a topic is not synced. Until then no cut may take a committed record.
+	mayLose atomic.Bool
 }
 
 type machine struct {
@@ -69,6 +73,7 @@ func onEachSize(t *testing.T, test func(*site), extra ...string) {
 // newSite starts n brokers. Internal topics are synced unless extra sets karst.durability.
 func newSite(t *testing.T, n int, extra ...string) *site {
 	s := &site{T: t}
+	s.mayLose.Store(slices.Contains(extra, byDefault))
 	var first string
 	for i := range n {
 		m := &machine{disk: vfs.NewMem(1), addr: s.freeAddr()}
@@ -155,7 +160,7 @@ func (s *site) boot(machines ...*machine) {
 			m.unplug = s.plug(m.outer, m.inner, &m.dark)
 		}
 		m.power = vfs.NewFaulty(m.disk)
-		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
+		logger := slog.New(slog.NewTextHandler(brokerLog{s}, nil)).With("broker", i+1)
 		wall := func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: m.power, Logger: logger, Wall: wall})
 		ctx, stop := context.WithCancelCause(context.Background())
@@ -177,6 +182,16 @@ func (s *site) boot(machines ...*machine) {
 			s.Fatalf("broker %d is not ready", slices.Index(s.machines, machines[i])+1)
 		}
 	}
+}
+
+// brokerLog passes the brokers' lines to the test, and fails it on a loss that no cut explains.
+type brokerLog struct{ *site }
+
+func (l brokerLog) Write(line []byte) (int, error) {
+	if !l.mayLose.Load() && strings.Contains(string(line), testkit.LossAlarm) {
+		l.Errorf("all topics are synced, but: %s", line)
+	}
+	return l.Output().Write(line)
 }
 
 // cut takes the power from all machines at once.
@@ -234,18 +249,23 @@ func (s *site) patience() context.Context {
 }
 
 func (s *site) client(opts ...kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(s.options(opts...)...)
+	s.must(err)
+	s.Cleanup(cl.Close)
+	return cl
+}
+
+// options are those of a client that retries quickly, and for as long as a power cut lasts.
+func (s *site) options(opts ...kgo.Opt) []kgo.Opt {
 	var seeds []string
 	for _, m := range s.machines {
 		seeds = append(seeds, m.addr)
 	}
-	cl, err := kgo.NewClient(append([]kgo.Opt{
+	return append([]kgo.Opt{
 		kgo.SeedBrokers(seeds...), kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(20 * time.Millisecond),
 		kgo.RequestRetries(3000), kgo.FetchMaxWait(100 * time.Millisecond), kgo.ProducerLinger(0),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-	}, opts...)...)
-	s.must(err)
-	s.Cleanup(cl.Close)
-	return cl
+	}, opts...)
 }
 
 func (s *site) admin() *kadm.Client { return kadm.NewClient(s.client()) }
@@ -272,6 +292,9 @@ func (s *site) setDurability(topic, durability string) {
 // awaitDurability waits until every broker knows the topic and this setting of it.
 func (s *site) awaitDurability(topic, durability string) {
 	s.Helper()
+	if durability == unsynced {
+		s.mayLose.Store(true)
+	}
 	req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
 		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"karst.durability"}},
 	}}

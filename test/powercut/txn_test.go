@@ -142,6 +142,21 @@ func (x *transactor) sendOffset(topic string, offset int64) {
 	})
 }
 
+// refusedCommit returns the error that ends the retries of a commit.
+func (x *transactor) refusedCommit() (refusal error) {
+	x.Helper()
+	req := &kmsg.EndTxnRequest{TransactionalID: x.name, ProducerID: x.id, ProducerEpoch: x.epoch, Commit: true}
+	testkit.Eventually(x, x.name+": EndTxn", func() bool {
+		resp, err := req.RequestWith(x.patience(), x.cl)
+		if err != nil {
+			return false
+		}
+		refusal = kerr.ErrorForCode(resp.ErrorCode)
+		return !kerr.IsRetriable(refusal) && !errors.Is(refusal, kerr.ConcurrentTransactions)
+	})
+	return refusal
+}
+
 // end ends the transaction and waits until the coordinator has completed it.
 func (x *transactor) end(outcome bool) {
 	x.Helper()

@@ -45,10 +45,12 @@ type ProducerIDs interface {
 	ProducerID(ctx context.Context) (int64, error)
 }
 
-// Peers asks other brokers to write markers.
+// Peers asks other brokers to write markers and to sync.
 type Peers interface {
 	// Mark answers for each partition, or why the broker did not answer.
 	Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
+	// Sync calls Coordinator.Sync there. It returns nil for a broker of a release that lacks it.
+	Sync(ctx context.Context, broker metadata.BrokerID, s Syncs) error
 }
 
 // Options configures a Coordinator.
@@ -62,6 +64,8 @@ type Options struct {
 	Offsets   Offsets // writes the markers of __consumer_offsets; nil: no group coordinator
 	Peers     Peers   // nil: there are no other brokers
 	Rules     txn.Rules
+	// IntactSince is cluster.Member.IntactSince. Nil: this broker has never lost a record.
+	IntactSince func() (index uint64, registered bool)
 	// AbortInterval is how often overdue transactions are looked for
 	// (transaction.abort.timed.out.transaction.cleanup.interval.ms), ExpireInterval unused transactional ids
 	// (transaction.remove.expired.transaction.cleanup.interval.ms). 0: Kafka's defaults.
@@ -105,6 +109,9 @@ func New(o Options) *Coordinator {
 	}
 	if o.Steady == nil {
 		o.Steady = o.Wall
+	}
+	if o.IntactSince == nil {
+		o.IntactSince = func() (uint64, bool) { return 0, true }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

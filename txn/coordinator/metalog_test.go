@@ -54,6 +54,7 @@ type seat struct {
 		barriers  int
 		proposals [][]metadata.Command
 		mark      func(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
+		sync      func(broker metadata.BrokerID, s Syncs) error
 	}
 }
 
@@ -126,6 +127,12 @@ func (s *seat) Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]e
 		return make([]error, len(m.Partitions)), nil
 	}
 	return mark(ctx, broker, m)
+}
+
+func (s *seat) Sync(_ context.Context, broker metadata.BrokerID, q Syncs) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.sync(broker, q)
 }
 
 // change changes the seat.

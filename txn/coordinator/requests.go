@@ -113,14 +113,18 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 
 // End decides on the outcome of a transaction (EndTxn) and returns the producer's next id and epoch. The markers follow.
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy, txn.ErrRecordsLost.
 func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Producer, error) {
 	if err := c.leading(ctx); err != nil {
 		return txn.Producer{}, err
 	}
 	next, err := c.decideAndApply(ctx, id, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
-		return c.o.Rules.End(t, q)
+		d, err := c.o.Rules.End(t, q)
+		if prepare, decides := d.Command.(metadata.PrepareTxn); decides && prepare.Commit {
+			err = c.makeDurable(ctx, t)
+		}
+		return d, err
 	})
 	if err == nil {
 		c.metrics.ended(q.Commit)
@@ -141,7 +145,7 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 		t, _ := c.o.Quorum.Image().Txn(id)
 		d, err := decide(t, fresh)
 		switch {
-		case err != nil && certain:
+		case err != nil && certain, errors.Is(err, txn.ErrBusy):
 			return txn.Producer{}, err
 		case !certain && (err != nil || d.Done()):
 			if err := c.confirm(ctx); err != nil {

@@ -1,0 +1,190 @@
+package powercut
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// bothOrders runs f for both versions of transactions, with the offsets before and after the record.
+func (s *site) bothOrders(f func(x *transactor)) (all []*transactor) {
+	for _, bumps := range []bool{false, true} {
+		for _, offsetsFirst := range []bool{false, true} {
+			x := s.transactor(fmt.Sprint("bumps-", bumps, "-offsets-first-", offsetsFirst), bumps)
+			if offsetsFirst {
+				x.sendOffset(x.name, 5)
+			}
+			x.write("a")
+			if !offsetsFirst {
+				x.sendOffset(x.name, 5)
+			}
+			f(x)
+			all = append(all, x)
+		}
+	}
+	return all
+}
+
+// The last marker in __consumer_offsets is lost in each cut, and written again.
+func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		all := s.bothOrders(func(x *transactor) { x.end(commit) })
+		for range 2 {
+			s.cycle()
+			for _, x := range all {
+				x.wantOffset(x.name, 5)
+				x.wantCommitted("[a]")
+			}
+		}
+	}, byDefault)
+}
+
+// The producer outlives the cut, and does not know that its offsets are gone.
+func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		late := s.transactor("late", true)
+		late.sendOffset(late.name, 5)
+		all := append(s.bothOrders(func(*transactor) {}), late)
+		s.cycle()
+		late.write("a") // only now it has a synced partition
+		for _, x := range all {
+			want := map[bool]error{false: kerr.UnknownProducerID, true: kerr.TransactionAbortable}[x.bumps]
+			if err := x.refusedCommit(); !errors.Is(err, want) {
+				s.Fatalf("%s: commit: %v, want %v", x.name, err, want)
+			}
+			x.end(abort)
+			x.wantOffset(x.name, -1)
+			x.write("again")
+			x.sendOffset(x.name, 5)
+			x.end(commit)
+			x.wantOffset(x.name, 5)
+			x.wantCommitted("[again]")
+		}
+	}, byDefault)
+}
+
+// Here only __consumer_offsets is synced, by the brokers' default.
+func TestRecordsAreAsDurableAsTheOffsetsOfTheirTransaction(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		x := s.transactor("cached", true)
+		x.loseFromHere()
+		x.write("a")
+		x.sendOffset(x.name, 5)
+		x.end(commit)
+		s.cycle()
+		x.wantOffset(x.name, 5)
+		x.wantCommitted("[a]")
+	})
+}
+
+// Each broker fails in turn, so both coordinators change under an open transaction. Nothing is lost,
+// and the commit succeeds.
+func TestCommitIsDurableAfterAFailover(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	s := newSite(t, 3, byDefault, "auto.leader.rebalance.enable=false")
+	x := s.transactor("failover", true)
+	for i := range s.machines {
+		x.sendOffset(x.name, int64(i))
+		x.write(fmt.Sprint(i))
+		cut(s.machines[i : i+1])
+		x.end(commit)
+		s.boot(s.machines[i])
+		s.awaitInSync(x.name, "__consumer_offsets")
+	}
+	s.cycle()
+	x.wantOffset(x.name, 2)
+	x.wantCommitted("[0 1 2]")
+}
+
+func (s *site) awaitInSync(names ...string) {
+	s.Helper()
+	admin := s.admin()
+	testkit.Eventually(s, "all replicas are in sync", func() bool {
+		topics, err := admin.ListTopicsWithInternal(s.patience(), names...)
+		return err == nil && !slices.ContainsFunc(names, func(name string) bool {
+			return len(topics[name].Partitions[0].ISR) < len(s.machines)
+		})
+	})
+}
+
+// The copier and the settings are those of docs/exactly-once.md.
+func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
+	testkit.Slow(t)
+	onEachSize(t, func(s *site) {
+		const cuts, perCut = 4, 100
+		s.create("in", synced)
+		s.create("out", synced)
+		ctx, stop := context.WithCancel(s.Context())
+		var copiers sync.WaitGroup
+		defer copiers.Wait()
+		defer stop()
+		var copied atomic.Int64
+		var want []string
+		for round := range cuts + 1 {
+			records := make([]*kgo.Record, perCut)
+			for i := range records {
+				want = append(want, fmt.Sprint(len(want)))
+				records[i] = kgo.StringRecord(want[len(want)-1])
+			}
+			s.must(s.client(kgo.DefaultProduceTopic("in")).ProduceSync(s.patience(), records...).FirstErr())
+			// Odd rounds keep the copier, which is then cut off at any step of a transaction.
+			if round%2 == 0 {
+				stop()
+				copiers.Wait()
+				ctx, stop = context.WithCancel(s.Context())
+				defer stop()
+				copiers.Go(func() { s.copy(ctx, &copied) })
+			}
+			if round < cuts {
+				testkit.Eventually(s, "the copier goes on", func() bool { return copied.Load() > int64(round*perCut+20) })
+				s.cycle()
+			}
+		}
+		reader := s.client(kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		if got := values(s.poll(reader, want[len(want)-1])); !slices.Equal(got, want) {
+			s.Errorf("%d records were copied as %d: %v", len(want), len(got), got)
+		}
+	}, byDefault)
+}
+
+// copy copies from "in" to "out" until ctx ends, and starts anew after an error. It keeps the offset
+// of its last committed record in copied.
+func (s *site) copy(ctx context.Context, copied *atomic.Int64) {
+	for ctx.Err() == nil {
+		session, err := kgo.NewGroupTransactSession(s.options(
+			kgo.TransactionalID("copier"), kgo.ConsumerGroup("copier"), kgo.ConsumeTopics("in"),
+			kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.RequireStableFetchOffsets(),
+			kgo.InstanceID("copier"), kgo.HeartbeatInterval(100*time.Millisecond), kgo.WithContext(ctx),
+		)...)
+		if err != nil {
+			s.Error(err)
+			return
+		}
+		for err == nil && ctx.Err() == nil {
+			records := session.PollRecords(ctx, 10).Records()
+			if err = session.Begin(); err != nil {
+				break
+			}
+			for _, r := range records {
+				session.Produce(ctx, &kgo.Record{Topic: "out", Value: r.Value}, nil)
+			}
+			var committed bool
+			if committed, err = session.End(ctx, kgo.TryCommit); committed && len(records) > 0 {
+				copied.Store(records[len(records)-1].Offset)
+			}
+		}
+		s.Logf("the copier ends: %v", err)
+		session.Close()
+	}
+}

@@ -1,0 +1,129 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/txn"
+)
+
+// Before it decides a commit, the coordinator has the leaders sync the partitions that txn.MustSync
+// names. A sync does not bring back what a power cut took while the transaction was open, and no log
+// shows that its end is missing. But acknowledged records are lost only if every in-sync replica
+// restarts without proof that its logs are complete. So a leader that has started that way since the
+// transaction began refuses the commit, and the producer aborts and repeats its work.
+//
+// Nothing is stored about a sync. After a change of coordinator or leader, the producer's retry asks
+// again.
+
+// syncWait bounds one attempt. It is below the time after which clients give a request up.
+const syncWait = 4 * time.Second
+
+// Syncs asks a leader to sync partitions of an open transaction on all in-sync replicas.
+type Syncs struct {
+	ID         string // transactional id
+	Begun      uint64 // the index of the metadata log at which the transaction began
+	Partitions []metadata.TxnPartition
+}
+
+// makeDurable returns nil once the open transaction t may be committed.
+//
+// Errors: txn.ErrRecordsLost, txn.ErrBusy.
+func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
+	im := c.o.Quorum.Image()
+	partitions := txn.MustSync(t, func(topic uuid.UUID) bool { return c.hasFsync(im, topic) })
+	if len(partitions) == 0 {
+		return nil
+	}
+	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
+	for _, at := range partitions {
+		switch topic, p := partitionOf(im, at); {
+		case p == nil: // deleted
+		case p.Leader == metadata.NoBroker:
+			return fmt.Errorf("%w: %s-%d has no leader to sync it", txn.ErrBusy, topic, at.Partition)
+		default:
+			byBroker[p.Leader] = append(byBroker[p.Leader], at)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, syncWait)
+	defer cancel()
+	errs := make([]error, len(byBroker))
+	var asking sync.WaitGroup
+	i := 0
+	for broker, at := range byBroker {
+		answer := &errs[i]
+		i++
+		asking.Go(func() { *answer = c.askToSync(ctx, broker, Syncs{ID: t.ID, Begun: t.Revision, Partitions: at}) })
+	}
+	asking.Wait()
+	if slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, txn.ErrRecordsLost) }) {
+		return txn.ErrRecordsLost
+	}
+	if err := cmp.Or(errs...); err != nil {
+		c.o.Logger.Debug("transaction is not synced yet", "txn", t.ID, "err", err)
+		return txn.ErrBusy
+	}
+	return nil
+}
+
+// hasFsync reports whether a topic has karst.durability=fsync, of its own or by this broker's default.
+func (c *Coordinator) hasFsync(im *metadata.Image, topic uuid.UUID) bool {
+	t, ok := im.TopicByID(topic)
+	if !ok {
+		return false
+	}
+	layers := c.o.Set.Layers(im, t.Name)
+	durability, _ := layers.TopicValue("karst.durability")
+	return durability.Value == "fsync"
+}
+
+func (c *Coordinator) askToSync(ctx context.Context, broker metadata.BrokerID, s Syncs) error {
+	switch {
+	case broker == c.o.BrokerID:
+		return c.Sync(ctx, s)
+	case c.o.Peers == nil:
+		return ErrNotAvailable
+	}
+	return c.o.Peers.Sync(ctx, broker, s)
+}
+
+// Sync returns once the in-sync replicas have synced all that is now in partitions which this broker
+// leads. It serves the coordinator of transactions, which may be another broker.
+//
+// Errors: txn.ErrRecordsLost; any other is worth a retry.
+func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {
+	switch since, registered := c.o.IntactSince(); {
+	case !registered:
+		return ErrNotAvailable
+	case s.Begun <= since:
+		c.o.Logger.Warn("commit is refused, because a power cut may have taken records of the transaction", "txn", s.ID)
+		return txn.ErrRecordsLost
+	}
+	ctx, cancel := context.WithTimeout(ctx, syncWait)
+	defer cancel()
+	parts, ends := make([]*replica.Partition, len(s.Partitions)), make([]replica.Progress, len(s.Partitions))
+	for i, at := range s.Partitions {
+		var err error
+		if parts[i], err = c.o.Set.ByID(at.Topic, at.Partition); err != nil {
+			return err
+		}
+		if ends[i], err = replica.ProgressOf(parts[i]); err != nil {
+			return err
+		}
+		replica.RequestDurable(parts[i], ends[i].End)
+	}
+	for i, p := range parts {
+		if err := replica.WaitDurable(ctx, p, ends[i].Epoch, ends[i].End); err != nil {
+			return err
+		}
+	}
+	return nil
+}

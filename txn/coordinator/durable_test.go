@@ -1,0 +1,69 @@
+package coordinator
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/txn"
+)
+
+func (l *metalog) setDurability(r metadata.Resource, durability string) {
+	l.t.Helper()
+	l.must(metadata.SetConfigs{Resource: r, Set: map[string]string{"karst.durability": durability}})
+}
+
+func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
+	topicA, brokers := metadata.Resource{Type: metadata.ResourceTopic, Name: "a"}, metadata.Resource{Type: metadata.ResourceBroker}
+	for name, c := range map[string]struct {
+		set    map[metadata.Resource]string
+		commit bool
+		want   []metadata.BrokerID // topic a is on broker 2, and b on 3
+	}{
+		"no fsync":              {nil, true, nil},
+		"only fsync":            {map[metadata.Resource]string{brokers: "fsync"}, true, nil},
+		"fsync by topic":        {map[metadata.Resource]string{topicA: "fsync"}, true, []metadata.BrokerID{3}},
+		"fsync by default":      {map[metadata.Resource]string{brokers: "fsync", topicA: "cache"}, true, []metadata.BrokerID{2}},
+		"an abort with a fsync": {map[metadata.Resource]string{topicA: "fsync"}, false, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newMetalog(t)
+			l.open(1, slices.Concat(l.topic("a", 2, 2), l.topic("b", 3, 3)))
+			for r, durability := range c.set {
+				l.setDurability(r, durability)
+			}
+			co, s := l.join(1, nil)
+			s.lead(1)
+			var asked []metadata.BrokerID
+			s.change(func() {
+				s.mu.sync = func(broker metadata.BrokerID, _ Syncs) error { asked = append(asked, broker); return nil }
+			})
+			_, err := co.End(t.Context(), "x-0", txn.End{Producer: txn.Producer{ID: 1000}, Commit: c.commit, Bump: true})
+			if err != nil || !slices.Equal(asked, c.want) {
+				t.Errorf("%s: asked %v, want %v: %v", name, asked, c.want, err)
+			}
+		})
+	}
+}
+
+func TestCommitIsNotDecidedWithoutItsSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		l.open(1, slices.Concat(l.topic("a", 2), l.topic("b", 3)))
+		l.setDurability(metadata.Resource{Type: metadata.ResourceTopic, Name: "a"}, "fsync")
+		c, s := l.join(1, nil)
+		s.lead(1)
+		for answer, want := range map[error]error{
+			errors.New("unreachable"): txn.ErrBusy, txn.ErrRecordsLost: txn.ErrRecordsLost,
+		} {
+			s.change(func() { s.mu.sync = func(metadata.BrokerID, Syncs) error { return answer } })
+			_, err := c.commit("x-0", txn.Producer{ID: 1000})
+			wantError(t, answer.Error(), err, want)
+			if state := l.txn("x-0").State; state != metadata.TxnOngoing {
+				t.Fatalf("%v: the transaction is %s", answer, state)
+			}
+		}
+	})
+}
