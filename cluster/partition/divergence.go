@@ -52,7 +52,7 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 	switch {
 	case log.End < a.LogStart:
-		return Action{Kind: Restart, To: a.LogStart}
+		return dropDeleted(Action{Kind: Restart, To: a.LogStart}, log)
 	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
 		return Action{Kind: Truncate, To: a.LeaderEnd, Loses: a.LeaderEnd < log.HighWatermark}
 	}
@@ -62,12 +62,19 @@ func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 // protectCommitted refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
 // recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
 func protectCommitted(a Action, log LogState) Action {
-	switch {
-	case !log.Eligible:
-	case a.Kind == Truncate && a.To < log.HighWatermark:
+	if log.Eligible && a.Kind == Truncate && a.To < log.HighWatermark {
 		return Action{Kind: Refuse, To: a.To}
-	case a.Kind == Restart && log.End > log.Start:
-		return Action{Kind: Refuse, To: log.Start}
+	}
+	return a
+}
+
+// dropDeleted is for an action that discards committed records which the leader has deleted, so that
+// nothing is lost. Retention passes only a follower that has left the ISR and the ELR. One that still
+// finds itself there has stale metadata, as after a pause, or has lost records. It keeps its log until
+// it can no longer be elected.
+func dropDeleted(a Action, log LogState) Action {
+	if log.Eligible && log.End > log.Start {
+		return Action{Kind: Wait, Resign: true}
 	}
 	return a
 }

@@ -101,6 +101,14 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
+// leaderStart is the leader's log start, in a response with Diverging.
+func (a FetchResponse) leaderStart() int64 {
+	if a.Diverging.Epoch < 0 {
+		return a.Diverging.End
+	}
+	return a.LogStart
+}
+
 // Failure is the reason why a fetch failed.
 type Failure int
 
@@ -131,8 +139,10 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		if a.Removals.cutsCompacted(to, log) {
 			return recopy(a, log)
 		}
-		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
-		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
+		if to < log.HighWatermark && a.leaderStart() >= log.HighWatermark {
+			return dropDeleted(Action{Kind: Truncate, To: to}, log)
+		}
+		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark}, log)
 	case a.Removals.missedBy(log):
 		return recopy(a, log)
 	case a.crosses(log):

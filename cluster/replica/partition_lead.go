@@ -120,14 +120,14 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	}
 }
 
-// matchFollowerLog checks a follower's log end without loading the log, which nearly always suffices: its last batch is of this
-// leader epoch, or both logs end at the same offset and epoch. Otherwise it returns where the follower's last epoch ends in this
-// log.
+// matchFollowerLog returns where a follower's last epoch ends in this log. It nearly always proves
+// the match without loading the log: the follower's last batch is of this leader epoch, or both logs
+// end at the same offset and epoch.
 func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
 		q.From == logEnd && int32(q.LastEpoch) == p.log.LastEpoch() && q.LastEpoch >= 0 {
-		return true, partition.EpochEnd{}
+		return true, partition.EpochEnd{Epoch: q.LastEpoch, End: logEnd}
 	}
 	if q.LastEpoch < 0 { // an empty log, usually
 		return false, partition.EpochEnd{Epoch: -1, End: -1}

@@ -38,6 +38,14 @@ func schedule(t testing.TB) uint64 {
 	return *seed
 }
 
+// newCluster makes three brokers, for faults that take no committed record.
+func newCluster(t testing.TB, settings ...string) *proc.Cluster {
+	t.Helper()
+	c := proc.NewCluster(t, 3, settings...)
+	c.ExpectNoLoss()
+	return c
+}
+
 // leaderOf asks who leads a partition, until somebody does.
 func leaderOf(t testing.TB, l *load, partition int32) int {
 	t.Helper()

@@ -43,7 +43,7 @@ type fleetPartition struct {
 type fleetMember struct{ stop func() }
 
 func newFleet(t *testing.T, members int, consumerProtocol bool) *fleet {
-	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
+	c := newCluster(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
 		"group.consumer.min.heartbeat.interval.ms=500", "group.consumer.heartbeat.interval.ms=500")
 	c.Start()
 	c.AwaitHealth()

@@ -103,7 +103,7 @@ func TestDamageAndKillOfAllLoseNothing(t *testing.T) {
 // Recovery does not read what lies below the recovery point. A consumer that cannot get past it makes the leader look.
 func TestLeaderWithADamagedOldBatchGivesWay(t *testing.T) {
 	const records = 28
-	c := proc.NewCluster(t, 3, "log.segment.bytes=1048576")
+	c := newCluster(t, "log.segment.bytes=1048576")
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), 1)

@@ -13,7 +13,7 @@ import (
 // underLoad is a cluster of three with writers on it.
 func underLoad(t *testing.T, step time.Duration) (*proc.Cluster, *load) {
 	t.Helper()
-	c := proc.NewCluster(t, 3)
+	c := newCluster(t)
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), 6)

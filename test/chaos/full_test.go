@@ -30,6 +30,7 @@ func TestOSOneFullDiskOfThreeStopsNoWriter(t *testing.T) {
 		}
 		return o
 	})
+	c.ExpectNoLoss()
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), 6)

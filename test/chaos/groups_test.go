@@ -11,8 +11,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // committer commits one offset after the other for a group without members.
@@ -52,7 +50,7 @@ func (c *committer) run(ctx context.Context, l *load) {
 // goes back, no group waits longer than five seconds, and members keep their generation.
 func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 	const groups = 12
-	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=6", "group.initial.rebalance.delay.ms=0")
+	c := newCluster(t, "offsets.topic.num.partitions=6", "group.initial.rebalance.delay.ms=0")
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), 6)

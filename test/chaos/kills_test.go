@@ -22,7 +22,7 @@ import (
 // transactional is a cluster of three with a topic, whose overdue transactions are aborted soon.
 func transactional(t *testing.T, partitions int32, settings ...string) (*proc.Cluster, *load) {
 	t.Helper()
-	c := proc.NewCluster(t, 3, append(settings, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")...)
+	c := newCluster(t, append(settings, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")...)
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), partitions)

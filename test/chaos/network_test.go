@@ -139,6 +139,7 @@ func networked(t *testing.T, n int) *proc.Cluster {
 		return proc.Options{Namespace: namespace(os.Getenv(hubVariable), i), Host: address(i)}
 	})
 	t.Cleanup(func() { healNetwork(t) })
+	c.ExpectNoLoss()
 	c.Start()
 	c.AwaitHealth()
 	return c

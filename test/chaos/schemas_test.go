@@ -170,7 +170,7 @@ func (r *registrars) judge() {
 }
 
 func TestSchemasUnderKillsAndPausesOfTheirLeader(t *testing.T) {
-	c := proc.NewCluster(t, 3)
+	c := newCluster(t)
 	c.Start()
 	c.AwaitHealth()
 	r := startRegistrars(t, c)

@@ -130,7 +130,7 @@ func (a *streamsApp) refusal() string {
 // TestStreamsGroupOutlivesItsCoordinators starts with an upgrade. Each fault then hits the coordinator while a member still
 // runs tasks that it was told to give up.
 func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
-	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",
+	c := newCluster(t, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",
 		"group.streams.assignment.interval.ms=0", "group.streams.session.timeout.ms=600000")
 	c.Broker(3).SetBinary(proc.Released(t))
 	c.Start()
