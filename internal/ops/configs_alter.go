@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,9 +104,13 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 		if failed[r] {
 			continue
 		}
-		if waitErr := c.WaitForConfigs(ctx, r, wanted[r]); waitErr != nil && err == nil {
-			err = waitErr
+		waitErr := c.WaitForConfigs(ctx, r, wanted[r])
+		for i := range done {
+			if waitErr != nil && done[i].Resource == r {
+				done[i].Status = Unconfirmed
+			}
 		}
+		err = cmp.Or(err, waitErr)
 	}
 	return done, err
 }

@@ -16,6 +16,9 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
+// Unconfirmed is the status of a change that was made, but that some broker did not show in time.
+const Unconfirmed = "unconfirmed"
+
 // WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any
 // broker.
 func (c Client) WaitEverywhere(ctx context.Context, what string,
@@ -47,7 +50,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 				return &fault.Error{
 					Kind:   fault.Timeout,
 					Text:   fmt.Sprintf("the change was made, but broker %d does not show %s after %s", id, what, c.Timeout),
-					Advice: "raise --timeout, or give --no-wait",
+					Advice: "kctl doctor shows whether it is in trouble; otherwise raise --timeout, or give --no-wait",
 				}
 			}
 			pause = min(2*pause, 250*time.Millisecond)

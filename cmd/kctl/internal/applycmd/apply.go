@@ -2,6 +2,7 @@
 package applycmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +68,10 @@ func stepColumns() []output.Column[step] {
 		{Key: "key", Doc: "the setting, or partitions", Value: func(s step) any { return s.key }},
 		{Key: "from", Doc: "before; null: none", Value: func(s step) any { return s.from }, Text: func(s step) string { return show(s.from) }},
 		{Key: "to", Doc: "after; null: none", Value: func(s step) any { return s.to }, Text: func(s step) string { return show(s.to) }},
-		{Key: "status", Doc: "done; planned with --dry-run; failed", Value: func(s step) any { return s.status }},
+		{
+			Key: "status", Doc: "done; planned with --dry-run; failed; unconfirmed when a broker does not show the change",
+			Value: func(s step) any { return s.status },
+		},
 	}
 }
 
@@ -194,7 +198,7 @@ type applyPlan struct {
 	ctx      context.Context
 	prune    bool
 	how      ops.AlterOptions
-	accepted map[acceptance]bool
+	accepted map[acceptance]string // with its status
 	steps    []step
 	create   []kmsg.CreateTopicsRequestTopic
 	grow     []kmsg.CreatePartitionsRequestTopic
@@ -353,12 +357,12 @@ type acceptance struct{ resource, action string }
 // carryOut sends all changes, or has them validated, and sets each step's status from the answers. A failure for one
 // resource does not stop the others.
 func (p *applyPlan) carryOut() error {
-	p.accepted = map[acceptance]bool{}
+	p.accepted = map[acceptance]string{}
 	err := exit.AllOf(p.createTopics(), p.addPartitions(), p.alterConfigs())
 	for i, s := range p.steps {
-		if p.steps[i].status = "failed"; p.accepted[acceptance{s.resource, s.action}] {
-			p.steps[i].status = cmdline.Status(p.how.Dry)
-		} else if err == nil {
+		status, accepted := p.accepted[acceptance{s.resource, s.action}]
+		p.steps[i].status = cmp.Or(status, "failed")
+		if !accepted && err == nil {
 			err = exit.About(s.resource, fault.ErrNoAnswer)
 		}
 	}
@@ -367,8 +371,27 @@ func (p *applyPlan) carryOut() error {
 
 func (p *applyPlan) accept(resource string, actions ...string) {
 	for _, action := range actions {
-		p.accepted[acceptance{resource, action}] = true
+		p.accepted[acceptance{resource, action}] = cmdline.Status(p.how.Dry)
 	}
+}
+
+// unconfirm records that some broker does not show the accepted changes of a resource.
+func (p *applyPlan) unconfirm(resource string) {
+	for a := range p.accepted {
+		if a.resource == resource {
+			p.accepted[a] = ops.Unconfirmed
+		}
+	}
+}
+
+func (p *applyPlan) waitForTopics(names []string, partitions int) error {
+	err := p.l.WaitForTopics(p.ctx, names, partitions)
+	if err != nil {
+		for _, name := range names {
+			p.unconfirm("topic " + name)
+		}
+	}
+	return err
 }
 
 func (p *applyPlan) createTopics() error {
@@ -394,7 +417,7 @@ func (p *applyPlan) createTopics() error {
 	if p.how.NoWait || len(made) == 0 {
 		return err
 	}
-	return errors.Join(err, p.l.WaitForTopics(p.ctx, made, 1))
+	return errors.Join(err, p.waitForTopics(made, 1))
 }
 
 func (p *applyPlan) addPartitions() error {
@@ -411,7 +434,7 @@ func (p *applyPlan) addPartitions() error {
 		}
 		p.accept("topic "+t.Topic, "add-partitions")
 		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !p.how.NoWait {
-			return p.l.WaitForTopics(p.ctx, []string{t.Topic}, int(p.grow[i].Count))
+			return p.waitForTopics([]string{t.Topic}, int(p.grow[i].Count))
 		}
 		return nil
 	})
@@ -425,6 +448,9 @@ func (p *applyPlan) alterConfigs() error {
 	done, err := ops.AlterConfigs(p.ctx, p.l.Ops(), p.changes, p.how)
 	for _, a := range done {
 		p.accept(a.Resource.String(), "set", "unset")
+		if a.Status == ops.Unconfirmed {
+			p.unconfirm(a.Resource.String())
+		}
 	}
 	return err
 }

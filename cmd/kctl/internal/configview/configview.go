@@ -65,7 +65,10 @@ func AlterationColumns() []output.Column[ops.Alteration] {
 			Value: func(a ops.Alteration) any { return a.Resource.Shown(a.Key, a.To) },
 			Text:  func(a ops.Alteration) string { return show(a.Resource.Shown(a.Key, a.To)) },
 		},
-		{Key: "status", Doc: "done; planned with --dry-run", Value: func(a ops.Alteration) any { return a.Status }},
+		{
+			Key: "status", Doc: "done; planned with --dry-run; unconfirmed when a broker does not show the change",
+			Value: func(a ops.Alteration) any { return a.Status },
+		},
 	}
 }
 

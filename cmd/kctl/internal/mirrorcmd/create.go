@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
@@ -165,7 +166,9 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 		s.Warn("no topic of the source matches yet; a pattern must match the whole name, and the login needs Describe")
 	}
 	if !dry && !c.Bool("no-wait") {
-		err = m.WaitForTopics(ctx, p.MirrorPlan)
+		if err = m.WaitForTopics(ctx, p.MirrorPlan); err != nil {
+			p.status = ops.Unconfirmed
+		}
 	}
 	return p, err
 }

@@ -1,6 +1,7 @@
 package topiccmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -92,11 +93,19 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil
 	})
 	if len(made) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
-		if waitErr := l.WaitForTopics(ctx, made, 1); waitErr != nil && err == nil {
-			err = waitErr
-		}
+		err = cmp.Or(err, confirm(done, l.WaitForTopics(ctx, made, 1)))
 	}
 	return done, err
+}
+
+// confirm takes back the status "done" if the wait for the brokers has failed, and returns its error.
+func confirm(rows []change, waitErr error) error {
+	for i := range rows {
+		if waitErr != nil && rows[i].status == "done" {
+			rows[i].status = ops.Unconfirmed
+		}
+	}
+	return waitErr
 }
 
 // configHint adds a spelling suggestion to the error about a refused setting.
@@ -192,9 +201,7 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil
 	})
 	if len(grown) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
-		if waitErr := l.WaitForTopics(ctx, grown, to); waitErr != nil && err == nil {
-			err = waitErr
-		}
+		err = cmp.Or(err, confirm(done, l.WaitForTopics(ctx, grown, to)))
 	}
 	return done, err
 }

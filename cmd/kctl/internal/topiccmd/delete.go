@@ -1,6 +1,7 @@
 package topiccmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -149,9 +150,7 @@ func deleteTopics(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		return nil
 	})
 	if wait && len(ids) > 0 {
-		if waitErr := l.WaitForAbsence(ctx, ids); waitErr != nil && err == nil {
-			err = waitErr
-		}
+		err = cmp.Or(err, confirm(done, l.WaitForAbsence(ctx, ids)))
 	}
 	return done, err
 }

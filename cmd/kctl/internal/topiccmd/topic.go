@@ -254,7 +254,9 @@ func changeColumns(details ...output.Column[change]) []output.Column[change] {
 		{Key: "action", Doc: "what is done to it", Value: func(c change) any { return c.action }},
 	}, details, []output.Column[change]{
 		{
-			Key: "status", Doc: "done; planned with --dry-run; unchanged when there was nothing to do",
+			Key: "status",
+			Doc: "done; planned with --dry-run; unchanged when there was nothing to do; " +
+				"unconfirmed when a broker does not show the change",
 			Value: func(c change) any { return c.status },
 		},
 	})
