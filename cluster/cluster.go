@@ -46,6 +46,8 @@ type Options struct {
 	Proof func() metadata.Proof
 	// CannotWrite reports that a log directory is full or stalled. It must not block; nil: never.
 	CannotWrite func() bool
+	// MetadataProblem is why this broker cannot write the metadata log; nil: Quorum.WriteProblem.
+	MetadataProblem func() error
 	// Unservable reports that a replica's log is damaged or offline. It is asked before LogEnd; nil: never.
 	Unservable func(topic uuid.UUID, partition int32) bool
 	// Confirm records in the log directories that Start is registered. It may be nil.
@@ -82,6 +84,9 @@ func New(o Options) (*Cluster, error) {
 	}
 	if o.Mono == nil {
 		o.Mono = time.Now
+	}
+	if o.MetadataProblem == nil {
+		o.MetadataProblem = o.Quorum.WriteProblem
 	}
 	lease := newLease(o.Mono)
 	counts := newMetrics(lease)

@@ -48,7 +48,7 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 			return nil
 		}
 		timer.Reset(tick.Until(time.Now(), heartbeatInterval))
-		m.log.unwritable.set(m.o.BrokerID, m.cannotWrite())
+		m.log.noteDisks(m.o.BrokerID, m.diskTrouble())
 		if id, ok := m.Leader(); ok {
 			leader = id
 		}
@@ -65,7 +65,7 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 			m.liveness.answered(peer, m.o.Mono())
 		}
 		if a.GetLeads() {
-			m.adoptUnwritable(a.GetUnwritable())
+			m.adoptDisks(a)
 		}
 		if a.GetDiverged() {
 			return &MetadataDivergedError{m.Image().Index()}
@@ -77,10 +77,10 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeartbeatAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	self, im := m.Incarnation(), m.Image()
+	self, im, disks := m.Incarnation(), m.Image(), m.diskTrouble()
 	return wire.Heartbeat.Call(ctx, urgent{m.o.Peers}, to, &wire.PbHeartbeat{
 		Broker: int32(m.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
-		Level: int32(metadata.SupportedLevel()), CannotWrite: m.cannotWrite(),
+		Level: int32(metadata.SupportedLevel()), CannotWrite: disks.unwritable, Stuck: disks.stuck,
 	})
 }
 
@@ -103,7 +103,7 @@ func (m *Member) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 		if b, registered := m.Image().Broker(peer.Broker); registered && b.Incarnation == peer.Incarnation {
 			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))
 			m.liveness.reached(progress{from: peer, level: level, index: q.GetIndex(), at: m.o.Mono()})
-			m.log.unwritable.set(peer.Broker, q.GetCannotWrite())
+			m.log.noteDisks(peer.Broker, diskTrouble{unwritable: q.GetCannotWrite(), stuck: q.GetStuck()})
 		}
 		if sum, known := m.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
 			a.Diverged = m.compareChecksum(peer.Broker, q, sum)
@@ -111,6 +111,9 @@ func (m *Member) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	}
 	for _, id := range m.log.unwritable.list() {
 		a.Unwritable = append(a.Unwritable, int32(id))
+	}
+	for _, id := range m.Stuck() {
+		a.Stuck = append(a.Stuck, int32(id))
 	}
 	wire.Heartbeat.Reply(call, a)
 }

@@ -28,8 +28,8 @@ type metadataLog struct {
 	alone    bool // there is no other broker that could be ahead
 	static   map[string]string
 	defaults config.Topics
-	// unwritable are the brokers whose last heartbeat said that they cannot write.
-	unwritable brokerSet
+	// unwritable and stuck are the brokers whose last heartbeat said so; see diskTrouble.
+	unwritable, stuck brokerSet
 }
 
 func newMetadataLog(o Options) *metadataLog {

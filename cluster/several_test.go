@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -31,8 +32,8 @@ type member struct {
 	ends   map[int32]int64               // log ends it tells
 	hangs  atomic.Pointer[chan struct{}] // who asks for log ends waits until it is closed
 
-	full, damaged atomic.Bool
-	applies       atomic.Pointer[func()] // runs while the partitions take their roles
+	full, stuck, damaged atomic.Bool
+	applies              atomic.Pointer[func()] // runs while the partitions take their roles
 }
 
 type several struct {
@@ -100,6 +101,12 @@ func (s *several) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
 		Start:       Start{Incarnation: life(id, n), Known: []uuid.UUID{life(id, n-1), life(id, n)}, Proof: metadata.ProofFull},
 		CannotWrite: m.full.Load, Unservable: func(uuid.UUID, int32) bool { return m.damaged.Load() },
+		MetadataProblem: func() error {
+			if m.stuck.Load() {
+				return syscall.ENOSPC
+			}
+			return nil
+		},
 		Applied: func(context.Context, uint64) error {
 			if wait := m.applies.Load(); wait != nil {
 				(*wait)()

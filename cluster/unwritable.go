@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
 )
 
 // brokerSet is a small set that is safe for concurrent use. A list that it has returned never changes.
@@ -33,23 +34,53 @@ func (s *brokerSet) set(id metadata.BrokerID, member bool) {
 	}
 }
 
-func (m *Member) cannotWrite() bool { return m.o.CannotWrite != nil && m.o.CannotWrite() }
+// A broker whose log directory takes no writes loses its leaderships, and leaves by itself each ISR
+// that it holds up. It can do that only while it follows the metadata. One that cannot write its copy
+// of the metadata log is stuck: it learns of no new topic, leader or epoch, so producers would wait
+// replica.lag.time.max.ms for it. The controller takes it out of the ISRs, and the leaders keep it
+// out. Heartbeats carry both conditions, so they end without a command.
 
-// adoptUnwritable takes over the controller's list, since every broker chooses leaders: for a drain or an election on request.
-func (m *Member) adoptUnwritable(ids []int32) {
+// diskTrouble is what a broker reports about its disks. A stuck broker also counts as unwritable.
+type diskTrouble struct{ unwritable, stuck bool }
+
+func (m *Member) diskTrouble() diskTrouble {
+	stuck := m.o.MetadataProblem() != nil
+	return diskTrouble{unwritable: stuck || m.o.CannotWrite != nil && m.o.CannotWrite(), stuck: stuck}
+}
+
+func (l *metadataLog) noteDisks(id metadata.BrokerID, t diskTrouble) {
+	l.unwritable.set(id, t.unwritable)
+	l.stuck.set(id, t.stuck)
+}
+
+// adoptDisks takes over the controller's lists, since every broker chooses leaders, places new
+// partitions and admits followers.
+func (m *Member) adoptDisks(a *wire.PbHeartbeatAnswer) {
 	for _, b := range m.Image().Brokers() {
 		if b.ID != m.o.BrokerID {
-			m.log.unwritable.set(b.ID, slices.Contains(ids, int32(b.ID)))
+			m.log.noteDisks(b.ID, diskTrouble{
+				unwritable: slices.Contains(a.GetUnwritable(), int32(b.ID)),
+				stuck:      slices.Contains(a.GetStuck(), int32(b.ID)),
+			})
 		}
 	}
 }
 
-// moveToWriters takes leaderships away from brokers that cannot write.
+// Stuck returns the brokers that cannot write their copy of the metadata log.
+func (m *Member) Stuck() []metadata.BrokerID { return m.log.stuck.list() }
+
+// moveToWriters takes leaderships away from brokers that cannot write, and stuck ones out of the ISRs.
 func (t *controllerTerm) moveToWriters(ctx context.Context) {
 	v := t.log.view()
 	if changes := v.WritableLeaders(); len(changes) > 0 {
 		t.logger.Warn("leaderships move away from brokers whose disks are full or stalled",
 			"brokers", v.Unwritable, "partitions", len(changes))
+		t.proposeInTerm(ctx, alter(changes))
+	}
+	stuck := t.log.stuck.list()
+	if changes := t.log.view().DropStuck(stuck); len(changes) > 0 {
+		t.logger.Warn("brokers that cannot write the metadata log leave in-sync sets",
+			"brokers", stuck, "partitions", len(changes))
 		t.proposeInTerm(ctx, alter(changes))
 	}
 }

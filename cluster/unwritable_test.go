@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -21,4 +22,22 @@ func TestLeadershipsLeaveBrokersThatCannotWrite(t *testing.T) {
 	lead.full.Store(false)
 	follower.full.Store(false)
 	s.until(writer, "both able to write again", func(*metadata.Image) bool { return len(writer.View().Unwritable) == 0 })
+}
+
+func TestControllerTakesAStuckBrokerOutOfTheISRs(t *testing.T) {
+	t.Parallel()
+	s := startSeveral(t, 3)
+	s.topic(s.members[0], all...)
+	stuck := s.other(s.leader())
+	other := s.other(s.leader(), stuck)
+	stuck.stuck.Store(true)
+	s.until(other, "every ISR without it", func(im *metadata.Image) bool {
+		topic, _ := im.Topic("t")
+		return !slices.ContainsFunc(topic.Partitions, func(p metadata.Partition) bool {
+			return len(p.ISR) != 2 || slices.Contains(p.ISR, stuck.id) || len(p.ELR) > 0
+		})
+	})
+	s.until(other, "that it is stuck", func(*metadata.Image) bool { return slices.Contains(other.Stuck(), stuck.id) })
+	stuck.stuck.Store(false)
+	s.until(other, "that it is free", func(*metadata.Image) bool { return len(other.Stuck()) == 0 })
 }

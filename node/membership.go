@@ -122,7 +122,7 @@ func (n *Node) replicaOptions() replica.Options {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
-	o.LeaveISR = n.cluster.LeaveISR
+	o.LeaveISR, o.Stuck = n.cluster.LeaveISR, n.cluster.Stuck
 	o.SumOf = n.peers.Checksum
 	o.Lease = n.cluster.Lease()
 	return o

@@ -43,6 +43,34 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 	}
 }
 
+func TestStuckBrokersLeaveOnlyISRsThatAreLargeEnough(t *testing.T) {
+	s := threeBrokers(t)
+	for range 2 {
+		changes := s.view().DropStuck([]metadata.BrokerID{1, 2, 3})
+		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
+		topic, _ := s.im.Topic("t")
+		if p := topic.Partitions[0]; p.Leader != 1 || !slices.Equal(p.ISR, []metadata.BrokerID{1, 3}) || len(p.ELR) > 0 {
+			t.Fatalf("%+v, want leader 1 with 3 in sync", p)
+		}
+	}
+}
+
+func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
+	v := threeBrokers(t).view()
+	v.Unwritable = []metadata.BrokerID{2}
+	for factor := 1; factor <= 3; factor++ {
+		for _, replicas := range v.place(0, 12, factor, 0) {
+			if at := slices.Index(replicas, 2); len(replicas) != factor || at == 0 || at == 1 {
+				t.Errorf("%d replicas: %v", factor, replicas)
+			}
+		}
+	}
+	v.Unwritable = []metadata.BrokerID{1, 2, 3}
+	if got := slices.Concat(v.place(0, 3, 1, 0)...); !slices.Equal(got, v.Unwritable) {
+		t.Errorf("no broker can write: %v, want one partition on each", got)
+	}
+}
+
 func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
 	s := threeBrokers(t)
 	for _, id := range []string{"id=1", "id=2", "id=3"} {

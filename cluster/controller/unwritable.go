@@ -55,3 +55,27 @@ func (v View) WritableLeaders() []metadata.PartitionChange {
 	}
 	return out
 }
+
+// DropStuck takes brokers that cannot follow the metadata out of the ISRs of partitions that they do
+// not lead, one for each partition at a time. As in LeaveISR, an ISR keeps min.insync.replicas members,
+// so the high watermark can go on and nobody joins the ELR.
+func (v View) DropStuck(stuck []metadata.BrokerID) (out []metadata.PartitionChange) {
+	if len(stuck) == 0 {
+		return nil
+	}
+	v.minimum = &minISRCache{}
+	for t := range v.Image.Topics() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			follows := func(id metadata.BrokerID) bool { return id != p.Leader && slices.Contains(stuck, id) }
+			at := slices.IndexFunc(p.ISR, follows)
+			if at < 0 || p.Leader == metadata.NoBroker {
+				continue
+			}
+			if c, changed, _ := v.without(t, int32(i), p.ISR[at]); changed {
+				out = append(out, c)
+			}
+		}
+	}
+	return out
+}

@@ -35,6 +35,8 @@ type Leader struct {
 	hw         int64
 	followers  []follower // all replicas but this one, in the order of View.Replicas
 
+	keptOut []metadata.BrokerID // see KeepOut
+
 	open     []openProposal // made on view.PartitionEpoch and not refused for certain
 	inFlight bool           // a proposal awaits its response
 	applied  bool           // a proposal was applied, but its image has not arrived

@@ -67,8 +67,15 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
 	}
+	if l.view.hasMinISR() && slices.Contains(l.keptOut, f.broker) {
+		return false
+	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
+
+// KeepOut names the brokers that join the ISR only while it is too small. The controller would remove
+// them again, although they may keep up with an idle partition. It takes effect with the next event.
+func (l *Leader) KeepOut(brokers []metadata.BrokerID) { l.keptOut = brokers }
 
 // reason explains why a follower's membership of the ISR is to change.
 func (l *Leader) reason(f *follower, now time.Time) Reason {

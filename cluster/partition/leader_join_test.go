@@ -29,3 +29,22 @@ func TestFollowerJoinsOnceItHasSyncedWhatTheLeaderHad(t *testing.T) {
 		}
 	}
 }
+
+func TestBrokerThatIsKeptOutJoinsOnlyAnISRThatNeedsIt(t *testing.T) {
+	self, follower := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
+	now := time.Unix(1, 0)
+	for minInsync, needed := range map[int]bool{1: false, 2: true} {
+		l, _ := NewLeader(LeaderOptions{Self: self, Now: now, View: View{
+			Leader: 1, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1}, MinInsync: minInsync,
+			Peers: []Peer{{Member: self, MayJoin: true}, {Member: follower, MayJoin: true}},
+		}})
+		l.KeepOut([]metadata.BrokerID{2})
+		if joins := l.Fetched(Fetch{Member: follower, Session: Contact{Received: now}}, now).Propose != nil; joins != needed {
+			t.Errorf("min.insync.replicas=%d: joins is %v, want %v", minInsync, joins, needed)
+		}
+		l.KeepOut(nil)
+		if !needed && l.Tick(now).Propose == nil {
+			t.Error("it does not join once it may")
+		}
+	}
+}

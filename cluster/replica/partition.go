@@ -78,6 +78,8 @@ type env struct {
 	propose func(*Partition, *partition.Proposal)
 	// synced is notified of syncs of a follower's log with karst.durability=fsync.
 	synced func(*Partition)
+	// stuck is Options.Stuck.
+	stuck func() []metadata.BrokerID
 	// rackOf returns a broker's rack; nil: clients are not sent to followers.
 	rackOf             func(metadata.BrokerID) string
 	leading, following pace.Pacer // outgoing and incoming throttled replication
@@ -89,6 +91,13 @@ type env struct {
 
 	remote   Remote // nil without a store
 	catchUps catchUpQueue
+}
+
+func (e *env) stuckBrokers() []metadata.BrokerID {
+	if e.stuck == nil {
+		return nil
+	}
+	return e.stuck()
 }
 
 // role is this broker's role for a partition. It is immutable.

@@ -28,6 +28,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	}
 	now := p.env.mono()
 	if p.mu.lead != nil && !moved {
+		p.mu.lead.KeepOut(p.env.stuckBrokers())
 		return p.mu.lead.Update(p.viewLocked(), now).Propose
 	}
 	end := p.log.End()
@@ -48,7 +49,12 @@ func (p *Partition) settingsChanged() {
 }
 
 // tick lets the leader look for followers that have fallen behind.
-func (p *Partition) tick() { p.leaderEvent((*partition.Leader).Tick) }
+func (p *Partition) tick() {
+	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
+		l.KeepOut(p.env.stuckBrokers())
+		return l.Tick(now)
+	})
+}
 
 // proposalDone takes the outcome of a proposal.
 func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {

@@ -50,6 +50,8 @@ type Options struct {
 	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
+	// Stuck names the brokers that leaders keep out of their ISRs: cluster.Cluster.Stuck. Nil: none.
+	Stuck func() []metadata.BrokerID
 	// AlterCopies proposes for copying leaders, also on a single broker. Nil: no copy can end.
 	AlterCopies func(context.Context, metadata.AlterCopies) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
@@ -130,7 +132,7 @@ func (s *Set) replicate(o Options) {
 	o.Fetch.setDefaults()
 	s.env = &env{
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, maxLag: o.MaxLag,
-		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait,
+		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, stuck: o.Stuck,
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)

@@ -32,7 +32,8 @@ type PbHeartbeat struct {
 	Index         uint64 `protobuf:"varint,3,opt,name=index" json:"index,omitempty"`
 	Checksum      uint64 `protobuf:"fixed64,4,opt,name=checksum" json:"checksum,omitempty"`
 	Level         int32  `protobuf:"varint,5,opt,name=level" json:"level,omitempty"`                                // the highest cluster level that the sender supports; level 1 sends none
-	CannotWrite   bool   `protobuf:"varint,6,opt,name=cannot_write,json=cannotWrite" json:"cannot_write,omitempty"` // a log directory of the sender is full or stalled
+	CannotWrite   bool   `protobuf:"varint,6,opt,name=cannot_write,json=cannotWrite" json:"cannot_write,omitempty"` // a log directory of the sender is full or stalled, or it is stuck
+	Stuck         bool   `protobuf:"varint,7,opt,name=stuck" json:"stuck,omitempty"`                                // the sender cannot write its copy of the metadata log
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,6 +110,13 @@ func (x *PbHeartbeat) GetCannotWrite() bool {
 	return false
 }
 
+func (x *PbHeartbeat) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
+}
+
 type PbHeartbeatAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
@@ -116,6 +124,7 @@ type PbHeartbeatAnswer struct {
 	Leads         bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`                  // the metadata log, as it knows
 	Diverged      bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"`            // the asking broker's image at index is not this one's, and it is the odd one
 	Unwritable    []int32                `protobuf:"varint,5,rep,packed,name=unwritable" json:"unwritable,omitempty"` // brokers whose last heartbeat had cannot_write
+	Stuck         []int32                `protobuf:"varint,6,rep,packed,name=stuck" json:"stuck,omitempty"`           // brokers whose last heartbeat had stuck
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -181,6 +190,13 @@ func (x *PbHeartbeatAnswer) GetDiverged() bool {
 func (x *PbHeartbeatAnswer) GetUnwritable() []int32 {
 	if x != nil {
 		return x.Unwritable
+	}
+	return nil
+}
+
+func (x *PbHeartbeatAnswer) GetStuck() []int32 {
+	if x != nil {
+		return x.Stuck
 	}
 	return nil
 }
@@ -693,14 +709,15 @@ var File_control_proto protoreflect.FileDescriptor
 const file_control_proto_rawDesc = "" +
 	"\n" +
 	"\rcontrol.proto\x12\n" +
-	"karst.wire\"\xb2\x01\n" +
+	"karst.wire\"\xc8\x01\n" +
 	"\vPbHeartbeat\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x1a\n" +
 	"\bchecksum\x18\x04 \x01(\x06R\bchecksum\x12\x14\n" +
 	"\x05level\x18\x05 \x01(\x05R\x05level\x12!\n" +
-	"\fcannot_write\x18\x06 \x01(\bR\vcannotWrite\"\x9f\x01\n" +
+	"\fcannot_write\x18\x06 \x01(\bR\vcannotWrite\x12\x14\n" +
+	"\x05stuck\x18\a \x01(\bR\x05stuck\"\xb5\x01\n" +
 	"\x11PbHeartbeatAnswer\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
@@ -708,7 +725,8 @@ const file_control_proto_rawDesc = "" +
 	"\bdiverged\x18\x04 \x01(\bR\bdiverged\x12\x1e\n" +
 	"\n" +
 	"unwritable\x18\x05 \x03(\x05R\n" +
-	"unwritable\">\n" +
+	"unwritable\x12\x14\n" +
+	"\x05stuck\x18\x06 \x03(\x05R\x05stuck\">\n" +
 	"\tPbLogEnds\x121\n" +
 	"\breplicas\x18\x01 \x03(\v2\x15.karst.wire.PbReplicaR\breplicas\"D\n" +
 	"\tPbReplica\x12\x19\n" +
