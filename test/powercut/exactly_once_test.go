@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -87,35 +88,29 @@ func TestRecordsAreAsDurableAsTheOffsetsOfTheirTransaction(t *testing.T) {
 	})
 }
 
-// Each broker fails in turn, so both coordinators change under an open transaction. Nothing is lost,
-// and the commit succeeds.
+// A coordinator fails under an open transaction. Nothing is lost, so the commit succeeds.
 func TestCommitIsDurableAfterAFailover(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	s := newSite(t, 3, byDefault, "auto.leader.rebalance.enable=false")
-	x := s.transactor("failover", true)
-	for i := range s.machines {
-		x.sendOffset(x.name, int64(i))
-		x.write(fmt.Sprint(i))
-		cut(s.machines[i : i+1])
-		x.end(commit)
-		s.boot(s.machines[i])
-		s.awaitInSync(x.name, "__consumer_offsets")
-	}
-	s.cycle()
-	x.wantOffset(x.name, 2)
-	x.wantCommitted("[0 1 2]")
-}
-
-func (s *site) awaitInSync(names ...string) {
-	s.Helper()
-	admin := s.admin()
-	testkit.Eventually(s, "all replicas are in sync", func() bool {
-		topics, err := admin.ListTopicsWithInternal(s.patience(), names...)
-		return err == nil && !slices.ContainsFunc(names, func(name string) bool {
-			return len(topics[name].Partitions[0].ISR) < len(s.machines)
+	for name, find := range map[string]func(*kadm.Client, context.Context, ...string) kadm.FindCoordinatorResponses{
+		"of the group":       (*kadm.Client).FindGroupCoordinators,
+		"of the transaction": (*kadm.Client).FindTxnCoordinators,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, 3, byDefault)
+			x := s.transactor("failover", true)
+			x.sendOffset(x.name, 5)
+			x.write("a")
+			coordinator := find(s.admin(), s.patience(), x.name)[x.name]
+			s.must(coordinator.Err)
+			cut(s.machines[coordinator.NodeID-1 : coordinator.NodeID])
+			x.end(commit)
+			s.cycle()
+			x.wantOffset(x.name, 5)
+			x.wantCommitted("[a]")
 		})
-	})
+	}
 }
 
 // The copier and the settings are those of docs/exactly-once.md.
