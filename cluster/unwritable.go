@@ -35,10 +35,10 @@ func (s *brokerSet) set(id metadata.BrokerID, member bool) {
 }
 
 // A broker whose log directory takes no writes loses its leaderships, and leaves by itself each ISR
-// that it holds up. It can do that only while it follows the metadata. One that cannot write its copy
-// of the metadata log is stuck: it learns of no new topic, leader or epoch, so producers would wait
-// replica.lag.time.max.ms for it. The controller takes it out of the ISRs, and the leaders keep it
-// out. Heartbeats carry both conditions, so they end without a command.
+// that it holds up. It can do that only while it follows the metadata. One that cannot write its
+// copy of the metadata log is stuck: it learns of no new topic, leader or epoch, so producers would
+// wait replica.lag.time.max.ms for it. The controller takes it out of the ISRs, and the leaders
+// keep it out. Heartbeats carry both conditions, so they end without a command.
 
 // diskTrouble is what a broker reports about its disks. A stuck broker also counts as unwritable.
 type diskTrouble struct{ unwritable, stuck bool }
@@ -69,7 +69,8 @@ func (m *Member) adoptDisks(a *wire.PbHeartbeatAnswer) {
 // Stuck returns the brokers that cannot write their copy of the metadata log.
 func (m *Member) Stuck() []metadata.BrokerID { return m.log.stuck.list() }
 
-// moveToWriters takes leaderships away from brokers that cannot write, and stuck ones out of the ISRs.
+// moveToWriters takes leaderships away from brokers that cannot write, and stuck ones out of the
+// ISRs.
 func (t *controllerTerm) moveToWriters(ctx context.Context) {
 	v := t.log.view()
 	if changes := v.WritableLeaders(); len(changes) > 0 {

@@ -20,6 +20,7 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 		BrokerID: n.id, Quorum: txnQuorum(n), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
 		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
-		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry, IntactSince: n.cluster.IntactSince,
+		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+		IntactSince: n.cluster.IntactSince,
 	})
 }

@@ -23,8 +23,8 @@ type View struct {
 	Static map[string]string
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
-	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the ISR
-	// can write, and get new partitions only if the other brokers are too few.
+	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the
+	// ISR can write, and get new partitions only if the other brokers are too few.
 	Unwritable []metadata.BrokerID
 
 	minimum *minISRCache   // for the most recent topic; nil: no caching

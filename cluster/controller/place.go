@@ -9,8 +9,8 @@ import (
 // place chooses the replicas of partitions first to first+count-1. Leaders go round the usable brokers, the other replicas follow
 // in steps that grow with each round, so that the partitions of one broker have their other replicas on many. A rack holds two
 // replicas of a partition only when there are fewer racks than replicas. Brokers that are fenced or draining are used when the
-// others are too few, and never lead. So are those that cannot write, unless no broker can. The caller
-// ensures that there are at least factor brokers, and that one can lead.
+// others are too few, and never lead. So are those that cannot write, unless no broker can. The
+// caller ensures that there are at least factor brokers, and that one can lead.
 func (v View) place(first, count, factor int, start uint64) [][]metadata.BrokerID {
 	usable, fenced := v.candidates()
 	out := make([][]metadata.BrokerID, count)

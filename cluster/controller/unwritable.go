@@ -56,9 +56,9 @@ func (v View) WritableLeaders() []metadata.PartitionChange {
 	return out
 }
 
-// DropStuck takes brokers that cannot follow the metadata out of the ISRs of partitions that they do
-// not lead, one for each partition at a time. As in LeaveISR, an ISR keeps min.insync.replicas members,
-// so the high watermark can go on and nobody joins the ELR.
+// DropStuck takes brokers that cannot follow the metadata out of the ISRs of partitions that they
+// do not lead, one for each partition at a time. As in LeaveISR, an ISR keeps min.insync.replicas
+// members, so the high watermark can go on and nobody joins the ELR.
 func (v View) DropStuck(stuck []metadata.BrokerID) (out []metadata.PartitionChange) {
 	if len(stuck) == 0 {
 		return nil

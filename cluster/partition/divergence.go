@@ -68,10 +68,10 @@ func protectCommitted(a Action, log LogState) Action {
 	return a
 }
 
-// dropDeleted is for an action that discards committed records which the leader has deleted, so that
-// nothing is lost. Retention passes only a follower that has left the ISR and the ELR. One that still
-// finds itself there has stale metadata, as after a pause, or has lost records. It keeps its log until
-// it can no longer be elected.
+// dropDeleted is for an action that discards committed records which the leader has deleted, so
+// that nothing is lost. Retention passes only a follower that has left the ISR and the ELR. One
+// that still finds itself there has stale metadata, as after a pause, or has lost records. It keeps
+// its log until it can no longer be elected.
 func dropDeleted(a Action, log LogState) Action {
 	if log.Eligible && log.End > log.Start {
 		return Action{Kind: Wait, Resign: true}

@@ -39,7 +39,8 @@ func TestBrokerThatIsKeptOutJoinsOnlyAnISRThatNeedsIt(t *testing.T) {
 			Peers: []Peer{{Member: self, MayJoin: true}, {Member: follower, MayJoin: true}},
 		}})
 		l.KeepOut([]metadata.BrokerID{2})
-		if joins := l.Fetched(Fetch{Member: follower, Session: Contact{Received: now}}, now).Propose != nil; joins != needed {
+		x := Fetch{Member: follower, Session: Contact{Received: now}}
+		if joins := l.Fetched(x, now).Propose != nil; joins != needed {
 			t.Errorf("min.insync.replicas=%d: joins is %v, want %v", minInsync, joins, needed)
 		}
 		l.KeepOut(nil)

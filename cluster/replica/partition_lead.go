@@ -127,8 +127,8 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 }
 
 // matchFollowerLog returns where a follower's last epoch ends in this log. It nearly always proves
-// the match without loading the log: the follower's last batch is of this leader epoch, or both logs
-// end at the same offset and epoch.
+// the match without loading the log: the follower's last batch is of this leader epoch, or both
+// logs end at the same offset and epoch.
 func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||

@@ -50,7 +50,8 @@ type Options struct {
 	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
-	// Stuck names the brokers that leaders keep out of their ISRs: cluster.Cluster.Stuck. Nil: none.
+	// Stuck names the brokers that leaders keep out of their ISRs: cluster.Cluster.Stuck. Nil:
+	// none.
 	Stuck func() []metadata.BrokerID
 	// AlterCopies proposes for copying leaders, also on a single broker. Nil: no copy can end.
 	AlterCopies func(context.Context, metadata.AlterCopies) error

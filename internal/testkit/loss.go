@@ -1,5 +1,5 @@
 package testkit
 
 // LossAlarm is in both errors that a follower logs about committed records: when it truncates them,
-// which raises the alert KarstRecordsMayBeLost, and when it refuses to.
+// which raises a critical alert, and when it refuses to.
 const LossAlarm = "committed records that its leader lacks"

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// bothOrders runs f for both versions of transactions, with the offsets before and after the record.
+// bothOrders runs f for both versions of transactions, with the offsets before and after the
+// record.
 func (s *site) bothOrders(f func(x *transactor)) (all []*transactor) {
 	for _, bumps := range []bool{false, true} {
 		for _, offsetsFirst := range []bool{false, true} {
@@ -142,7 +143,8 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 				copiers.Go(func() { s.copy(ctx, &copied) })
 			}
 			if round < cuts {
-				testkit.Eventually(s, "the copier goes on", func() bool { return copied.Load() > int64(round*perCut+20) })
+				begun := int64(round*perCut + 20)
+				testkit.Eventually(s, "the copier goes on", func() bool { return copied.Load() > begun })
 				s.cycle()
 			}
 		}
@@ -153,8 +155,8 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 	}, byDefault)
 }
 
-// copy copies from "in" to "out" until ctx ends, and starts anew after an error. It keeps the offset
-// of its last committed record in copied.
+// copy copies from "in" to "out" until ctx ends, and starts anew after an error. It keeps the
+// offset of its last committed record in copied.
 func (s *site) copy(ctx context.Context, copied *atomic.Int64) {
 	for ctx.Err() == nil {
 		session, err := kgo.NewGroupTransactSession(s.options(

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Broker 3 is paused, so it wakes with metadata in which it is still in sync. Where it led, retention
-// also leaves nothing of its last epoch.
+// Broker 3 is paused, so it wakes with metadata in which it is still in sync. Where it led,
+// retention also leaves nothing of its last epoch.
 func TestFollowerBehindRetentionReportsNoLoss(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()

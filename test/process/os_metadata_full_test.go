@@ -69,8 +69,8 @@ func TestOSFullMetadataDiskStopsNoWriter(t *testing.T) {
 	}
 }
 
-// stickMetadata keeps the disk of broker 3 full, as a runaway file does, and makes the metadata grow
-// until that broker cannot store it. It returns the file.
+// stickMetadata keeps the disk of broker 3 full, as a runaway file does, and makes the metadata
+// grow until that broker cannot store it. It returns the file.
 func stickMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 	t.Helper()
 	filler, err := os.Create(filepath.Join(disk, "filler"))

@@ -16,13 +16,13 @@ import (
 )
 
 // Before it decides a commit, the coordinator has the leaders sync the partitions that txn.MustSync
-// names. A sync does not bring back what a power cut took while the transaction was open, and no log
-// shows that its end is missing. But acknowledged records are lost only if every in-sync replica
-// restarts without proof that its logs are complete. So a leader that has started that way since the
-// transaction began refuses the commit, and the producer aborts and repeats its work.
+// names. A sync does not bring back what a power cut took while the transaction was open, and no
+// log shows that its end is missing. But acknowledged records are lost only if every in-sync
+// replica restarts without proof that its logs are complete. So a leader that has started that way
+// since the transaction began refuses the commit, and the producer aborts and repeats its work.
 //
-// Nothing is stored about a sync. After a change of coordinator or leader, the producer's retry asks
-// again.
+// Nothing is stored about a sync. After a change of coordinator or leader, the producer's retry
+// asks again.
 
 // syncWait bounds one attempt. It is below the time after which clients give a request up.
 const syncWait = 4 * time.Second
@@ -74,7 +74,8 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	return nil
 }
 
-// hasFsync reports whether a topic has karst.durability=fsync, of its own or by this broker's default.
+// hasFsync reports whether a topic has karst.durability=fsync, of its own or by this broker's
+// default.
 func (c *Coordinator) hasFsync(im *metadata.Image, topic uuid.UUID) bool {
 	t, ok := im.TopicByID(topic)
 	if !ok {
@@ -95,8 +96,8 @@ func (c *Coordinator) askToSync(ctx context.Context, broker metadata.BrokerID, s
 	return c.o.Peers.Sync(ctx, broker, s)
 }
 
-// Sync returns once the in-sync replicas have synced all that is now in partitions which this broker
-// leads. It serves the coordinator of transactions, which may be another broker.
+// Sync returns once the in-sync replicas have synced all that is now in partitions which this
+// broker leads. It serves the coordinator of transactions, which may be another broker.
 //
 // Errors: txn.ErrRecordsLost; any other is worth a retry.
 func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {

@@ -16,17 +16,19 @@ func (l *metalog) setDurability(r metadata.Resource, durability string) {
 }
 
 func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
-	topicA, brokers := metadata.Resource{Type: metadata.ResourceTopic, Name: "a"}, metadata.Resource{Type: metadata.ResourceBroker}
+	type settings map[metadata.Resource]string
+	topicA := metadata.Resource{Type: metadata.ResourceTopic, Name: "a"}
+	brokers := metadata.Resource{Type: metadata.ResourceBroker}
 	for name, c := range map[string]struct {
-		set    map[metadata.Resource]string
+		set    settings
 		commit bool
 		want   []metadata.BrokerID // topic a is on broker 2, and b on 3
 	}{
-		"no fsync":              {nil, true, nil},
-		"only fsync":            {map[metadata.Resource]string{brokers: "fsync"}, true, nil},
-		"fsync by topic":        {map[metadata.Resource]string{topicA: "fsync"}, true, []metadata.BrokerID{3}},
-		"fsync by default":      {map[metadata.Resource]string{brokers: "fsync", topicA: "cache"}, true, []metadata.BrokerID{2}},
-		"an abort with a fsync": {map[metadata.Resource]string{topicA: "fsync"}, false, nil},
+		"no fsync":         {nil, true, nil},
+		"only fsync":       {settings{brokers: "fsync"}, true, nil},
+		"fsync by topic":   {settings{topicA: "fsync"}, true, []metadata.BrokerID{3}},
+		"fsync by default": {settings{brokers: "fsync", topicA: "cache"}, true, []metadata.BrokerID{2}},
+		"an abort":         {settings{topicA: "fsync"}, false, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newMetalog(t)

@@ -113,7 +113,8 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 
 // End decides on the outcome of a transaction (EndTxn) and returns the producer's next id and epoch. The markers follow.
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy, txn.ErrRecordsLost.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy,
+// txn.ErrRecordsLost.
 func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Producer, error) {
 	if err := c.leading(ctx); err != nil {
 		return txn.Producer{}, err

@@ -69,7 +69,8 @@ func stepColumns() []output.Column[step] {
 		{Key: "from", Doc: "before; null: none", Value: func(s step) any { return s.from }, Text: func(s step) string { return show(s.from) }},
 		{Key: "to", Doc: "after; null: none", Value: func(s step) any { return s.to }, Text: func(s step) string { return show(s.to) }},
 		{
-			Key: "status", Doc: "done; planned with --dry-run; failed; unconfirmed when a broker does not show the change",
+			Key:   "status",
+			Doc:   "done; planned with --dry-run; failed; unconfirmed when a broker does not show the change",
 			Value: func(s step) any { return s.status },
 		},
 	}

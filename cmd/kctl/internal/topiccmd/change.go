@@ -98,7 +98,8 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	return done, err
 }
 
-// confirm takes back the status "done" if the wait for the brokers has failed, and returns its error.
+// confirm takes back the status "done" if the wait for the brokers has failed, and returns its
+// error.
 func confirm(rows []change, waitErr error) error {
 	for i := range rows {
 		if waitErr != nil && rows[i].status == "done" {
