@@ -11,7 +11,13 @@ import (
 // findDivergence checks the end of a follower's log against the leader's log.
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
 	a := FetchResponse{To: q}
-	if q.LastEpoch >= 0 {
+	// Retention passes only a follower that is not eligible, and that one is just out of range. An
+	// eligible one has records that this log may have lost, so it must refuse; see protectCommitted.
+	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
+		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
+		return a
+	}
+	if q.LastEpoch >= 0 && q.From >= log.Start {
 		e := log.EndOf(q.LastEpoch)
 		if e.Epoch < 0 { // older than all that is here
 			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
@@ -69,12 +75,11 @@ func protectCommitted(a Action, log LogState) Action {
 }
 
 // dropDeleted is for an action that discards committed records which the leader has deleted, so
-// that nothing is lost. Retention passes only a follower that has left the ISR and the ELR. One
-// that still finds itself there has stale metadata, as after a pause, or has lost records. It keeps
-// its log until it can no longer be elected.
+// that nothing is lost. The leader asks for it only outside the ISR and the ELR. A follower that
+// still finds itself there has stale metadata, as after a pause, and waits for the new.
 func dropDeleted(a Action, log LogState) Action {
 	if log.Eligible && log.End > log.Start {
-		return Action{Kind: Wait, Resign: true}
+		return Action{Kind: Wait}
 	}
 	return a
 }

@@ -101,12 +101,13 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
-// leaderStart is the leader's log start, in a response with Diverging.
-func (a FetchResponse) leaderStart() int64 {
+// passed reports whether a response with Diverging only says that retention has passed the log. It
+// then ends at the leader's start, or below that of an earlier release.
+func (a FetchResponse) passed(log LogState) bool {
 	if a.Diverging.Epoch < 0 {
-		return a.Diverging.End
+		return a.Diverging.End == log.End
 	}
-	return a.LogStart
+	return log.End < a.LogStart
 }
 
 // Failure is the reason why a fetch failed.
@@ -139,10 +140,11 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		if a.Removals.cutsCompacted(to, log) {
 			return recopy(a, log)
 		}
-		if to < log.HighWatermark && a.leaderStart() >= log.HighWatermark {
+		if a.passed(log) {
 			return dropDeleted(Action{Kind: Truncate, To: to}, log)
 		}
-		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark}, log)
+		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
+		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
 	case a.Removals.missedBy(log):
 		return recopy(a, log)
 	case a.crosses(log):

@@ -30,7 +30,7 @@ func TestFollowerDecides(t *testing.T) {
 	plain := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: -1} // of message sets without epochs
 	inSync := LogState{End: 50, HighWatermark: 30, LastEpoch: 6, Eligible: true}
 	emptyInSync := LogState{Start: 50, End: 50, HighWatermark: 50, LastEpoch: -1, Eligible: true}
-	resigns := Action{Kind: Wait, Resign: true}
+	waits := Action{Kind: Wait}
 	for _, c := range []struct {
 		name string
 		log  LogState
@@ -60,12 +60,12 @@ func TestFollowerDecides(t *testing.T) {
 		{"in sync, below the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 29}}, Action{Kind: Refuse, To: 29}},
 		{"in sync, the leader is empty", inSync, FetchResponse{Diverging: &EpochEnd{-1, 0}}, Action{Kind: Refuse, To: 0}},
 		{"in sync, the leader deleted its epochs", inSync, FetchResponse{Diverging: &EpochEnd{-1, 45}}, Action{Kind: Truncate, To: 45}},
-		{"in sync, below the leader's start", inSync, FetchResponse{Failure: OutOfRange, LogStart: 70}, resigns},
-		{"in sync, older than all the leader has", inSync, FetchResponse{Diverging: &EpochEnd{-1, 60}}, resigns},
-		{"in sync, at the leader's start", inSync, FetchResponse{Diverging: &EpochEnd{-1, 50}}, resigns},
+		{"in sync, below the leader's start", inSync, FetchResponse{Failure: OutOfRange, LogStart: 70}, waits},
+		{"in sync, the leader begins later", inSync, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Refuse}},
+		{"in sync, at the leader's start", inSync, FetchResponse{Diverging: &EpochEnd{-1, 50}}, waits},
 		// An earlier release answers this to a follower below its log start.
 		{"deleted, at epoch 0", log, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, Action{Kind: Truncate}},
-		{"in sync, deleted, at epoch 0", inSync, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, resigns},
+		{"in sync, deleted, at epoch 0", inSync, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, waits},
 		{"in sync and empty", emptyInSync, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
 		{"not the leader", log, FetchResponse{Failure: Elsewhere}, Action{Kind: Wait}},
 	} {

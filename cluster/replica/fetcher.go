@@ -53,8 +53,8 @@ type fetchers struct {
 		sync.Mutex
 		bySource map[metadata.BrokerID]*fetcher
 		of       map[*Partition]*followed
-		fresh    []*fetcher         // not running yet
-		outdated map[*followed]bool // see reportOutdated
+		fresh    []*fetcher  // not running yet
+		outdated []*followed // see reportOutdated
 	}
 	more        chan struct{}
 	interrupted atomic.Int64 // sessions that ended with an error

@@ -58,7 +58,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		s.reportRefusedTruncation(d, action.To)
 	}
 	if action.Kind == partition.Recopy || action.Resign {
-		f.all.reportOutdated(d, action.Kind == partition.Recopy)
+		f.all.reportOutdated(d)
 	}
 	if action.Kind == partition.Wait || action.Kind == partition.Refuse || action.Kind == partition.Recopy {
 		f.backOff(d)

@@ -64,14 +64,12 @@ func keepForFollowers(p *Partition) {
 	})
 }
 
-// reportOutdated hands a follower that cannot continue its log to Set.recopyOutdated. Without
-// recopy it only resigns, and a later response decides about its log.
-func (a *fetchers) reportOutdated(d *followed, recopy bool) {
+// reportOutdated hands a follower that cannot continue its log to Set.recopyOutdated.
+func (a *fetchers) reportOutdated(d *followed) {
 	a.mu.Lock()
-	if a.mu.outdated == nil {
-		a.mu.outdated = map[*followed]bool{}
+	if !slices.Contains(a.mu.outdated, d) {
+		a.mu.outdated = append(a.mu.outdated, d)
 	}
-	a.mu.outdated[d] = recopy
 	a.mu.Unlock()
 	notify(a.set.broken)
 }
@@ -84,24 +82,25 @@ func (s *Set) recopyOutdated(ctx context.Context) {
 	s.fetchers.mu.outdated = nil
 	s.fetchers.mu.Unlock()
 	var resigning []controller.Partition
-	for d, recopy := range outdated {
-		if recopy {
-			s.recopy(ctx, d)
-		} else if d.p.follows(d.machine.Epoch) && eligible(&d.p.role.Load().meta, s.self) {
+	for _, d := range outdated {
+		if s.recopy(ctx, d) {
 			resigning = append(resigning, controller.Partition{Topic: d.p.Topic(), Partition: d.p.Index()})
 		}
 	}
 	s.withdraw(ctx, "gives up replicas that lack committed records", s.giveUp, resigning)
 }
 
-// recopy sets a follower's log aside and begins an empty one, unless the replica may be elected.
-func (s *Set) recopy(ctx context.Context, d *followed) {
+// recopy sets a follower's log aside and begins an empty one, unless the replica must resign first.
+func (s *Set) recopy(ctx context.Context, d *followed) (mustResign bool) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	p := d.p
 	m := &p.role.Load().meta
-	if !p.follows(d.machine.Epoch) || eligible(m, s.self) {
-		return
+	if !p.follows(d.machine.Epoch) {
+		return false
+	}
+	if eligible(m, s.self) {
+		return true
 	}
 	s.logger.Warn("follower has missed records that compaction removed; its log is set aside and copied again",
 		"topic", p.Topic(), "partition", p.Index(), "broker", m.Leader, "end", p.log.End())
@@ -112,9 +111,10 @@ func (s *Set) recopy(ctx context.Context, d *followed) {
 	if err := s.dirs.Replace(r.TopicPartition, s.Image().Index()); err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
 		p.fail(offline(p, err))
-		return
+		return false
 	}
 	_ = s.open(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
+	return false
 }
 
 // releaseReplaced deletes the old logs of replicas that are in sync again, or no longer needed. An
