@@ -11,7 +11,13 @@ import (
 // findDivergence checks the end of a follower's log against the leader's log.
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
 	a := FetchResponse{To: q}
-	if q.LastEpoch >= 0 {
+	// Retention passes only a follower that is not eligible, and that one is just out of range. An
+	// eligible one has records that this log may have lost, so it must refuse; see protectCommitted.
+	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
+		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
+		return a
+	}
+	if q.LastEpoch >= 0 && q.From >= log.Start {
 		e := log.EndOf(q.LastEpoch)
 		if e.Epoch < 0 { // older than all that is here
 			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
@@ -52,7 +58,7 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 	switch {
 	case log.End < a.LogStart:
-		return Action{Kind: Restart, To: a.LogStart}
+		return dropDeleted(Action{Kind: Restart, To: a.LogStart}, log)
 	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
 		return Action{Kind: Truncate, To: a.LeaderEnd, Loses: a.LeaderEnd < log.HighWatermark}
 	}
@@ -62,12 +68,18 @@ func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 // protectCommitted refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
 // recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
 func protectCommitted(a Action, log LogState) Action {
-	switch {
-	case !log.Eligible:
-	case a.Kind == Truncate && a.To < log.HighWatermark:
+	if log.Eligible && a.Kind == Truncate && a.To < log.HighWatermark {
 		return Action{Kind: Refuse, To: a.To}
-	case a.Kind == Restart && log.End > log.Start:
-		return Action{Kind: Refuse, To: log.Start}
+	}
+	return a
+}
+
+// dropDeleted is for an action that discards committed records which the leader has deleted, so
+// that nothing is lost. The leader asks for it only outside the ISR and the ELR. A follower that
+// still finds itself there has stale metadata, as after a pause, and waits for the new.
+func dropDeleted(a Action, log LogState) Action {
+	if log.Eligible && log.End > log.Start {
+		return Action{Kind: Wait}
 	}
 	return a
 }

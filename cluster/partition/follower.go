@@ -101,6 +101,15 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
+// passed reports whether a response with Diverging only says that retention has passed the log. It
+// then ends at the leader's start, or below that of an earlier release.
+func (a FetchResponse) passed(log LogState) bool {
+	if a.Diverging.Epoch < 0 {
+		return a.Diverging.End == log.End
+	}
+	return log.End < a.LogStart
+}
+
 // Failure is the reason why a fetch failed.
 type Failure int
 
@@ -130,6 +139,9 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		to := divergencePoint(*a.Diverging, log, endOf)
 		if a.Removals.cutsCompacted(to, log) {
 			return recopy(a, log)
+		}
+		if a.passed(log) {
+			return dropDeleted(Action{Kind: Truncate, To: to}, log)
 		}
 		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
 		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
