@@ -90,3 +90,18 @@ type Load struct {
 	Leaders  int   `json:"leaders"`
 	Bytes    int64 `json:"bytes"`
 }
+
+// Stranded is a replica of a broker that is down, and that no move can replace.
+type Stranded struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Lost says that no other replica is known to have all acknowledged records. Otherwise there is
+	// only no broker to take the replica, and the other fields are zero.
+	Lost bool `json:"lost,omitempty"`
+	// LiveEnd is the end of the longest log on a live broker, or -1 if such a replica did not tell.
+	// ArchiveEnd is the end of what the object store has. Both are 0 if there is nothing.
+	LiveEnd    int64 `json:"live_end,omitempty"`
+	ArchiveEnd int64 `json:"archive_end,omitempty"`
+	// AlsoDown are the other brokers that have a replica and are down.
+	AlsoDown []int32 `json:"also_down,omitempty"`
+}

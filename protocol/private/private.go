@@ -158,6 +158,11 @@ type DecommissionRequest struct {
 	DryRun bool  `json:"dry_run"`
 	// Throttle is in bytes per second. A broker that sends no Plan ignores it.
 	Throttle int64 `json:"throttle,omitempty"`
+	// Partly says that the caller knows of stranded replicas. Otherwise they fail the dry run, because
+	// an earlier kctl would wait for them for ever.
+	Partly bool `json:"partly,omitempty"`
+	// GiveUp are stranded replicas as a dry run has listed them.
+	GiveUp []Stranded `json:"give_up,omitempty"`
 }
 
 // Progress of a decommission.
@@ -167,6 +172,9 @@ type Progress struct {
 	// Plan answers a dry run, for the replicas that are not moving yet. Releases up to level 2 send
 	// none.
 	Plan *Plan `json:"plan,omitempty"`
+	// Stuck counts the replicas among Left that are stranded. A dry run lists them.
+	Stuck    int        `json:"replicas_stranded,omitempty"`
+	Stranded []Stranded `json:"stranded,omitempty"`
 	Failure
 }
 
