@@ -98,24 +98,35 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) 
 	return v, plan, err
 }
 
-// Decommission moves replicas off a broker: it is drained and its replicas are reassigned to others, some hundred at a
-// time. left is how many partitions still have a replica there; call it again until none has, then RemoveBroker.
-// A refusal by CheckDecommission changes nothing.
+// Decommission moves replicas off a broker: it is drained and its replicas are reassigned to
+// others, some hundred at a time. left is how many partitions still have a replica there. Call it
+// again until only stranded ones have, then GiveUp and RemoveBroker. A refusal by CheckDecommission
+// changes nothing.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
 	if err := a.log.catchUp(ctx); err != nil {
 		return 0, err
 	}
 	var plan planner.Plan
-	left, moving := a.log.view().Leaving(e.Broker)
+	v := a.log.view()
+	left, _ = v.Leaving(e.Broker)
+	moving := len(movesOff(v, e.Broker, func(_ metadata.PartitionID, p *metadata.Partition) bool {
+		return p.Leader != metadata.NoBroker
+	}))
 	if moving == 0 {
 		plan, err = a.CheckDecommission(e)
-	} else if left > moving && moving <= maxEvacuating/2 {
+	} else if left > moving+len(v.Stranded(e.Broker)) && moving <= maxEvacuating/2 {
 		_, plan, err = e.plan(a.log)
 	}
 	if err != nil {
 		return left, err
 	}
-	if _, err := a.Drain(ctx, e.Broker, true); err != nil {
+	if _, registered := v.Image.Broker(e.Broker); registered {
+		if _, err := a.Drain(ctx, e.Broker, true); err != nil {
+			return left, err
+		}
+	}
+	replace := func(v controller.View) []metadata.Command { return alter(v.ReplaceWaiting(e.Broker)) }
+	if err := a.log.decideAll(ctx, replace); err != nil {
 		return left, err
 	}
 	var rs []controller.Reassignment
@@ -130,6 +141,32 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 		})...)
 	}
 	return left, cmp.Or(a.Move(ctx, rs, e.Throttle)...)
+}
+
+// LiveLogEnds asks the live replicas of the lost partitions where their logs end.
+func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded) map[controller.Partition][]controller.LogEnd {
+	partitions := make([]controller.Partition, len(of))
+	for i, s := range of {
+		partitions[i] = s.Partition
+	}
+	replicas := func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas }
+	return a.member.collectLogEnds(ctx, a.log.quorum.Image(), partitions, replicas)
+}
+
+// GiveUp gives up the agreed ones of a broker's stranded replicas; see controller.View.GiveUp.
+func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []controller.Stranded) error {
+	if err := a.log.catchUp(ctx); err != nil {
+		return err
+	}
+	ends := a.LiveLogEnds(ctx, agreed)
+	var refusal error
+	err := a.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+		var changes []metadata.PartitionChange
+		changes, refusal = v.GiveUp(id, agreed, ends)
+		return alter(changes)
+	})
+	a.logger.Warn("stranded replicas are given up", "broker", id, "partitions", len(agreed), "err", cmp.Or(refusal, err))
+	return cmp.Or(refusal, err)
 }
 
 // movesOff returns the chosen ones of the running moves that take a replica off a broker.

@@ -109,15 +109,7 @@ func (v View) RaiseReplication(topic string, factor, limit int) []metadata.Parti
 		if load == nil {
 			load = v.load()
 		}
-		target := slices.Clone(p.Replicas)
-		for len(target) < factor {
-			next, ok := v.spare(target, metadata.NoBroker, load)
-			if !ok {
-				break
-			}
-			load[next]++
-			target = append(target, next)
-		}
+		target := v.filled(slices.Clone(p.Replicas), factor, load)
 		c, err := v.Reassign(Reassignment{Partition: Partition{topic, int32(i)}, Replicas: target})
 		if err == nil {
 			out = append(out, c)

@@ -153,6 +153,16 @@ func (e *LogEnd) beats(other *LogEnd) bool {
 	return other == nil || e.Epoch > other.Epoch || e.Epoch == other.Epoch && e.End > other.End
 }
 
+// Longest returns the longest log that can be served, or nil.
+func Longest(ends []LogEnd) (best *LogEnd) {
+	for i := range ends {
+		if ends[i].beats(best) {
+			best = &ends[i]
+		}
+	}
+	return best
+}
+
 // NeedsRecovery reports whether a partition is Unproven and all of LastKnown are unfenced. The caller then collects their log ends
 // and calls Recover.
 func (v View) NeedsRecovery(p *metadata.Partition) bool {

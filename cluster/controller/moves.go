@@ -2,6 +2,7 @@ package controller
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -89,19 +90,33 @@ func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
 	return r
 }
 
-// PlanEvacuation plans the moves of a broker's replicas that are not on their way yet. Error:
-// *AssignmentError unless every one of them can move.
+// PlanEvacuation plans the moves of a broker's replicas that are not on their way yet. If the broker
+// is down, it leaves out those that stranded.go deals with. Error: *AssignmentError unless every
+// other one can move.
 func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, error) {
 	r := Layout(v, m, planner.Repair)
-	for i := range r.Brokers {
-		if r.Brokers[i].ID == int32(id) {
-			r.Brokers[i].Role = planner.Leaving
-		}
+	at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == int32(id) })
+	if at < 0 { // it was removed by force
+		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Away: true})
+	}
+	r.Brokers[at].Role = planner.Leaving
+	apart := map[Partition]bool{}
+	v.eachAbsent(id, func(t *metadata.Topic, index int32) {
+		_, stranded := v.stranded(t, index, id)
+		apart[Partition{t.Name, index}] = stranded || t.Partitions[index].Leader == metadata.NoBroker
+	})
+	for i, p := range r.Partitions {
+		r.Partitions[i].Fixed = apart[Partition{p.Topic, p.Index}]
 	}
 	plan, err := planner.Make(r)
 	if e, ok := errors.AsType[*planner.FitError](err); ok {
-		return plan, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d.",
-			e.Topic, e.Index, e.Replicas, id)
+		advice := "Add a broker."
+		if e.Replicas > 1 {
+			advice = fmt.Sprintf("Add a broker, or keep fewer replicas: "+
+				"`kctl partition reassign %s -r %d --away-from %d --yes`", e.Topic, e.Replicas-1, id)
+		}
+		return plan, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d. %s",
+			e.Topic, e.Index, e.Replicas, id, advice)
 	}
 	return plan, err
 }
@@ -115,7 +130,8 @@ func CheckMoves(v View, moves []planner.Move) error {
 		case err != nil:
 			return badAssignment("Partition %s-%d cannot be moved: %v", m.Topic, m.Index, err)
 		case c.Leader == metadata.NoBroker:
-			return badAssignment("Partition %s-%d has no leader to copy it from.", m.Topic, m.Index)
+			return badAssignment("Partition %s-%d has no leader to copy it from. "+
+				"`kctl doctor --only leaderless` says how it gets one.", m.Topic, m.Index)
 		}
 	}
 	return nil

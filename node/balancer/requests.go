@@ -7,7 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/broker"
-	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/balance"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -105,35 +104,5 @@ func (b *Balancer) inputs(ctx context.Context, sees func(topic string) bool) pri
 			a.Away = append(a.Away, private.RackedBroker{ID: int32(broker.ID), Rack: broker.Rack})
 		}
 	}
-	return a
-}
-
-func (b *Balancer) decommission(ctx context.Context, q private.DecommissionRequest) (a private.Progress) {
-	id := metadata.BrokerID(q.Broker)
-	if _, known := b.o.Quorum.Image().Broker(id); !known {
-		return private.Progress{Failure: broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})}
-	}
-	if q.Throttle != 0 {
-		if a.Failure = b.checkThrottle(q.Throttle); a.Err() != nil {
-			return a
-		}
-	}
-	e := cluster.Evacuation{Broker: id, Throttle: q.Throttle, Measure: func() controller.Measures {
-		m, _ := b.measure(ctx, true)
-		return m
-	}}
-	var err error
-	switch {
-	case q.Cancel:
-		err = b.o.Cluster.CancelDecommission(ctx, id)
-	case q.DryRun:
-		var plan planner.Plan
-		plan, err = b.o.Cluster.CheckDecommission(e)
-		a.Plan = &plan.Summary
-	case !q.Status:
-		_, err = b.o.Cluster.Decommission(ctx, e)
-	}
-	a.Failure = broker.PrivateFailure(err)
-	a.Left, a.Moving = b.o.Cluster.View().Leaving(id)
 	return a
 }

@@ -45,8 +45,13 @@ func (h *Handlers) remove(ctx context.Context, q private.RemoveRequest) (a priva
 		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
 	case a.Replicas > 0 && !q.Force:
 		a.Failure = broker.PrivateFailure(&cluster.NotEmptyError{})
-		a.Reason = fmt.Sprintf("broker %d still has %s: move them off first with kctl cluster decommission %d",
-			id, humanize.Count(a.Replicas, "replica"), id)
+		a.Reason = fmt.Sprintf("broker %d still has %s: ", id, humanize.Count(a.Replicas, "replica"))
+		if n := len(h.o.Cluster.View().Stranded(id)); n > 0 {
+			a.Reason += fmt.Sprintf("`kctl cluster decommission %d --give-up` gives up the %d that cannot move, "+
+				"moves the others and removes it", id, n)
+		} else {
+			a.Reason += fmt.Sprintf("`kctl cluster decommission %d` moves them off and removes it", id)
+		}
 	case q.DryRun:
 		a.Failure = broker.PrivateFailure(h.o.Cluster.CheckRemove(id))
 	default:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // topicsWhere makes a finding of each topic with partitions for which bad holds, and counts those.
@@ -77,8 +78,7 @@ func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
 			Severity: Critical, Evidence: "nobody leads " + some(ids), brokers: missingFrom(t, ids), ownFix: true,
-			Fix: fmt.Sprintf("start the brokers that hold them (`kctl partition list %s`); if they are lost, "+
-				"`kctl partition elect --unclean %s`", t.Name, t.Name),
+			Fix: fmt.Sprintf("start the brokers that hold them (`kctl partition list %s`)%s", t.Name, s.ifLost(t)),
 		}
 		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.answers) {
 			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
@@ -97,6 +97,43 @@ func leaderless(s *Snapshot) []Finding {
 	others := s.Partitions.Leaderless - n
 	const fix = "start the brokers that hold them"
 	return append(out, s.unlisted(others, Critical, "has no leader", "have no leader", fix)...)
+}
+
+// ifLost says how the leaderless partitions of a topic get leaders without their brokers. An
+// election needs a live replica in each.
+func (s *Snapshot) ifLost(t Topic) string {
+	var down []int32
+	for _, p := range t.Partitions {
+		if p.Leader < 0 && !slices.ContainsFunc(p.Replicas, s.alive) {
+			down = append(down, p.Replicas...)
+		}
+	}
+	slices.Sort(down)
+	switch {
+	case len(down) == 0:
+		return fmt.Sprintf("; if they are lost, `kctl partition elect --unclean %s`", t.Name)
+	case len(s.Nodes) == 0:
+		return "; if they are lost, start empty brokers with their ids"
+	}
+	var commands []string
+	for _, id := range slices.Compact(down) {
+		commands = append(commands, s.decommission(id))
+	}
+	return "; if they are lost, " + strings.Join(commands, " and ")
+}
+
+// decommission is the command that goes on without a broker that is down. It gives replicas up only
+// if some are known to have no leader to copy from, or no broker to go to.
+func (s *Snapshot) decommission(id int32) string {
+	stranded := func(p Partition) bool {
+		spare := func(l Listener) bool { return !slices.Contains(p.Replicas, l.Broker) }
+		return slices.Contains(p.Replicas, id) && (p.Leader < 0 || len(p.Adding) == 0 && !slices.ContainsFunc(s.Live, spare))
+	}
+	if slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id && b.Awaited > 0 }) ||
+		slices.ContainsFunc(s.Topics, func(t Topic) bool { return slices.ContainsFunc(t.Partitions, stranded) }) {
+		return fmt.Sprintf("`kctl cluster decommission %d --give-up`", id)
+	}
+	return fmt.Sprintf("`kctl cluster decommission %d`", id)
 }
 
 // The brokers may count leaderless partitions as under-replicated and below the minimum too. Alone,
@@ -182,10 +219,13 @@ func underReplicated(s *Snapshot) (out []Finding) {
 			Severity: Warning, Subject: BrokerSubject(id), Topic: behind[0].topic, Fix: "start the broker",
 			Evidence: fmt.Sprintf("%d of its replicas are out of sync, the first in topic %s", len(behind), behind[0].topic),
 		}
-		if s.alive(id) {
+		switch {
+		case s.alive(id):
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"
-		} else {
+		case len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id }):
+			f.Fix = "the broker was removed; " + s.decommission(id) + " replaces its replicas"
+		default:
 			f.brokers = []int32{id}
 		}
 		out = append(out, f)

@@ -88,12 +88,17 @@ func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progre
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()
 			}
-			return fault.All(append(w.errs, &fault.Error{
+			late := &fault.Error{
 				Kind: fault.Timeout,
 				Text: fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue",
 					left, len(moves), c.Timeout),
 				Advice: "`kctl partition reassign --status --wait --timeout 1h` waits longer",
-			})...)
+			}
+			stalled := slices.DeleteFunc(slices.Clone(moves), func(m ReplicaMove) bool { return m.Status != waiting })
+			if len(stalled) > 0 {
+				late.Text, late.Advice = late.Text+", but "+withoutLeader(stalled), leaderAdvice
+			}
+			return fault.All(append(w.errs, late)...)
 		}
 	}
 }
@@ -116,6 +121,9 @@ func (w *moveWatch) update(rows map[ops.TopicPartition]PartitionRow, now time.Ti
 		case m.Status == "done" || m.Status == "failed":
 		case r.Moving():
 			m.Status = "running"
+			if r.Leader < 0 {
+				m.Status = waiting
+			}
 			delete(w.stopped, m.TopicPartition)
 			left++
 		case slices.Equal(r.Replicas, m.To):

@@ -47,17 +47,20 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 		Name:      "decommission",
 		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
-		Description: cmdline.Describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks "+
-			"that, and shows each broker before and after. Ctrl-C "+
+		Description: cmdline.Describe("For a live broker it is refused, and changes nothing, unless every replica can move. "+
+			"Off a dead broker it moves what it can, and lists the rest; --give-up goes on without those. "+
+			"--dry-run shows that list, and each broker before and after. Ctrl-C "+
 			"leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
 			"kctl cluster decommission 3",
 			"kctl cluster decommission 3 --dry-run --throttle 50MiB/s",
-			"kctl cluster decommission 3 --status",
+			"kctl cluster decommission 3 --dry-run --give-up",
 			"kctl cluster decommission 3 --cancel"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			ui.YesFlag(), cmdline.DryRunFlag(), admin.ThrottleFlag(),
 			&cli.BoolFlag{Name: "status", Usage: "how far it is"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep the broker and the replicas that have not moved yet"},
+			&cli.BoolFlag{Name: "give-up", Usage: "give up the replicas of a dead broker that cannot move: " +
+				"records that are on no live broker and not in the object store are lost"},
 			&cli.BoolFlag{Name: "detach", Usage: "start the moves without waiting; run the command again to finish and remove the broker"},
 		}, admin.Flags()),
 		Action: func(c *cli.Context) error { return decommission(s, c) },
@@ -81,7 +84,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	}
 	defer closeIt()
 	ask := func(q private.DecommissionRequest) (private.Progress, error) {
-		q.Broker, q.Throttle = id, throttle
+		q.Broker, q.Throttle, q.Partly = id, throttle, true
 		ctx, cancel := context.WithTimeout(c.Context, l.Timeout)
 		defer cancel()
 		p, err := private.Decommission.Call(ctx, b, q)
@@ -111,17 +114,24 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	case p.Plan != nil && p.Plan.Partitions > 0:
 		admin.SayPlan(s, *p.Plan, throttle)
 	}
+	sayStranded(s, id, p.Stranded)
+	var givenUp []private.Stranded
+	if c.Bool("give-up") {
+		givenUp = p.Stranded
+	}
 	if c.Bool("dry-run") {
+		if len(givenUp) < len(p.Stranded) {
+			return strandedError(id, "dry run: nothing changed; ", p)
+		}
 		s.Say("dry run: nothing changed; broker %d can be decommissioned", id)
 		return sayLeft(s, id, p)
 	}
-	loss := fmt.Sprintf("broker %d: it hands over %s, then it is taken out", id, humanize.Count(p.Left, "replica"))
-	if err := s.Confirm(c, []string{loss}, strconv.Itoa(int(id))); err != nil {
+	if err := s.Confirm(c, losses(id, p, givenUp), strconv.Itoa(int(id))); err != nil {
 		return err
 	}
 	planned := *cmp.Or(p.Plan, &private.Plan{})
-	return evacuate(s, c, id, evacuation{
-		ask: ask, bytes: planned.Bytes,
+	err = evacuate(s, c, id, evacuation{
+		ask: ask, bytes: planned.Bytes, giveUp: givenUp, replicas: p.Left,
 		remove: func(ctx context.Context) error { return removeBroker(ctx, l, private.RemoveRequest{Broker: id}) },
 		bytesLeft: func(now private.Progress) (int64, bool) {
 			ctx, cancel := l.WithTimeout(c)
@@ -130,14 +140,21 @@ func decommission(s *ui.Session, c *cli.Context) error {
 			moves = slices.DeleteFunc(moves, func(m partitionops.ReplicaMove) bool {
 				return !slices.Contains(partitionops.Without(m.From, m.To), id)
 			})
-			waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(now.Left-now.Moving)
+			waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(max(0, now.Left-now.Moving-now.Stuck))
 			left, known := partitionops.BytesLeft(ctx, l.Ops(), moves)
 			return waiting + left, known
 		},
 	})
+	if err != nil || c.Bool("detach") {
+		return err
+	}
+	return awaitServing(s, c, l, givenUp)
 }
 
 func sayLeft(s *ui.Session, id int32, p private.Progress) error {
+	if p.Stuck > 0 {
+		s.Say("%s cannot move; --dry-run lists them", humanize.Count(p.Stuck, "replica"))
+	}
 	_, err := fmt.Fprintf(s.Out, "broker %d has %d replicas, %d of them are moving off\n", id, p.Left, p.Moving)
 	return err
 }
@@ -148,6 +165,20 @@ type evacuation struct {
 	remove    func(context.Context) error
 	bytes     int64 // that the plan copies
 	bytesLeft func(private.Progress) (left int64, known bool)
+	replicas  int // that the broker had at first
+	giveUp    []private.Stranded
+}
+
+// step repeats an unanswered request. Each is idempotent.
+func (e evacuation) step(ctx context.Context, q private.DecommissionRequest) (p private.Progress, err error) {
+	err = retryUntilAnswered(ctx, func() (err error) {
+		p, err = e.ask(q)
+		return err
+	})
+	if status, _ := exit.Classify(err); status == exit.NotFound { // it was removed, and no partition names it any more
+		return private.Progress{}, nil
+	}
+	return p, err
 }
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it hands over first.
@@ -170,14 +201,15 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 
 // evacuate moves all replicas off a broker and removes it. Both steps are idempotent, so they are retried after a timeout or restart.
 func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
-	total, bar := 0, admin.NewMoveBar(s, e.bytes)
+	if len(e.giveUp) > 0 {
+		if _, err := e.step(c.Context, private.DecommissionRequest{GiveUp: e.giveUp}); err != nil {
+			return err
+		}
+	}
+	total, bar := e.replicas-len(e.giveUp), admin.NewMoveBar(s, e.bytes)
 	defer bar.End()
 	for {
-		var p private.Progress
-		err := retryUntilAnswered(c.Context, func() (err error) {
-			p, err = e.ask(private.DecommissionRequest{})
-			return err
-		})
+		p, err := e.step(c.Context, private.DecommissionRequest{})
 		if err != nil {
 			return err
 		}
@@ -185,8 +217,12 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 		if p.Left == 0 {
 			break
 		}
+		if p.Left == p.Stuck {
+			bar.End()
+			return strandedError(id, humanize.Count(total-p.Left, "replica")+" moved; ", p)
+		}
 		if c.Bool("detach") {
-			_, err := fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", p.Left, id)
+			_, err := fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", p.Left-p.Stuck, id)
 			return err
 		}
 		bar.Show(total-p.Left, total, func() (int64, bool) { return e.bytesLeft(p) })
@@ -196,21 +232,23 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 			return c.Context.Err()
 		}
 	}
-	asked := false
 	err := retryUntilAnswered(c.Context, func() error {
 		ctx, cancel := context.WithTimeout(c.Context, 30*time.Second)
 		defer cancel()
 		err := e.remove(ctx)
-		if status, _ := exit.Classify(err); asked && status == exit.NotFound { // the answer was lost, not the request
+		if status, _ := exit.Classify(err); status == exit.NotFound { // an answer was lost, or it was removed by force
 			return nil
 		}
-		asked = true
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(s.Out, "broker %d is out of the cluster; %d replicas were moved. Its data can be deleted\n", id, total)
+	data := ". Its data can be deleted"
+	if len(e.giveUp) > 0 { // the disk may yet turn up, with the only copy
+		data = fmt.Sprintf(", and %d given up", len(e.giveUp))
+	}
+	_, err = fmt.Fprintf(s.Out, "broker %d is out of the cluster; %d replicas were moved%s\n", id, total, data)
 	return err
 }
 
@@ -229,8 +267,7 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 		Usage:     "forget a broker that is gone for good",
 		ArgsUsage: "ID",
 		Description: cmdline.Describe("Refused while partitions have replicas there: decommission moves them off, also off a dead broker. "+
-			"--force forgets it all the same; "+
-			"partitions that had no other replica are lost.",
+			"--force forgets it all the same, and leaves its partitions as they are until it is decommissioned.",
 			"kctl cluster remove 3",
 			"kctl cluster remove 3 --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -269,6 +306,10 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			defer cancel()
 			if err := removeBroker(ctx, l, q); err != nil {
 				return err
+			}
+			if a.Replicas > 0 {
+				s.Say("%s still name it; `kctl cluster decommission %d` replaces its replicas, and lists those that are lost",
+					humanize.Count(a.Replicas, "partition"), id)
 			}
 			_, err = fmt.Fprintf(s.Out, "broker %d is removed\n", id)
 			return err

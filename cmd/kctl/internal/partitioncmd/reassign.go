@@ -39,7 +39,7 @@ func replicaMoveColumns() []output.Column[partitionops.ReplicaMove] {
 			Text:  func(m partitionops.ReplicaMove) string { return output.JoinInts(m.Moved()) },
 		},
 		{
-			Key: "status", Doc: "planned, started, done, running, cancelled, failed",
+			Key: "status", Doc: "planned, started, done, running, waiting (for a leader), cancelled, failed",
 			Value: func(m partitionops.ReplicaMove) any { return m.Status },
 		},
 	}
@@ -194,8 +194,11 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 		err = partitionops.CancelMoves(ctx, l.Ops(), moves)
 	case c.Bool("cancel"):
 		l.Session.Say("dry run: nothing changed; add --yes to cancel these")
-	case c.Bool("wait"):
-		err = waitForMoves(ctx, l, moves, 0)
+	default:
+		partitionops.MarkLeaderless(ctx, l.Ops(), moves)
+		if c.Bool("wait") {
+			err = waitForMoves(ctx, l, moves, 0)
+		}
 	}
 	return moves, err
 }
@@ -244,13 +247,16 @@ func (m *mover) carryOut(ctx context.Context, plan partitionops.Plan, wait bool)
 		m.Session.Say("nothing to move")
 		return nil
 	case !m.c.Bool("yes"):
+		partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
 		if m.dryRun = &plan; m.c.Bool("detailed-exitcode") {
 			return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}
 		}
 		return nil
 	}
 	m.sayPlan(plan)
-	if err := partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle); err != nil || !wait {
+	err := partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle)
+	partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
+	if err != nil || !wait {
 		return err
 	}
 	return waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes)

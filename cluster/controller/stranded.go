@@ -1,0 +1,188 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// A move copies from a leader to a spare broker. The replicas of a broker that is lost may lack
+// either, and a decommission that waited for them would never end. So they are set apart here:
+//
+//   - A leaderless partition that can wait for another broker with all its records loses nothing
+//     with this one. The replica is replaced without a copy, and the partition goes on waiting.
+//   - Any other leaderless partition is stranded and lost. Giving it up is an unclean election.
+//   - A replica for which no broker is spare is stranded too. Giving it up leaves one replica less.
+//
+// Only a person gives a replica up, for the partitions that were shown.
+
+// Stranded is a replica of a broker that is down, and that no move can replace.
+type Stranded struct {
+	Partition
+	// Lost says that no other replica is known to have all acknowledged records.
+	Lost bool
+}
+
+// Stranded lists the stranded replicas of a broker. One that is alive has none.
+func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
+	v.eachAbsent(id, func(t *metadata.Topic, index int32) {
+		if s, ok := v.stranded(t, index, id); ok {
+			all = append(all, s)
+		}
+	})
+	return all
+}
+
+// eachAbsent visits the partitions with a replica on a broker, if that is fenced or unregistered.
+func (v View) eachAbsent(id metadata.BrokerID, visit func(t *metadata.Topic, index int32)) {
+	if v.usable(id) {
+		return
+	}
+	for t := range v.Image.Topics() {
+		for i := range t.Partitions {
+			if slices.Contains(t.Partitions[i].Replicas, id) {
+				visit(t, int32(i))
+			}
+		}
+	}
+}
+
+func (v View) stranded(t *metadata.Topic, index int32, id metadata.BrokerID) (Stranded, bool) {
+	p := &t.Partitions[index]
+	s := Stranded{Partition{t.Name, index}, p.Leader == metadata.NoBroker && !v.awaitsOther(t, p, id)}
+	if s.Lost || slices.Contains(p.Removing, id) {
+		return s, s.Lost
+	}
+	_, spare := v.spare(minus(p.Replicas, p.Removing), id, nil)
+	return s, !spare
+}
+
+// awaitsOther reports whether a registered broker other than id has all acknowledged records, and
+// would be waited for. With unclean elections, an empty new replica would lead at once.
+func (v View) awaitsOther(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
+	complete := slices.ContainsFunc(slices.Concat(p.ISR, p.ELR), func(other metadata.BrokerID) bool {
+		_, registered := v.Image.Broker(other)
+		return registered && other != id
+	})
+	return complete && !p.Unproven && !v.unclean(t.Name)
+}
+
+// ReplaceWaiting replaces the replicas of a broker that is down in the partitions that wait for
+// another broker.
+func (v View) ReplaceWaiting(id metadata.BrokerID) (changes []metadata.PartitionChange) {
+	var load map[metadata.BrokerID]int
+	v.eachAbsent(id, func(t *metadata.Topic, index int32) {
+		if t.Partitions[index].Leader != metadata.NoBroker {
+			return
+		}
+		if _, stranded := v.stranded(t, index, id); stranded {
+			return
+		}
+		if load == nil {
+			load = v.load()
+		}
+		if c, err := v.replace(t, index, id, load); err == nil { // it cannot fail while another is awaited
+			changes = append(changes, c)
+		}
+	})
+	return changes
+}
+
+// replace takes a replica out of a leaderless partition, and adds one if a broker is spare.
+func (v View) replace(t *metadata.Topic, index int32, id metadata.BrokerID, load map[metadata.BrokerID]int,
+) (metadata.PartitionChange, error) {
+	p, gone := &t.Partitions[index], []metadata.BrokerID{id}
+	c := v.unchanged(t, index)
+	c.Replicas, c.Adding, c.Removing = minus(p.Replicas, gone), minus(p.Adding, gone), minus(p.Removing, gone)
+	if !slices.Contains(p.Removing, id) {
+		c.Replicas = v.filled(c.Replicas, len(p.Replicas), load)
+	}
+	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
+	err := v.restrict(&c, t, p)
+	return c, err
+}
+
+// filled adds spare brokers to replicas until there are n, or none is left. It counts them in load.
+func (v View) filled(replicas []metadata.BrokerID, n int, load map[metadata.BrokerID]int) []metadata.BrokerID {
+	for len(replicas) < n {
+		next, ok := v.spare(replicas, metadata.NoBroker, load)
+		if !ok {
+			break
+		}
+		load[next]++
+		replicas = append(replicas, next)
+	}
+	return replicas
+}
+
+// GiveUp returns the changes that give up the agreed replicas of a broker. It leaves out those
+// that are not stranded any more, and those that have been lost since the agreement.
+// ends are the log ends of the live replicas. Error: *AssignmentError.
+func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition][]LogEnd,
+) (changes []metadata.PartitionChange, err error) {
+	now, load := map[Stranded]bool{}, v.load()
+	for _, s := range v.Stranded(id) {
+		now[s] = true
+	}
+	for _, s := range agreed {
+		if !now[s] {
+			continue
+		}
+		t, _ := v.Image.Topic(s.Topic)
+		index := s.Partition.Partition
+		var c metadata.PartitionChange
+		switch p := &t.Partitions[index]; {
+		case s.Lost:
+			c, err = v.beginAnew(t, index, ends[s.Partition], load)
+		case p.Leader == metadata.NoBroker:
+			c, err = v.replace(t, index, id, load)
+		default:
+			rest := slices.DeleteFunc(Target(p), func(other int32) bool { return other == int32(id) })
+			c, err = v.Reassign(MoveTo(s.Topic, index, rest))
+		}
+		if err != nil {
+			return nil, badAssignment("Partition %s-%d cannot be given up: %v", s.Topic, index, err)
+		}
+		changes = append(changes, c)
+	}
+	return changes, nil
+}
+
+// beginAnew elects the live replica with the longest log, or else a new and empty one. A leader
+// that lacks archived records copies them before it serves.
+//
+// All replicas that are down are replaced. One that returned as a follower would truncate what may
+// be the last copy of the lost records, whereas a log that is not assigned is set aside.
+func (v View) beginAnew(t *metadata.Topic, index int32, ends []LogEnd, load map[metadata.BrokerID]int,
+) (c metadata.PartitionChange, err error) {
+	p := &t.Partitions[index]
+	target := minus(p.Replicas, p.Removing)
+	var replicas []metadata.BrokerID
+	if slices.ContainsFunc(p.Replicas, v.usable) {
+		if c, err = v.ElectLongest(Partition{t.Name, index}, ends); err != nil {
+			return c, err
+		}
+		replicas = append(replicas, c.Leader)
+	}
+	for _, id := range target {
+		if v.usable(id) && !slices.Contains(replicas, id) && len(replicas) < len(target) {
+			replicas = append(replicas, id)
+		}
+	}
+	if replicas = v.filled(replicas, len(target), load); len(replicas) == 0 {
+		return c, &NoEligibleLeaderError{}
+	}
+	c = v.unchanged(t, index)
+	c.Kind, c.Leader, c.ISR = metadata.ChangeUnclean, replicas[0], []metadata.Member{v.member(replicas[0])}
+	c.Replicas, c.ELR, c.Adding, c.Removing = replicas, nil, nil, nil
+	c.MinInsync = v.minISR(t.Name, len(replicas))
+	return c, nil
+}
+
+// Archived returns the end of what a new leader of a partition copies from the object store, or 0.
+func (v View) Archived(t *metadata.Topic, partition int32) int64 {
+	if !Tiered(v, t.Name) && v.topicValue(t.Name, "karst.backup") != "true" {
+		return 0
+	}
+	return metadata.ArchivesOf(v.Image).Pointer(t.ID, partition).End
+}

@@ -1,0 +1,126 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// sayStranded lists the replicas that cannot move. Neighbours with the same fate share a line.
+func sayStranded(s *ui.Session, id int32, all []private.Stranded) {
+	if len(all) == 0 {
+		return
+	}
+	s.Say("%s of broker %d cannot move. With --give-up:", humanize.Count(len(all), "replica"), id)
+	for len(all) > 0 {
+		first := all[0]
+		var partitions []int32
+		for len(all) > 0 && all[0].Topic == first.Topic && fate(all[0]) == fate(first) {
+			partitions, all = append(partitions, all[0].Partition), all[1:]
+		}
+		s.Say("  %s:%s  %s", first.Topic, humanize.IDs(partitions), fate(first))
+	}
+}
+
+// fate says what becomes of a partition whose stranded replica is given up.
+func fate(r private.Stranded) (text string) {
+	switch {
+	case !r.Lost:
+		return "keeps its records, with one replica less: no other broker can take it"
+	case r.ArchiveEnd > max(0, r.LiveEnd):
+		text = fmt.Sprintf("comes back from the object store up to offset %d; any later records are lost", r.ArchiveEnd-1)
+	case r.LiveEnd > 0:
+		text = fmt.Sprintf("goes on from a stale replica that ends at offset %d; any later records are lost", r.LiveEnd-1)
+	case r.LiveEnd < 0:
+		text = "goes on from a stale replica that has not said where it ends; any later records are lost"
+	default:
+		text = "begins empty; all its records are lost"
+	}
+	if held := internalState[r.Topic]; held != "" {
+		text += " (" + held + ")"
+	}
+	if len(r.AlsoDown) > 0 {
+		text += fmt.Sprintf(". The copy on %s is given up too; start that first if it can return",
+			health.BrokerList(r.AlsoDown))
+	}
+	return text
+}
+
+// internalState says what the records of the brokers' own topics are.
+var internalState = map[string]string{
+	"__consumer_offsets":  "the committed offsets of some groups",
+	"__share_group_state": "the delivery state of some share groups",
+	"_schemas":            "registered schemas, whose ids are then given out again",
+}
+
+// losses is what the user confirms.
+func losses(id int32, p private.Progress, givenUp []private.Stranded) []string {
+	moves := fmt.Sprintf("broker %d: it hands over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
+	switch {
+	case len(givenUp) > 0:
+		return []string{moves + ", then it is taken out", humanize.Count(len(givenUp), "replica") + " given up, as listed above"}
+	case len(p.Stranded) > 0:
+		return []string{moves + ", and stays in the cluster with those listed above"}
+	}
+	return []string{moves + ", then it is taken out"}
+}
+
+func strandedError(id int32, prefix string, p private.Progress) error {
+	return &exit.Error{
+		Status: exit.Precondition,
+		Text:   fmt.Sprintf("%sbroker %d stays in the cluster with %s that cannot move", prefix, id, humanize.Count(p.Stuck, "replica")),
+		Advice: fmt.Sprintf("start it if it can return; otherwise `kctl cluster decommission %d --give-up`", id),
+	}
+}
+
+// awaitServing waits until the lost partitions serve clients again. Copying from the object store
+// takes as long as a move, so only an explicit --timeout limits it.
+func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, givenUp []private.Stranded) error {
+	var waiting []ops.TopicPartition
+	for _, r := range givenUp {
+		if r.Lost {
+			waiting = append(waiting, ops.TopicPartition{Topic: r.Topic, Partition: r.Partition})
+		}
+	}
+	if len(waiting) == 0 {
+		return nil
+	}
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	all, progress, ctx := len(waiting), s.Progress(), c.Context
+	if c.IsSet("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = l.WithTimeout(c)
+		defer cancel()
+	}
+	for {
+		var why error
+		waiting, why = partitionops.NotServing(ctx, l.Ops(), waiting)
+		if exit.IsDenied(why) {
+			s.Warn("cannot check that the partitions which were given up serve clients: %s", exit.Text(why))
+			return nil
+		}
+		if len(waiting) == 0 {
+			_, err := fmt.Fprintf(s.Out, "done: %s that had no leader can be written and read again\n", humanize.Count(all, "partition"))
+			return err
+		}
+		text := fmt.Sprintf("%d of %d partitions do not serve clients yet (%s)", len(waiting), all, exit.Text(why))
+		progress(text + "; `kctl doctor` says what they wait for")
+		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+			return &exit.Error{Text: text, Advice: "`kctl doctor` says what they wait for", Err: ctx.Err()}
+		}
+	}
+}

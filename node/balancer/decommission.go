@@ -1,0 +1,91 @@
+package balancer
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// decommission also serves a broker that was removed by force, as long as partitions name it.
+func (b *Balancer) decommission(ctx context.Context, q private.DecommissionRequest) (a private.Progress) {
+	id := metadata.BrokerID(q.Broker)
+	v := b.o.Cluster.View()
+	_, known := v.Image.Broker(id)
+	if replicas, _ := v.Leaving(id); !known && replicas == 0 {
+		return private.Progress{Failure: broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})}
+	}
+	if q.Throttle != 0 {
+		if a.Failure = b.checkThrottle(q.Throttle); a.Err() != nil {
+			return a
+		}
+	}
+	e := cluster.Evacuation{Broker: id, Throttle: q.Throttle, Measure: func() controller.Measures {
+		m, _ := b.measure(ctx, true)
+		return m
+	}}
+	var err error
+	switch {
+	case q.Cancel:
+		err = b.o.Cluster.CancelDecommission(ctx, id)
+	case q.DryRun:
+		var plan planner.Plan
+		plan, err = b.o.Cluster.CheckDecommission(e)
+		a.Plan, a.Stranded = &plan.Summary, b.describeStranded(ctx, v, id)
+		if err == nil && len(a.Stranded) > 0 && !q.Partly {
+			err = &controller.AssignmentError{Reason: fmt.Sprintf(
+				"Partition %s-%d cannot be moved. The kctl of this broker's release lists such partitions, and can give them up.",
+				a.Stranded[0].Topic, a.Stranded[0].Partition)}
+		}
+	case q.Status:
+	case len(q.GiveUp) > 0:
+		err = b.o.Cluster.GiveUp(ctx, id, agreedIn(q))
+	default:
+		_, err = b.o.Cluster.Decommission(ctx, e)
+	}
+	v = b.o.Cluster.View()
+	a.Failure, a.Stuck = broker.PrivateFailure(err), len(v.Stranded(id))
+	a.Left, a.Moving = v.Leaving(id)
+	return a
+}
+
+func agreedIn(q private.DecommissionRequest) []controller.Stranded {
+	agreed := make([]controller.Stranded, len(q.GiveUp))
+	for i, s := range q.GiveUp {
+		agreed[i] = controller.Stranded{Partition: controller.Partition{Topic: s.Topic, Partition: s.Partition}, Lost: s.Lost}
+	}
+	return agreed
+}
+
+// describeStranded says what would be left of each partition.
+func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id metadata.BrokerID) (all []private.Stranded) {
+	stranded := v.Stranded(id)
+	ends := b.o.Cluster.LiveLogEnds(ctx, stranded)
+	for _, s := range stranded {
+		out := private.Stranded{Topic: s.Topic, Partition: s.Partition.Partition, Lost: s.Lost}
+		if s.Lost {
+			t, _ := v.Image.Topic(s.Topic)
+			live := 0
+			for _, other := range t.Partitions[out.Partition].Replicas {
+				if holder, ok := v.Image.Broker(other); ok && !holder.Fenced {
+					live++
+				} else if other != id {
+					out.AlsoDown = append(out.AlsoDown, int32(other))
+				}
+			}
+			out.ArchiveEnd = v.Archived(t, out.Partition)
+			if best := controller.Longest(ends[s.Partition]); best != nil {
+				out.LiveEnd = best.End
+			} else if live > 0 {
+				out.LiveEnd = -1
+			}
+		}
+		all = append(all, out)
+	}
+	return all
+}
