@@ -60,12 +60,12 @@ func brokersDown(s *Snapshot) (out []Finding) {
 			Fix:      "check that its process runs and that the other brokers and this machine can reach it; its log says more",
 		}
 		if m.State == "dead" {
-			f.Fix = fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, see "+
-				"`kctl cluster decommission %d --dry-run`", m.ID, m.ID)
+			f.Fix = fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, %s",
+				m.ID, s.decommission(m.ID))
 			if heir, ok := s.heirOf(m); ok {
 				f.Evidence += fmt.Sprintf("; broker %d now has its address, but not its replicas", heir)
-				f.Fix = fmt.Sprintf("if broker %d replaces it, `kctl cluster decommission %d` moves its replicas and removes it; "+
-					"an empty broker takes a dead one's place only with --id %d", heir, m.ID, m.ID)
+				f.Fix = fmt.Sprintf("if broker %d replaces it, %s moves its replicas and removes it; "+
+					"an empty broker takes a dead one's place only with --id %d", heir, s.decommission(m.ID), m.ID)
 			}
 		}
 		out = append(out, f)
@@ -139,7 +139,7 @@ func electionWaits(s *Snapshot) (out []Finding) {
 				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID}, ownFix: true,
 				Evidence: fmt.Sprintf("the election in %s waits for broker %d, which may have records that no other has",
 					humanize.Count(b.Awaited, "partition"), b.ID),
-				Fix: "start it; or go on without those records: `kctl partition elect --all --unclean`",
+				Fix: "start it; if it is lost, " + s.decommission(b.ID) + " goes on without those records",
 			})
 		}
 	}
