@@ -124,6 +124,7 @@ var rights = map[int16]apiRights{
 	10006: {"KarstDescribeLogs", rightSet{acl.Cluster: acl.Describe}},
 	10010: {"KarstStartMoves", rightSet{acl.Cluster: acl.Alter}},
 	10011: {"KarstDescribeBalance", rightSet{acl.Cluster: acl.Describe}},
+	10012: {"KarstPrune", rightSet{acl.Cluster: acl.Alter}},
 	10020: {"KarstDescribeGroups", rightSet{acl.Cluster: acl.Describe}},
 	10030: {"KarstCheckAcl", rightSet{acl.Cluster: acl.Describe}},
 	10044: {"KarstGroupLags", rightSet{acl.Cluster: acl.Describe}},

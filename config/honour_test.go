@@ -381,7 +381,6 @@ func testsOfTheTree(t *testing.T) (all, outside string) {
 var unread = map[string]string{
 	"Replication.UncleanElection": "the controller reads the setting by its name",
 	"Broker.ClusterName":          "Together.Name says the same",
-	"Topics.DeleteGrace":          "karst.delete.grace waits too",
 }
 
 // TestEveryTypedSettingIsRead: a field that nothing outside of this package looks at would be a setting without effect.

@@ -97,7 +97,7 @@ func (n *Node) replicaOptions() replica.Options {
 	o := replica.Options{
 		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
-		Incarnation: n.cluster.Incarnation,
+		Incarnation: n.cluster.Incarnation, Departures: n.departures, DeleteGrace: n.settingsAtStart().Topics.DeleteGrace,
 		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error {
 			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
 		},
@@ -123,7 +123,7 @@ func (n *Node) replicaOptions() replica.Options {
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR = n.cluster.LeaveISR
-	o.SumOf = n.peers.Checksum
+	o.SumOf, o.HeldBy = n.peers.Checksum, n.peers.HeldBy
 	o.Lease = n.cluster.Lease()
 	return o
 }

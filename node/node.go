@@ -79,6 +79,7 @@ type Node struct {
 	peers       peerapi.Client
 	quorum      *quorum.Quorum
 	dirs        *storage.Dirs
+	departures  *replica.Departures
 	set         *replica.Set
 	cluster     *cluster.Cluster
 	groups      *coordinator.Coordinator
@@ -231,6 +232,8 @@ func ignoreCanceled(err error) error {
 func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 	n.enter("reading the metadata log")
 	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal, StallLimit: n.o.Config.Storage.MetadataStall}
+	n.departures = replica.NewDepartures(n.id)
+	o.OnTopics = n.departures.Observe
 	if !n.o.Memory {
 		o.Dir = filepath.Join(n.o.Config.Data, "raft")
 	}

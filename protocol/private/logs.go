@@ -31,6 +31,8 @@ type Logs struct {
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
 	// Security is nil from a release up to level 2, and for a user who may not describe settings.
 	Security *Security `json:"security,omitempty"`
+	// Strays sums up the logs that are set aside, for each topic and reason.
+	Strays []Strays `json:"strays,omitempty"`
 }
 
 // Setting is a value that a release stored or ran with, and that would be refused or read
@@ -95,6 +97,9 @@ type ChecksumRequest struct {
 	Epoch     int32  `json:"leader_epoch"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
+	// LastEpoch makes it a question about a stray that ends at To in this leader epoch. From is To
+	// then, so that an earlier release refuses it without reading.
+	LastEpoch *int32 `json:"last_epoch,omitempty"`
 }
 
 // ChecksumAnswer is the checksum of the batch headers. A range that is not whole was compacted and cannot be compared.
@@ -103,5 +108,7 @@ type ChecksumAnswer struct {
 	To    int64  `json:"to"`
 	CRC   uint32 `json:"crc"`
 	Whole bool   `json:"whole"`
+	// Holding answers the question about a stray.
+	Holding string `json:"holding,omitempty"`
 	Failure
 }

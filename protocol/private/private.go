@@ -140,6 +140,8 @@ type Directory struct {
 	// is 0 in a broker's first minutes, and up to level 2.
 	Grown     int64 `json:"grown_bytes,omitempty"`
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
+	// StrayBytes are the used bytes of logs that are set aside.
+	StrayBytes int64 `json:"stray_bytes,omitempty"`
 }
 
 // DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again; Undo takes it back.

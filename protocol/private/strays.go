@@ -1,0 +1,37 @@
+package private
+
+// Prune deletes logs that the answering broker has set aside. Earlier releases lack it.
+var Prune = Method[PruneRequest, Pruned]{10012}
+
+// PruneRequest names the strays to delete. Without Paths it only lists them all.
+type PruneRequest struct {
+	// Kept allows the deletion of strays that hold karst.keep.
+	Kept  bool     `json:"kept,omitempty"`
+	Paths []string `json:"paths,omitempty"`
+}
+
+// Pruned lists the strays that were deleted, also if a later one has failed, or else all of them.
+type Pruned struct {
+	Strays []Stray `json:"strays"`
+	Failure
+}
+
+// Stray is a log that is set aside.
+type Stray struct {
+	Path      string `json:"path"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Bytes     int64  `json:"bytes"`
+	Reason    string `json:"reason"`         // why it was not deleted, as a full clause
+	Kept      bool   `json:"kept,omitempty"` // it holds karst.keep, and does not expire
+}
+
+// Strays are those of one topic that stay for the same reason.
+type Strays struct {
+	Topic       string  `json:"topic"`
+	Partitions  []int32 `json:"partitions"` // one entry for each stray
+	Bytes       int64   `json:"bytes"`
+	Reason      string  `json:"reason"`
+	Kept        bool    `json:"kept,omitempty"`
+	ExpiresInMs int64   `json:"expires_in_ms"` // the first of them, unless they are kept
+}
