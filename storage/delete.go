@@ -5,7 +5,6 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -13,9 +12,6 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
-
-// strayFile records when a stray partition was set aside, in ms, so that it can be deleted days later.
-const strayFile = "karst.stray"
 
 // Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
 // file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error. In a stalled
@@ -122,7 +118,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		if s.replacedAt > 0 {
 			d.keepReplaced(s, aside)
 		} else {
-			dir.reaper.add(dir.scheduleStray(aside))
+			dir.addStray(aside, true)
 		}
 		return dir.fs.SyncDir(dir.path)
 	}
@@ -141,26 +137,10 @@ func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 	return drainDir(fsys, s.path(), func(name string) error { return fsys.RemoveAll(filepath.Join(s.path(), name)) })
 }
 
-// scheduleStray returns the deletion time of a stray. It writes strayFile if that is missing.
-func (dir *directory) scheduleStray(path string) deletedDir {
-	now := dir.clock.now()
-	since := now
-	note := filepath.Join(path, strayFile)
-	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
-	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
-		since = time.UnixMilli(ms)
-	} else if err := files.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
-		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", path, "err", err)
-	}
-	left := min(max(0, since.Add(dir.o.StrayKeep).Sub(now)), dir.o.StrayKeep)
-	return deletedDir{path: path, due: dir.o.Mono().Add(left), stray: true}
-}
-
 // deletedDir is a directory that will be unlinked.
 type deletedDir struct {
-	path  string
-	due   time.Time // by the monotonic clock
-	stray bool
+	path string
+	due  time.Time // by the monotonic clock
 }
 
 // reaper holds the partition directories that wait to be unlinked in one log directory.
@@ -211,19 +191,6 @@ func (r *reaper) take(now time.Time) (due []deletedDir, wait time.Duration) {
 	return due, wait
 }
 
-// strays is how many directories are set aside.
-func (r *reaper) strays() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	n := 0
-	for _, x := range r.mu.dirs {
-		if x.stray {
-			n++
-		}
-	}
-	return n
-}
-
 // runReaper unlinks what is due in one directory until ctx ends. Unlinking takes long for large files, so it has a
 // goroutine of its own.
 func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
@@ -243,10 +210,9 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 				due[i].due = d.o.Mono().Add(time.Minute)
 				dir.reaper.add(due[i])
 				wait = min(wait, time.Minute)
-			} else if x.stray {
-				d.o.Logger.Info("log deleted", "dir", x.path, "reason", "set aside "+d.o.StrayKeep.String()+" ago")
 			}
 		}
+		wait = min(wait, dir.expireStrays(ctx))
 		if d.removePostponed(dir) {
 			wait = min(wait, stallPoll)
 		}

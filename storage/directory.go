@@ -38,6 +38,7 @@ type directory struct {
 	count           int                     // number of slots; guarded by slotTable.mu
 	slots           atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
 	total, free     atomic.Int64            // bytes at the last measurement; -1 if unknown
+	strayBytes      atomic.Int64            // of the strays at that measurement
 	ballasted       atomic.Bool             // the ballast file is there
 	loggedNoBallast bool                    // only measureSpace uses it
 	loggedFull      bool                    // only measureSpace uses it
@@ -46,6 +47,7 @@ type directory struct {
 	syncs        syncScheduler
 	preallocator preallocator
 	reaper       reaper
+	strays       strayList
 	trims        trimQueue
 	hooks        logHooks
 	naming       sync.Mutex // held from the check that a name is free until its directory is made

@@ -58,6 +58,7 @@ type DirInfo struct {
 	ID            uuid.UUID
 	Err           error // not nil: offline, and why
 	Total, Usable int64 // bytes of the file system; -1 when unknown
+	StrayBytes    int64 // of the used bytes, those of logs that are set aside
 	Logs          []LogInfo
 }
 
@@ -162,7 +163,11 @@ func (d *Dirs) Describe() []DirInfo {
 func (d *Dirs) Space() []DirInfo {
 	out := make([]DirInfo, len(d.dirs))
 	for i, dir := range d.dirs {
-		out[i] = DirInfo{Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load()}
+		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
+		out[i] = DirInfo{
+			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load(),
+			StrayBytes: strays,
+		}
 	}
 	return out
 }

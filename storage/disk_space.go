@@ -17,6 +17,7 @@ const unlimitedBudget = 1 << 62
 // measureSpace reads the free space and sets the write budget. Appends stop at the reserve and resume slightly above it,
 // to avoid flapping.
 func (dir *directory) measureSpace() {
+	strays := dir.strays.bytes() // first, so that deleted ones count until their space shows
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
 		return
@@ -28,6 +29,7 @@ func (dir *directory) measureSpace() {
 	}
 	dir.total.Store(total)
 	dir.free.Store(free)
+	dir.strayBytes.Store(strays)
 	reserve := dir.limits.Load().Reserve.of(total)
 	room := free - reserve
 	if dir.watch.full.Load() {

@@ -133,7 +133,7 @@ func dirGauges() []dirGauge {
 		gauge("held_bytes", "Bytes in the log directory whose deletion or compaction is blocked.",
 			func(dir *directory) float64 { _, n := dir.blockedLogs(); return float64(n) }),
 		gauge("strays", "Directories of unknown partitions that are set aside.",
-			func(dir *directory) float64 { return float64(dir.reaper.strays()) }),
+			func(dir *directory) float64 { return float64(len(dir.strays.list())) }),
 		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
 		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",

@@ -74,7 +74,7 @@ func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 		l.dir.reaper.add(deletedDir{path: l.path, due: d.o.Mono()})
 	case l.dir.fs.Remove(filepath.Join(l.path, replacedFile)) == nil: // else the next start finds it again
 		d.o.Logger.Warn("replaced log is kept as a stray", "topic", tp.Topic, "partition", tp.Partition, "dir", l.path)
-		l.dir.reaper.add(l.dir.scheduleStray(l.path))
+		l.dir.addStray(l.path, false)
 	}
 }
 

@@ -71,9 +71,8 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		case files.SuffixDelete, files.SuffixFuture: // the source of an unfinished move is in another directory
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
-			_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepFile))
-			if errors.Is(err, fs.ErrNotExist) && !st.findReplaced(dir, path) {
-				dir.reaper.add(dir.scheduleStray(path))
+			if dir.isKept(path) || !st.findReplaced(dir, path) {
+				dir.addStray(path, false)
 			}
 		case "":
 			found = append(found, &slot{tp: tp, dir: dir})

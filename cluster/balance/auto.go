@@ -66,6 +66,9 @@ type Auto struct {
 	queue []planner.Move // moves of the plan that have not been seen to begin
 	// sharing is set while the plan gives all brokers their share. That is recorded when it ends.
 	sharing bool
+	// cramped are new brokers whose strays keep them from their share. It is not recorded, so that
+	// they get the rest when the space is free.
+	cramped []metadata.BrokerID
 	next    time.Time // of the next look for a cause
 	freed   time.Time // when the disks will show what the last moves have removed
 	left    []departure
@@ -113,7 +116,7 @@ func (a *Auto) Step(f Facts) Decision {
 	}
 	s.dropBegun()
 	if len(a.queue)+len(s.running) == 0 && a.sharing {
-		s.record(func(id metadata.BrokerID, _ bool) bool { return s.brokers[id] == up })
+		s.recordShares()
 		a.sharing, a.Status, a.next = false, Status{}, f.Now.Add(s.interval)
 	}
 	if len(a.queue) == 0 && !a.sharing && !f.Now.Before(a.next) {
@@ -169,10 +172,42 @@ func (s *step) look() {
 		s.Status = Status{}
 		return
 	}
-	s.plan(measures, goal)
-	if s.sharing = goal == planner.Even; !s.sharing && len(s.queue) == 0 {
-		s.Paused = "no other broker has room for its replicas"
+	plan := s.plan(measures, goal)
+	s.sharing = goal == planner.Even
+	if s.sharing {
+		s.cramped = s.crampedIn(plan, measures)
 	}
+	switch {
+	case len(s.queue) > 0:
+	case !s.sharing:
+		s.Paused = "no other broker has room for its replicas"
+	case len(s.cramped) > 0:
+		s.recordShares()
+		s.sharing, s.Paused = false, fmt.Sprintf("logs that broker %d has set aside take the room for its share", s.cramped[0])
+	}
+}
+
+func (s *step) recordShares() {
+	s.record(func(id metadata.BrokerID, _ bool) bool { return s.brokers[id] == up && !slices.Contains(s.cramped, id) })
+}
+
+// crampedIn finds the new brokers that a plan would give more if their strays were gone.
+func (s *step) crampedIn(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
+	had, r := s.image.Configs(metadata.Balanced), s.request(measures, planner.Even)
+	for i, b := range r.Brokers {
+		id := metadata.BrokerID(b.ID)
+		if _, old := had[strconv.Itoa(int(id))]; !old && measures.Disks[id].Strays > 0 {
+			ids, r.Brokers[i].Used = append(ids, id), max(0, b.Used-measures.Disks[id].Strays)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	roomy, _ := planner.Make(r) // as in plan
+	return slices.DeleteFunc(ids, func(id metadata.BrokerID) bool {
+		i := slices.IndexFunc(plan.Brokers, func(b planner.Share) bool { return b.Broker == int32(id) })
+		return roomy.Brokers[i].After.Bytes <= plan.Brokers[i].After.Bytes
+	})
 }
 
 func (s *step) newcomer() string {
@@ -242,7 +277,15 @@ func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
 }
 
 // plan fills the queue.
-func (s *step) plan(measures controller.Measures, goal planner.Goal) {
+func (s *step) plan(measures controller.Measures, goal planner.Goal) planner.Plan {
+	plan, _ := planner.Make(s.request(measures, goal)) // with KeepRacks, and no Factor, everything fits
+	if s.goal, s.queue = goal, plan.Moves; len(plan.Moves) > 0 {
+		s.Planned = &plan.Summary
+	}
+	return plan
+}
+
+func (s *step) request(measures controller.Measures, goal planner.Goal) planner.Request {
 	r := controller.Layout(s.View, measures, goal)
 	r.KeepRacks = true
 	for i, b := range r.Brokers {
@@ -266,8 +309,5 @@ func (s *step) plan(measures controller.Measures, goal planner.Goal) {
 		p.Avoid = avoid[m.name()]
 		p.Fixed = slices.ContainsFunc(m.Replicas, s.isLost) && s.unfit(m, measures) != ""
 	}
-	plan, _ := planner.Make(r) // with KeepRacks, and no Factor, everything fits
-	if s.goal, s.queue = goal, plan.Moves; len(plan.Moves) > 0 {
-		s.Planned = &plan.Summary
-	}
+	return r
 }

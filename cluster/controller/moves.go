@@ -23,8 +23,11 @@ type TopicMeasures struct {
 	Traffic int64   // bytes per second into each partition, on average
 }
 
-// Disk is the space of a broker's log directories, in bytes.
-type Disk struct{ Capacity, Used int64 }
+// Disk is the space of a broker's log directories, in bytes, as planner.Broker takes it.
+type Disk struct {
+	Capacity, Used int64
+	Strays         int64 // the part of Used that logs take which are set aside
+}
 
 // Size returns a partition's size, or planner.Unknown.
 func (m TopicMeasures) Size(partition int) int64 {

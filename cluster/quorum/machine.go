@@ -23,10 +23,11 @@ type machine struct {
 	index      uint64        // of the last entry
 	term       uint64        // of the last entry
 
-	failed   error        // the entry that could not be read: nothing is applied after it
-	fail     func(error)  // called with failed
-	applied  func(uint64) // called with the last index of each batch
-	proposer uint64       // this process, whose outcomes go to attempts
+	failed   error                        // the entry that could not be read: nothing is applied after it
+	fail     func(error)                  // called with failed
+	applied  func(uint64)                 // called with the last index of each batch
+	topics   func([]metadata.TopicChange) // see Options.OnTopics
+	proposer uint64                       // this process, whose outcomes go to attempts
 	attempts *attempts
 	snapshot func() members // of the newest snapshot
 
@@ -57,6 +58,7 @@ type result struct {
 
 func newMachine(im *metadata.Image, fail func(error)) *machine {
 	m := &machine{fail: fail, applied: func(uint64) {}, attempts: newAttempts(), removed: func() {}, stuck: func() {}}
+	m.topics = func([]metadata.TopicChange) {}
 	m.image.Store(im)
 	m.members.Store(&members{})
 	return m
@@ -119,6 +121,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 			var d metadata.Delta
 			if im, d, r.errs[i] = im.Apply(l.Index, cs[i]); r.errs[i] == nil {
 				changes.add(d)
+				m.topics(d.Topics)
 			}
 		}
 		if run.proposer == m.proposer && run.proposer != 0 {
@@ -221,7 +224,9 @@ func (m *machine) install(head snapshotHead, im *metadata.Image) {
 	m.generation.Store(max(1, head.generation))
 	m.index, m.term = max(head.index, im.Index()), head.term
 	m.sums.add(im.Index(), im.Checksum())
-	m.publish(im, metadata.Diff(m.image.Load(), im))
+	d := metadata.Diff(m.image.Load(), im)
+	m.topics(d.Topics)
+	m.publish(im, d)
 }
 
 // checksums remembers the sums of the last images, so that brokers which are not at the same index can compare.

@@ -110,6 +110,9 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 // newMachine makes the machine whose state is the newest snapshot's.
 func (q *Quorum) newMachine(snap restored) error {
 	m := newMachine(metadata.Empty(), q.fail)
+	if q.o.OnTopics != nil {
+		m.topics = q.o.OnTopics
+	}
 	m.applied, m.snapshot, m.self = q.applied, q.newestMembers, q.serverID
 	m.removed = q.wasRemoved
 	m.stuck = func() {

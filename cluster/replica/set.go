@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,6 +53,12 @@ type Options struct {
 	AlterCopies func(context.Context, metadata.AlterCopies) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
+	// HeldBy asks a leader whether the replicas in sync have a stray's records, which it answers by
+	// Set.Holds. Nil: there is no other broker.
+	HeldBy func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
+	// Departures has seen the metadata log since the start. Nil: no stray is deleted early.
+	Departures  *Departures
+	DeleteGrace time.Duration // karst.delete.grace
 	// Lease tells the leaders about process pauses and about the controller. Nil: there are neither.
 	Lease  Lease
 	Mono   func() time.Time // for time spans; nil: time.Now
@@ -90,6 +95,7 @@ type Set struct {
 	giveUp   func(context.Context, []controller.Partition) error
 	leaveISR func(context.Context, []controller.Partition) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
+	strays   strayJudge
 	broken   chan struct{}        // a log cannot be served any more
 	applying struct{ sync.Mutex } // held while partitions come and go
 
@@ -149,6 +155,7 @@ func (s *Set) replicate(o Options) {
 	s.fetchers.mu.of = map[*Partition]*followed{}
 	s.env.synced = s.fetchers.synced
 	s.env.failed = s.failedHere
+	s.strays.configure(s, o)
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
 	if o.ChangeISR != nil {
 		s.changes = &isrQueue{change: o.ChangeISR, log: s.env.confirmer.log, more: make(chan struct{}, 1)}
@@ -172,6 +179,7 @@ func (s *Set) Run(ctx context.Context) error {
 	g.Go(func() { s.fetchers.run(ctx) })
 	g.Go(func() { s.resign(ctx) })
 	g.Go(func() { s.saveStarts(ctx) })
+	g.Go(func() { s.strays.run(ctx) })
 	if s.env.copies.alter != nil {
 		g.Go(func() { s.env.copies.run(ctx, s.env.confirmer.log) })
 	}
@@ -296,28 +304,6 @@ func elsewhere(t *metadata.Topic, partition int32) error {
 	}
 	m := t.Partitions[partition]
 	return &NotLeaderError{Leader: m.Leader, Epoch: m.LeaderEpoch}
-}
-
-// SetStraysAside renames the logs on disk that no topic has, so that they are kept for some days and then deleted. It is to be
-// called once, after the set has applied an image that is known to be current (quorum.Barrier): a stale image would treat the logs
-// of newer topics as strays.
-func (s *Set) SetStraysAside() error {
-	s.applying.Lock() // a newer image may give the broker what would be set aside
-	defer s.applying.Unlock()
-	var strays []files.TopicPartition
-	im := s.Image()
-	for _, f := range s.dirs.Found() {
-		t, ok := im.Topic(f.Topic)
-		if metadata.IsKafkasOwn(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic { // an earlier release did not import it
-			continue
-		}
-		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {
-			continue // with another id it was set aside when the topic was opened
-		}
-		s.logger.Warn("log of an unknown partition is set aside", "topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
-		strays = append(strays, f.TopicPartition)
-	}
-	return s.dirs.Stray(strays...)
 }
 
 // Synced tells the set that a log was synced: waits with karst.durability=fsync may end. It is called by

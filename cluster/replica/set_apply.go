@@ -159,7 +159,7 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 	for i, m := range t.Partitions {
 		if !slices.Contains(m.Replicas, s.self) {
 			if ok {
-				s.leave(here, int32(i), m)
+				s.leave(im, here, int32(i), m)
 			}
 			continue
 		}
@@ -245,22 +245,35 @@ func list(p *Partition, f *fetchers) {
 	f.synced(p)
 }
 
-// leave ends a replica that was moved to another broker, and deletes its log in the background.
-func (s *Set) leave(t *topic, index int32, m metadata.Partition) {
+// leave ends a replica that was moved to another broker, and deletes its log in the background. A
+// broker that was fenced meanwhile may have been given up with the last copy, and sets it aside.
+func (s *Set) leave(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {
 		return
 	}
 	t.set(index, nil)
-	s.end(p, &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch})
+	why := &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch}
+	if !s.fencedIn(im) && !s.fencedIn(s.Image()) {
+		s.end(p, why, s.dirs.Delete)
+		return
+	}
+	s.strays.departures.addMoved(partitionID(t.id, index))
+	s.end(p, why, func(tp files.TopicPartition) error { return s.dirs.Stray(tp) })
+	notify(s.strays.more)
 }
 
-// end stops a replica and deletes its log.
-func (s *Set) end(p *Partition, why error) {
+func (s *Set) fencedIn(im *metadata.Image) bool {
+	b, ok := im.Broker(s.self)
+	return !ok || b.Fenced
+}
+
+// end stops a replica and removes its log.
+func (s *Set) end(p *Partition, why error, remove func(files.TopicPartition) error) {
 	p.fail(why)
 	s.fetchers.drop(p)
 	tp := files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
-	if err := s.dirs.Delete(tp); err != nil {
+	if err := remove(tp); err != nil {
 		s.logger.Error("cannot delete partition", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 	}
 }
@@ -277,7 +290,7 @@ func (s *Set) remove(t *metadata.Topic) {
 	}
 	for i := range t.Partitions {
 		if p := here.partition(int32(i)); p != nil {
-			s.end(p, &metadata.UnknownTopicIDError{ID: t.ID})
+			s.end(p, &metadata.UnknownTopicIDError{ID: t.ID}, s.dirs.Delete)
 		}
 	}
 }

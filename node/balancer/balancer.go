@@ -121,6 +121,7 @@ func diskOf(dirs []private.Directory) (sum controller.Disk) {
 		if d.Total > 0 {
 			sum.Capacity, sum.Used = sum.Capacity+d.Total, sum.Used+d.Total-d.Usable
 		}
+		sum.Strays += d.StrayBytes
 	}
 	return sum
 }

@@ -73,6 +73,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DescribeLogs.QueueCall(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
+		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.prune),
 		private.Revoke.Route(h.revoke),
 	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)
 }

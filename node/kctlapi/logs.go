@@ -18,7 +18,7 @@ const maxProblems = 1000
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
 func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.Logs {
 	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
-	a.Settings = h.outdatedSettings()
+	a.Settings, a.Strays = h.outdatedSettings(), h.sumStrays()
 	for _, t := range h.o.Set.Problems() {
 		a.Logs = append(a.Logs, describeProblem(t))
 	}

@@ -24,6 +24,11 @@ func hideLogs(a *private.Logs, who caller) {
 			a.Logs[i] = private.Log{Topic: private.Hidden, Kind: l.Kind, Reason: reason}
 		}
 	}
+	for i, s := range a.Strays {
+		if !who.Sees(acl.Topic, s.Topic) {
+			a.Strays[i] = private.Strays{Topic: private.Hidden, Bytes: s.Bytes}
+		}
+	}
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
 		if !who.Sees(acl.Topic, p.Topic) {

@@ -20,7 +20,7 @@ import (
 func BrokerCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "broker",
-		Usage: "list brokers, move leaderships away from one",
+		Usage: "list brokers, move leaderships away from one, delete the logs that one has set aside",
 		Subcommands: []*cli.Command{
 			{
 				Name:        "list",
@@ -47,6 +47,7 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 				}, admin.Flags()),
 				Action: s.Action(drain),
 			},
+			brokerPruneCommand(s),
 		},
 	}
 }

@@ -1,0 +1,243 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A broker that was away finds logs that are not assigned to it any more. Each may be the last copy
+// of its records, so all are set aside. One is deleted before it expires only with a proof:
+//
+//   - Departures has seen its topic's id deleted, or
+//   - Departures has seen the replica moved, all replicas are in sync, and the leader has committed
+//     the stray's last leader epoch up to the stray's end. By the same test a follower knows that
+//     its log is a prefix of the leader's (KIP-101).
+//
+// A longer stray stays. Its tail may never have been acknowledged, but the image does not record
+// unclean elections, so nothing proves that.
+
+const (
+	minStrayPause = 250 * time.Millisecond
+	maxStrayPause = 10 * time.Second
+)
+
+// SetStraysAside renames the logs on disk that no topic has. It is to be called once, after the set
+// has applied an image that is known to be current (quorum.Barrier): a stale image would treat the
+// logs of newer topics as strays.
+func (s *Set) SetStraysAside() error {
+	s.applying.Lock() // a newer image may give the broker what would be set aside
+	defer s.applying.Unlock()
+	var strays []files.TopicPartition
+	im := s.Image()
+	for _, f := range s.dirs.Found() {
+		t, ok := im.Topic(f.Topic)
+		if metadata.IsKafkasOwn(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic { // an earlier release did not import it
+			continue
+		}
+		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {
+			continue // with another id it was set aside when the topic was opened
+		}
+		s.logger.Warn("log of an unknown partition is set aside", "topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
+		strays = append(strays, f.TopicPartition)
+	}
+	s.strays.departures.caughtUp()
+	defer notify(s.strays.more)
+	return s.dirs.Stray(strays...)
+}
+
+// HoldRequest describes a stray to the leader of its partition.
+type HoldRequest struct {
+	TopicID   uuid.UUID
+	Partition int32
+	Last      commitlog.EpochEnd // see commitlog.EndAtRest
+}
+
+// Holding says whether the replicas of a partition have a stray's records. The values are sent.
+type Holding string
+
+// The answers. A leader of an earlier release gives none.
+const (
+	Held       Holding = "held"
+	HeldNotYet Holding = "not yet" // replicas are out of sync
+	NotHeld    Holding = "lacking"
+)
+
+// Holds answers for a partition that is led here. Errors: those of ByID and Partition.EndOf.
+func (s *Set) Holds(q HoldRequest) (Holding, error) {
+	p, err := s.ByID(q.TopicID, q.Partition)
+	if err != nil {
+		return "", err
+	}
+	m, epoch := &p.role.Load().meta, metadata.LeaderEpoch(q.Last.Epoch)
+	mine, err := p.EndOf(epoch, m.LeaderEpoch)
+	switch {
+	case err != nil:
+		return "", err
+	case m.UnderReplicated():
+		return HeldNotYet, nil
+	case q.Last.End <= p.log.Start():
+		return Held, nil
+	case epoch < m.Rewind.Epoch && m.Rewind != metadata.Rewind{}: // the epochs may be those of other records
+		return NotHeld, nil
+	case mine.Epoch != q.Last.Epoch || mine.End < q.Last.End:
+		return NotHeld, nil
+	case p.log.HighWatermark() < q.Last.End:
+		return HeldNotYet, nil
+	}
+	return Held, nil
+}
+
+// Stray is a log that is set aside, with the reason why it is still there.
+type Stray struct {
+	storage.Stray
+	Reason string // a full clause
+}
+
+// Strays lists the logs that are set aside. It reads the disk.
+func (s *Set) Strays() (all []Stray) {
+	im := s.Image()
+	for _, stray := range s.dirs.Strays() {
+		reason := s.strays.verdictOn(stray.Path).reason
+		t, known := im.TopicByID(stray.TopicID)
+		switch {
+		case stray.Kept:
+			reason = "it holds karst.keep"
+		case reason != "":
+		case known:
+			reason = "nothing proves that the replicas have its records"
+		default:
+			reason = "the cluster does not know the topic, and this run of the broker has not seen it deleted"
+		}
+		if known {
+			stray.Topic = t.Name
+		}
+		all = append(all, Stray{stray, reason})
+	}
+	return all
+}
+
+// strayJudge deletes the strays that are provably not needed.
+type strayJudge struct {
+	set        *Set
+	departures *Departures
+	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
+	grace      time.Duration
+	more       chan struct{} // logs were set aside
+	mu         struct {
+		sync.Mutex
+		verdicts map[string]verdict // by path
+	}
+}
+
+// verdict is what the last look at a stray has found.
+type verdict struct {
+	reason string              // why it stays
+	final  bool                // another look would find the same
+	last   *commitlog.EpochEnd // nil until it has been read
+}
+
+func (j *strayJudge) configure(s *Set, o Options) {
+	j.set, j.heldBy, j.grace, j.more = s, o.HeldBy, o.DeleteGrace, make(chan struct{}, 1)
+	j.departures = cmp.Or(o.Departures, NewDepartures(o.BrokerID))
+}
+
+func (j *strayJudge) verdictOn(path string) verdict {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.mu.verdicts[path]
+}
+
+// run sleeps unless a verdict is open.
+func (j *strayJudge) run(ctx context.Context) {
+	var again <-chan time.Time
+	for pause := minStrayPause; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-j.more:
+			pause = minStrayPause
+		case <-again:
+			pause = min(2*pause, maxStrayPause)
+		}
+		if j.judgeAll(ctx) {
+			again = time.After(pause)
+		}
+	}
+}
+
+func (j *strayJudge) judgeAll(ctx context.Context) (open bool) {
+	verdicts := map[string]verdict{}
+	for _, stray := range j.set.dirs.Strays() {
+		v := j.verdictOn(stray.Path)
+		if stray.Recent && !stray.Kept && !v.final && ctx.Err() == nil {
+			v = j.judge(ctx, stray, v.last)
+			open = open || !v.final
+		}
+		verdicts[stray.Path] = v
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.mu.verdicts = verdicts
+	return open
+}
+
+func (j *strayJudge) judge(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) verdict {
+	moved, deleted := j.departures.of(partitionID(stray.TopicID, stray.Partition))
+	t, known := j.set.Image().TopicByID(stray.TopicID)
+	switch {
+	case !known && deleted && j.set.env.mono().Sub(stray.Since) < j.grace:
+		return verdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
+	case !known && deleted:
+		return j.free(stray, "its topic was deleted")
+	case !known || !moved || int(stray.Partition) >= len(t.Partitions):
+		return verdict{final: true}
+	}
+	if last == nil {
+		end, err := j.set.dirs.StrayEnd(stray)
+		if err != nil {
+			return verdict{reason: "its end cannot be read: " + err.Error(), final: files.IsCorrupt(err)}
+		}
+		last = &end
+	}
+	holding, err := j.ask(ctx, t.Partitions[stray.Partition].Leader, HoldRequest{t.ID, stray.Partition, *last})
+	switch {
+	case err != nil:
+		return verdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
+	case holding == Held:
+		return j.free(stray, "the replicas have all its records")
+	case holding == NotHeld:
+		return verdict{final: true, reason: "it has records that the leader lacks; they were never acknowledged, " +
+			"or were lost in an unclean election"}
+	}
+	return verdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
+}
+
+func (j *strayJudge) ask(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
+	if leader == j.set.self {
+		return j.set.Holds(q)
+	}
+	if leader == metadata.NoBroker || j.heldBy == nil {
+		return "", errors.New("the partition has no leader")
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	return j.heldBy(ctx, leader, q)
+}
+
+func (j *strayJudge) free(stray storage.Stray, why string) verdict {
+	if err := j.set.dirs.DeleteStray(stray, why); err != nil {
+		return verdict{reason: why + ", but it cannot be deleted: " + err.Error()}
+	}
+	return verdict{final: true}
+}

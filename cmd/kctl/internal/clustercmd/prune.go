@@ -1,0 +1,138 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// prunedLog is a stray with what has become of it.
+type prunedLog struct {
+	private.Stray
+	status string
+}
+
+func brokerPruneCommand(s *ui.Session) *cli.Command {
+	columns := []output.Column[prunedLog]{
+		{Key: "topic", Doc: "the topic", Value: func(r prunedLog) any { return r.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(r prunedLog) any { return r.Partition }},
+		{
+			Key: "bytes", Right: true, Doc: "size of its files", Value: func(r prunedLog) any { return r.Bytes },
+			Text: func(r prunedLog) string { return humanize.Size(r.Bytes) },
+		},
+		{
+			Key: "status", Doc: "deleted; planned with --dry-run; kept for karst.keep; failed",
+			Value: func(r prunedLog) any { return r.status },
+		},
+		{Key: "reason", Doc: "why the broker had not deleted it", Value: func(r prunedLog) any { return r.Reason }},
+		{Key: "path", Wide: true, Doc: "its directory on the broker", Value: func(r prunedLog) any { return r.Path }},
+	}
+	return &cli.Command{
+		Name:      "prune",
+		Usage:     "delete the logs that a broker has set aside, or those of some topics",
+		ArgsUsage: "ID [TOPIC...]",
+		Description: cmdline.Describe("A broker sets aside the logs that are no longer assigned to it, and keeps them for a week "+
+			"unless it can prove that they are not needed. Such a log may be the last copy of its records, so this asks first. "+
+			"It never touches a replica.",
+			"kctl broker prune 2 --dry-run",
+			"kctl broker prune 2 orders"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "kept", Usage: "also those that hold a karst.keep file, as an import leaves them"},
+			ui.YesFlag(), cmdline.DryRunFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns, prune),
+	}
+}
+
+func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
+	if err := cmdline.NeedArgs(c, 1, -1, "the broker's ID"); err != nil {
+		return nil, err
+	}
+	id, err := brokerID(c.Args().First())
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	sn, err := admin.TakeSnapshot(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	b, closeIt, err := dialBroker(l, sn, id)
+	if err != nil {
+		return nil, err
+	}
+	defer closeIt()
+	if _, answers := sn.Nodes[id]; !answers { // another broker may have its address
+		return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d does not answer", id), Advice: "start it"}
+	}
+	all, err := askPrune(ctx, b, id, private.PruneRequest{})
+	if err != nil {
+		return nil, err
+	}
+	rows, q, losses := choosePruned(all, c.Args().Tail(), c.Bool("kept"))
+	switch {
+	case len(q.Paths) < len(rows):
+		s.Say("%s with karst.keep left alone; --kept includes them", humanize.Count(len(rows)-len(q.Paths), "log"))
+	case len(rows) == 0:
+		s.Say("broker %d has set no such log aside", id)
+	}
+	if len(q.Paths) == 0 {
+		return rows, nil
+	}
+	if c.Bool("dry-run") {
+		s.Say("dry run: nothing changed")
+		return rows, nil
+	}
+	if err := s.Confirm(c, losses, strconv.Itoa(int(id))); err != nil {
+		return nil, err
+	}
+	ctx, cancel := l.WithTimeout(c) // the time to confirm does not count
+	defer cancel()
+	deleted, err := askPrune(ctx, b, id, q)
+	for i, r := range rows {
+		if r.status == "planned" {
+			rows[i].status = "deleted"
+			if err != nil && !slices.ContainsFunc(deleted, func(d private.Stray) bool { return d.Path == r.Path }) {
+				rows[i].status = "failed"
+			}
+		}
+	}
+	return rows, err
+}
+
+func askPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.Stray, error) {
+	a, err := private.Prune.Call(ctx, b, q)
+	return a.Strays, exit.About(fmt.Sprint("broker ", id), refusalError(err, a.Failure))
+}
+
+// choosePruned selects the strays of some topics, or all without topics.
+func choosePruned(all []private.Stray, topics []string, kept bool) (rows []prunedLog, q private.PruneRequest, losses []string) {
+	q.Kept = kept
+	for _, stray := range all {
+		switch {
+		case len(topics) > 0 && !slices.Contains(topics, stray.Topic):
+		case stray.Kept && !kept:
+			rows = append(rows, prunedLog{stray, "kept"})
+		default:
+			rows, q.Paths = append(rows, prunedLog{stray, "planned"}), append(q.Paths, stray.Path)
+			losses = append(losses, fmt.Sprintf("%s-%d, %s: %s", stray.Topic, stray.Partition, humanize.Size(stray.Bytes), stray.Reason))
+		}
+	}
+	return rows, q, losses
+}

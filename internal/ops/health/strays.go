@@ -1,0 +1,46 @@
+package health
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// strayWarning is the share of a disk from which strays are a warning. Smaller ones cost nothing
+// but their expiry, and should not fail a scheduled check for a week.
+const strayWarning = 0.05
+
+func strayLogs(s *Snapshot) (out []Finding) {
+	for _, a := range s.Logs {
+		severity := Info
+		for _, d := range s.Nodes[a.Broker].Dirs {
+			if d.Total > 0 && float64(d.StrayBytes) >= strayWarning*float64(d.Total) {
+				severity = Warning
+			}
+		}
+		for _, strays := range a.Strays {
+			out = append(out, strayFinding(a.Broker, severity, strays))
+		}
+	}
+	return out
+}
+
+func strayFinding(broker int32, severity Severity, strays private.Strays) Finding {
+	flag, otherwise := "", "otherwise that happens in "+humanize.Duration(time.Duration(strays.ExpiresInMs)*time.Millisecond)
+	if strays.Kept {
+		flag, otherwise = " --kept", "nothing else does"
+	}
+	topic := strays.Topic
+	if topic != "" && topic[0] == '-' {
+		topic = "-- " + topic
+	}
+	return Finding{
+		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, broker), Topic: strays.Topic,
+		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),
+			humanize.Count(len(strays.Partitions), "log"), some(strays.Partitions), strays.Reason),
+		Fix: fmt.Sprintf("if the records are not needed, `kctl broker prune%s %d %s` deletes them; %s",
+			flag, broker, topic, otherwise),
+	}
+}

@@ -1,0 +1,58 @@
+package kctlapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// sortedStrays orders by topic, reason and partition.
+func (h *Handlers) sortedStrays() []replica.Stray {
+	return slices.SortedFunc(slices.Values(h.o.Set.Strays()), func(a, b replica.Stray) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Partition, b.Partition))
+	})
+}
+
+func (h *Handlers) sumStrays() (sums []private.Strays) {
+	for _, s := range h.sortedStrays() {
+		left := max(0, time.Until(s.Expires).Milliseconds())
+		if n := len(sums); n == 0 || sums[n-1].Topic != s.Topic || sums[n-1].Reason != s.Reason {
+			sums = append(sums, private.Strays{Topic: s.Topic, Reason: s.Reason, Kept: s.Kept, ExpiresInMs: left})
+		}
+		sum := &sums[len(sums)-1]
+		sum.Partitions, sum.Bytes = append(sum.Partitions, s.Partition), sum.Bytes+s.Bytes
+		sum.ExpiresInMs = min(sum.ExpiresInMs, left)
+	}
+	return sums
+}
+
+// prune deletes only what it lists itself, so a request cannot name any other path. A path that is
+// no stray any more is no error.
+func (h *Handlers) prune(_ context.Context, q private.PruneRequest) (a private.Pruned) {
+	for _, s := range h.sortedStrays() {
+		var err error
+		switch {
+		case len(q.Paths) == 0:
+		case !slices.Contains(q.Paths, s.Path):
+			continue
+		case s.Kept && !q.Kept:
+			err = fmt.Errorf("%s holds karst.keep", s.Path)
+		default:
+			err = h.o.Dirs.DeleteStray(s.Stray, "kctl broker prune")
+		}
+		if err != nil {
+			a.Failure = broker.PrivateFailure(err)
+			return a
+		}
+		a.Strays = append(a.Strays, private.Stray{
+			Path: s.Path, Topic: s.Topic, Partition: s.Partition, Bytes: s.Bytes, Reason: s.Reason, Kept: s.Kept,
+		})
+	}
+	return a
+}

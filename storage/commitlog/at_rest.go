@@ -1,0 +1,59 @@
+package commitlog
+
+import (
+	"io"
+	"os"
+	"slices"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// EndAtRest returns the end offset of a log that is not open, and the leader epoch of its last
+// batch. It is {-1, 0} for a log without records. It changes nothing, so a torn tail is an error:
+// only recovery can tell it from damage that hides later records.
+func EndAtRest(fsys vfs.FS, dir string) (EpochEnd, error) {
+	last := EpochEnd{Epoch: -1}
+	entries, err := fsys.ReadDir(dir)
+	if err != nil {
+		return last, err
+	}
+	y, err := readLayout(entries)
+	for _, base := range slices.Backward(y.Bases) {
+		if err != nil || last.End > 0 {
+			break
+		}
+		last, err = lastBatchIn(fsys, files.SegmentPath(dir, base, files.SuffixLog), base)
+	}
+	return last, err
+}
+
+func lastBatchIn(fsys vfs.FS, path string, base int64) (EpochEnd, error) {
+	last := EpochEnd{Epoch: -1}
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return last, err
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	if err != nil {
+		return last, err
+	}
+	sc := newScan(f, path, 0, size, base, recoverChunk)
+	defer sc.close()
+	sc.sparse = true
+	for {
+		h, err := sc.header()
+		if err == io.EOF {
+			return last, nil
+		}
+		if err != nil {
+			if padding, _ := zeroFrom(f, sc.pos, size); padding { // false after an error
+				return last, nil
+			}
+			return last, err
+		}
+		last = EpochEnd{Epoch: h.LeaderEpoch(), End: h.NextOffset()}
+		sc.skip(h)
+	}
+}

@@ -1,0 +1,179 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A stray is a log that was set aside instead of being deleted, because it may be the last copy of
+// its records. It expires after StrayKeep. This package cannot know more, so it lists the strays,
+// and deletes one early when it is told to.
+
+// strayFile records when a stray was set aside, in ms, so that restarts do not delay its expiry.
+const strayFile = "karst.stray"
+
+// Stray is a log that is set aside.
+type Stray struct {
+	files.TopicPartition           // a very long topic name is cut short
+	TopicID              uuid.UUID // zero if it is not known
+	Path                 string
+	Bytes                int64
+	Since, Expires       time.Time // by the monotonic clock
+	Kept                 bool      // it holds dirstate.KeepFile, and does not expire
+	Recent               bool      // it was in service, or was found under its own name, in this run
+}
+
+// strayList holds the strays of one log directory, without the replaced logs.
+type strayList struct {
+	mu struct {
+		sync.Mutex
+		all   []Stray
+		bytes int64
+	}
+}
+
+func (l *strayList) add(s Stray) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.all, l.mu.bytes = append(l.mu.all, s), l.mu.bytes+s.Bytes
+}
+
+func (l *strayList) drop(path string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.IndexFunc(l.mu.all, func(s Stray) bool { return s.Path == path }); i >= 0 {
+		l.mu.bytes -= l.mu.all[i].Bytes
+		l.mu.all = slices.Delete(l.mu.all, i, i+1)
+	}
+}
+
+func (l *strayList) list() []Stray {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.mu.all)
+}
+
+func (l *strayList) bytes() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.bytes
+}
+
+// addStray takes over the stray at path. What cannot be read of it stays zero.
+func (dir *directory) addStray(path string, recent bool) {
+	name := filepath.Base(path)
+	s := Stray{Path: path, Recent: recent, TopicPartition: files.PartitionOf(name[:strings.LastIndexByte(name, '.')])}
+	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
+		s.TopicID = m.TopicID
+	}
+	entries, _ := dir.fs.ReadDir(path)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			s.Bytes += info.Size()
+		}
+	}
+	s.Since = dir.o.Mono()
+	if !dir.isKept(path) {
+		s.Since = s.Since.Add(-min(max(0, dir.strayAge(path)), dir.o.StrayKeep))
+	}
+	s.Expires = s.Since.Add(dir.o.StrayKeep)
+	dir.strays.add(s)
+	notify(dir.reaper.wake)
+}
+
+// strayAge reads strayFile, and writes it if it is missing.
+func (dir *directory) strayAge(path string) time.Duration {
+	now, note := dir.clock.now(), filepath.Join(path, strayFile)
+	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
+	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
+		return now.Sub(time.UnixMilli(ms))
+	}
+	if err := files.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
+		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", path, "err", err)
+	}
+	return 0
+}
+
+// isKept asks the disk each time, because an operator may add the file while the broker runs. In
+// doubt a stray is kept.
+func (dir *directory) isKept(path string) bool {
+	_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepFile))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// expireStrays deletes the strays that are due, and returns the time until the next one.
+func (dir *directory) expireStrays(ctx context.Context) time.Duration {
+	wait := time.Hour
+	for _, s := range dir.strays.list() {
+		if left := s.Expires.Sub(dir.o.Mono()); left > 0 {
+			wait = min(wait, left)
+		} else if ctx.Err() == nil && !dir.isKept(s.Path) {
+			if err := dir.deleteStray(s, "set aside "+dir.o.StrayKeep.String()+" ago"); err != nil {
+				dir.o.Logger.Warn("cannot unlink a deleted log", "dir", s.Path, "err", err)
+				wait = min(wait, time.Minute)
+			}
+		}
+	}
+	return wait
+}
+
+func (dir *directory) deleteStray(s Stray, reason string) error {
+	if err := dir.fs.RemoveAll(s.Path); err != nil {
+		return err
+	}
+	dir.strays.drop(s.Path)
+	dir.o.Logger.Info("log deleted", "dir", s.Path, "bytes", s.Bytes, "reason", reason)
+	return nil // no sync: one that returns after a power cut is only listed again
+}
+
+// Strays lists the strays in the directories that answer. It reads the disk, and forgets those that
+// somebody has removed.
+func (d *Dirs) Strays() (all []Stray) {
+	for _, dir := range d.dirs {
+		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
+			continue
+		}
+		for _, s := range dir.strays.list() {
+			if _, err := dir.fs.Stat(s.Path); errors.Is(err, fs.ErrNotExist) {
+				dir.strays.drop(s.Path)
+				continue
+			}
+			s.Kept = dir.isKept(s.Path)
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// StrayEnd is commitlog.EndAtRest of a stray.
+func (d *Dirs) StrayEnd(s Stray) (commitlog.EpochEnd, error) {
+	return commitlog.EndAtRest(d.o.FS, s.Path)
+}
+
+// DeleteStray unlinks one of Strays, and logs the reason. It refuses a stray that has got
+// dirstate.KeepFile since it was listed.
+func (d *Dirs) DeleteStray(s Stray, reason string) error {
+	for _, dir := range d.dirs {
+		if filepath.Clean(dir.path) != filepath.Dir(s.Path) {
+			continue
+		}
+		if !s.Kept && dir.isKept(s.Path) {
+			return fmt.Errorf("%s holds %s", s.Path, dirstate.KeepFile)
+		}
+		return dir.deleteStray(s, reason)
+	}
+	return fmt.Errorf("%s is in no log directory", s.Path)
+}
