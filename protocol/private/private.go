@@ -142,6 +142,8 @@ type Directory struct {
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 	// StrayBytes are the used bytes of logs that are set aside.
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
+	// Device is the same for a broker's directories on one file system. Earlier releases send none.
+	Device string `json:"device,omitempty"`
 }
 
 // DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again; Undo takes it back.
