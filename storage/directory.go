@@ -20,14 +20,15 @@ const lockFile = ".lock"
 // directory is one log directory.
 type directory struct {
 	*env
-	path  string // as configured
-	key   string // absolute path, as the start records list it
-	fs    watchedFS
-	watch *diskWatch
-	lock  io.Closer
-	disk  vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
-	id    uuid.UUID
-	gone  atomic.Bool // takeOffline has done its work
+	path   string // as configured
+	key    string // absolute path, as the start records list it
+	fs     watchedFS
+	watch  *diskWatch
+	lock   io.Closer
+	disk   vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
+	id     uuid.UUID
+	device string      // see vfs.Device
+	gone   atomic.Bool // takeOffline has done its work
 
 	scanned bool // it was readable at start, so its partitions are known
 	clean   bool // the last run ended with a clean shutdown

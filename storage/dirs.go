@@ -56,9 +56,10 @@ type FoundLog struct {
 type DirInfo struct {
 	Path          string
 	ID            uuid.UUID
-	Err           error // not nil: offline, and why
-	Total, Usable int64 // bytes of the file system; -1 when unknown
-	StrayBytes    int64 // of the used bytes, those of logs that are set aside
+	Device        string // identifies its file system; empty when unknown
+	Err           error  // not nil: offline, and why
+	Total, Usable int64  // bytes of the file system; -1 when unknown
+	StrayBytes    int64  // of the used bytes, those of logs that are set aside
 	Logs          []LogInfo
 }
 
@@ -166,7 +167,7 @@ func (d *Dirs) Space() []DirInfo {
 		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
 		out[i] = DirInfo{
 			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load(),
-			StrayBytes: strays,
+			StrayBytes: strays, Device: dir.device,
 		}
 	}
 	return out

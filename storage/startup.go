@@ -187,6 +187,9 @@ func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 		return err
 	}
 	dir.scanned = true
+	if info, err := dir.fs.Stat(dir.path); err == nil {
+		dir.device = vfs.Device(info)
+	}
 	if _, err := dir.fs.Stat(filepath.Join(dir.path, ballastFile)); err == nil {
 		dir.ballasted.Store(true)
 	}

@@ -43,7 +43,7 @@ type Broker struct {
 	Role Role
 	// Away says that it is down or draining, so it leads nothing. That changes only a plan's sums.
 	Away bool
-	// Capacity and Used are the bytes of its disks, with foreign files. Capacity 0 is unknown.
+	// Capacity and Used are bytes, with foreign files; see Space. Capacity 0 is unknown.
 	Capacity, Used int64
 }
 

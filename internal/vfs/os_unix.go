@@ -3,9 +3,11 @@
 package vfs
 
 import (
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -99,4 +101,12 @@ func ignoringEINTR(f func() error) error {
 			return err
 		}
 	}
+}
+
+// Device identifies the file system of a file on this machine. It is empty if that is not known.
+func Device(info fs.FileInfo) string {
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return fmt.Sprint(s.Dev)
+	}
+	return ""
 }

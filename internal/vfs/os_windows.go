@@ -36,3 +36,6 @@ type fileCopy []byte
 
 func (c fileCopy) Bytes() []byte { return c }
 func (fileCopy) Close() error    { return nil }
+
+// Device is not known on Windows.
+func Device(fs.FileInfo) string { return "" }

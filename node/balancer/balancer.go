@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/balance"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
@@ -116,14 +117,12 @@ func measureBy(ctx context.Context, read func(context.Context) (*readmodel.View,
 	return m, trouble
 }
 
-func diskOf(dirs []private.Directory) (sum controller.Disk) {
+func diskOf(dirs []private.Directory) (disk controller.Disk) {
+	disk.Capacity, disk.Used = planner.Space(dirs)
 	for _, d := range dirs {
-		if d.Total > 0 {
-			sum.Capacity, sum.Used = sum.Capacity+d.Total, sum.Used+d.Total-d.Usable
-		}
-		sum.Strays += d.StrayBytes
+		disk.Strays += d.StrayBytes
 	}
-	return sum
+	return disk
 }
 
 func topicsOf(v *readmodel.View) map[uuid.UUID]controller.TopicMeasures {

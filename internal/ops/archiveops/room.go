@@ -48,14 +48,15 @@ func (c *Client) roomOf(ctx context.Context, id int32) (room, error) {
 	if err != nil {
 		return r, fmt.Errorf("broker %d: %w", id, err)
 	}
-	reserve := c.reserveOf(ctx, id)
-	for _, d := range a.Dirs {
-		if d.ErrorCode != 0 {
-			continue
-		} else if d.UsableBytes < 0 {
-			return r, fmt.Errorf("broker %d does not know how much is free in %s", id, d.Dir)
+	dirs := c.Directories(ctx, id, a)
+	for _, d := range dirs {
+		if d.Error == "" && (d.Total <= 0 || d.Usable < 0) {
+			return r, fmt.Errorf("broker %d does not know how much is free in %s", id, d.Path)
 		}
-		r.bytes += max(0, d.UsableBytes-reserve.Of(d.TotalBytes))
+	}
+	reserve := c.reserveOf(ctx, id)
+	for _, d := range private.Disks(dirs) {
+		r.bytes += max(0, d.Usable-reserve.Of(d.Total))
 	}
 	return r, nil
 }

@@ -2,7 +2,9 @@ package health
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
@@ -106,6 +108,26 @@ func (s *Snapshot) disks() []Disk {
 	return out
 }
 
+// fileSystems is disks with one entry for each file system, under its first directory. others names
+// the rest of them.
+func (s *Snapshot) fileSystems() (out []Disk, others map[Disk][]string) {
+	dirs := map[int32][]private.Directory{}
+	for _, d := range s.Disks {
+		dirs[d.Broker] = append(dirs[d.Broker], private.Directory{Path: d.Path, Total: d.Total, Usable: d.Usable})
+	}
+	for _, m := range s.Members() {
+		dirs[m.ID] = append(dirs[m.ID], m.Node.Dirs...)
+	}
+	others = map[Disk][]string{}
+	for _, id := range slices.Sorted(maps.Keys(dirs)) {
+		for _, d := range private.Disks(dirs[id]) {
+			disk := Disk{id, d.Paths[0], d.Total, d.Usable}
+			out, others[disk] = append(out, disk), d.Paths[1:]
+		}
+	}
+	return out, others
+}
+
 func diskSizeUnknown(s *Snapshot) (out []Finding) {
 	for _, d := range s.disks() {
 		if d.Total <= 0 && len(s.Nodes) > 0 {
@@ -131,7 +153,8 @@ func diskPause(s *Snapshot) time.Duration {
 }
 
 func disksFilling(s *Snapshot) (out []Finding) {
-	for _, d := range s.disks() {
+	disks, others := s.fileSystems()
+	for _, d := range disks {
 		f := Finding{
 			Severity: Warning, Subject: BrokerSubject(d.Broker) + " " + d.Path, Fix: freeSpaceFix,
 			Evidence:  fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
@@ -140,6 +163,9 @@ func disksFilling(s *Snapshot) (out []Finding) {
 		left, soon := s.fullIn(d)
 		if soon {
 			f.Evidence += fmt.Sprintf(", full in %s at its present rate", humanize.Duration(left))
+		}
+		if len(others[d]) > 0 {
+			f.Evidence += "; the same goes for " + strings.Join(others[d], ", ")
 		}
 		if d.Used() > diskCritical {
 			f.Severity = Critical

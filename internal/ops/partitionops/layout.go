@@ -76,11 +76,10 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner
 		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
 		err = cmp.Or(err, fault.Kafka(resp.ErrorCode, nil))
 		at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == shard.Meta.NodeID })
+		if at >= 0 {
+			r.Brokers[at].Capacity, r.Brokers[at].Used = planner.Space(c.Directories(ctx, shard.Meta.NodeID, resp))
+		}
 		for _, d := range resp.Dirs {
-			if at >= 0 && d.TotalBytes > 0 {
-				r.Brokers[at].Capacity += d.TotalBytes
-				r.Brokers[at].Used += d.TotalBytes - d.UsableBytes
-			}
 			for _, t := range d.Topics {
 				first := sort.Search(len(rows), func(i int) bool { return rows[i].Topic >= t.Topic })
 				for _, p := range t.Partitions {

@@ -40,21 +40,24 @@ func Command(s *ui.Session) *cli.Command {
 	}
 }
 
-func diskSpace(r health.Member) (used, total int64, ok bool) {
-	for _, d := range r.Node.Dirs {
-		if d.Total > 0 {
-			used, total, ok = used+d.Total-d.Usable, total+d.Total, true
-		}
+// diskSpace sums up a broker's file systems. fullest is the used percentage of the fullest one.
+func diskSpace(r health.Member) (used, total, fullest int64) {
+	for _, d := range private.Disks(r.Node.Dirs) {
+		used, total, fullest = used+d.Total-d.Usable, total+d.Total, max(fullest, (d.Total-d.Usable)*100/d.Total)
 	}
-	return used, total, ok
+	return used, total, fullest
 }
 
 func diskText(r health.Member) string {
-	used, total, ok := diskSpace(r)
-	if !ok {
+	used, total, fullest := diskSpace(r)
+	if total == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%d%% of %s", used*100/total, units.FormatSize(total))
+	text := fmt.Sprintf("%d%% of %s", used*100/total, units.FormatSize(total))
+	if fullest > used*100/total {
+		text += fmt.Sprintf(" (fullest %d%%)", fullest)
+	}
+	return text
 }
 
 func orDash(text string) string {
@@ -90,8 +93,10 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 			Value: func(r health.Member) any { return r.OutOfSync },
 		},
 		{Key: "disk", Doc: "what is used of its log directories' disks", Value: func(r health.Member) any {
-			used, total, _ := diskSpace(r)
-			return output.Object{{Key: "used_bytes", Value: used}, {Key: "total_bytes", Value: total}}
+			used, total, fullest := diskSpace(r)
+			return output.Object{
+				{Key: "used_bytes", Value: used}, {Key: "total_bytes", Value: total}, {Key: "fullest_percent", Value: fullest},
+			}
 		}, Text: diskText},
 		{
 			Key: "uptime_ms", Head: "UPTIME", Doc: "since its start", Value: func(r health.Member) any { return r.Node.UptimeMs },
