@@ -32,6 +32,7 @@ type world struct {
 	died   map[metadata.BrokerID]time.Time
 	racks  map[metadata.BrokerID]string
 	other  map[metadata.BrokerID]int64 // foreign bytes on a disk of 10 GiB
+	strays map[metadata.BrokerID]int64 // the part of other that is set aside
 	copied []string                    // "topic-partition>broker" of each replica that a move has added
 
 	stalled, storeDown, unconfirmed bool
@@ -134,7 +135,7 @@ func (w *world) measure(bool) (controller.Measures, string) {
 		m.Topics[t.ID] = controller.TopicMeasures{Bytes: append(m.Topics[t.ID].Bytes, size), Traffic: w.traffic}
 	})
 	for id := range w.racks {
-		m.Disks[id] = controller.Disk{Capacity: 10 << 30, Used: used[id]}
+		m.Disks[id] = controller.Disk{Capacity: 10 << 30, Used: used[id], Strays: w.strays[id]}
 	}
 	delete(m.Disks, w.silent)
 	return m, ""

@@ -110,3 +110,18 @@ func TestARunningMoveIsRedirectedWhenItsTargetHasADeadBroker(t *testing.T) {
 		t.Errorf("%+v; %+v", *p, w.auto.Status)
 	}
 }
+
+func TestABrokerGetsTheRestOfItsShareWhenItsStraysAreGone(t *testing.T) {
+	w := newWorld(t, "---")
+	w.racks[4], w.other[4] = "", 8<<30-350*mib
+	w.strays = map[metadata.BrokerID]int64{4: 1 << 30}
+	w.start(4)
+	w.pass(120)
+	w.wantPause("logs that broker 4 has set aside")
+	w.other[4], w.strays = 7<<30-350*mib, nil
+	w.pass(120)
+	w.want(9, 9, 9, 9)
+	if w.auto.Status != (Status{}) {
+		t.Errorf("at rest: %+v", w.auto.Status)
+	}
+}

@@ -175,6 +175,20 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 			ch.ISR = append(ch.ISR, v.member(id))
 		}
 		c, err = v.ChangeISR(v.member(p.Leader), ch)
+	case "stranded":
+		return fmt.Sprint(v.Stranded(metadata.BrokerID(number(bare[1]))))
+	case "replace-waiting":
+		changes := v.ReplaceWaiting(metadata.BrokerID(number(bare[1])))
+		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}
+	case "abandon": // ends lists pairs of a broker and its log end
+		var ends []LogEnd
+		for pair := range slices.Chunk(list(fields["ends"]), 2) {
+			ends = append(ends, LogEnd{Replica: v.member(pair[0]), End: int64(pair[1])})
+		}
+		var changes []metadata.PartitionChange
+		changes, err = v.GiveUp(metadata.BrokerID(number(bare[1])), []Stranded{{part, fields["lost"] != ""}},
+			map[Partition][]LogEnd{part: ends})
+		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}
 	case "evacuate":
 		plan, err := PlanEvacuation(v, metadata.BrokerID(number(bare[1])), Measures{})
 		if err != nil {

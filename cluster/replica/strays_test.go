@@ -6,8 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // hook calls a function for each line of a log.
@@ -68,5 +70,53 @@ func TestPartitionThatComesBackIsNoStray(t *testing.T) {
 	s.put("t", 0, 3)
 	if _, err := s.fs.Stat("/log/t-0"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestLeaderHoldsOnlyAPrefixOfItsOwnLog(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	id := s.topic("t", 1, nil)
+	s.put("t", 0, 5)
+	_, first := s.get("t", 0).Leader()
+	s.restart()
+	s.put("t", 0, 5)
+	for last, want := range map[commitlog.EpochEnd]Holding{
+		{Epoch: -1}:                        Held,
+		{Epoch: int32(first), End: 5}:      Held,
+		{Epoch: int32(first), End: 6}:      NotHeld, // the leader has another record there
+		{Epoch: int32(first) + 1, End: 11}: NotHeld,
+	} {
+		if got, err := s.Holds(HoldRequest{TopicID: id, Last: last}); got != want || err != nil {
+			t.Errorf("a stray that ends at %+v: %q, %v", last, got, err)
+		}
+	}
+}
+
+func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	s.topic("t", 1, nil)
+	s.put("t", 0, 5)
+	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}})
+	fence, _ := controller.View{Image: s.im}.Fence(1)
+	s.apply(fence)
+	v := controller.View{Image: s.im}
+	changes, err := v.GiveUp(1, v.Stranded(1), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
+	for _, holding := range []Holding{HeldNotYet, Held} {
+		if strays := s.Strays(); len(strays) != 1 {
+			t.Fatalf("before the leader says %q, the strays are %+v", holding, strays)
+		}
+		s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return holding, nil }
+		if open := s.strays.judgeAll(t.Context()); open != (holding == HeldNotYet) {
+			t.Errorf("after %q, open is %t", holding, open)
+		}
+	}
+	if strays := s.Strays(); len(strays) > 0 {
+		t.Errorf("left: %+v", strays)
 	}
 }

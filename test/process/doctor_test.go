@@ -29,7 +29,7 @@ func TestDoctorNamesTheDeadBroker(t *testing.T) {
 	c.MustKctl("topic", "create", "single", "-p", "3", "-r", "1")
 	c.Broker(2).Signal(syscall.SIGSTOP)
 	health := awaitKctl(t, c, "the election in 1 partition waits for broker 2", "cluster", "health")
-	demandText(t, health, "kctl partition elect --all --unclean")
+	demandText(t, health, "--give-up")
 	for _, id := range []int{1, 3} { // health has the controller's view, but doctor takes the partitions from any broker
 		awaitMetadata(t, c.Broker(id).Addr, "two brokers", func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == 2 })
 	}

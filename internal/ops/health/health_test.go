@@ -108,6 +108,24 @@ var faults = []example{
 	{"disk-filling", "critical broker 2 /d", true, usable(4 * gib)},
 	{"disk-filling", "critical broker 7 /k", false, func(s *Snapshot) { s.Disks = []Disk{{7, "/k", 100, 1}} }},
 	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
+	{"disk-filling", "critical broker 2 /a: 97% of 100.0 GiB used; the same goes for /b;", true, onBroker2(func(n *private.Node) {
+		n.Dirs = append(n.Dirs, private.Directory{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
+			private.Directory{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
+	})},
+	{"stray-logs", "info t on broker 2: 9 B in 2 logs set aside (partition 0,4): why; if", false, logs(private.Logs{
+		Broker: 2, Strays: []private.Strays{{Topic: "t", Partitions: []int32{0, 4}, Bytes: 9, Reason: "why"}},
+	})},
+	{"stray-logs", "warning t on broker 2", false, func(s *Snapshot) {
+		s.Nodes[2].Dirs[0].StrayBytes = 5 * gib
+		s.Logs = []private.Logs{{Broker: 2, Strays: []private.Strays{{Topic: "t", Kept: true}}}}
+	}},
+	{"leaderless", "lost, `kctl partition elect --unclean t`", false, placed(-1, []int32{7, 1}, nil)},
+	{"leaderless", "lost, `kctl cluster decommission 7 --give-up`", false, placed(-1, []int32{7, 8}, nil)},
+	{"leaderless", "lost, start empty brokers", false, func(s *Snapshot) {
+		placed(-1, []int32{7}, nil)(s)
+		s.Cluster = Cluster{}
+	}},
+	{"under-replicated", "removed; `kctl cluster decommission 7` replaces", false, placed(1, []int32{1, 2, 7}, all[:2])},
 	{"log-damaged", "t-0 on broker 2: offsets 3 to 9: bad; nothing, as long", false, logFault(private.Log{
 		Topic: "t", Kind: private.LogDamaged, Reason: "bad", From: 3, To: 9,
 	})},

@@ -105,7 +105,12 @@ func (s *Snapshot) ifLost(t Topic) string {
 	var down []int32
 	for _, p := range t.Partitions {
 		if p.Leader < 0 && !slices.ContainsFunc(p.Replicas, s.alive) {
-			down = append(down, p.Replicas...)
+			// A removed broker is unknown once another's decommission has replaced its replicas.
+			holders := slices.DeleteFunc(slices.Clone(p.Replicas), s.removed)
+			if len(holders) == 0 {
+				holders = p.Replicas[:min(1, len(p.Replicas))]
+			}
+			down = append(down, holders...)
 		}
 	}
 	slices.Sort(down)
@@ -120,6 +125,11 @@ func (s *Snapshot) ifLost(t Topic) string {
 		commands = append(commands, s.decommission(id))
 	}
 	return "; if they are lost, " + strings.Join(commands, " and ")
+}
+
+// removed reports whether a broker that partitions name is not registered, as after `remove --force`.
+func (s *Snapshot) removed(id int32) bool {
+	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
 }
 
 // decommission is the command that goes on without a broker that is down. It gives replicas up only
@@ -223,7 +233,7 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		case s.alive(id):
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"
-		case len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id }):
+		case s.removed(id):
 			f.Fix = "the broker was removed; " + s.decommission(id) + " replaces its replicas"
 		default:
 			f.brokers = []int32{id}

@@ -32,15 +32,11 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 	if strays.Kept {
 		flag, otherwise = " --kept", "nothing else does"
 	}
-	topic := strays.Topic
-	if topic != "" && topic[0] == '-' {
-		topic = "-- " + topic
-	}
 	return Finding{
 		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, broker), Topic: strays.Topic,
 		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),
 			humanize.Count(len(strays.Partitions), "log"), some(strays.Partitions), strays.Reason),
 		Fix: fmt.Sprintf("if the records are not needed, `kctl broker prune%s %d %s` deletes them; %s",
-			flag, broker, topic, otherwise),
+			flag, broker, strays.Topic, otherwise),
 	}
 }

@@ -1,0 +1,49 @@
+package storage
+
+import (
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+)
+
+func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		r.o.StrayKeep = time.Minute
+		d := r.start()
+		l := r.log(d, orders, 1)
+		r.fill(l, 10)
+		size := l.Size()
+		stop := r.run(d)
+		r.must(d.Stray(orders))
+		s := d.Strays()[0]
+		if s.TopicPartition != orders || s.TopicID.IsZero() || s.Bytes < size || !s.Recent || d.Space()[0].StrayBytes != s.Bytes {
+			t.Errorf("the stray is %+v, of a log with %d bytes", s, size)
+		}
+		if last, err := d.StrayEnd(s); last.End != 10 || err != nil {
+			t.Errorf("it ends at %+v, %v", last, err)
+		}
+		r.must(files.WriteAtomic(r.disk, filepath.Join(s.Path, dirstate.KeepFile), nil))
+		if d.DeleteStray(s, "test") == nil {
+			t.Error("it was deleted although it is kept")
+		}
+		after(2 * time.Minute)
+		stop()
+		r.close(d)
+
+		d = r.start()
+		s = d.Strays()[0]
+		if !s.Kept || s.Recent {
+			t.Errorf("after its time and a restart it is %+v", s)
+		}
+		r.must(d.DeleteStray(s, "test"))
+		if names := r.names("/d"); len(names)+len(d.Strays()) > 0 {
+			t.Errorf("left: %v", names)
+		}
+		r.close(d)
+	})
+}
