@@ -90,7 +90,8 @@ func (c *Cluster) FollowAdvice(id string, pick ...string) Finding {
 }
 
 // MustShell gives a command line to the shell, where kctl is the binary under test and talks to
-// the cluster. It fails the test unless the command succeeds.
+// the cluster. If the command wants a confirmation, it is run again with --yes, as it then advises.
+// MustShell fails the test unless the command succeeds.
 func (c *Cluster) MustShell(line string) string {
 	c.t.Helper()
 	bin := c.t.TempDir()
@@ -101,6 +102,9 @@ func (c *Cluster) MustShell(line string) string {
 	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
+	if err != nil && strings.Contains(string(out), "needs a confirmation") && !strings.HasSuffix(line, " --yes") {
+		return c.MustShell(line + " --yes")
+	}
 	if err != nil {
 		c.t.Fatalf("%s: %v\n%s", line, err, out)
 	}
