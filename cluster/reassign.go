@@ -125,10 +125,6 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 			return left, err
 		}
 	}
-	replace := func(v controller.View) []metadata.Command { return alter(v.ReplaceWaiting(e.Broker)) }
-	if err := a.log.decideAll(ctx, replace); err != nil {
-		return left, err
-	}
 	var rs []controller.Reassignment
 	for _, m := range plan.Moves[:min(len(plan.Moves), max(0, maxEvacuating-moving))] {
 		rs = append(rs, controller.MoveTo(m.Topic, m.Index, m.To))
@@ -143,7 +139,7 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	return left, cmp.Or(a.Move(ctx, rs, e.Throttle)...)
 }
 
-// LiveLogEnds asks the live replicas of the lost partitions where their logs end.
+// LiveLogEnds asks the live replicas of leaderless partitions where their logs end.
 func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded) map[controller.Partition][]controller.LogEnd {
 	partitions := make([]controller.Partition, len(of))
 	for i, s := range of {
@@ -165,8 +161,10 @@ func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []contr
 		changes, refusal = v.GiveUp(id, agreed, ends)
 		return alter(changes)
 	})
-	a.logger.Warn("stranded replicas are given up", "broker", id, "partitions", len(agreed), "err", cmp.Or(refusal, err))
-	return cmp.Or(refusal, err)
+	if err = cmp.Or(refusal, err); err == nil {
+		a.logger.Warn("stranded replicas are given up", "broker", id, "partitions", len(agreed))
+	}
+	return err
 }
 
 // movesOff returns the chosen ones of the running moves that take a replica off a broker.

@@ -93,9 +93,8 @@ func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
 	return r
 }
 
-// PlanEvacuation plans the moves of a broker's replicas that are not on their way yet. If the broker
-// is down, it leaves out those that stranded.go deals with. Error: *AssignmentError unless every
-// other one can move.
+// PlanEvacuation plans the moves of a broker's replicas that are neither on their way yet nor
+// stranded. Error: *AssignmentError unless every one of them can move.
 func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, error) {
 	r := Layout(v, m, planner.Repair)
 	at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == int32(id) })
@@ -103,13 +102,12 @@ func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, err
 		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Away: true})
 	}
 	r.Brokers[at].Role = planner.Leaving
-	apart := map[Partition]bool{}
-	v.eachAbsent(id, func(t *metadata.Topic, index int32) {
-		_, stranded := v.stranded(t, index, id)
-		apart[Partition{t.Name, index}] = stranded || t.Partitions[index].Leader == metadata.NoBroker
-	})
+	stranded := map[Partition]bool{}
+	for _, s := range v.Stranded(id) {
+		stranded[s.Partition] = true
+	}
 	for i, p := range r.Partitions {
-		r.Partitions[i].Fixed = apart[Partition{p.Topic, p.Index}]
+		r.Partitions[i].Fixed = stranded[Partition{p.Topic, p.Index}]
 	}
 	plan, err := planner.Make(r)
 	if e, ok := errors.AsType[*planner.FitError](err); ok {

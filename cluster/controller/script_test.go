@@ -177,9 +177,6 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		c, err = v.ChangeISR(v.member(p.Leader), ch)
 	case "stranded":
 		return fmt.Sprint(v.Stranded(metadata.BrokerID(number(bare[1]))))
-	case "replace-waiting":
-		changes := v.ReplaceWaiting(metadata.BrokerID(number(bare[1])))
-		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}
 	case "abandon": // ends lists pairs of a broker and its log end
 		var ends []LogEnd
 		for pair := range slices.Chunk(list(fields["ends"]), 2) {

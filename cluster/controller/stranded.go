@@ -6,58 +6,45 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A move copies from a leader to a spare broker. The replicas of a broker that is lost may lack
-// either, and a decommission that waited for them would never end. So they are set apart here:
+// A move copies from a leader to a spare broker. A replica of a broker that is down may lack either,
+// and a decommission that waited for it would never end. Such a replica is stranded. Only a person
+// gives it up, for the partitions that were shown, and that means one of three things:
 //
-//   - A leaderless partition that can wait for another broker with all its records loses nothing
-//     with this one. The replica is replaced without a copy, and the partition goes on waiting.
-//   - Any other leaderless partition is stranded and lost. Giving it up is an unclean election.
-//   - A replica for which no broker is spare is stranded too. Giving it up leaves one replica less.
-//
-// Only a person gives a replica up, for the partitions that were shown.
+//   - If the partition has a leader, it keeps one replica less.
+//   - If it can wait for another broker that has all its committed records, it goes on waiting, with
+//     an empty replica in place of this one.
+//   - Otherwise it is lost, and gets a leader by an unclean election.
 
 // Stranded is a replica of a broker that is down, and that no move can replace.
 type Stranded struct {
 	Partition
-	// Lost says that no other replica is known to have all acknowledged records.
+	// Lost says that no other replica is known to have all committed records.
 	Lost bool
 }
 
 // Stranded lists the stranded replicas of a broker. One that is alive has none.
 func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
-	v.eachAbsent(id, func(t *metadata.Topic, index int32) {
-		if s, ok := v.stranded(t, index, id); ok {
-			all = append(all, s)
-		}
-	})
-	return all
-}
-
-// eachAbsent visits the partitions with a replica on a broker, if that is fenced or unregistered.
-func (v View) eachAbsent(id metadata.BrokerID, visit func(t *metadata.Topic, index int32)) {
 	if v.usable(id) {
-		return
+		return nil
 	}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
-			if slices.Contains(t.Partitions[i].Replicas, id) {
-				visit(t, int32(i))
+			p, of := &t.Partitions[i], Partition{t.Name, int32(i)}
+			switch {
+			case !slices.Contains(p.Replicas, id):
+			case p.Leader == metadata.NoBroker:
+				all = append(all, Stranded{of, !v.awaitsOther(t, p, id)})
+			case !slices.Contains(p.Removing, id):
+				if _, ok := v.spare(minus(p.Replicas, p.Removing), id, nil); !ok {
+					all = append(all, Stranded{Partition: of})
+				}
 			}
 		}
 	}
+	return all
 }
 
-func (v View) stranded(t *metadata.Topic, index int32, id metadata.BrokerID) (Stranded, bool) {
-	p := &t.Partitions[index]
-	s := Stranded{Partition{t.Name, index}, p.Leader == metadata.NoBroker && !v.awaitsOther(t, p, id)}
-	if s.Lost || slices.Contains(p.Removing, id) {
-		return s, s.Lost
-	}
-	_, spare := v.spare(minus(p.Replicas, p.Removing), id, nil)
-	return s, !spare
-}
-
-// awaitsOther reports whether a registered broker other than id has all acknowledged records, and
+// awaitsOther reports whether a registered broker other than id has all committed records, and
 // would be waited for. With unclean elections, an empty new replica would lead at once.
 func (v View) awaitsOther(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	complete := slices.ContainsFunc(slices.Concat(p.ISR, p.ELR), func(other metadata.BrokerID) bool {
@@ -65,27 +52,6 @@ func (v View) awaitsOther(t *metadata.Topic, p *metadata.Partition, id metadata.
 		return registered && other != id
 	})
 	return complete && !p.Unproven && !v.unclean(t.Name)
-}
-
-// ReplaceWaiting replaces the replicas of a broker that is down in the partitions that wait for
-// another broker.
-func (v View) ReplaceWaiting(id metadata.BrokerID) (changes []metadata.PartitionChange) {
-	var load map[metadata.BrokerID]int
-	v.eachAbsent(id, func(t *metadata.Topic, index int32) {
-		if t.Partitions[index].Leader != metadata.NoBroker {
-			return
-		}
-		if _, stranded := v.stranded(t, index, id); stranded {
-			return
-		}
-		if load == nil {
-			load = v.load()
-		}
-		if c, err := v.replace(t, index, id, load); err == nil { // it cannot fail while another is awaited
-			changes = append(changes, c)
-		}
-	})
-	return changes
 }
 
 // replace takes a replica out of a leaderless partition, and adds one if a broker is spare.
@@ -115,9 +81,9 @@ func (v View) filled(replicas []metadata.BrokerID, n int, load map[metadata.Brok
 	return replicas
 }
 
-// GiveUp returns the changes that give up the agreed replicas of a broker. It leaves out those
-// that are not stranded any more, and those that have been lost since the agreement.
-// ends are the log ends of the live replicas. Error: *AssignmentError.
+// GiveUp returns the changes that give up the agreed replicas of a broker. It leaves out those that
+// are not stranded any more, and those that have been lost since the agreement. ends are the log
+// ends of the live replicas. Error: *AssignmentError.
 func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition][]LogEnd,
 ) (changes []metadata.PartitionChange, err error) {
 	now, load := map[Stranded]bool{}, v.load()

@@ -68,22 +68,19 @@ func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id m
 	ends := b.o.Cluster.LiveLogEnds(ctx, stranded)
 	for _, s := range stranded {
 		out := private.Stranded{Topic: s.Topic, Partition: s.Partition.Partition, Lost: s.Lost}
-		if s.Lost {
-			t, _ := v.Image.Topic(s.Topic)
-			live := 0
-			for _, other := range t.Partitions[out.Partition].Replicas {
+		t, _ := v.Image.Topic(s.Topic)
+		if p := &t.Partitions[out.Partition]; p.Leader == metadata.NoBroker {
+			for _, other := range p.Replicas {
 				if holder, ok := v.Image.Broker(other); ok && !holder.Fenced {
-					live++
+					out.LiveEnd = -1
 				} else if other != id {
 					out.AlsoDown = append(out.AlsoDown, int32(other))
 				}
 			}
-			out.ArchiveEnd = v.Archived(t, out.Partition)
 			if best := controller.Longest(ends[s.Partition]); best != nil {
 				out.LiveEnd = best.End
-			} else if live > 0 {
-				out.LiveEnd = -1
 			}
+			out.ArchiveEnd = v.Archived(t, out.Partition)
 		}
 		all = append(all, out)
 	}

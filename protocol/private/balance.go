@@ -95,8 +95,8 @@ type Load struct {
 type Stranded struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// Lost says that no other replica is known to have all acknowledged records. Otherwise there is
-	// only no broker to take the replica, and the other fields are zero.
+	// Lost says that no other replica is known to have all committed records. The fields below it
+	// are zero if the partition has a leader.
 	Lost bool `json:"lost,omitempty"`
 	// LiveEnd is the end of the longest log on a live broker, or -1 if such a replica did not tell.
 	// ArchiveEnd is the end of what the object store has. Both are 0 if there is nothing.

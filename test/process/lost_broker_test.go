@@ -145,7 +145,8 @@ func TestAdviceAboutPartitionsOnTwoLostBrokers(t *testing.T) {
 	s.lose(5, 4)
 	s.MustKctl("broker", "drain", "1", "--undo")
 
-	s.says("cluster decommission 4 --dry-run", 7, "stale:0 goes on from a stale replica that ends at offset 1")
+	s.says("cluster decommission 4 --dry-run", 7, "stale:0 goes on from a stale replica that ends at offset 1",
+		"both:0 loses this copy, and stays without a leader while it waits for broker 5")
 	found, _, _ := s.Findings("leaderless")
 	for _, f := range found {
 		if strings.Contains(f.Fix, "elect") != strings.HasPrefix(f.Subject, "stale") {
@@ -163,7 +164,7 @@ func TestAdviceAfterABrokerWasRemovedByForce(t *testing.T) {
 	s.place("orders", "4,1,2")
 	s.place("scratch", "4")
 	s.lose(4)
-	s.says("cluster remove 4 --force --yes", 0, "2 partitions still name it")
+	s.says("cluster remove 4 --force --yes", 0, "still a replica of 2 partitions")
 
 	s.FollowAdvice("under-replicated")
 	s.demandWorking(map[string]string{"scratch": "c", "orders": "a b c"})

@@ -308,7 +308,7 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if a.Replicas > 0 {
-				s.Say("%s still name it; `kctl cluster decommission %d` replaces its replicas, and lists those that are lost",
+				s.Say("it is still a replica of %s; `kctl cluster decommission %d` replaces it, and lists what is lost",
 					humanize.Count(a.Replicas, "partition"), id)
 			}
 			_, err = fmt.Fprintf(s.Out, "broker %d is removed\n", id)

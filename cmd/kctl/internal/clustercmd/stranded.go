@@ -37,6 +37,8 @@ func sayStranded(s *ui.Session, id int32, all []private.Stranded) {
 // fate says what becomes of a partition whose stranded replica is given up.
 func fate(r private.Stranded) (text string) {
 	switch {
+	case !r.Lost && len(r.AlsoDown) > 0:
+		return "loses this copy, and stays without a leader while it waits for " + health.BrokerList(r.AlsoDown)
 	case !r.Lost:
 		return "keeps its records, with one replica less: no other broker can take it"
 	case r.ArchiveEnd > max(0, r.LiveEnd):
@@ -114,7 +116,7 @@ func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, givenUp []priv
 			return nil
 		}
 		if len(waiting) == 0 {
-			_, err := fmt.Fprintf(s.Out, "done: %s that had no leader can be written and read again\n", humanize.Count(all, "partition"))
+			_, err := fmt.Fprintf(s.Out, "done: %s with lost replicas can be written and read again\n", humanize.Count(all, "partition"))
 			return err
 		}
 		text := fmt.Sprintf("%d of %d partitions do not serve clients yet (%s)", len(waiting), all, exit.Text(why))
