@@ -140,7 +140,8 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 }
 
 // LiveLogEnds asks the live replicas of leaderless partitions where their logs end.
-func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded) map[controller.Partition][]controller.LogEnd {
+func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded,
+) map[controller.Partition][]controller.LogEnd {
 	partitions := make([]controller.Partition, len(of))
 	for i, s := range of {
 		partitions[i] = s.Partition

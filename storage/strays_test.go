@@ -21,7 +21,8 @@ func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 		stop := r.run(d)
 		r.must(d.Stray(orders))
 		s := d.Strays()[0]
-		if s.TopicPartition != orders || s.TopicID.IsZero() || s.Bytes < size || !s.Recent || d.Space()[0].StrayBytes != s.Bytes {
+		if s.TopicPartition != orders || s.TopicID.IsZero() || s.Bytes < size || !s.Recent ||
+			d.Space()[0].StrayBytes != s.Bytes {
 			t.Errorf("the stray is %+v, of a log with %d bytes", s, size)
 		}
 		if last, err := d.StrayEnd(s); last.End != 10 || err != nil {

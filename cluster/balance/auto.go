@@ -183,7 +183,8 @@ func (s *step) look() {
 		s.Paused = "no other broker has room for its replicas"
 	case len(s.cramped) > 0:
 		s.recordShares()
-		s.sharing, s.Paused = false, fmt.Sprintf("logs that broker %d has set aside take the room for its share", s.cramped[0])
+		s.sharing = false
+		s.Paused = fmt.Sprintf("logs that broker %d has set aside take the room for its share", s.cramped[0])
 	}
 }
 

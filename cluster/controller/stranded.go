@@ -6,13 +6,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A move copies from a leader to a spare broker. A replica of a broker that is down may lack either,
-// and a decommission that waited for it would never end. Such a replica is stranded. Only a person
-// gives it up, for the partitions that were shown, and that means one of three things:
+// A move copies from a leader to a spare broker. A replica of a dead broker may lack either, and a
+// decommission that waited for it would never end. Such a replica is stranded. Only a person gives
+// it up, for the partitions that were shown, and that means one of three things:
 //
 //   - If the partition has a leader, it keeps one replica less.
-//   - If it can wait for another broker that has all its committed records, it goes on waiting, with
-//     an empty replica in place of this one.
+//   - If it can wait for another broker that has all its committed records, it goes on waiting,
+//     with an empty replica in place of this one.
 //   - Otherwise it is lost, and gets a leader by an unclean election.
 
 // Stranded is a replica of a broker that is down, and that no move can replace.

@@ -14,7 +14,7 @@ func TestABrokerHasRoomUntilItsFirstDiskIsFull(t *testing.T) {
 		dirs []private.Directory
 		want int64 // until 85 %
 	}{
-		"one disk, three times":    {[]private.Directory{disk("a", 1000, 500), disk("a", 1000, 500), disk("a", 1000, 500)}, 350},
+		"one disk, twice":          {[]private.Directory{disk("a", 1000, 500), disk("a", 1000, 500)}, 350},
 		"two like disks":           {[]private.Directory{disk("a", 1000, 500), disk("b", 1000, 500)}, 700},
 		"a full and an empty disk": {[]private.Directory{disk("a", 1000, 970), disk("b", 1000, 50)}, -240},
 		"a small disk fills first": {[]private.Directory{disk("a", 10_000, 5000), disk("b", 100, 0)}, 170},

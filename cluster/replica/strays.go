@@ -42,7 +42,8 @@ func (s *Set) SetStraysAside() error {
 	im := s.Image()
 	for _, f := range s.dirs.Found() {
 		t, ok := im.Topic(f.Topic)
-		if metadata.IsKafkasOwn(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic { // an earlier release did not import it
+		// An earlier release did not import the share state.
+		if metadata.IsKafkasOwn(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic {
 			continue
 		}
 		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {

@@ -12,7 +12,8 @@ import (
 // Directories returns a broker's log directories for private.Disks, given its answer to Kafka's
 // request. That does not say which of them share a file system, so a broker with several is asked
 // again in Karst's own way. If it cannot answer that, the first answer stands.
-func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse) []private.Directory {
+func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
+) []private.Directory {
 	if len(described.Dirs) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()

@@ -63,7 +63,8 @@ func agreedIn(q private.DecommissionRequest) []controller.Stranded {
 }
 
 // describeStranded says what would be left of each partition.
-func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id metadata.BrokerID) (all []private.Stranded) {
+func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id metadata.BrokerID,
+) (all []private.Stranded) {
 	stranded := v.Stranded(id)
 	ends := b.o.Cluster.LiveLogEnds(ctx, stranded)
 	for _, s := range stranded {

@@ -38,7 +38,8 @@ func (s mirrorSite) lose(ids ...int) {
 	s.t.Helper()
 	for _, id := range ids {
 		s.Broker(id).Kill()
-		awaitKctl(s.t, s.Cluster, fmt.Sprintf("(%s): dead", s.Broker(id).Addr), "doctor", "--only", "broker-down", "-o", "json")
+		dead := fmt.Sprintf("(%s): dead", s.Broker(id).Addr)
+		awaitKctl(s.t, s.Cluster, dead, "doctor", "--only", "broker-down", "-o", "json")
 	}
 	testkit.Eventually(s.t, "every broker has the same metadata", func() bool {
 		_, _, status := s.Kctl("doctor", "--only", "metadata-lag")

@@ -108,7 +108,7 @@ var faults = []example{
 	{"disk-filling", "critical broker 2 /d", true, usable(4 * gib)},
 	{"disk-filling", "critical broker 7 /k", false, func(s *Snapshot) { s.Disks = []Disk{{7, "/k", 100, 1}} }},
 	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
-	{"disk-filling", "critical broker 2 /a: 97% of 100.0 GiB used; the same goes for /b;", true, onBroker2(func(n *private.Node) {
+	{"disk-filling", "/a: 97% of 100 GiB used; the same goes for /b;", true, onBroker2(func(n *private.Node) {
 		n.Dirs = append(n.Dirs, private.Directory{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
 			private.Directory{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
 	})},

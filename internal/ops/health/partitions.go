@@ -127,7 +127,7 @@ func (s *Snapshot) ifLost(t Topic) string {
 	return "; if they are lost, " + strings.Join(commands, " and ")
 }
 
-// removed reports whether a broker that partitions name is not registered, as after `remove --force`.
+// removed reports whether a replica's broker is not registered, as after `remove --force`.
 func (s *Snapshot) removed(id int32) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
 }

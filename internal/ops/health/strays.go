@@ -28,7 +28,8 @@ func strayLogs(s *Snapshot) (out []Finding) {
 }
 
 func strayFinding(broker int32, severity Severity, strays private.Strays) Finding {
-	flag, otherwise := "", "otherwise that happens in "+humanize.Duration(time.Duration(strays.ExpiresInMs)*time.Millisecond)
+	left := time.Duration(strays.ExpiresInMs) * time.Millisecond
+	flag, otherwise := "", "otherwise that happens in "+humanize.Duration(left)
 	if strays.Kept {
 		flag, otherwise = " --kept", "nothing else does"
 	}

@@ -43,9 +43,9 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 		Name:      "prune",
 		Usage:     "delete the logs that a broker has set aside, or those of some topics",
 		ArgsUsage: "ID [TOPIC...]",
-		Description: cmdline.Describe("A broker sets aside the logs that are no longer assigned to it, and keeps them for a week "+
-			"unless it can prove that they are not needed. Such a log may be the last copy of its records, so this asks first. "+
-			"It never touches a replica.",
+		Description: cmdline.Describe("A broker sets aside the logs that are no longer assigned to it. "+
+			"It keeps them for a week unless it can prove that they are not needed. "+
+			"Such a log may be the last copy of its records, so this asks first. It never touches a replica.",
 			"kctl broker prune 2 --dry-run",
 			"kctl broker prune 2 orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -122,7 +122,8 @@ func askPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneReque
 }
 
 // choosePruned selects the strays of some topics, or all without topics.
-func choosePruned(all []private.Stray, topics []string, kept bool) (rows []prunedLog, q private.PruneRequest, losses []string) {
+func choosePruned(all []private.Stray, topics []string, kept bool,
+) (rows []prunedLog, q private.PruneRequest, losses []string) {
 	q.Kept = kept
 	for _, stray := range all {
 		switch {
@@ -131,7 +132,8 @@ func choosePruned(all []private.Stray, topics []string, kept bool) (rows []prune
 			rows = append(rows, prunedLog{stray, "kept"})
 		default:
 			rows, q.Paths = append(rows, prunedLog{stray, "planned"}), append(q.Paths, stray.Path)
-			losses = append(losses, fmt.Sprintf("%s-%d, %s: %s", stray.Topic, stray.Partition, humanize.Size(stray.Bytes), stray.Reason))
+			losses = append(losses,
+				fmt.Sprintf("%s-%d, %s: %s", stray.Topic, stray.Partition, humanize.Size(stray.Bytes), stray.Reason))
 		}
 	}
 	return rows, q, losses

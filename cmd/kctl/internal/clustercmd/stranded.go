@@ -72,7 +72,7 @@ func losses(id int32, p private.Progress, givenUp []private.Stranded) []string {
 	moves := fmt.Sprintf("broker %d: it hands over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
 	switch {
 	case len(givenUp) > 0:
-		return []string{moves + ", then it is taken out", humanize.Count(len(givenUp), "replica") + " given up, as listed above"}
+		return []string{moves + ", gives up those listed above, and is taken out"}
 	case len(p.Stranded) > 0:
 		return []string{moves + ", and stays in the cluster with those listed above"}
 	}
@@ -82,7 +82,8 @@ func losses(id int32, p private.Progress, givenUp []private.Stranded) []string {
 func strandedError(id int32, prefix string, p private.Progress) error {
 	return &exit.Error{
 		Status: exit.Precondition,
-		Text:   fmt.Sprintf("%sbroker %d stays in the cluster with %s that cannot move", prefix, id, humanize.Count(p.Stuck, "replica")),
+		Text: fmt.Sprintf("%sbroker %d stays in the cluster with %s that cannot move",
+			prefix, id, humanize.Count(p.Stuck, "replica")),
 		Advice: fmt.Sprintf("start it if it can return; otherwise `kctl cluster decommission %d --give-up`", id),
 	}
 }
@@ -116,7 +117,8 @@ func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, givenUp []priv
 			return nil
 		}
 		if len(waiting) == 0 {
-			_, err := fmt.Fprintf(s.Out, "done: %s with lost replicas can be written and read again\n", humanize.Count(all, "partition"))
+			_, err := fmt.Fprintf(s.Out, "done: %s with lost replicas can be written and read again\n",
+				humanize.Count(all, "partition"))
 			return err
 		}
 		text := fmt.Sprintf("%d of %d partitions do not serve clients yet (%s)", len(waiting), all, exit.Text(why))
