@@ -313,6 +313,7 @@ func TestPrivateCallsNeedClusterRights(t *testing.T) {
 			deniedToAlice(s, private.Drain, private.DrainRequest{}), deniedToAlice(s, private.Remove, private.RemoveRequest{}),
 			deniedToAlice(s, private.TransferRaft, private.Empty{}), deniedToAlice(s, private.Decommission, private.DecommissionRequest{}),
 			deniedToAlice(s, private.Decommission, private.DecommissionRequest{Status: true, Cancel: true}),
+			deniedToAlice(s, private.Prune, private.PruneRequest{}),
 		}
 		if slices.Contains(reads, op != acl.Create) || slices.Contains(changes, op == acl.Alter) {
 			t.Errorf("with %s: reads denied %v, changes denied %v", op, reads, changes)

@@ -42,7 +42,7 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 				"Partition %s-%d cannot be moved. The kctl of this broker's release lists such partitions, and can give them up.",
 				a.Stranded[0].Topic, a.Stranded[0].Partition)}
 		}
-	case q.Status:
+	case q.Status: // it needs only the right to describe, so it comes before any change
 	case len(q.GiveUp) > 0:
 		err = b.o.Cluster.GiveUp(ctx, id, agreedIn(q))
 	default:
