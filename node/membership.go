@@ -98,7 +98,8 @@ func (n *Node) replicaOptions() replica.Options {
 	o := replica.Options{
 		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
-		Incarnation: n.cluster.Incarnation, Failures: n.failures,
+		Failures:    n.failures,
+		Incarnation: n.cluster.Incarnation, Departures: n.departures, DeleteGrace: n.settingsAtStart().Topics.DeleteGrace,
 		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error {
 			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
 		},
@@ -124,7 +125,7 @@ func (n *Node) replicaOptions() replica.Options {
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR, o.Stuck = n.cluster.LeaveISR, n.cluster.Stuck
-	o.SumOf = n.peers.Checksum
+	o.SumOf, o.HeldBy = n.peers.Checksum, n.peers.HeldBy
 	o.Lease = n.cluster.Lease()
 	return o
 }

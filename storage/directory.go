@@ -20,14 +20,15 @@ const lockFile = ".lock"
 // directory is one log directory.
 type directory struct {
 	*env
-	path  string // as configured
-	key   string // absolute path, as the start records list it
-	fs    watchedFS
-	watch *diskWatch
-	lock  io.Closer
-	disk  vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
-	id    uuid.UUID
-	gone  atomic.Bool // takeOffline has done its work
+	path   string // as configured
+	key    string // absolute path, as the start records list it
+	fs     watchedFS
+	watch  *diskWatch
+	lock   io.Closer
+	disk   vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
+	id     uuid.UUID
+	device string      // see vfs.Device
+	gone   atomic.Bool // takeOffline has done its work
 
 	scanned bool // it was readable at start, so its partitions are known
 	clean   bool // the last run ended with a clean shutdown
@@ -38,6 +39,7 @@ type directory struct {
 	count           int                     // number of slots; guarded by slotTable.mu
 	slots           atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
 	total, free     atomic.Int64            // bytes at the last measurement; -1 if unknown
+	strayBytes      atomic.Int64            // of the strays at that measurement
 	ballasted       atomic.Bool             // the ballast file is there
 	loggedNoBallast bool                    // only measureSpace uses it
 	loggedFull      bool                    // only measureSpace uses it
@@ -46,6 +48,7 @@ type directory struct {
 	syncs        syncScheduler
 	preallocator preallocator
 	reaper       reaper
+	strays       strayList
 	trims        trimQueue
 	hooks        logHooks
 	naming       sync.Mutex // held from the check that a name is free until its directory is made

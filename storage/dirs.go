@@ -56,8 +56,10 @@ type FoundLog struct {
 type DirInfo struct {
 	Path          string
 	ID            uuid.UUID
-	Err           error // not nil: offline, and why
-	Total, Usable int64 // bytes of the file system; -1 when unknown
+	Device        string // identifies its file system; empty when unknown
+	Err           error  // not nil: offline, and why
+	Total, Usable int64  // bytes of the file system; -1 when unknown
+	StrayBytes    int64  // of the used bytes, those of logs that are set aside
 	Logs          []LogInfo
 }
 
@@ -162,7 +164,11 @@ func (d *Dirs) Describe() []DirInfo {
 func (d *Dirs) Space() []DirInfo {
 	out := make([]DirInfo, len(d.dirs))
 	for i, dir := range d.dirs {
-		out[i] = DirInfo{Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load()}
+		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
+		out[i] = DirInfo{
+			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load(),
+			StrayBytes: strays, Device: dir.device,
+		}
 	}
 	return out
 }

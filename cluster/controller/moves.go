@@ -2,6 +2,7 @@ package controller
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -22,8 +23,11 @@ type TopicMeasures struct {
 	Traffic int64   // bytes per second into each partition, on average
 }
 
-// Disk is the space of a broker's log directories, in bytes.
-type Disk struct{ Capacity, Used int64 }
+// Disk is the space of a broker's log directories, in bytes, as planner.Broker takes it.
+type Disk struct {
+	Capacity, Used int64
+	Strays         int64 // the part of Used that logs take which are set aside
+}
 
 // Size returns a partition's size, or planner.Unknown.
 func (m TopicMeasures) Size(partition int) int64 {
@@ -89,19 +93,31 @@ func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
 	return r
 }
 
-// PlanEvacuation plans the moves of a broker's replicas that are not on their way yet. Error:
-// *AssignmentError unless every one of them can move.
+// PlanEvacuation plans the moves of a broker's replicas that are neither on their way yet nor
+// stranded. Error: *AssignmentError unless every one of them can move.
 func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, error) {
 	r := Layout(v, m, planner.Repair)
-	for i := range r.Brokers {
-		if r.Brokers[i].ID == int32(id) {
-			r.Brokers[i].Role = planner.Leaving
-		}
+	at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == int32(id) })
+	if at < 0 { // it was removed by force
+		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Away: true})
+	}
+	r.Brokers[at].Role = planner.Leaving
+	stranded := map[Partition]bool{}
+	for _, s := range v.Stranded(id) {
+		stranded[s.Partition] = true
+	}
+	for i, p := range r.Partitions {
+		r.Partitions[i].Fixed = stranded[Partition{p.Topic, p.Index}]
 	}
 	plan, err := planner.Make(r)
 	if e, ok := errors.AsType[*planner.FitError](err); ok {
-		return plan, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d.",
-			e.Topic, e.Index, e.Replicas, id)
+		advice := "Add a broker."
+		if e.Replicas > 1 {
+			advice = fmt.Sprintf("Add a broker, or keep fewer replicas: "+
+				"`kctl partition reassign %s -r %d --away-from %d --yes`", e.Topic, e.Replicas-1, id)
+		}
+		return plan, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d. %s",
+			e.Topic, e.Index, e.Replicas, id, advice)
 	}
 	return plan, err
 }
@@ -115,7 +131,8 @@ func CheckMoves(v View, moves []planner.Move) error {
 		case err != nil:
 			return badAssignment("Partition %s-%d cannot be moved: %v", m.Topic, m.Index, err)
 		case c.Leader == metadata.NoBroker:
-			return badAssignment("Partition %s-%d has no leader to copy it from.", m.Topic, m.Index)
+			return badAssignment("Partition %s-%d has no leader to copy it from. "+
+				"`kctl doctor --only leaderless` says how it gets one.", m.Topic, m.Index)
 		}
 	}
 	return nil

@@ -143,6 +143,10 @@ type Directory struct {
 	// is 0 in a broker's first minutes, and up to level 2.
 	Grown     int64 `json:"grown_bytes,omitempty"`
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
+	// StrayBytes are the used bytes of logs that are set aside.
+	StrayBytes int64 `json:"stray_bytes,omitempty"`
+	// Device is the same for a broker's directories on one file system. Earlier releases send none.
+	Device string `json:"device,omitempty"`
 }
 
 // DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again; Undo takes it back.
@@ -161,6 +165,11 @@ type DecommissionRequest struct {
 	DryRun bool  `json:"dry_run"`
 	// Throttle is in bytes per second. A broker that sends no Plan ignores it.
 	Throttle int64 `json:"throttle,omitempty"`
+	// Partly says that the caller knows of stranded replicas. Otherwise they fail the dry run, because
+	// an earlier kctl would wait for them for ever.
+	Partly bool `json:"partly,omitempty"`
+	// GiveUp are stranded replicas as a dry run has listed them.
+	GiveUp []Stranded `json:"give_up,omitempty"`
 }
 
 // Progress of a decommission.
@@ -170,6 +179,9 @@ type Progress struct {
 	// Plan answers a dry run, for the replicas that are not moving yet. Releases up to level 2 send
 	// none.
 	Plan *Plan `json:"plan,omitempty"`
+	// Stuck counts the replicas among Left that are stranded. A dry run lists them.
+	Stuck    int        `json:"replicas_stranded,omitempty"`
+	Stranded []Stranded `json:"stranded,omitempty"`
 	Failure
 }
 
