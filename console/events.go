@@ -34,7 +34,7 @@ type story struct {
 func visibleEvents(v *visit) []readmodel.Event {
 	settings := v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 	return slices.DeleteFunc(v.Model.Events(), func(e readmodel.Event) bool {
-		return e.Topic != "" && !v.seesTopic(e.Topic) || e.Kind == "config" && !settings
+		return e.Topic != "" && !v.seesTopic(e.Topic) || (e.Kind == "config" || e.Kind == "user") && !settings
 	})
 }
 

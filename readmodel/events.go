@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -77,9 +78,12 @@ func (e *events) describe(self metadata.BrokerID, before, after *metadata.Image,
 		_, existed := before.Topic(r.Name)
 		if _, exists := after.Topic(r.Name); r.Type == metadata.ResourceTopic && existed && exists {
 			e.add("config", r.Name, "the settings of topic %s changed", r.Name)
-		} else if r.Type == metadata.ResourceBroker && !r.Hidden() {
+		} else if r.Type == metadata.ResourceBroker {
 			e.add("config", "", "the settings of broker %s changed", cmp.Or(r.Name, "default"))
 		}
+	}
+	for _, principal := range delta.Revoked() {
+		e.describeRevocation(principal, metadata.LoginsOf(before), metadata.LoginsOf(after))
 	}
 	for _, id := range delta.Brokers {
 		old, existed := before.Broker(id)
@@ -91,6 +95,17 @@ func (e *events) describe(self metadata.BrokerID, before, after *metadata.Image,
 		case old.Fenced != b.Fenced || old.Draining != b.Draining:
 			e.add("broker", "", "broker %d is %s", id, joinBroker(b, nil).State)
 		}
+	}
+}
+
+func (e *events) describeRevocation(principal string, before, after metadata.Logins) {
+	switch {
+	case after.RevokedAt(principal) == 0:
+		e.add("user", "", "the revocation of %s was removed", principal)
+	case after.DeletedAt(principal) > before.DeletedAt(principal):
+		e.add("user", "", "user %s was deleted", strings.TrimPrefix(principal, "User:"))
+	default:
+		e.add("user", "", "the logins of %s were revoked", principal)
 	}
 }
 

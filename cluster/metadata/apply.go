@@ -278,7 +278,8 @@ func (im *Image) setConfigs(c SetConfigs) (Delta, error) {
 		return Delta{}, nil
 	}
 	im.putConfigs(c.Resource, values)
-	d := Delta{Configs: []Resource{c.Resource}}
+	var d Delta
+	d.addConfig(c.Resource)
 	if old[minInsync] != values[minInsync] {
 		d.Topics = im.emptyELRs(c.Resource)
 	}

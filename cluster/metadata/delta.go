@@ -18,7 +18,7 @@ type TopicChange struct {
 type Delta struct {
 	Topics    []TopicChange
 	Brokers   []BrokerID // registered, changed or gone
-	Configs   []Resource
+	Configs   []Resource // never a made-up broker: see Paced and Revoked
 	ClusterID bool
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
@@ -27,11 +27,35 @@ type Delta struct {
 	Archives []PartitionID
 	Claim    bool // the claim on the store
 	Restore  bool
+
+	// MadeUp are the changed resources that hold no settings. Paced and Revoked interpret them.
+	MadeUp []Resource
+}
+
+func (d *Delta) addConfig(r Resource) {
+	if r.madeUp() {
+		d.MadeUp = append(d.MadeUp, r)
+	} else {
+		d.Configs = append(d.Configs, r)
+	}
+}
+
+// Paced reports whether the Pace of a move changed.
+func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
+
+// Revoked lists the principals whose revocation changed.
+func (d Delta) Revoked() (principals []string) {
+	for _, r := range d.MadeUp {
+		if principal, ok := r.revoked(); ok {
+			principals = append(principals, principal)
+		}
+	}
+	return principals
 }
 
 // IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
-	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 &&
+	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && len(d.MadeUp) == 0 &&
 		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Claim && !d.Restore
 }
 
@@ -79,7 +103,7 @@ func (m *Merger) Add(d Delta) {
 			m.brokers = append(m.brokers, b)
 		}
 	}
-	for _, r := range d.Configs {
+	for _, r := range slices.Concat(d.Configs, d.MadeUp) {
 		if _, ok := m.configAt[r]; !ok {
 			m.configAt[r] = struct{}{}
 			m.configs = append(m.configs, r)
@@ -137,9 +161,12 @@ func (m *Merger) Take() Delta {
 		m.compact()
 	}
 	d := Delta{
-		Topics: m.topics, Brokers: m.brokers, Configs: m.configs,
+		Topics: m.topics, Brokers: m.brokers,
 		ClusterID: m.clusterID, Txns: m.txns, Security: m.security, Mirrors: m.mirrors,
 		Archives: m.archives, Claim: m.claim, Restore: m.restore,
+	}
+	for _, r := range m.configs {
+		d.addConfig(r)
 	}
 	*m = Merger{}
 	return d
@@ -170,14 +197,14 @@ func Diff(from, to *Image) Delta {
 			d.Brokers = append(d.Brokers, before.ID)
 		}
 	}
-	for r := range to.ConfigResources() {
-		if from.ConfigVersion(r) != to.ConfigVersion(r) {
-			d.Configs = append(d.Configs, r)
+	for c := range to.configs.Values() {
+		if from.ConfigVersion(c.resource) != c.version {
+			d.addConfig(c.resource)
 		}
 	}
-	for r := range from.ConfigResources() {
-		if to.ConfigVersion(r) == 0 {
-			d.Configs = append(d.Configs, r)
+	for c := range from.configs.Values() {
+		if to.ConfigVersion(c.resource) == 0 {
+			d.addConfig(c.resource)
 		}
 	}
 	d.ClusterID = from.clusterID != to.clusterID

@@ -204,11 +204,20 @@ func (im *Image) ConfigVersion(r Resource) uint64 {
 	return c.version
 }
 
-// ConfigResources walks all resources that have settings, by type and name.
+// ConfigResources walks all resources that have settings, by type and name. It leaves out the
+// made-up brokers.
 func (im *Image) ConfigResources() iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
-		im.configs.Values()(func(c *configSet) bool { return yield(c.resource) })
+		im.configs.Values()(func(c *configSet) bool { return c.resource.madeUp() || yield(c.resource) })
 	}
+}
+
+// madeUp reports whether r is no broker, but a place where revocations or the balancer keep their
+// state. Each kind has accessors of its own, so that no reader of settings has to know them. The
+// stored form is released; new state does not go there.
+func (r Resource) madeUp() bool {
+	_, revocation := r.revoked()
+	return revocation || r == Paces || r == Balanced
 }
 
 // NearTopic finds the topic whose metrics would have the same name: '.' and '_' are the same there, so Kafka refuses

@@ -21,9 +21,6 @@ var (
 	Balanced = Resource{Type: ResourceBroker, Name: "balanced"}
 )
 
-// Hidden reports whether r holds the balancer's state, and no settings of a user.
-func (r Resource) Hidden() bool { return r == Paces || r == Balanced }
-
 // Pace throttles one reassignment. It is written before the reassignment begins, and has no effect
 // once that has ended or has been replaced. The controller then deletes it.
 type Pace struct {

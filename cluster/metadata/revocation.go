@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"maps"
 	"strconv"
 	"strings"
 
@@ -15,7 +16,7 @@ import (
 // RevocationLevel is the level of brokers that enforce revocations.
 const RevocationLevel Level = 3
 
-const revokedKey, deletedKey = "revoked.ms", "deleted.ms"
+const revokedPrefix, revokedKey, deletedKey = "revoked ", "revoked.ms", "deleted.ms"
 
 // Logins is what an image says about the logins that may go on.
 type Logins struct{ im *Image }
@@ -24,7 +25,30 @@ type Logins struct{ im *Image }
 func LoginsOf(im *Image) Logins { return Logins{im} }
 
 func revocationOf(principal string) Resource {
-	return Resource{Type: ResourceBroker, Name: "revoked " + principal}
+	return Resource{Type: ResourceBroker, Name: revokedPrefix + principal}
+}
+
+// revoked returns the principal whose revocation r holds, if it holds one.
+func (r Resource) revoked() (principal string, ok bool) {
+	principal, ok = strings.CutPrefix(r.Name, revokedPrefix)
+	return principal, ok && r.Type == ResourceBroker
+}
+
+// MissingFrom returns the commands that give another cluster these revocations. What it has stays.
+func (l Logins) MissingFrom(other *Image) (cs []Command) {
+	for c := range l.im.configs.Values() {
+		if _, ok := c.resource.revoked(); !ok {
+			continue
+		}
+		set := maps.Clone(c.values)
+		for name := range other.Configs(c.resource) {
+			delete(set, name)
+		}
+		if len(set) > 0 {
+			cs = append(cs, SetConfigs{Resource: c.resource, Set: set})
+		}
+	}
+	return cs
 }
 
 // RevokedAt returns the Unix milliseconds of a principal's last revocation or deletion; 0: none.

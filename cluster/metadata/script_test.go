@@ -152,8 +152,7 @@ func sumOfAll(im *Image) uint64 {
 	if partitions != im.PartitionCount() || near != im.near.Len() || im.topics.Len() != im.topicIDs.Len() {
 		panic("counts are wrong")
 	}
-	for r := range im.ConfigResources() {
-		c, _ := im.configs.Get(configKey(r))
+	for c := range im.configs.Values() {
 		sum ^= c.sum()
 	}
 	return sum

@@ -53,6 +53,9 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 			s.remove(c.Before)
 		}
 	}
+	if delta.Paced() {
+		s.env.paced.read(im)
+	}
 	s.reconfigure(im, delta.Configs)
 	s.followArchives(im, delta)
 	takeOver(s, im, delta.Topics)

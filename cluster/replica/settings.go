@@ -74,9 +74,6 @@ func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings 
 func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 	all := false
 	for _, r := range changed {
-		if r == metadata.Paces {
-			s.env.paced.read(im)
-		}
 		if r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(s.self))) {
 			all = true
 		}

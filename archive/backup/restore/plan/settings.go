@@ -52,7 +52,7 @@ func topicSettings(t Topic, here config.Layers, hasStore bool, ageMillis int64) 
 func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.Command) {
 	for r := range from.ConfigResources() {
 		_, noID := strconv.Atoi(r.Name)
-		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker && noID == nil || r.Hidden() {
+		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker && noID == nil {
 			continue
 		}
 		set := maps.Clone(from.Configs(r))
@@ -64,6 +64,7 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 			cs = append(cs, metadata.SetConfigs{Resource: r, Set: set})
 		}
 	}
+	cs = append(cs, metadata.LoginsOf(from).MissingFrom(here)...)
 	// Older releases cannot read what these have left in the internal topics and the settings.
 	for _, f := range []metadata.Feature{
 		metadata.ConsumerGroups, metadata.ShareGroups, metadata.StreamsGroups, metadata.Revocations,
