@@ -280,6 +280,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
 		Security:      func() *private.Security { return exposure(n) },
+		Bound:         func(listener string) net.Addr { return n.server.Addr(listener) },
 		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
 	})
 	n.registry.MustRegister(archiveGauges(n, kctl))

@@ -15,6 +15,8 @@ const Hidden = "(hidden)"
 
 // Logs lists the logs that have a problem.
 type Logs struct {
+	Failure // the broker was too busy to look
+
 	Broker int32 `json:"broker"`
 	Logs   []Log `json:"logs"`
 	More   int   `json:"more"` // that were left out

@@ -86,6 +86,15 @@ type MirrorLag struct {
 	RecordsPerSecond float64 `json:"records_per_second"`
 	BytesPerSecond   float64 `json:"bytes_per_second"`
 	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
+	// Last is set while the source does not answer. LagRecords is then a lower bound, and -1 in place
+	// of 0.
+	Last *LastLag `json:"last,omitempty"`
+}
+
+// LastLag is the lag when the source last answered, which was AgeMs ago; -1: at an unknown time.
+type LastLag struct {
+	Records int64 `json:"records"`
+	AgeMs   int64 `json:"age_ms"`
 }
 
 // MirrorTopic is the status of one topic.

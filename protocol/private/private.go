@@ -111,6 +111,11 @@ type Node struct {
 	Keys *ClusterKeys `json:"keys,omitempty"`
 	// Archive says that it has a store, or reports a restore. DescribeArchive tells more.
 	Archive bool `json:"archive,omitempty"`
+	// AloneOf is its karst.bootstrap.expect, if that is more than 1 and its cluster has no other
+	// broker.
+	AloneOf int32 `json:"alone_of,omitempty"`
+	// Bound is the IP:PORT on which the caller's listener listens. Earlier releases send none.
+	Bound string `json:"bound_address,omitempty"`
 }
 
 // Certificate is the one that a listener uses.
@@ -128,6 +133,8 @@ type Certificate struct {
 type Stranger struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
+	// Visitor says that it has contacted this broker, which does not look for a member there.
+	Visitor bool `json:"visitor,omitempty"`
 }
 
 // Directory is a log directory.
