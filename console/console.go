@@ -16,6 +16,9 @@ type Options struct {
 	Metrics http.Handler
 	// NotReady returns the reasons why this broker should get no clients now; none means ready.
 	NotReady func() []string
+	// Critical lists what is wrong with a broker that is ready. It leaves the status of /readyz
+	// alone, so that the broker stays in service. It may be nil.
+	Critical func() []string
 	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
 	Loopback bool
 	// Authorize logs a request in and checks its right on the cluster. It returns the request to
@@ -29,8 +32,9 @@ type Options struct {
 
 // readiness is the body of /readyz.
 type readiness struct {
-	Ready   bool     `json:"ready"`
-	Reasons []string `json:"reasons,omitempty"`
+	Ready    bool     `json:"ready"`
+	Reasons  []string `json:"reasons,omitempty"`
+	Critical []string `json:"critical,omitempty"` // only if it is ready
 }
 
 // endpoints holds handlers by the pattern of http.ServeMux. docs/rights.md has a row for each.
@@ -65,16 +69,23 @@ func (o Options) endpoints() endpoints {
 
 // ready gives its reasons to whoever may read the metrics, and to probes on this machine.
 func (o Options) ready(w http.ResponseWriter, r *http.Request) {
-	reasons, status := o.NotReady(), http.StatusOK
-	if len(reasons) > 0 {
-		status = http.StatusServiceUnavailable
-		if o.needsLogin(r) && !direct(r) {
+	shown := func(reasons []string) []string {
+		if len(reasons) > 0 && o.needsLogin(r) && !direct(r) {
 			if _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
-				reasons = []string{"log in to see the reasons"}
+				return []string{"log in to see the reasons"}
 			}
 		}
+		return reasons
 	}
-	writeJSON(w, status, readiness{len(reasons) == 0, reasons})
+	if reasons := o.NotReady(); len(reasons) > 0 {
+		writeJSON(w, http.StatusServiceUnavailable, readiness{Reasons: shown(reasons)})
+		return
+	}
+	answer := readiness{Ready: true}
+	if o.Critical != nil {
+		answer.Critical = shown(o.Critical())
+	}
+	writeJSON(w, http.StatusOK, answer)
 }
 
 func (o Options) metrics(w http.ResponseWriter, r *http.Request) {

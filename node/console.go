@@ -70,6 +70,14 @@ func (n *Node) notReady() []string {
 	return reasons
 }
 
+// splits lists the other clusters at this broker's join addresses. Call it only on a ready node.
+func (n *Node) splits() []string {
+	if n.member == nil {
+		return nil
+	}
+	return n.member.Splits()
+}
+
 // loopbackHTTP reports whether only this machine can reach the HTTP port.
 func (n *Node) loopbackHTTP() bool {
 	host, _, err := net.SplitHostPort(n.o.Config.HTTPAddr)

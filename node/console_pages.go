@@ -58,7 +58,7 @@ func monitoringHandler(n *Node, logins *httpLogins) http.Handler {
 	c := n.o.Config
 	o := console.Options{
 		Metrics: metricsHandler(n), NotReady: n.notReady, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
-		Hosts: c.HTTPHosts,
+		Hosts: c.HTTPHosts, Critical: n.splits,
 	}
 	if httpNeedsLogin(n) {
 		o.Authorize = func(r *http.Request, op acl.Operation) (*http.Request, int) { return authorizeHTTP(logins, r, op) }

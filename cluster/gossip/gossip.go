@@ -217,29 +217,6 @@ func (g *Gossip) rejoin(ctx context.Context) error {
 	}
 }
 
-// dialMissing dials each address and records the strangers. It returns a *ForeignClusterError if there is one.
-func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (stranger error) {
-	strangers := map[string]uuid.UUID{}
-	for _, addr := range addrs {
-		var foreign *ForeignClusterError
-		if _, err := g.Join(ctx, []string{addr}); errors.As(err, &foreign) {
-			strangers[addr], stranger = foreign.Other, err
-		} else if err != nil {
-			g.o.Logger.Debug("gossip: a missing broker cannot be reached", "err", err)
-		}
-	}
-	g.strangers.Store(&strangers)
-	return stranger
-}
-
-// Strangers are the ids of other clusters that answered when the missing brokers were last dialled, by address.
-func (g *Gossip) Strangers() map[string]uuid.UUID {
-	if m := g.strangers.Load(); m != nil {
-		return *m
-	}
-	return nil
-}
-
 // Join dials addresses, HOST:PORT, of members and exchanges what both know. A name may stand for
 // several members, as a headless service does, and all are dialled. Join returns how many answered;
 // an error only when none did.
@@ -247,28 +224,38 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	joined := 0
 	var errs []error
 	for _, addr := range addrs {
-		targets, err := g.targets(ctx, addr)
-		var reasons []string
-		if err != nil {
-			errs, reasons = append(errs, err), append(reasons, explain(addr, addr, err))
+		n, failed := g.join(ctx, addr)
+		joined, errs = joined+n, append(errs, failed...)
+		if ctx.Err() != nil {
+			return joined, ctx.Err()
 		}
-		for _, target := range targets {
-			if ctx.Err() != nil {
-				return joined, ctx.Err()
-			}
-			if err := g.exchange(target); err != nil {
-				errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
-				reasons = append(reasons, explain(addr, target, err))
-			} else {
-				joined++
-			}
-		}
-		g.failures.note(addr, reasons)
 	}
 	if joined > 0 {
 		return joined, nil
 	}
 	return 0, errors.Join(errs...)
+}
+
+// join dials the members behind one address. It returns how many answered, and why others did not.
+func (g *Gossip) join(ctx context.Context, addr string) (joined int, errs []error) {
+	targets, err := g.targets(ctx, addr)
+	var reasons []string
+	if err != nil {
+		errs, reasons = append(errs, err), append(reasons, explain(addr, addr, err))
+	}
+	for _, target := range targets {
+		if ctx.Err() != nil {
+			return joined, errs
+		}
+		if err := g.exchange(target); err != nil {
+			errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
+			reasons = append(reasons, explain(addr, target, err))
+		} else {
+			joined++
+		}
+	}
+	g.failures.note(addr, reasons)
+	return joined, errs
 }
 
 // targets resolves HOST:PORT to the IP:PORT of each member behind it, without this one.

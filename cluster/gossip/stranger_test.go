@@ -3,6 +3,7 @@ package gossip
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
 )
@@ -49,4 +50,19 @@ func TestRegisteredBrokerReportsAStrangerUntilItIsGone(t *testing.T) {
 	testkit.Eventually(t, "the stranger is reported", func() bool { return g.Strangers()[addr] == stranger.Meta().ClusterID })
 	stranger.stop()
 	testkit.Eventually(t, "the report ends", func() bool { return len(g.Strangers()) == 0 })
+}
+
+func TestBothSidesKeepReportingEachOther(t *testing.T) {
+	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	own := newID(t)
+	g := start(t, Options{Meta: Meta{ClusterID: own, Broker: 1}})
+	for _, missing := range [][]string{{stranger.Addr()}, nil} { // it then has met its own cluster
+		if err := g.dialMissing(t.Context(), missing); err == nil || len(g.Strangers()) != 1 {
+			t.Errorf("missing %v: %v, strangers %v", missing, err, g.Strangers())
+		}
+	}
+	testkit.Eventually(t, "the visitor is reported", func() bool { return stranger.Visitors(time.Now())[g.Addr()] == own })
+	if twice, old := g.Visitors(time.Now()), stranger.Visitors(time.Now().Add(2*refusalMemory)); len(twice)+len(old) > 0 {
+		t.Errorf("reported twice: %v; never forgotten: %v", twice, old)
+	}
 }

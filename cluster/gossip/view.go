@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -22,7 +23,9 @@ type ForeignClusterError struct {
 }
 
 func (e *ForeignClusterError) Error() string {
-	return fmt.Sprintf("%s belongs to cluster %s, this broker to %s: take its address out of --join, and give each cluster a --cluster-name of its own",
+	return fmt.Sprintf("%s belongs to cluster %s, this broker to %s, and clusters never merge. If one cluster was "+
+		"meant, stop the brokers of all clusters but one, move their data directories away, and start them again. "+
+		"If not, take the other cluster's addresses out of --join, and give each a --cluster-name of its own",
 		e.Member.who(), e.Other, e.Own)
 }
 
@@ -35,13 +38,14 @@ type view struct {
 
 	mu struct {
 		sync.Mutex
-		own     Meta
-		present map[string]Member // by name; the living
-		events  []event           // not delivered yet; at most one for each member and state
-		refused *ForeignClusterError
-		foreign map[uuid.UUID]bool // clusters that were refused: one line in the log for each
-		heard   map[string]uint64  // value of count at a member's last update
-		count   uint64
+		own      Meta
+		present  map[string]Member // by name; the living
+		events   []event           // not delivered yet; at most one for each member and state
+		refused  *ForeignClusterError
+		foreign  map[uuid.UUID]bool // clusters that were refused: one line in the log for each
+		refusals map[string]refused // by gossip address, until a member is admitted there
+		heard    map[string]uint64  // value of count at a member's last update
+		count    uint64
 	}
 }
 
@@ -54,6 +58,7 @@ func newView(self string, own Meta, log *slog.Logger) *view {
 	v := &view{self: self, log: log, wake: make(chan struct{}, 1)}
 	v.mu.own = own
 	v.mu.present, v.mu.heard, v.mu.foreign = map[string]Member{}, map[string]uint64{}, map[uuid.UUID]bool{}
+	v.mu.refusals = map[string]refused{}
 	return v
 }
 
@@ -120,11 +125,13 @@ func (v *view) admit(n *memberlist.Node) error {
 		if _, known := v.mu.present[n.Name]; !known && len(v.mu.present) >= maxMembers {
 			return fmt.Errorf("more than %d members", maxMembers)
 		}
+		delete(v.mu.refusals, n.Address())
 		return nil
 	}
+	v.noteRefusalLocked(n.Address(), m.ClusterID, time.Now())
 	refusal := &ForeignClusterError{Own: cluster, Other: m.ClusterID, Member: m}
 	v.mu.refused = refusal
-	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < 64 {
+	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxStrangers {
 		v.mu.foreign[m.ClusterID] = true
 		v.push(event{member: Member{Meta: m}}) // deliver logs it: a logger may block
 	}

@@ -2,7 +2,6 @@ package kctlapi
 
 import (
 	"context"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -146,6 +145,15 @@ func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
 	}
 }
 
+// describeNode adds to DescribeNode what depends on the caller's listener.
+func (h *Handlers) describeNode(c *protocol.Call, _ private.Empty) {
+	node := h.DescribeNode()
+	if bound := h.o.Bound(c.Conn().Listener); bound != nil {
+		node.Bound = bound.String()
+	}
+	private.DescribeNode.Reply(c, node)
+}
+
 // DescribeNode describes this broker.
 func (h *Handlers) DescribeNode() private.Node {
 	stats := h.o.Quorum.Stats()
@@ -164,11 +172,7 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}
 	if h.o.Member != nil {
-		out.Keys = h.o.Member.Keys()
-		strangers := h.o.Member.Gossip().Strangers()
-		for _, addr := range slices.Sorted(maps.Keys(strangers)) {
-			out.Strangers = append(out.Strangers, private.Stranger{Addr: addr, ClusterID: strangers[addr].String()})
-		}
+		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.Strangers(), h.o.Member.AloneOf()
 	}
 	for _, c := range h.o.Certs.Status() {
 		out.Certificates = append(out.Certificates, private.Certificate(c))

@@ -2,6 +2,7 @@
 package kctlapi
 
 import (
+	"net"
 	"time"
 
 	"github.com/karstlog/karst/broker"
@@ -37,6 +38,8 @@ type Options struct {
 	Mirrors  *control.Service
 	Archive  *Archive // nil without a store
 	Restores Restores
+	// Bound returns the address on which a client listener listens; nil for an unknown name.
+	Bound func(listener string) net.Addr
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 	Security      func() *private.Security // nil: not reported
@@ -65,13 +68,14 @@ func New(o Options) *Handlers {
 // APIs returns the rows for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
 	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
+	noLogs := private.Logs{Failure: busy, Broker: int32(h.o.ID), Logs: []private.Log{}}
 	return append([]protocol.API{
 		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
-		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.DescribeNode()) }),
+		private.DescribeNode.Route(h.describeNode),
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.remove),
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
-		private.DescribeLogs.QueueCall(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
+		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Revoke.Route(h.revoke),
 	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)

@@ -60,6 +60,8 @@ type Member struct {
 	keys       keys
 	admitted   addresses
 	admissions chan admission
+
+	startedAlone atomic.Bool // although karst.bootstrap.expect is more than 1
 }
 
 // Open binds the cluster port and starts gossip.
@@ -144,6 +146,7 @@ func (m *Member) Serve(c *cluster.Cluster) error {
 		m.observeGossip(g, gossip.Alive)
 	}
 	m.o.Start("new brokers", m.admit)
+	m.noteIfAlone()
 	self := m.self.Load()
 	return m.publish(self.ClusterID, self.Broker)
 }

@@ -39,6 +39,7 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 		Name:  "health",
 		Usage: "check whether a broker is ready for clients",
 		Description: cmdline.Describe("Asks /readyz. Meant for the broker on the same machine or in the same container. "+
+			"It also fails if the broker is ready, but another cluster answers at one of its join addresses. "+
 			"It finds out whether the port uses TLS. It sends no secret, and verifies the certificate only with --ca.",
 			"kctl check health",
 			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s",
@@ -80,7 +81,7 @@ func dialable(addr string) string {
 	return addr
 }
 
-// askReady returns why a broker is not ready; nothing when it is. Without roots it accepts any
+// askReady returns why a broker is not ready, or what is critical. Without roots it accepts any
 // certificate, as the probes of Kubernetes do: a probe dials an address that no certificate names.
 func askReady(ctx context.Context, addr string, secure bool, roots *x509.CertPool) ([]string, error) {
 	url := "http://" + addr + "/readyz"
@@ -104,8 +105,9 @@ func askReady(ctx context.Context, addr string, secure bool, roots *x509.CertPoo
 		return askReady(ctx, addr, true, roots)
 	}
 	var answer struct {
-		Ready   bool     `json:"ready"`
-		Reasons []string `json:"reasons"`
+		Ready    bool     `json:"ready"`
+		Reasons  []string `json:"reasons"`
+		Critical []string `json:"critical"`
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&answer); err != nil {
 		return nil, fmt.Errorf("answer of %s: %w", addr, err)
@@ -113,7 +115,7 @@ func askReady(ctx context.Context, addr string, secure bool, roots *x509.CertPoo
 	if !answer.Ready && len(answer.Reasons) == 0 {
 		return []string{"not ready"}, nil
 	}
-	return answer.Reasons, nil
+	return append(answer.Reasons, answer.Critical...), nil
 }
 
 // report prints the result of a check, or returns it as an error with the check's status.

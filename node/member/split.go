@@ -1,0 +1,61 @@
+package member
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A broker that has once started alone is a cluster for good, whatever settings it is given later.
+// Such a broker keeps running, because it may hold records, and reports what shows that more was
+// meant.
+
+// AloneOf returns karst.bootstrap.expect if that is more than 1, and the broker has been alone
+// since its start. Otherwise it returns 0. A cluster that is being shrunk to one broker thus has no
+// finding until the restart that can change the setting.
+func (m *Member) AloneOf() int32 {
+	if !m.startedAlone.Load() || !m.alone() {
+		return 0
+	}
+	return m.o.Config.Cluster.BootstrapExpect
+}
+
+func (m *Member) alone() bool {
+	q := m.quorum.Load()
+	servers, _ := q.Servers() // it fails only while the node stops
+	return len(servers) == 1 && len(q.Image().Brokers()) <= 1
+}
+
+func (m *Member) noteIfAlone() {
+	if expect := m.o.Config.Cluster.BootstrapExpect; expect > 1 && m.alone() {
+		m.startedAlone.Store(true)
+		m.o.Logger.Warn("this broker is a cluster of its own: karst.bootstrap.expect counts only with an empty "+
+			"data directory; `kctl doctor` says what to do", "expect", expect)
+	}
+}
+
+// Strangers lists the brokers of other clusters that gossip has met, those that it dials first.
+func (m *Member) Strangers() (all []private.Stranger) {
+	add := func(clusters map[string]uuid.UUID, visitor bool) {
+		for _, addr := range slices.Sorted(maps.Keys(clusters)) {
+			all = append(all, private.Stranger{Addr: addr, ClusterID: clusters[addr].String(), Visitor: visitor})
+		}
+	}
+	add(m.gossip.Strangers(), false)
+	add(m.gossip.Visitors(time.Now()), true)
+	return all
+}
+
+// Splits has a sentence for each join address at which another cluster answers.
+func (m *Member) Splits() (lines []string) {
+	for _, s := range m.Strangers() {
+		if !s.Visitor {
+			lines = append(lines, fmt.Sprintf("the join address %s belongs to another cluster, %s", s.Addr, s.ClusterID))
+		}
+	}
+	return lines
+}
