@@ -20,6 +20,7 @@ type placeCase struct {
 	covers     string // hosts of the cluster port's certificate; empty: none
 	data       string // "release" or "own": who wrote the data of this member; empty: new data
 	busy       string // an address that another process listens on
+	forLater   bool
 	// The listener, the HTTP port and the cluster port as they are bound, and the hosts that
 	// other brokers are told for the cluster port and for gossip.
 	binds, told     string
@@ -47,6 +48,7 @@ func (c placeCase) options(t *testing.T) Options {
 			keyStore(t, c.covers))
 	}
 	o := loadCase{file: strings.ReplaceAll(file, " ", "\n")}.options(t)
+	o.ForLater = c.forLater
 	o.host.inUse = func(addr string) bool { return addr == c.busy }
 	o.host.lookup = func(name string) []netip.Addr {
 		return addrs(map[string]string{
@@ -116,6 +118,10 @@ func TestANameThatIsLoopbackHereListensWhereOthersReachIt(t *testing.T) {
 		{
 			name: "a proxy has the port", file: debian + "karst.join=k2:7946", busy: ":9644",
 			binds: ":9092 debian:9644 :9093", told: "debian 192.0.2.1", warned: "port 9644 is in use",
+		},
+		{
+			name: "validated beside the running broker", file: debian + "karst.join=k2:7946", busy: ":9092",
+			forLater: true, binds: wide, told: "debian 192.0.2.1",
 		},
 		{
 			name: "two lines in hosts", file: "listeners=both:9092 karst.join=k2:7946",

@@ -39,6 +39,9 @@ type Options struct {
 	AsKafka bool
 	// Embedded is for a broker inside another program: doubtful settings are warnings, never errors.
 	Embedded bool
+	// ForLater says that no broker starts now. Ports that are in use do not count then: the broker
+	// that these settings are for may hold them.
+	ForLater bool
 
 	host *Host // nil: this machine
 }
@@ -112,6 +115,9 @@ func Load(o Options) (*Loaded, error) {
 	l := &loader{
 		Loaded: &Loaded{Static: map[string]string{}, Sources: map[string]string{}},
 		o:      o, host: cmp.Or(o.host, LocalHost()), used: map[string]bool{}, rejected: map[string]string{},
+	}
+	if o.ForLater {
+		l.host.inUse = func(string) bool { return false }
 	}
 	l.detectImage()
 	if err := l.read(); err != nil {

@@ -166,7 +166,7 @@ func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
 		return nil, err
 	}
 	loaded, err := settings.Load(settings.Options{
-		File: c.Args().First(), Strict: c.Bool("strict"),
+		File: c.Args().First(), Strict: c.Bool("strict"), ForLater: true,
 		ReadFile: func(name string) ([]byte, error) {
 			if name == "-" {
 				return io.ReadAll(s.In)
