@@ -11,7 +11,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -19,7 +21,21 @@ var mirrorTones = map[string]page.Tone{
 	private.Mirroring: page.Good, private.Paused: page.Warn, private.Stopping: page.Warn, private.Failed: page.Bad,
 }
 
-func mirrorState(state string) page.Badge { return badge(cmp.Or(mirrorTones[state], page.Info), state) }
+// mirrorState is not green while the source does not answer.
+func mirrorState(state string, l private.MirrorLag) page.Badge {
+	if l.Last != nil && state == private.Mirroring {
+		return badge(page.Warn, state)
+	}
+	return badge(cmp.Or(mirrorTones[state], page.Info), state)
+}
+
+func lagCell(l private.MirrorLag) any {
+	if l.Last == nil {
+		return l.LagRecords
+	}
+	unknown := page.Hinted{Value: toneIf(true, page.Warn, readmodel.Unknown), Hint: mirrorops.LastLagText(*l.Last)}
+	return page.Shown{As: unknown, Export: l.LagRecords}
+}
 
 func mirrorLink(text, name string) page.Link {
 	return link(text, "/mirrors?mirror="+url.QueryEscape(name))
@@ -65,8 +81,8 @@ func mirrorsPage(v *visit) error {
 	var rows [][]any
 	for _, m := range mirrors {
 		rows = append(rows, slices.Concat(
-			[]any{mirrorLink(m.Name, m.Name), mirrorState(m.State), m.Settings["bootstrap.servers"], len(m.Topics)},
-			progressCells(m.MirrorLag, hasEnded(m))))
+			[]any{mirrorLink(m.Name, m.Name), mirrorState(m.State, m.MirrorLag), m.Settings["bootstrap.servers"]},
+			[]any{len(m.Topics)}, progressCells(m.MirrorLag, hasEnded(m))))
 	}
 	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns, rows)
 	showMirrorFindings(v, mirrors)
@@ -83,13 +99,13 @@ func progressCells(l private.MirrorLag, ended bool) []any {
 		return make([]any, 5)
 	}
 	copied := page.Percent(100)
-	if l.LagRecords < 0 {
+	if l.LagRecords < 0 || l.Last != nil {
 		copied = -1
 	} else if l.LagRecords > 0 {
 		copied = page.Percent(min(99, 100*float64(l.Records)/float64(l.Records+l.LagRecords)))
 	}
 	return []any{
-		page.Progress(copied), l.LagRecords, page.Millis(l.LagMs), page.Rate(l.BytesPerSecond), page.Millis(l.LeftMs),
+		page.Progress(copied), lagCell(l), page.Millis(l.LagMs), page.Rate(l.BytesPerSecond), page.Millis(l.LeftMs),
 	}
 }
 
@@ -110,7 +126,7 @@ func tableIfAny(v *visit, title, columns string, rows [][]any) {
 func showMirror(v *visit, m private.Mirror) {
 	v.Title, v.Command = m.Name, "kctl mirror status "+m.Name
 	progress := progressCells(m.MirrorLag, hasEnded(m))
-	v.Tile("State", mirrorState(m.State))
+	v.Tile("State", mirrorState(m.State, m.MirrorLag))
 	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
 		v.Tile(label, progress[i])
 	}
@@ -140,14 +156,15 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 			continue
 		}
 		topics = append(topics, slices.Concat(
-			[]any{topicLink(t.Name), mirrorState(t.State), t.PartitionCount}, progressCells(t.MirrorLag, t.Ended())))
+			[]any{topicLink(t.Name), mirrorState(t.State, t.MirrorLag), t.PartitionCount},
+			progressCells(t.MirrorLag, t.Ended())))
 		for _, p := range t.Partitions {
 			if t.Ended() {
 				break
 			}
 			partitions = append(partitions, []any{
-				t.Name, page.ID(p.Partition), mirrorState(p.State), brokerLink(p.Leader), page.ID(p.HighWatermark),
-				page.ID(p.SourceEnd), p.LagRecords, page.Millis(p.LagMs), p.Error,
+				t.Name, page.ID(p.Partition), mirrorState(p.State, p.MirrorLag), brokerLink(p.Leader),
+				page.ID(p.HighWatermark), page.ID(p.SourceEnd), lagCell(p.MirrorLag), page.Millis(p.LagMs), p.Error,
 			})
 		}
 		for _, p := range t.Pending {

@@ -64,7 +64,42 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	if n := states[private.Returned]; n > 0 && n == len(s.Topics) {
 		s.State = private.Returned
 	}
+	markStale(&s)
 	return s
+}
+
+// markStale keeps a source that does not answer from looking caught up: its leaders know only the
+// ends that it last told them. It runs on the sums, so that a known lag above 0 stays a number.
+func markStale(s *private.Mirror) {
+	mark := func(l *private.MirrorLag) {
+		age := s.PolledMs
+		switch {
+		case l.LagRecords < 0:
+			return
+		case l.LagRecords == 0 && l.LagMs > 0: // a leader has had no answer for silentAfter
+			age = l.LagMs
+		case s.SourceError == "":
+			return
+		}
+		l.Last = &private.LastLag{Records: l.LagRecords, AgeMs: age}
+		l.RecordsPerSecond, l.BytesPerSecond, l.LeftMs = 0, 0, -1
+		if l.LagRecords == 0 {
+			l.LagRecords, l.LagMs = -1, age
+		}
+	}
+	for i := range s.Topics {
+		t := &s.Topics[i]
+		if t.Ended() || t.Deleted {
+			continue
+		}
+		mark(&t.MirrorLag)
+		for j := range t.Partitions {
+			mark(&t.Partitions[j].MirrorLag)
+		}
+	}
+	if s.Copies() {
+		mark(&s.MirrorLag)
+	}
 }
 
 func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g Gathered, o StatusOptions,

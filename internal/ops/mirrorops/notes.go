@@ -105,3 +105,12 @@ func ofKind(kind string, given []private.MirrorNote) (notes []Note) {
 	}
 	return notes
 }
+
+// LastLagText tells the last known lag of a mirror whose source does not answer.
+func LastLagText(l private.LastLag) string {
+	text := humanize.Count(l.Records, "record") + " when the source last answered"
+	if l.AgeMs >= 0 {
+		text += ", " + humanize.Duration(time.Duration(l.AgeMs)*time.Millisecond) + " ago"
+	}
+	return text
+}
