@@ -10,7 +10,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
@@ -42,9 +44,16 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 	return page.Shown{As: shown, Export: state}
 }
 
-// tellAbsences says on every page which brokers are away, after the page has had its own word.
+// tellAbsences says on every page that the controller or brokers are away, after the page has had
+// its own word.
 func tellAbsences(v *visit) {
-	if v.view == nil || len(v.view.Silent) == 0 { // a stream drops its view
+	if v.view == nil { // a stream drops its view
+		return
+	}
+	if v.view.Controller < 0 {
+		v.Incomplete(noControllerNote(v.view.LastContact))
+	}
+	if len(v.view.Silent) == 0 {
 		return
 	}
 	if v.Leading == nil && v.operator() {
@@ -59,6 +68,15 @@ func tellAbsences(v *visit) {
 	}
 }
 
+func noControllerNote(lastContact time.Duration) string {
+	age := ""
+	if lastContact > 0 {
+		age = ", " + humanize.Duration(lastContact) + " ago"
+	}
+	return "The cluster has no controller. Nothing can be changed, and leaders and in-sync replicas are " +
+		"what this broker last knew" + age + "."
+}
+
 func brokersPage(v *visit) error {
 	var largest int64
 	for _, b := range v.view.Brokers {
@@ -71,7 +89,7 @@ func brokersPage(v *visit) error {
 			name.Hint = "controller"
 		}
 		rows = append(rows, []any{
-			name, brokerState(v, b.ID, b.State), addressesOf(v, b.ID), b.Rack, b.Leaders, b.Replicas,
+			name, brokerState(v, b.ID, b.State), addressesOf(v, b.ID), b.Rack, lastKnown(v, b.Leaders), b.Replicas,
 			page.Bar{Value: page.Bytes(b.Size), Of: largest},
 			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
 		})
@@ -96,7 +114,7 @@ func brokerPage(v *visit) error {
 	if b.Rack != "" {
 		v.Tile("Rack", b.Rack)
 	}
-	v.Tile("Leaders", b.Leaders)
+	v.Tile("Leaders", lastKnown(v, b.Leaders))
 	v.Tile("Replicas", b.Replicas)
 	if b.Node == nil {
 		absentBroker(v, b)
@@ -142,7 +160,7 @@ func drainForm(v *visit, b readmodel.Broker) {
 // absentBroker shows what the others know: since when it is away, what to do, and who misses it.
 func absentBroker(v *visit, b readmodel.Broker) {
 	if b.State != "fenced" {
-		v.Note(page.Warn, "No report: "+b.Silent)
+		v.Note(page.Warn, "No report: "+fault.Plain(b.Silent))
 	}
 	found := health.Examine(&health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}, health.Checks())
 	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {

@@ -107,7 +107,8 @@ func TestTroubleLooksLikeTrouble(t *testing.T) {
 	u.await(200, "/brokers?format=csv", "\n3,fenced,")
 	u.matches("/topic?name=t", "3 partitions lack a replica", `pill bad">3 down<`)
 	c.Broker(2).Stop()
-	u.matches("/?format=json", `"leaderless":null`, `"under_replicated":null`, "has no controller")
+	u.matches("/?format=json", `"leaderless":[1-9]`, `"under_replicated":[1-9]`, "has no controller")
+	u.matches("/", `<dt>Leaderless</dt>\s*<dd>.{0,80}unknown.{0,40}was [1-9]`, "what this broker last knew, .* ago")
 	u.await(200, "/topics?format=csv", "\nt,unknown,")
 }
 

@@ -39,7 +39,7 @@ func showSomeFindings(v *visit, found []health.Finding) {
 
 func findingRow(f health.Finding, exportedAs string) []any {
 	var severity any = badge(tones[f.Severity], string(f.Severity))
-	if f.Cause != "" { // it stands below its cause
+	if f.Below() {
 		severity = page.Shown{As: page.Toned{Tone: tones[f.Severity], Value: "↳ so"}, Export: string(f.Severity)}
 	}
 	return []any{

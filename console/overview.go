@@ -31,10 +31,26 @@ func toneIf(trouble bool, tone page.Tone, value any) any {
 // troubleCount shows a number of partitions that should be 0. The metadata does not tell it while
 // there is no controller, or while a broker is silent and not yet fenced.
 func troubleCount(v *visit, n int, tone page.Tone) any {
-	if v.view.Controller < 0 || !v.view.Size.Known() && n == 0 {
+	if v.view.Controller < 0 {
+		return lastKnown(v, n)
+	}
+	if !v.view.Size.Known() && n == 0 {
 		return toneIf(true, page.Warn, readmodel.Unknown)
 	}
 	return toneIf(n > 0, tone, n)
+}
+
+// lastKnown shows a count of the metadata, which is unknown without a controller. Exports keep a
+// count above 0, as kctl does.
+func lastKnown(v *visit, n int) any {
+	if v.view.Controller >= 0 {
+		return n
+	}
+	shown := page.Hinted{Value: toneIf(true, page.Warn, readmodel.Unknown), Hint: fmt.Sprint("was ", n)}
+	if n == 0 {
+		return shown
+	}
+	return page.Shown{As: shown, Export: n}
 }
 
 // stored is a size on all disks, which lacks the part of dead brokers.

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
@@ -80,14 +81,14 @@ func statusOf(err error) int {
 func (v *visit) fail(err error) {
 	if err != nil {
 		v.Status = statusOf(err)
-		v.Note(page.Bad, page.Clip(err.Error(), 1000))
+		v.Note(page.Bad, page.Clip(fault.Plain(err.Error()), 1000))
 	}
 }
 
 // partial reports an error that leaves the rest of the page valid.
 func (v *visit) partial(err error) {
 	if err != nil {
-		v.Incomplete("This page is incomplete: " + page.Clip(err.Error(), 1000))
+		v.Incomplete("This page is incomplete: " + page.Clip(fault.Plain(err.Error()), 1000))
 	}
 }
 

@@ -134,6 +134,8 @@ func (m *Model) gather(ctx context.Context, since time.Time) (*View, time.Time) 
 	v.At, v.Controller = at, int32(metadata.NoBroker)
 	if leader, ok := m.o.Quorum.Leader(); ok {
 		v.Controller = int32(leader)
+	} else {
+		v.LastContact = m.o.Quorum.Stats().LastContact
 	}
 	return v, at.Add(-age)
 }

@@ -47,11 +47,13 @@ func (c Count) MarshalJSON() ([]byte, error) {
 type View struct {
 	At         time.Time
 	Image      *metadata.Image
-	Controller int32    // -1: none
-	Brokers    []Broker // by id
-	Topics     []Topic  // by name
-	Groups     []Group  // by id
-	Clients    []Client // by client id
+	Controller int32 // -1: none
+	// LastContact is how long ago this broker last heard of a controller, if it has none; -1: never.
+	LastContact time.Duration
+	Brokers     []Broker // by id
+	Topics      []Topic  // by name
+	Groups      []Group  // by id
+	Clients     []Client // by client id
 	// Silent lists the brokers that did not report. Their groups and clients are missing.
 	Silent []int32
 	// GroupsComplete reports whether every coordinator has listed its groups.
@@ -233,7 +235,7 @@ type Client struct {
 // Event is a change of the metadata that this broker has seen since it started.
 type Event struct {
 	At    time.Time `json:"time"`
-	Kind  string    `json:"kind"`            // broker, topic, election, isr, config
+	Kind  string    `json:"kind"`            // broker, topic, election, isr, config, user
 	Topic string    `json:"topic,omitempty"` // empty for other subjects
 	Text  string    `json:"text"`
 }
