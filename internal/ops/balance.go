@@ -38,7 +38,7 @@ func BalanceAt(ctx context.Context, c Client, controller int32) (private.Balance
 	defer cancel()
 	a, err := private.DescribeBalance.Call(ctx, c.Kafka.Broker(int(controller)), private.BalanceRequest{})
 	if err = cmp.Or(err, a.Err()); err != nil {
-		return private.Balance{}, []health.Gap{{What: "the balance of the brokers", Why: err.Error()}}
+		return private.Balance{}, []health.Gap{GapOf("the balance of the brokers", err)}
 	}
 	return a, nil
 }

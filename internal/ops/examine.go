@@ -4,13 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
@@ -58,21 +63,52 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	return s, nil
 }
 
+// GapOf is the gap that a failed request leaves.
+func GapOf(what string, err error) health.Gap {
+	return health.Gap{
+		What: what, Why: strings.ReplaceAll(fault.Text(err), "\n", "; "),
+		Excused: fault.IsDenied(err) || fault.IsUnsupported(err),
+	}
+}
+
+// failures collects the errors of single topics, so that a thousand with one cause are one gap.
+type failures map[int16][]string // by error code
+
+func (f failures) gaps(what string) (gaps []health.Gap) {
+	for _, code := range slices.Sorted(maps.Keys(f)) {
+		gaps = append(gaps, GapOf(what+" of "+humanize.Count(len(f[code]), "topic"),
+			fault.About(f[code][0], kerr.ErrorForCode(code))))
+	}
+	return gaps
+}
+
+// add ignores success, and a topic that has been deleted meanwhile.
+func (f failures) add(topic string, code int16) {
+	if code != 0 && code != kerr.UnknownTopicOrPartition.Code {
+		f[code] = append(f[code], topic)
+	}
+}
+
 // LookAgain sets Later if a check wants it, which takes up to two seconds and another survey. If
-// that fails, the first look stands.
+// that fails, the first look stands, with a gap.
 func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []health.Check) {
 	pause := s.SecondLook(checks)
-	if pause == 0 || !tick.Sleep(ctx.Done(), pause) {
+	if pause == 0 {
 		return
 	}
 	var cluster health.Cluster
-	if len(s.Nodes) > 0 {
-		var err error
-		if cluster, err = c.Survey(ctx); err != nil {
-			return
-		}
+	var err error
+	if !tick.Sleep(ctx.Done(), pause) {
+		err = ctx.Err()
+	} else if len(s.Nodes) > 0 {
+		cluster, err = c.Survey(ctx)
 	}
-	s.Later, _ = c.Gather(ctx, cluster, health.WithoutGroups(checks))
+	if err == nil {
+		s.Later, err = c.Gather(ctx, cluster, health.WithoutGroups(checks))
+	}
+	if err != nil {
+		s.Gaps = append(s.Gaps, GapOf("what only a second look shows", err))
+	}
 }
 
 // ask sends a request that any broker can answer to the controller if that responds. Its metadata is
@@ -102,9 +138,13 @@ func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
 	for _, b := range resp.Brokers {
 		s.Live = append(s.Live, health.Listener{Broker: b.NodeID, Host: b.Host, Port: b.Port})
 	}
+	failed := failures{}
 	for _, t := range resp.Topics {
 		if t.Topic == nil {
 			continue
+		}
+		if len(t.Partitions) == 0 { // otherwise they show what the error means
+			failed.add(*t.Topic, t.ErrorCode)
 		}
 		topic := health.Topic{Name: *t.Topic, Internal: t.IsInternal}
 		topic.Partitions = slices.Grow(topic.Partitions, len(t.Partitions))
@@ -115,6 +155,7 @@ func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
 		slices.SortFunc(topic.Partitions, func(a, b health.Partition) int { return cmp.Compare(a.Index, b.Index) })
 		s.Topics = append(s.Topics, topic)
 	}
+	s.Gaps = append(s.Gaps, failed.gaps("partitions")...)
 	slices.SortFunc(s.Live, func(a, b health.Listener) int { return cmp.Compare(a.Broker, b.Broker) })
 	slices.SortFunc(s.Topics, func(a, b health.Topic) int { return cmp.Compare(a.Name, b.Name) })
 	return nil
@@ -130,7 +171,6 @@ func topicIn(s *health.Snapshot, name string) *health.Topic {
 	return &s.Topics[i]
 }
 
-// gatherSettings leaves out the topics whose settings the user may not describe.
 func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	const minISR, unclean, policy = "min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy"
 	req := kmsg.NewPtrDescribeConfigsRequest()
@@ -144,10 +184,12 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	}
 	resp, err := req.RequestWith(ctx, c.ask(s))
 	if err != nil {
-		s.Gaps = append(s.Gaps, health.Gap{What: "settings of topics", Why: err.Error()})
+		s.Gaps = append(s.Gaps, GapOf("settings of topics", err))
 		return
 	}
+	failed := failures{}
 	for _, r := range resp.Resources {
+		failed.add(r.ResourceName, r.ErrorCode)
 		t := topicIn(s, r.ResourceName)
 		for _, setting := range r.Configs {
 			switch {
@@ -161,6 +203,7 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 			}
 		}
 	}
+	s.Gaps = append(s.Gaps, failed.gaps("settings")...)
 }
 
 // gatherMoves marks the replicas that reassignments add. Without an answer no replica is excused.
@@ -171,7 +214,11 @@ func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
 	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Kafka)
+	if err == nil {
+		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+	}
 	if err != nil {
+		s.Gaps = append(s.Gaps, GapOf("running moves", err))
 		return
 	}
 	for _, moved := range resp.Topics {
@@ -185,7 +232,7 @@ func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
 }
 
 // askEach asks brokers at once, so that one which does not answer cannot hide the others.
-func askEach[A any](ctx context.Context, ids []int32, ask func(context.Context, int32) (A, error)) ([]A, []error) {
+func askEach[B, A any](ctx context.Context, ids []B, ask func(context.Context, B) (A, error)) ([]A, []error) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
 	answers, errs := make([]A, len(ids)), make([]error, len(ids))
@@ -212,14 +259,22 @@ func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
 		req := kmsg.NewPtrDescribeLogDirsRequest()
 		req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
-		return req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+		resp, err := req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+		if err != nil {
+			return nil, err
+		}
+		return resp, kerr.ErrorForCode(resp.ErrorCode)
 	})
 	for i, id := range ids {
 		if errs[i] != nil {
-			s.Gaps = append(s.Gaps, health.Gap{What: "disks of " + health.BrokerSubject(id), Why: errs[i].Error()})
+			s.Gaps = append(s.Gaps, GapOf("disks of "+health.BrokerSubject(id), errs[i]))
 			continue
 		}
 		for _, d := range answers[i].Dirs {
+			if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
+				s.Gaps = append(s.Gaps, GapOf(d.Dir+" of "+health.BrokerSubject(id), err))
+				continue
+			}
 			s.Disks = append(s.Disks, health.Disk{Broker: id, Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes})
 		}
 	}
@@ -231,12 +286,13 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 	}
 	ids := responsive(s)
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
-		return private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+		logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+		return logs, cmp.Or(err, logs.Err())
 	})
 	s.Silent = map[int32]string{}
 	for i, id := range ids {
 		if errs[i] != nil {
-			s.Silent[id] = errs[i].Error()
+			s.Silent[id] = fault.Text(errs[i])
 			continue
 		}
 		s.Logs = append(s.Logs, answers[i])
@@ -253,7 +309,12 @@ func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 	defer cancel()
 	status, err := private.DescribeMirrors.Call(ctx, c.ask(s), private.MirrorsRequest{})
 	if err = cmp.Or(err, status.Err()); err != nil {
-		s.Gaps = append(s.Gaps, health.Gap{What: "mirrors", Why: err.Error()})
+		s.Gaps = append(s.Gaps, GapOf("mirrors", err))
+	}
+	for _, id := range status.Unreached {
+		if _, alive := s.Nodes[id]; alive { // the others are reported as down
+			s.Gaps = append(s.Gaps, health.Gap{What: "mirrors on " + health.BrokerSubject(id), Why: "it has not reported"})
+		}
 	}
 	s.MirrorStatus = status.Mirrors
 }
@@ -261,11 +322,20 @@ func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	lags, err := private.GroupLags.Call(ctx, c.ask(s), private.LagsRequest{Progress: true, Trouble: true})
+	q := private.LagsRequest{Progress: true, Trouble: true}
+	lags, err := private.GroupLags.Call(ctx, c.ask(s), q)
+	if lags.Partial && tick.Sleep(ctx.Done(), health.Settle) { // a coordinator that loads for a moment is no finding
+		lags, err = private.GroupLags.Call(ctx, c.ask(s), q)
+	}
 	switch s.Groups = lags.Progress; {
-	case err != nil && s.Level() > 1:
-		s.Gaps = append(s.Gaps, health.Gap{What: "groups", Why: err.Error()})
+	case err != nil:
+		gap := GapOf("groups", err)
+		gap.Excused = gap.Excused || s.Level() == 1
+		s.Gaps = append(s.Gaps, gap)
 	case lags.Partial:
-		s.Gaps = append(s.Gaps, health.Gap{What: "some groups", Why: "their coordinator is loading or does not answer"})
+		s.Gaps = append(s.Gaps, health.Gap{
+			What: "some groups", Why: "their coordinator is loading or does not answer",
+			Excused: s.Level() == 1, // such a broker reports no groups to the others
+		})
 	}
 }

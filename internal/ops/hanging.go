@@ -74,7 +74,7 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	defer cancel()
 	var err error
 	if s.Hanging, err = c.hanging(ctx, led, s.Logs); err != nil {
-		s.Gaps = append(s.Gaps, health.Gap{What: "hanging transactions", Why: err.Error()})
+		s.Gaps = append(s.Gaps, GapOf(health.HangingGap, err))
 	}
 }
 

@@ -3,11 +3,14 @@ package ops
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -45,14 +48,57 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	return err
 }
 
-// WarnIfStale warns, and reports true, if the cluster has no controller to keep its metadata true.
-func WarnIfStale(ctx context.Context, c Client) bool {
-	sn, err := c.Survey(ctx)
-	if err != nil || sn.Stale() == "" {
-		return false
+// Stale says why what the brokers tell may be old: the cluster has no controller to keep its
+// metadata true. It is empty if the seeds know a controller, or if none answers. It needs no right,
+// and costs one small request to each seed while all is well.
+func (c Client) Stale(ctx context.Context) string {
+	brief, cancel := context.WithTimeout(ctx, outageCheck)
+	defer cancel()
+	lacksController := func(m *kmsg.MetadataResponse) bool { return m != nil && m.Version > 0 && m.ControllerID < 0 }
+	if !slices.ContainsFunc(askSeeds(brief, c.Kafka), lacksController) {
+		return ""
 	}
-	c.Warn("%s", sn.Stale())
-	return true
+	sn, err := c.Survey(ctx)
+	if err != nil || sn.Controller >= 0 { // the user may not ask, or that seed is cut off from the others
+		return "a broker knows no controller: what it tells may be old, and it cannot change anything"
+	}
+	return sn.Stale()
+}
+
+// Split asks the seeds for their cluster, and returns nil if they agree. It needs no right, and
+// works with Apache Kafka too.
+func (c Client) Split(ctx context.Context) health.Split {
+	if len(c.Seeds) < 2 {
+		return nil
+	}
+	all, err := c.Derive(kgo.SeedBrokers(c.Seeds...))
+	if err != nil {
+		return nil // the caller's own client fails in the same way
+	}
+	defer all.Close()
+	var contacts []health.Contact
+	for i, m := range askSeeds(ctx, all) {
+		if m != nil && m.ClusterID != nil {
+			contacts = append(contacts, health.Contact{Addr: c.Seeds[i], ClusterID: *m.ClusterID})
+		}
+	}
+	return health.SplitOf(contacts)
+}
+
+// askSeeds returns each seed's metadata without topics; nil for one that did not answer. A
+// suspended seed delays it by stragglerTimeout.
+func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers, _ := askEach(ctx, cl.SeedBrokers(), func(ctx context.Context, b *kgo.Broker) (*kmsg.MetadataResponse, error) {
+		resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, b)
+		if err != nil {
+			return nil, err
+		}
+		time.AfterFunc(stragglerTimeout, cancel)
+		return resp, nil
+	})
+	return answers
 }
 
 // LeaderSizes asks each live broker how large the replicas are that it leads. It also returns the

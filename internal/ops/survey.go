@@ -27,18 +27,15 @@ func (e *NoAnswerError) Error() string {
 func (e *NoAnswerError) Unwrap() []error { return e.Causes }
 
 // Survey asks all brokers at once and keeps the newest description of the cluster. A silent broker
-// delays it until the cluster has fenced that broker, and by ResponseTimeout at most.
+// delays it until the cluster has fenced that broker, and by ResponseTimeout at most. If several
+// clusters answer, it describes that of the first seed, and sets Split.
 func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
-	sv := &survey{c: c, sn: health.Cluster{Nodes: map[int32]private.Node{}}, answers: make(chan surveyAnswer)}
+	sv := &survey{c: c, answers: make(chan surveyAnswer)}
 	defer sv.close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	seeds := c.Kafka.SeedBrokers()
-	if len(seeds) == len(c.Seeds) { // connect drops seeds that are slow to answer; add then asks those by address
-		sv.asked = slices.Clone(c.Seeds)
-	}
-	for _, b := range seeds {
-		sv.ask(ctx, b)
+	if err := sv.askSeeds(ctx); err != nil {
+		return sv.sn, err
 	}
 	if err := sv.collect(ctx); err != nil {
 		return sv.sn, err
@@ -54,29 +51,70 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 type survey struct {
 	c       Client
 	sn      health.Cluster
-	source  *kgo.Broker // that sent sn.Cluster
-	asked   []string    // addresses
+	source  target         // that sent sn.Cluster
+	asked   []string       // addresses, the seeds first
+	got     []surveyAnswer // without errors, in the order of asked
 	clients []*kgo.Client
 	answers chan surveyAnswer
 	pending int
 	errs    []error
 }
 
+// target is a broker that is asked. addr is empty for a seed that has no advertised address.
+type target struct {
+	broker *kgo.Broker
+	addr   string
+}
+
 type surveyAnswer struct {
-	from    *kgo.Broker
+	from    target
 	node    private.Node
 	cluster private.Cluster
 	err     error
 }
 
-func (sv *survey) ask(ctx context.Context, b *kgo.Broker) {
+// askSeeds also asks the seeds that the client has left out, because they were slow or belong to
+// another cluster.
+func (sv *survey) askSeeds(ctx context.Context) error {
+	seeds := sv.c.Kafka.SeedBrokers()
+	if len(sv.c.Seeds) == 0 {
+		sv.asked = make([]string, len(seeds))
+	} else if len(seeds) == len(sv.c.Seeds) {
+		sv.asked = slices.Clone(sv.c.Seeds)
+	}
+	for i, addr := range sv.asked {
+		sv.ask(ctx, target{seeds[i], addr})
+	}
+	for _, addr := range sv.c.Seeds {
+		if err := sv.askOnce(ctx, addr); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askOnce asks the broker at an address, unless that address has been asked.
+func (sv *survey) askOnce(ctx context.Context, addr string) error {
+	if slices.Contains(sv.asked, addr) {
+		return nil
+	}
+	cl, err := sv.c.Derive(kgo.SeedBrokers(addr))
+	if err != nil {
+		return err
+	}
+	sv.asked, sv.clients = append(sv.asked, addr), append(sv.clients, cl)
+	sv.ask(ctx, target{cl.SeedBrokers()[0], addr})
+	return nil
+}
+
+func (sv *survey) ask(ctx context.Context, to target) {
 	sv.pending++
 	go func() { // collect or close receives the answer
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()
-		a := surveyAnswer{from: b}
-		if a.node, a.err = private.DescribeNode.Call(ctx, b, private.Empty{}); a.err == nil {
-			a.cluster, a.err = private.DescribeCluster.Call(ctx, b, private.Empty{})
+		a := surveyAnswer{from: to}
+		if a.node, a.err = private.DescribeNode.Call(ctx, to.broker, private.Empty{}); a.err == nil {
+			a.cluster, a.err = private.DescribeCluster.Call(ctx, to.broker, private.Empty{})
 		}
 		sv.answers <- a
 	}()
@@ -110,22 +148,42 @@ func (sv *survey) collect(ctx context.Context) error {
 
 // add takes an answer and asks the brokers that it names for the first time.
 func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
-	sv.sn.Nodes[a.node.ID] = a.node
-	if sv.sn.ClusterID == "" || newer(a.cluster, sv.sn.Cluster) || a.from == sv.source && a.cluster.ClusterID != "" {
-		sv.sn.Cluster, sv.source = a.cluster, a.from
-	}
+	sv.got = append(slices.DeleteFunc(sv.got, func(old surveyAnswer) bool {
+		return old.from == a.from && a.cluster.ClusterID != ""
+	}), a)
+	slices.SortStableFunc(sv.got, func(a, b surveyAnswer) int {
+		return slices.Index(sv.asked, a.from.addr) - slices.Index(sv.asked, b.from.addr)
+	})
+	sv.merge()
 	for _, b := range sv.sn.Brokers {
-		if _, responded := sv.sn.Nodes[b.ID]; responded || b.Addr == "" || slices.Contains(sv.asked, b.Addr) {
+		if _, responded := sv.sn.Nodes[b.ID]; responded || b.Addr == "" {
 			continue
 		}
-		cl, err := sv.c.Derive(kgo.SeedBrokers(b.Addr))
-		if err != nil {
+		if err := sv.askOnce(ctx, b.Addr); err != nil {
 			return err
 		}
-		sv.asked, sv.clients = append(sv.asked, b.Addr), append(sv.clients, cl)
-		sv.ask(ctx, cl.SeedBrokers()[0])
 	}
 	return nil
+}
+
+// merge builds the result from the answers of the first cluster. Brokers of other clusters have the
+// same ids, and must not pass for its members. A broker that was too busy names no cluster.
+func (sv *survey) merge() {
+	sv.sn = health.Cluster{Nodes: map[int32]private.Node{}}
+	var contacts []health.Contact
+	for _, a := range sv.got {
+		if id := a.cluster.ClusterID; id != "" {
+			contacts = append(contacts, health.Contact{Addr: cmp.Or(a.from.addr, "this broker"), ClusterID: id})
+			if id != contacts[0].ClusterID {
+				continue
+			}
+		}
+		sv.sn.Nodes[a.node.ID] = a.node
+		if sv.sn.ClusterID == "" || newer(a.cluster, sv.sn.Cluster) {
+			sv.sn.Cluster, sv.source = a.cluster, a.from
+		}
+	}
+	sv.sn.Split = health.SplitOf(contacts)
 }
 
 // close waits for the requests, whose context has ended.

@@ -67,7 +67,7 @@ func LacksController(err error) bool {
 
 // Text is the error with Kafka's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
 func Text(err error) string {
-	text := strings.Replace(err.Error(), clientLacksController, "the cluster has no controller", 1)
+	text := Plain(err.Error())
 	k, ok := errors.AsType[*kerr.Error](err)
 	if !ok {
 		return text

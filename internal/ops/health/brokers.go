@@ -172,20 +172,6 @@ func metadataLag(s *Snapshot) (out []Finding) {
 	return out
 }
 
-func strangers(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
-		for _, other := range m.Node.Strangers {
-			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(m.ID),
-				Evidence: fmt.Sprintf("it looks for its cluster at %s, where a broker of cluster %s answers",
-					other.Addr, other.ClusterID),
-				Fix: "take the address out of --join, and give each cluster a --cluster-name of its own",
-			})
-		}
-	}
-	return out
-}
-
 func levelHeldBack(s *Snapshot) []Finding {
 	text := s.LevelHeldBack()
 	if text == "" {

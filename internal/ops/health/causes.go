@@ -4,14 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 // A broker that is down makes partitions leaderless and replicas late. Those findings keep their
 // ids, since scripts select by them, but they stand below their cause and are not counted.
 
-const brokerDown = "broker-down"
+const brokerDown, noControllerID = "broker-down", "no-controller"
 
 // lostMajority lists the silent voters, if the cluster has no controller because of them. Where the
 // voters are not known, all brokers count.
@@ -52,6 +54,7 @@ func underCauses(found []Finding) []Finding {
 			down = append(down, f.brokers...)
 		}
 	}
+	var out []Finding
 	below := map[int32][]Finding{}
 	found = slices.DeleteFunc(found, func(f Finding) bool {
 		isUp := func(id int32) bool { return !slices.Contains(down, id) }
@@ -62,10 +65,13 @@ func underCauses(found []Finding) []Finding {
 		if !f.ownFix {
 			f.Fix = "start " + f.Cause
 		}
-		below[slices.Max(f.brokers)] = append(below[slices.Max(f.brokers)], f)
+		if f.Below() {
+			below[slices.Max(f.brokers)] = append(below[slices.Max(f.brokers)], f)
+		} else {
+			out = append(out, f)
+		}
 		return true
 	})
-	var out []Finding
 	for _, f := range found {
 		if out = append(out, f); f.ID == brokerDown {
 			out = append(out, below[f.brokers[0]]...)
@@ -73,6 +79,10 @@ func underCauses(found []Finding) []Finding {
 	}
 	return out
 }
+
+// Below reports whether the finding stands below those of its Cause. A missing controller stands
+// first instead, because it makes all that follows doubtful.
+func (f Finding) Below() bool { return f.Cause != "" && f.ID != noControllerID }
 
 // Advice is Fix, unless that only repeats the advice of the finding's cause.
 func (f Finding) Advice() string {
@@ -100,8 +110,15 @@ func (c Cluster) Stale() string {
 	if c.Controller >= 0 {
 		return ""
 	}
-	return fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew "+
-		"(%d of %d voters answer)", c.AnsweredBy, c.LiveVoters(), len(c.Voters()))
+	text := fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew",
+		c.AnsweredBy)
+	if c.ContactMs > 0 {
+		text += ", " + humanize.Duration(time.Duration(c.ContactMs)*time.Millisecond) + " ago"
+	}
+	if voters := len(c.Voters()); voters > 0 {
+		text += fmt.Sprintf(" (%d of %d voters answer)", c.LiveVoters(), voters)
+	}
+	return text
 }
 
 func (c Cluster) answers(id int32) bool {

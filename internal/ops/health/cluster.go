@@ -12,6 +12,7 @@ import (
 type Cluster struct {
 	private.Cluster
 	Nodes map[int32]private.Node // of brokers that answered
+	Split Split                  // nil unless brokers of other clusters answered too
 }
 
 // Member is a registered broker.
@@ -23,13 +24,15 @@ type Member struct {
 	Node         private.Node
 	Responded    bool
 	ClusterLevel int32 // in force
+	// Stale says that the cluster has no controller, so the counts are those that were last recorded.
+	Stale bool
 }
 
 // Members lists the registered brokers.
 func (c Cluster) Members() (out []Member) {
 	level := c.Level()
 	for _, b := range c.Brokers {
-		m := Member{Broker: b, State: b.State, ClusterLevel: level}
+		m := Member{Broker: b, State: b.State, ClusterLevel: level, Stale: c.Controller < 0}
 		if m.Node, m.Responded = c.Nodes[b.ID]; !m.Responded && b.State == "fenced" {
 			m.State = "dead"
 		} else if !m.Responded {

@@ -36,7 +36,7 @@ type Finding struct {
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
 	Group   string // the group that it is about, if any
-	// Cause names the brokers whose absence it follows from, if any. Their findings stand above it.
+	// Cause names the brokers whose absence it follows from, if any. See Below.
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
@@ -57,7 +57,7 @@ type Check struct {
 // Checks lists all checks, in the order of their findings.
 func Checks() []Check {
 	return slices.Concat([]Check{
-		{"no-controller", "the metadata log has no leader", 0, noController, nil},
+		{noControllerID, "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
 		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
 		{"broker-silent", "live brokers that do not describe their logs", Logs, brokersSilent, nil},
@@ -69,7 +69,9 @@ func Checks() []Check {
 		{"replicas-offline", "brokers with replicas that they cannot serve", 0, replicasOffline, nil},
 		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
 		{"metadata-lag", "brokers that stay behind in the metadata log", 0, metadataLag, metadataLagPause},
-		{"foreign-cluster", "a broker of another cluster answers at a join address", 0, strangers, nil},
+		{"several-clusters", "the addresses of the brokers lead to different clusters", 0, severalClusters, nil},
+		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, alone, nil},
+		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, strangers, nil},
 		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
 		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},
@@ -102,9 +104,6 @@ func Checks() []Check {
 	})
 }
 
-// NotChecked is the id of the findings about Gaps. They come with any choice of checks.
-const NotChecked = "not-checked"
-
 // Examine runs checks and returns their findings, the most urgent first.
 func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	for _, c := range checks {
@@ -116,11 +115,7 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 			found = append(found, f)
 		}
 	}
-	for _, g := range s.Gaps {
-		found = append(found, Finding{
-			ID: NotChecked, Severity: Info, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
-		})
-	}
+	found = append(found, s.gapFindings()...)
 	Sort(found)
 	return underCauses(found)
 }
@@ -138,11 +133,14 @@ func (c Check) inHiddenTopic(f Finding) Finding {
 	return f
 }
 
-// Sort puts brokers that are down first, with their consequences, and then the most urgent
-// findings. Otherwise it keeps the order.
+// Sort puts a missing controller first, then the brokers that are down with their consequences, and
+// then the most urgent findings. Otherwise it keeps the order.
 func Sort(found []Finding) {
 	order := []Severity{Critical, Warning, Info}
 	rank := func(f Finding) int {
+		if f.ID == noControllerID {
+			return -2
+		}
 		if f.ID == brokerDown || f.Cause != "" {
 			return -1
 		}

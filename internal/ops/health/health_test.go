@@ -90,7 +90,14 @@ var faults = []example{
 	{"replicas-offline", "cannot serve 3", true, onBroker2(func(n *private.Node) { n.OfflineReplicas = 3 })},
 	{"metadata-stalled", "broker 2: the cause", true, onBroker2(func(n *private.Node) { n.MetadataError = "the cause" })},
 	{"metadata-lag", "entry 4 of 9", false, onBroker2(func(n *private.Node) { n.Applied = 4 })},
-	{"foreign-cluster", "h:7946", false, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
+	{"several-clusters", "2 clusters (A at k1, k3; B at k2)", true, func(s *Snapshot) {
+		s.Split = SplitOf([]Contact{{"k1", "A"}, {"k2", "B"}, {"k3", "A"}, {"k1", "A"}})
+	}},
+	{"broker-alone", "karst.bootstrap.expect is 3", true, onBroker2(func(n *private.Node) { n.AloneOf = 3 })},
+	{"foreign-cluster", "critical broker 2: it refuses the gossip", false, onBroker2(func(n *private.Node) {
+		n.Strangers = []private.Stranger{{Addr: "h:7946", Visitor: true}}
+	})},
+	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
 	{"cluster-level", "held back by broker 2", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
 	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
 	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
@@ -146,7 +153,8 @@ var faults = []example{
 	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, reading(late(1, 9)))
 	}},
-	{NotChecked, "info this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{"this", "that"}} }},
+	{NotChecked, "warning this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Why: "that"}} }},
+	{NotChecked, "info this", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Excused: true}} }},
 }
 
 // texts lists the findings of an id, or all for "".

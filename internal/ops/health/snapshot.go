@@ -83,9 +83,6 @@ func (d Disk) Used() float64 {
 	return 1 - float64(d.Usable)/float64(d.Total)
 }
 
-// Gap is something that could not be gathered, so that no finding about it proves nothing.
-type Gap struct{ What, Why string }
-
 // SecondLook says after which pause Later should be gathered for checks; 0: they do not need it.
 func (s *Snapshot) SecondLook(checks []Check) (pause time.Duration) {
 	for _, c := range checks {

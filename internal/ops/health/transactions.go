@@ -136,7 +136,7 @@ func hangingPause(s *Snapshot) time.Duration { return settleIf(len(s.Hanging) > 
 
 func hanging(s *Snapshot) (out []Finding) {
 	found := s.Hanging
-	if s.Later != nil && len(s.Later.Gaps) == 0 {
+	if s.Later != nil && !slices.ContainsFunc(s.Later.Gaps, func(g Gap) bool { return g.What == HangingGap }) {
 		found = StillHanging(found, s.Later.Hanging)
 	}
 	for _, t := range found {

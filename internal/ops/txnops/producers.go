@@ -68,7 +68,7 @@ func DescribeProducers(ctx context.Context, c ops.Client, topics []string, parti
 // producerOwners finds the transactional ids of producer ids. If one were missing, its open transaction would seem to hang.
 func producerOwners(ctx context.Context, c ops.Client) (map[int64]string, error) {
 	out := map[int64]string{}
-	listed, err := c.Admin.ListTransactions(ctx, nil, nil)
+	listed, err := List(ctx, c, nil)
 	listed.Each(func(t kadm.ListedTransaction) { out[t.ProducerID] = t.TxnID })
 	return out, fault.About("list transactions", err)
 }

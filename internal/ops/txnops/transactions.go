@@ -29,6 +29,18 @@ type Transaction struct {
 	Coordinator int32
 }
 
+// List asks every broker for the transactional ids in some states, or in all. It waits for a lost
+// broker to leave the metadata.
+func List(ctx context.Context, c ops.Client, states []string) (listed kadm.ListedTransactions, err error) {
+	err = ops.UnlessQuorumLost(ctx, c, "the transactions are", func(ctx context.Context) error {
+		listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedTransactions, error) {
+			return c.Admin.ListTransactions(ctx, nil, states)
+		})
+		return err
+	})
+	return listed, err
+}
+
 // Describe describes transactional ids, sorted.
 func Describe(ctx context.Context, c ops.Client, ids []string) ([]Transaction, error) {
 	described, requestErr := c.Admin.DescribeTransactions(ctx, ids...)

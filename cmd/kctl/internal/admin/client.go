@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/security/dial"
 )
 
@@ -55,6 +56,9 @@ type Client struct {
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
+	split   health.Split // of the seeds, when the client was opened
+	// warnIfStale is called by Close. It is nil if the command needs no such warning.
+	warnIfStale func()
 
 	deriving sync.Mutex // kgo.NewClient writes to the codec list of an option, which callers may share
 }
@@ -63,8 +67,10 @@ type Client struct {
 type Option func(*setup)
 
 type setup struct {
-	extra  []kgo.Opt
-	noPing bool
+	extra      []kgo.Opt
+	noPing     bool
+	noBrokers  bool
+	ownVerdict bool
 }
 
 // With adds options of franz-go to this client, but not to those derived from it.
@@ -73,7 +79,19 @@ func With(opts ...kgo.Opt) Option { return func(o *setup) { o.extra = append(o.e
 // WithoutPing is the Option for commands that report unreachable brokers themselves.
 func WithoutPing(o *setup) { o.noPing = true }
 
+// WithoutBrokers is the Option for commands that need only the settings, and send no request.
+func WithoutBrokers(o *setup) { o.noPing, o.noBrokers = true, true }
+
+// WithOwnVerdict is the Option for commands whose result says that the seeds are several clusters,
+// or that the cluster has no controller. They need no warning of that.
+func WithOwnVerdict(o *setup) { o.ownVerdict = true }
+
 // Connect opens a client from the command's connection flags and checks that a broker answers.
+//
+// Every command connects here, so this is where all of them get two warnings. Seeds of different
+// clusters are named at once, and only the first cluster is used, so that records are not spread by
+// chance. A missing controller is named by Close, when the command has read what it shows: that
+// marks its figures as old, or gives the cause of its error.
 func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) {
 	var o setup
 	for _, apply := range options {
@@ -83,24 +101,50 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 	if err != nil {
 		return nil, err
 	}
-	if !o.noPing {
-		o.extra = append(o.extra, kgo.SeedBrokers(l.responsiveSeeds(c.Context)...))
+	if !o.noBrokers {
+		o.extra = append(o.extra, kgo.SeedBrokers(l.chooseSeeds(c.Context, o)...))
 	}
 	if l.Kafka, err = l.Derive(o.extra...); err != nil {
 		return nil, exit.Usagef("%s", err)
 	}
 	l.Admin = kadm.NewClient(l.Kafka)
 	l.Admin.SetTimeoutMillis(int32(l.Timeout.Milliseconds()))
-	if o.noPing {
-		return l, nil
+	if !o.noPing {
+		ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
+		defer cancel()
+		if err := l.Kafka.Ping(ctx); err != nil {
+			l.Close()
+			return nil, l.unreachable(c.Context, err)
+		}
 	}
-	ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
-	defer cancel()
-	if err := l.Kafka.Ping(ctx); err != nil {
-		l.Close()
-		return nil, l.unreachable(c.Context, err)
+	if !o.noBrokers && !o.ownVerdict {
+		l.warnIfStale = sync.OnceFunc(func() {
+			if text := l.Stale(c.Context); text != "" {
+				l.Warn("%s", text)
+				s.NoController.Store(true)
+			}
+		})
 	}
 	return l, nil
+}
+
+// chooseSeeds returns the seeds to use, in the order in which they were given.
+func (l *Client) chooseSeeds(ctx context.Context, o setup) []string {
+	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
+	defer cancel()
+	seeds := l.Seeds
+	if !o.noPing {
+		seeds = l.responsiveSeeds(ctx)
+	}
+	if l.split = l.Split(ctx); l.split == nil {
+		return seeds
+	}
+	if !o.ownVerdict {
+		l.Warn("%s; `kctl doctor` says what to do", l.split)
+	}
+	seeds = l.split.Of(l.split[0].ClusterID)
+	l.opts = append(l.opts, kgo.SeedBrokers(seeds...)) // for derived clients
+	return seeds
 }
 
 // Open is Connect with a context that ends after --timeout. closeClient releases both.
@@ -148,7 +192,7 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 		l.dialer.trust(l.Seeds...) // they may only be slow
 		return l.Seeds
 	}
-	return responsive
+	return slices.DeleteFunc(slices.Clone(l.Seeds), func(seed string) bool { return !slices.Contains(responsive, seed) })
 }
 
 // configure reads the connection flags without opening anything.
@@ -223,7 +267,13 @@ func bootstrap(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
 	return seeds, nil
 }
 
-func (l *Client) Close() { l.Kafka.Close() }
+// Close warns if the cluster has no controller, and ends the connections.
+func (l *Client) Close() {
+	if l.warnIfStale != nil {
+		l.warnIfStale()
+	}
+	l.Kafka.Close()
+}
 
 // WithTimeout is the command's context bounded by --timeout.
 func (l *Client) WithTimeout(c *cli.Context) (context.Context, context.CancelFunc) {

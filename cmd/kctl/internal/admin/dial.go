@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"sync"
@@ -57,7 +58,7 @@ func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	known, silent := d.mu.answers[addr], time.Now().Before(d.mu.silent[addr])
 	d.mu.Unlock()
 	if silent {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: errSilent}
+		return nil, silentError(network, addr)
 	}
 	if !known {
 		if err := d.probe(ctx, network, addr); err != nil {
@@ -76,6 +77,10 @@ func (d *dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 }
 
 var errSilent = errors.New("the broker accepts connections but does not answer")
+
+func silentError(network, addr string) error {
+	return &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s: %w", addr, errSilent)}
+}
 
 // probe sends ApiVersions on a separate connection, because a broker allows only one such request before authentication.
 func (d *dialer) probe(parent context.Context, network, addr string) error {
@@ -98,7 +103,7 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 		d.mu.Lock()
 		d.mu.silent[addr] = time.Now().Add(silentFor)
 		d.mu.Unlock()
-		return &net.OpError{Op: "dial", Net: network, Err: errSilent}
+		return silentError(network, addr)
 	}
 	return err
 }

@@ -36,6 +36,7 @@ func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 	if !ok {
 		return sn, err
 	}
+	sn.Split = l.split // Apache Kafka has told that much
 	if i := slices.IndexFunc(silence.Causes, exit.IsDenied); i >= 0 {
 		return sn, silence.Causes[i]
 	}

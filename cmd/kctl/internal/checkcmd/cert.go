@@ -102,7 +102,7 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 }
 
 func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
-	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutBrokers)
 	if err != nil {
 		return nil, AsUnknown(err)
 	}

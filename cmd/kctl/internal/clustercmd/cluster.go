@@ -83,12 +83,12 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 			Text: func(r health.Member) string { return orDash(r.Raft) },
 		},
 		{Key: "gossip", Doc: "what gossip says: alive or not seen", Value: func(r health.Member) any { return r.Gossip }},
-		{Key: "leaders", Right: true, Doc: "partitions it leads", Value: func(r health.Member) any { return r.Leaders }},
+		output.StaleColumn("leaders", "", "partitions it leads; null in place of 0 without a controller",
+			func(r health.Member) (int, bool) { return r.Leaders, r.Stale }),
 		{Key: "replicas", Right: true, Doc: "partitions with a replica on it", Value: func(r health.Member) any { return r.Replicas }},
-		{
-			Key: "out_of_sync", Head: "OUT OF SYNC", Right: true, Doc: "of these, those that are not in the ISR",
-			Value: func(r health.Member) any { return r.OutOfSync },
-		},
+		output.StaleColumn("out_of_sync", "OUT OF SYNC",
+			"of these, those that are not in the ISR; null in place of 0 without a controller",
+			func(r health.Member) (int, bool) { return r.OutOfSync, r.Stale }),
 		{Key: "disk", Doc: "what is used of its log directories' disks", Value: func(r health.Member) any {
 			used, total, _ := diskSpace(r)
 			return output.Object{{Key: "used_bytes", Value: used}, {Key: "total_bytes", Value: total}}

@@ -39,7 +39,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
-			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing, admin.WithOwnVerdict)
 			if err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	checks := health.WithoutGroups(health.Checks())
 	whole, err := l.Ops().Gather(ctx, sn, checks)
 	if err != nil {
-		return reasons
+		return append(reasons, ops.GapOf("topics, logs and the store", err).Finding())
 	}
 	l.SayStore(whole)
 	found := slices.DeleteFunc(health.Examine(whole, checks), func(f health.Finding) bool {
@@ -133,7 +133,7 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 			text = f.Subject + ": " + text
 		}
 		indent := "  "
-		if f.Cause != "" {
+		if f.Below() {
 			indent = "    "
 		}
 		if width >= ui.UnlimitedWidth {

@@ -57,9 +57,6 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
 				Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]private.Server, error) {
 					sn, err := snapshotOnce(s, c)
-					if err == nil && sn.Controller < 0 {
-						s.Say("the metadata log has no leader: roles are as broker %d last knew them", sn.AnsweredBy)
-					}
 					return sn.Servers, err
 				}),
 			},

@@ -35,7 +35,11 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
-			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+			options := []admin.Option{admin.WithoutPing}
+			if p.IsTable() {
+				options = append(options, admin.WithOwnVerdict)
+			}
+			l, ctx, closeClient, err := admin.Open(s, c, options...)
 			if err != nil {
 				return err
 			}
@@ -44,7 +48,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if p.Format != "table" && p.Format != "wide" {
+			if !p.IsTable() {
 				return output.PrintRows(p, cols, sn.Members())
 			}
 			if err := printStatus(s, sn, p, cols); err != nil {
@@ -74,7 +78,7 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	x := sn.Partitions
 	counted := func(what string, n int) string {
 		if sn.Controller < 0 { // nobody records which replicas fail
-			return what + " unknown"
+			return what + " " + output.Was(int64(n))
 		}
 		return fmt.Sprint(what, " ", n)
 	}
@@ -96,6 +100,9 @@ func statusNotes(sn health.Cluster) []string {
 	out := []string{level}
 	if text := sn.Stale(); text != "" {
 		out = append(out, text)
+	}
+	if sn.Split != nil {
+		out = append(out, sn.Split.String())
 	}
 	if len(sn.Brokers) == 2 && len(sn.Voters()) == 1 {
 		out = append(out,

@@ -2,8 +2,13 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -15,7 +20,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func findingColumns() []output.Column[health.Finding] {
@@ -28,7 +36,7 @@ func findingColumns() []output.Column[health.Finding] {
 			Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release",
 			Value: func(f health.Finding) any { return f.ID },
 			Text: func(f health.Finding) string {
-				if f.Cause != "" {
+				if f.Below() {
 					return "  " + f.ID
 				}
 				return f.ID
@@ -38,7 +46,7 @@ func findingColumns() []output.Column[health.Finding] {
 		{Key: "evidence", Doc: "what was seen", Value: func(f health.Finding) any { return f.Evidence }},
 		{Key: "fix", Doc: "what to do", Value: func(f health.Finding) any { return f.Fix }},
 		{
-			Key: "cause", Head: "-", Doc: "the brokers whose absence it follows from, or null; their findings precede it",
+			Key: "cause", Head: "-", Doc: "the brokers whose absence it follows from, or null",
 			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
 		},
 	}
@@ -71,6 +79,17 @@ type machine struct {
 	l       *admin.Client
 	dir     string // a data directory on this machine; "": none was named
 	brokers []health.Listener
+	nodes   map[int32]private.Node // of the brokers that have answered
+	outage  bool                   // there is no controller, and a finding says so
+	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
+}
+
+// notChecked is the result of a local check that could not run. Other systems than Linux lack the
+// files of /proc.
+func notChecked(what string, err error) []health.Finding {
+	gap := ops.GapOf(what, err)
+	gap.Excused = gap.Excused || errors.Is(err, fs.ErrNotExist)
+	return []health.Finding{gap.Finding()}
 }
 
 func Command(s *ui.Session) *cli.Command {
@@ -110,7 +129,7 @@ func Command(s *ui.Session) *cli.Command {
 			}
 			found, err := runDoctor(s, c)
 			for i, f := range found {
-				if fmt.Fprint(s.Out, paragraph(f, ui.ReportWidth(s))); i+1 == len(found) || found[i+1].Cause == "" {
+				if fmt.Fprint(s.Out, paragraph(f, ui.ReportWidth(s))); i+1 == len(found) || !found[i+1].Below() {
 					fmt.Fprintln(s.Out)
 				}
 			}
@@ -121,7 +140,7 @@ func Command(s *ui.Session) *cli.Command {
 
 // paragraph formats a finding for a terminal.
 func paragraph(f health.Finding, width int) string {
-	if f.Cause != "" {
+	if f.Below() {
 		text := ui.Wrap("      SO  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
 		if f.Advice() != "" {
 			text += ui.Wrap("          FIX  ", f.Advice(), width) + "\n"
@@ -170,8 +189,11 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 		return nil, nil, err
 	}
 	found := health.Examine(snapshot, k.cluster)
-	here := &machine{ctx: ctx, l: l, dir: dir, brokers: snapshot.Live}
+	here := &machine{
+		ctx: ctx, l: l, dir: dir, brokers: snapshot.Live, nodes: snapshot.Nodes, lookup: net.DefaultResolver.LookupNetIP,
+	}
 	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
+		here.outage = len(found) > 0 && found[0].Severity != health.Info
 		here.brokers = slices.DeleteFunc(slices.Clone(here.brokers), func(l health.Listener) bool {
 			_, responded := snapshot.Nodes[l.Broker]
 			return !responded && slices.ContainsFunc(found, func(f health.Finding) bool {
@@ -181,7 +203,7 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	for _, check := range k.local {
 		for _, f := range check.run(here) {
-			f.ID = check.id
+			f.ID = cmp.Or(f.ID, check.id) // a gap has its own
 			found = append(found, f)
 		}
 	}
@@ -194,7 +216,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithOwnVerdict)
 	if err != nil {
 		return nil, err
 	}
@@ -218,6 +240,8 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 		return found, &exit.Error{
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
 		}
+	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.ID == health.NotChecked }):
+		s.Say("%s, no fault found, but not everything could be checked", humanize.Count(chosen.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness }):
 		s.Say("%s: the cluster works, but `kctl doctor --security` fails", humanize.Count(chosen.count(), "check"))
 	default:
@@ -228,14 +252,19 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 
 // examine gathers what the chosen checks of the cluster and of this machine need.
 func examine(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
-	cluster, err := admin.TakeSnapshot(ctx, l) // only Karst answers
-	if exit.IsDenied(err) {
-		return nil, err // otherwise most checks would pass without having looked
+	cluster, unsurveyed := admin.TakeSnapshot(ctx, l)
+	if exit.IsDenied(unsurveyed) {
+		return nil, unsurveyed // otherwise most checks would pass without having looked
 	}
 	listeners := health.Check{Needs: health.Topics}
 	s, err := l.Ops().Gather(ctx, cluster, append([]health.Check{listeners}, checks...))
-	if err == nil {
-		l.Ops().LookAgain(ctx, s, checks)
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+	if unsurveyed != nil && !fault.IsUnsupported(unsurveyed) { // Apache Kafka has nothing of the kind to check
+		s.Gaps = append(s.Gaps, ops.GapOf("the brokers, their logs and the quorum", unsurveyed))
+	}
+	s.Gaps = append(s.Gaps, s.BlindSpots(checks)...)
+	l.Ops().LookAgain(ctx, s, checks)
+	return s, nil
 }

@@ -1,12 +1,16 @@
 package doctor
 
 import (
+	"context"
 	"net"
+	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func TestDoctorJudgesFileSystems(t *testing.T) {
@@ -53,7 +57,30 @@ func TestDoctorJudgesBrokers(t *testing.T) {
 		{"this machine among others", checkLoopback, []health.Listener{here, elsewhere}, []string{"critical broker 1"}},
 		{"others", checkLoopback, []health.Listener{elsewhere}, nil},
 	} {
-		demandFindings(t, c.name, c.run(&machine{ctx: t.Context(), brokers: c.brokers}), c.want...)
+		demandFindings(t, c.name, c.run(&machine{ctx: t.Context(), brokers: c.brokers, lookup: debian}), c.want...)
+	}
+}
+
+// debian resolves names as the machine k1 does with Debian's /etc/hosts.
+func debian(_ context.Context, _, host string) ([]netip.Addr, error) {
+	if host == "k1" {
+		return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
+	}
+	return []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
+}
+
+func TestANameThatIsLoopbackHereCountsOnlyIfTheBrokerIsBoundToIt(t *testing.T) {
+	for bound, want := range map[string][]string{
+		"[::]:9092": nil, "192.0.2.1:9092": nil, "127.0.1.1:9092": {"critical broker 1"}, "": {"info broker 1"},
+	} {
+		found := checkLoopback(&machine{
+			ctx: t.Context(), lookup: debian, nodes: map[int32]private.Node{1: {Bound: bound}},
+			brokers: []health.Listener{{Broker: 1, Host: "k1", Port: 9092}, {Broker: 2, Host: "k2", Port: 9092}},
+		})
+		demandFindings(t, "bound to "+bound, found, want...)
+		if len(found) > 0 && !strings.Contains(found[0].Fix, "set listeners to 0.0.0.0:9092") {
+			t.Errorf("fix: %s", found[0].Fix)
+		}
 	}
 }
 

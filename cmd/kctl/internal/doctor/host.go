@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -35,19 +36,18 @@ func judgeDescriptors(most uint64) []health.Finding {
 	}
 }
 
-func readNumber(path string) (int64, bool) {
+func readNumber(path string) (int64, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return 0, false
+		return 0, err
 	}
-	n, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
-	return n, err == nil
+	return strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
 }
 
 func checkMapCount(*machine) []health.Finding {
-	n, ok := readNumber("/proc/sys/vm/max_map_count")
-	if !ok {
-		return nil
+	n, err := readNumber("/proc/sys/vm/max_map_count")
+	if err != nil {
+		return notChecked("the limit on mappings", err)
 	}
 	return judgeMaps(n)
 }
@@ -67,9 +67,9 @@ func judgeMaps(n int64) []health.Finding {
 
 func checkSwap(*machine) []health.Finding {
 	b, err := os.ReadFile("/proc/swaps")
-	swappiness, ok := readNumber("/proc/sys/vm/swappiness")
-	if err != nil || !ok {
-		return nil
+	swappiness, err2 := readNumber("/proc/sys/vm/swappiness")
+	if err := errors.Join(err, err2); err != nil {
+		return notChecked("swap", err)
 	}
 	return judgeSwap(string(b), swappiness)
 }
@@ -111,8 +111,8 @@ func mountOf(mounts, path string) (mount, bool) {
 func checkFileSystem(x *machine) []health.Finding {
 	b, err := os.ReadFile("/proc/self/mounts")
 	path, err2 := filepath.Abs(x.dir)
-	if err != nil || err2 != nil {
-		return nil
+	if err := errors.Join(err, err2); err != nil {
+		return notChecked("the file system", err)
 	}
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real

@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
@@ -24,34 +27,52 @@ func checkReachable(x *machine) (out []health.Finding) {
 			continue
 		}
 		out = append(out, health.Finding{
-			Severity: health.Critical, Subject: health.BrokerSubject(b.Broker), Evidence: err.Error(),
+			Severity: health.Critical, Subject: health.BrokerSubject(b.Broker), Evidence: fault.Text(err),
 			Fix: "if the broker runs, set its advertised.listeners to an address that clients can reach, and open the port",
 		})
 	}
 	return out
 }
 
+// checkLoopback goes by what a broker has bound. That its name is loopback here proves nothing:
+// Debian writes "127.0.1.1 NAME" into /etc/hosts, and other machines resolve the name otherwise.
 func checkLoopback(x *machine) (out []health.Finding) {
+	reachable := false // some broker is, from other machines
+	var certain []int  // indexes of out
 	for _, b := range x.brokers {
-		addrs, _ := net.DefaultResolver.LookupIPAddr(x.ctx, b.Host)
-		local := len(addrs) > 0
-		for _, a := range addrs {
-			local = local && a.IP.IsLoopback()
-		}
-		if !local {
+		bound, err := netip.ParseAddrPort(x.nodes[b.Broker].Bound) // Apache Kafka does not tell
+		open := err == nil && !bound.Addr().IsLoopback()
+		if !isLoopbackName(b.Host) && (open || !x.resolvesToLoopback(b.Host)) {
+			reachable = true
 			continue
 		}
 		f := health.Finding{
-			Severity: health.Info, Subject: health.BrokerSubject(b.Broker), Evidence: b.Host + " is reachable only from this machine",
-			Fix: "clients on other machines need advertised.listeners with a name or address of the host",
+			Severity: health.Info, Subject: health.BrokerSubject(b.Broker),
+			Evidence: b.Host + " is reachable only from this machine",
+			Fix: fmt.Sprintf("for clients on other machines, set listeners to 0.0.0.0:%d, and advertised.listeners "+
+				"to a name or address of the host", b.Port),
 		}
-		if len(x.brokers) > 1 &&
-			slices.ContainsFunc(x.brokers, func(o health.Listener) bool { return o.Host != b.Host && !isLoopbackName(o.Host) }) {
-			f.Severity = health.Critical
+		if open {
+			f.Fix = "clients on other machines need advertised.listeners with a name or address of the host"
+		}
+		if err == nil || isLoopbackName(b.Host) {
+			certain = append(certain, len(out))
+		} else {
+			f.Evidence = b.Host + " is a loopback address on this machine, and the broker does not tell where it listens"
 		}
 		out = append(out, f)
 	}
+	for _, i := range certain {
+		if reachable {
+			out[i].Severity = health.Critical
+		}
+	}
 	return out
+}
+
+func (x *machine) resolvesToLoopback(host string) bool {
+	addrs, _ := x.lookup(x.ctx, "ip", host) // checkReachable reports a name that does not resolve
+	return len(addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !a.IsLoopback() })
 }
 
 func isLoopbackName(host string) bool {
@@ -67,6 +88,9 @@ func checkSkew(x *machine) (out []health.Finding) {
 	if f, ok := unsynchronised(); ok && x.dir != "" {
 		out = append(out, f)
 	}
+	if x.outage {
+		return out
+	}
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	t := kmsg.NewDescribeQuorumRequestTopic()
 	t.Topic = metadata.QuorumTopic
@@ -77,11 +101,17 @@ func checkSkew(x *machine) (out []health.Finding) {
 	defer cancel()
 	resp, err := req.RequestWith(ctx, x.l.Kafka)
 	after := x.l.Session.Now()
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
 	if err != nil {
-		return out
+		return append(out, notChecked("the clocks", err)...)
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				return append(out, notChecked("the clocks", err)...)
+			}
 			for _, v := range p.CurrentVoters {
 				if v.ReplicaID != p.LeaderID || v.LastCaughtUpTimestamp <= 0 {
 					continue

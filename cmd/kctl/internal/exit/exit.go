@@ -98,6 +98,9 @@ func cause(err error) error {
 	return errors.Unwrap(err)
 }
 
+// StartVoters is the advice for a cluster without a controller.
+const StartVoters = "a majority of the voters must run; `kctl cluster health` says which brokers to start"
+
 func ClassifyCause(err error) (status int, advice string) {
 	var k *kerr.Error
 	var dns *net.DNSError
@@ -110,7 +113,7 @@ func ClassifyCause(err error) (status int, advice string) {
 		}
 		return c.status, c.Advice
 	case fault.LacksController(err):
-		return Timeout, "a majority of the voters must run; `kctl cluster health` says which brokers to start"
+		return Timeout, StartVoters
 	case errors.Is(err, context.Canceled):
 		return Interrupted, ""
 	case errors.Is(err, context.DeadlineExceeded):

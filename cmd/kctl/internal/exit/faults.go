@@ -21,3 +21,6 @@ func AllOf(errs ...error) error { return fault.All(errs...) }
 
 // Each is fault.Each.
 func Each[T any](things []T, do func(T) error) error { return fault.Each(things, do) }
+
+// Plain is fault.Plain.
+func Plain(text string) string { return fault.Plain(text) }

@@ -166,7 +166,7 @@ func toolError(format string, args ...any) error {
 func kafkaText(err error) string {
 	var k *kerr.Error
 	if !errors.As(err, &k) {
-		return err.Error()
+		return exit.Text(err)
 	}
 	text := err.Error()
 	var a *fault.BrokerError

@@ -154,6 +154,9 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 	all, err := mirrorops.Client{Client: l.Ops()}.Describe(ctx, private.MirrorsRequest{})
 	for _, m := range all.Mirrors {
 		rows = append(rows, status{Mirror: m, at: s.Now()})
+		if m.Last != nil {
+			s.Warn("the lag of mirror %s is unknown: %s", m.Name, mirrorops.LastLagText(*m.Last))
+		}
 	}
 	for _, id := range all.Unreached {
 		s.Warn("broker %d did not answer, so the lag of its partitions is unknown", id)
@@ -165,8 +168,8 @@ func statusCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "status", Aliases: []string{"describe"}, ArgsUsage: "NAME",
 		Usage: "show a mirror's progress, rate and time left, and what it does not copy",
-		Description: cmdline.Describe("Records are counted as offsets, so gaps count too. The lag is unknown until "+
-			"the source has answered. --wait has no time limit unless you give --timeout (status 6), and ends with "+
+		Description: cmdline.Describe("Records are counted as offsets, so gaps count too. The lag is unknown while "+
+			"the source does not answer. --wait has no time limit unless you give --timeout (status 6), and ends with "+
 			"status 7 if a topic is paused or has failed. -o wide adds the settings.",
 			"kctl mirror status old",
 			"kctl mirror status old --watch",

@@ -53,30 +53,41 @@ func sayNotes(s *ui.Session, notes []private.MirrorNote) {
 
 // progress is the lag of a mirror, a topic or a partition. Null is "unknown".
 type progress struct {
-	Records          int64   `json:"records"`
-	LagRecords       *int64  `json:"lag_records"`
-	LagMs            *int64  `json:"lag_ms"`
-	RecordsPerSecond float64 `json:"records_per_second"`
-	BytesPerSecond   float64 `json:"bytes_per_second"`
-	LeftMs           *int64  `json:"left_ms"`
-	ended            bool    // nothing is copied any more, so there is no lag
+	Records          int64            `json:"records"`
+	LagRecords       *int64           `json:"lag_records"`
+	LagMs            *int64           `json:"lag_ms"`
+	RecordsPerSecond float64          `json:"records_per_second"`
+	BytesPerSecond   float64          `json:"bytes_per_second"`
+	LeftMs           *int64           `json:"left_ms"`
+	ended            bool             // nothing is copied any more, so there is no lag
+	last             *private.LastLag // set while the source does not answer
 }
 
 func progressOf(state string, l private.MirrorLag) progress {
 	return progress{
 		max(0, l.Records), output.Known(l.LagRecords), output.Known(l.LagMs), max(0, l.RecordsPerSecond),
-		max(0, l.BytesPerSecond), output.Known(l.LeftMs), mirrorops.HasEnded(state),
+		max(0, l.BytesPerSecond), output.Known(l.LeftMs), mirrorops.HasEnded(state), l.Last,
 	}
 }
 
 // percent rounds down, so that 100% means that nothing is missing.
 func (p progress) percent() string {
+	if p.last != nil {
+		return "unknown"
+	}
 	return output.OrUnknown(p.LagRecords, func(lag int64) string {
 		if lag == 0 {
 			return "100%"
 		}
 		return fmt.Sprintf("%d%%", min(99, int(100*float64(p.Records)/(float64(p.Records)+float64(lag)))))
 	})
+}
+
+func (p progress) lag() string {
+	if p.last != nil {
+		return output.Was(p.last.Records)
+	}
+	return output.OrUnknown(p.LagRecords, units.FormatCount)
 }
 
 func (p progress) rate() string { return units.FormatSize(int64(p.BytesPerSecond)) + "/s" }
@@ -86,6 +97,8 @@ func (p progress) line() string {
 	switch {
 	case p.ended:
 		return "the copy has ended"
+	case p.last != nil:
+		return "lag unknown (" + mirrorops.LastLagText(*p.last) + ")"
 	case p.LagRecords == nil:
 		return "lag unknown, " + p.rate()
 	case *p.LagRecords == 0:
@@ -111,9 +124,9 @@ func progressColumns[T any](of func(T) progress) []output.Column[T] {
 	return []output.Column[T]{
 		column("records", "COPIED", "offsets that the copy holds; 0 once it has ended",
 			func(p progress) any { return p.Records }, progress.percent),
-		column("lag_records", "LAG", "offsets that are not copied yet; null: unknown",
+		column("lag_records", "LAG", "offsets that are not copied yet, at least; null: unknown",
 			func(p progress) any { return p.LagRecords },
-			func(p progress) string { return output.OrUnknown(p.LagRecords, units.FormatCount) }),
+			progress.lag),
 		column("lag_ms", "BEHIND", "the lag in milliseconds; null: unknown",
 			func(p progress) any { return p.LagMs },
 			func(p progress) string { return output.OrUnknown(p.LagMs, units.FormatSpan) }),

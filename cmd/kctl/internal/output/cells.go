@@ -65,3 +65,28 @@ func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 		Text: func(r T) string { return OrUnknown(Known(bytes(r)), units.FormatSize) },
 	}
 }
+
+// Was is the text of a count that could not be renewed.
+func Was(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
+
+// StaleColumn is a column of counts that may be out of date. A table then shows "unknown" with the
+// last value. Scripts get a count above 0 as it is, because they look for exactly those, and null
+// in place of a 0 that proves nothing.
+func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)) Column[T] {
+	return Column[T]{
+		Key: key, Head: head, Doc: doc, Right: true,
+		Value: func(r T) any {
+			if n, stale := count(r); n > 0 || !stale {
+				return n
+			}
+			return nil
+		},
+		Text: func(r T) string {
+			n, stale := count(r)
+			if stale {
+				return Was(int64(n))
+			}
+			return units.FormatCount(int64(n))
+		},
+	}
+}

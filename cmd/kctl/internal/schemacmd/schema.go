@@ -48,7 +48,7 @@ type registry struct {
 func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	var options []admin.Option
 	if c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != "" {
-		options = append(options, admin.WithoutPing)
+		options = append(options, admin.WithoutBrokers)
 	}
 	if r.link, err = admin.Connect(s, c, options...); err != nil {
 		return r, err

@@ -47,9 +47,10 @@ type topicRow struct {
 	internal        bool
 	partitions      int
 	replication     int
-	size            int64 // -1: unknown, like the next two
-	leaderless      int64
-	underReplicated int64
+	size            int64 // -1: unknown
+	leaderless      int
+	underReplicated int
+	stale           bool // the last two may be out of date
 	cleanup         *string
 }
 
@@ -66,9 +67,9 @@ func topicColumns() []output.Column[topicRow] {
 		},
 		output.SizeColumn("size_bytes", "SIZE", "bytes on the leaders' disks, null unless all leaders say",
 			func(t topicRow) int64 { return t.size }),
-		stateColumn("leaderless", "", "that nobody leads", func(t topicRow) int64 { return t.leaderless }),
+		stateColumn("leaderless", "", "that nobody leads", func(t topicRow) int { return t.leaderless }),
 		stateColumn("under_replicated", "UNDER-REPL", "with replicas out of sync",
-			func(t topicRow) int64 { return t.underReplicated }),
+			func(t topicRow) int { return t.underReplicated }),
 		{
 			Key: "cleanup_policy", Head: "CLEANUP", Wide: true, Doc: "delete, compact or both, null when the brokers do not say",
 			Value: func(t topicRow) any { return t.cleanup },
@@ -77,13 +78,9 @@ func topicColumns() []output.Column[topicRow] {
 	}
 }
 
-func stateColumn(key, head, which string, count func(topicRow) int64) output.Column[topicRow] {
-	return output.Column[topicRow]{
-		Key: key, Head: head, Right: true,
-		Doc:   "partitions " + which + ", null without a controller or while a replica's broker is silent",
-		Value: func(t topicRow) any { return output.Known(count(t)) },
-		Text:  func(t topicRow) string { return output.OrUnknown(output.Known(count(t)), units.FormatCount) },
-	}
+func stateColumn(key, head, which string, count func(topicRow) int) output.Column[topicRow] {
+	doc := "partitions " + which + "; null in place of 0 without a controller, or while a replica's broker is silent"
+	return output.StaleColumn(key, head, doc, func(t topicRow) (int, bool) { return count(t), t.stale })
 }
 
 func sizeOrNothing(n *int64) string {
@@ -139,7 +136,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 		l.Warn("no answer from %s: the state of the partitions there is unknown", health.BrokerList(silent))
 	}
 	lacking := slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated)
-	outdated := (lacking || len(silent) > 0) && ops.WarnIfStale(ctx, l.Ops())
+	outdated := (lacking || len(silent) > 0) && l.Stale(ctx) != ""
 	var moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse
 	if lacking && !outdated {
 		moving = movesBehindLag(ctx, l)
@@ -148,14 +145,15 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 	if slices.Contains([]string{"wide", "json", "jsonl", "yaml", "csv"}, format) || strings.HasPrefix(format, "go=") {
 		cleanup = cleanupPolicies(ctx, l, topics)
 	}
+	isSilent := func(id int32) bool { return slices.Contains(silent, id) }
 	for _, t := range topics {
 		row := topicRow{
 			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal,
 			partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
-		stale := outdated // or the metadata takes a silent broker for alive
+		row.stale = outdated // or the metadata takes a silent broker for alive
 		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
-			stale = stale || slices.ContainsFunc(p.Replicas, func(id int32) bool { return slices.Contains(silent, id) })
+			row.stale = row.stale || slices.ContainsFunc(p.Replicas, isSilent)
 			if p.Leader < 0 {
 				row.leaderless++
 			}
@@ -170,9 +168,6 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			} else {
 				row.size = -1
 			}
-		}
-		if stale {
-			row.leaderless, row.underReplicated = -1, -1
 		}
 		rows = append(rows, row)
 	}

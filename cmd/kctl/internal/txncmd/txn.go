@@ -111,7 +111,7 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 		return nil, err
 	}
 	defer closeClient()
-	listed, err := l.Admin.ListTransactions(ctx, nil, c.StringSlice("state"))
+	listed, err := txnops.List(ctx, l.Ops(), c.StringSlice("state"))
 	if err != nil {
 		return nil, err
 	}

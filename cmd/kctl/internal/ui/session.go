@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -34,6 +35,9 @@ type Session struct {
 	Build    Build
 
 	ClientFile map[string]string // of --command-config; nil until it is read
+	// NoController says that the cluster was found without a controller. That is then the likely cause
+	// of a timeout, and more patience or another address would not help.
+	NoController atomic.Bool
 }
 
 // NewSession returns the session of this process.
@@ -89,7 +93,7 @@ func (s *Session) Progress() func(line string) {
 }
 
 func (s *Session) Warn(format string, args ...any) {
-	s.Say("%s %s", s.Paint("33", "warning:"), fmt.Sprintf(format, args...))
+	s.Say("%s %s", s.Paint("33", "warning:"), exit.Plain(fmt.Sprintf(format, args...)))
 }
 
 // Paint wraps a word in an SGR colour when colours are on.
@@ -109,6 +113,9 @@ func (s *Session) Exit(err error) int {
 	status, advice := exit.Classify(err)
 	if status == exit.Interrupted {
 		return status
+	}
+	if status == exit.Timeout && s.NoController.Load() {
+		advice = exit.StartVoters
 	}
 	s.Say("%s %s", s.Paint("31", "error:"), exit.Text(err))
 	if advice != "" {

@@ -1,0 +1,41 @@
+package fault
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Go and franz-go describe a broker that is away in their own terms, and export no types for most
+// of these errors. Whatever shows an error or a warning passes its text through Plain.
+
+const (
+	clientLacksRequest = "broker is too old; the broker has already indicated it will not know how to handle the request"
+	clientLacksKey     = "request key is unknown"
+)
+
+// Plain rewrites the phrases of libraries in a text.
+func Plain(text string) string {
+	return strings.NewReplacer(
+		clientLacksController, "the cluster has no controller",
+		clientLacksRequest, "the broker does not have this request",
+		"context deadline exceeded", "no answer in time",
+		"context canceled", "no answer until the request was given up",
+		"i/o timeout", "no answer in time",
+		"has 1 separate shard errors, first: ", "failed at 1 broker: ",
+		"separate shard errors, first: ", "parts that failed, the first with: ",
+		"unable to dial: dial tcp: ", "cannot connect: ",
+		"unable to dial: dial tcp ", "cannot connect to ",
+		"unable to dial: ", "cannot connect: ",
+		"dial tcp: ", "",
+		"dial tcp ", "",
+		": connect: ", ": ",
+	).Replace(text)
+}
+
+// IsUnsupported reports whether a broker lacks a request: it is Apache Kafka, or too old.
+func IsUnsupported(err error) bool {
+	return err != nil && (errors.Is(err, kerr.UnsupportedVersion) ||
+		strings.Contains(err.Error(), clientLacksRequest) || strings.Contains(err.Error(), clientLacksKey))
+}

@@ -1,0 +1,72 @@
+package health
+
+import (
+	"maps"
+	"slices"
+)
+
+// NotChecked is the id of the findings about Gaps. They come with any choice of checks.
+const NotChecked = "not-checked"
+
+// HangingGap is the What of the gap in the search for hanging transactions.
+const HangingGap = "hanging transactions"
+
+// Gap is something that could not be gathered, so that no finding about it proves nothing.
+type Gap struct {
+	What, Why string
+	// Excused says that nothing has failed: the user lacks a right, or the broker lacks the request.
+	// That is the same at every run, so it is no warning.
+	Excused bool `json:",omitempty"`
+}
+
+// Finding is a warning, unless the gap is excused.
+func (g Gap) Finding() Finding {
+	f := Finding{
+		ID: NotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
+	}
+	if g.Excused {
+		f.Severity, f.Fix = Info, "nothing has failed; check again with more rights, or after an upgrade"
+	}
+	return f
+}
+
+// gapFindings puts the gaps of a cluster that has lost its quorum below that cause.
+func (s *Snapshot) gapFindings() (out []Finding) {
+	for _, g := range s.Gaps {
+		f := g.Finding()
+		if !g.Excused {
+			f.brokers = s.lostMajority()
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// BlindSpots are the gaps that come from a choice of checks. An absent broker or controller keeps
+// other checks from seeing anything. If the check that reports the absence is not chosen, they
+// would pass for that very reason.
+func (s *Snapshot) BlindSpots(checks []Check) (gaps []Gap) {
+	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }
+	readsMetadata := func(c Check) bool { return c.Needs&^(Logs|Disks) != 0 }
+	readsBrokers := func(c Check) bool {
+		aboutMembers := []string{noControllerID, "voters-missing", "broker-draining", "election-waits", "cluster-level"}
+		return c.Needs&(Logs|Disks|Store) != 0 || c.Needs == 0 && !slices.Contains(aboutMembers, c.ID)
+	}
+	if len(s.Nodes) > 0 && s.Controller < 0 && !chosen(noControllerID) && slices.ContainsFunc(checks, readsMetadata) {
+		gaps = append(gaps, Gap{What: "the present state of the cluster", Why: s.Stale()})
+	}
+	if !slices.ContainsFunc(checks, readsBrokers) {
+		return gaps
+	}
+	for _, m := range s.Members() {
+		if !m.Responded && !chosen(brokerDown) {
+			gaps = append(gaps, Gap{What: BrokerSubject(m.ID), Why: "it does not answer"})
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
+		if !chosen("broker-silent") {
+			gaps = append(gaps, Gap{What: "logs of " + BrokerSubject(id), Why: s.Silent[id]})
+		}
+	}
+	return gaps
+}

@@ -1,0 +1,100 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Brokers that have each started alone stay separate clusters. Each is healthy by itself, while
+// clients spread their records over all of them. Three signs give that away: a broker is alone
+// although it expects others, gossip meets another cluster, or the addresses that a client was
+// given answer with different cluster ids.
+
+// uniteClusters is the advice of all three. The others must be stopped before an emptied broker
+// starts: it would otherwise join whichever cluster it meets first.
+const uniteClusters = "clusters never merge, so first copy out the records that you need. To start afresh, stop all " +
+	"these brokers, move their data directories away, and start them again. To keep one cluster, do that with all " +
+	"brokers of the others, which then join it (docs/deployment.md, separate clusters). "
+
+// Contact is an address, and the cluster of the broker that has answered there.
+type Contact struct{ Addr, ClusterID string }
+
+// Split lists contacts that belong to more than one cluster. The cluster of the first is the one
+// that is used and described.
+type Split []Contact
+
+// SplitOf returns nil if all contacts belong to one cluster.
+func SplitOf(contacts []Contact) Split {
+	if !slices.ContainsFunc(contacts, func(c Contact) bool { return c.ClusterID != contacts[0].ClusterID }) {
+		return nil
+	}
+	return contacts
+}
+
+// Of lists the addresses of one cluster.
+func (s Split) Of(clusterID string) (addrs []string) {
+	for _, c := range s {
+		if c.ClusterID == clusterID && !slices.Contains(addrs, c.Addr) {
+			addrs = append(addrs, c.Addr)
+		}
+	}
+	return addrs
+}
+
+// String names the clusters with their addresses.
+func (s Split) String() string {
+	var clusters []string
+	for _, c := range s {
+		text := fmt.Sprintf("%s at %s", c.ClusterID, strings.Join(s.Of(c.ClusterID), ", "))
+		if !slices.Contains(clusters, text) {
+			clusters = append(clusters, text)
+		}
+	}
+	return fmt.Sprintf("the addresses lead to %d clusters (%s), and only the first is used",
+		len(clusters), strings.Join(clusters, "; "))
+}
+
+func severalClusters(s *Snapshot) []Finding {
+	if len(s.Split) == 0 {
+		return nil
+	}
+	return []Finding{{
+		Severity: Critical, Subject: "the addresses", unhealthy: true, Evidence: s.Split.String(),
+		Fix: uniteClusters + "If they are meant to be separate, give each client the addresses of one cluster only",
+	}}
+}
+
+func alone(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		if m.Node.AloneOf > 0 {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Evidence: fmt.Sprintf("it is a cluster of its own although karst.bootstrap.expect is %d; that setting "+
+					"counts only with an empty data directory", m.Node.AloneOf),
+				Fix: uniteClusters + "If it is meant to be alone, remove the setting and restart it",
+			})
+		}
+	}
+	return out
+}
+
+// strangers makes only a broker's own join addresses a reason. Anybody may dial in, and that must
+// not hold up a rolling restart.
+func strangers(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		for _, other := range m.Node.Strangers {
+			evidence := "it looks for its cluster at %s, where a broker of cluster %s answers"
+			if other.Visitor {
+				evidence = "it refuses the gossip of the broker at %s, which belongs to cluster %s"
+			}
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: !other.Visitor,
+				Evidence: fmt.Sprintf(evidence, other.Addr, other.ClusterID),
+				Fix: uniteClusters + "If they are meant to be separate, take each cluster's addresses out of the " +
+					"other's --join, and give each a --cluster-name of its own",
+			})
+		}
+	}
+	return out
+}

@@ -1,0 +1,80 @@
+package process
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// Each broker starts alone, as after the installation of a package, and gets the settings of a
+// cluster only then. The test then follows one of the two ways out that the findings name.
+func TestThreeClustersThatWereMeantToBeOne(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	for name, kept := range map[string]int{"keep one": 1, "start afresh": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := splitInThree(t)
+			for _, b := range c.Brokers {
+				awaitSays(t, c, 10, []string{"doctor", "-b", b.Addr}, "broker-alone", "foreign-cluster", "move their data")
+				awaitSays(t, c, 10, []string{"cluster", "health", "-b", b.Addr}, "broker-alone")
+				awaitSays(t, c, 2, []string{"check", "health", "--http-addr", b.HTTP}, "belongs to another cluster")
+				if status, _ := b.Ready(); status != 200 {
+					t.Errorf("/readyz: %d", status)
+				}
+				demandText(t, b.Log(), "this broker is a cluster of its own", "move their data directories away")
+			}
+			awaitSays(t, c, 10, []string{"doctor"}, "several-clusters", "3 clusters")
+			c.MustKctl("topic", "create", "t", "-b", c.Broker(1).Addr)
+
+			for _, b := range c.Brokers[kept:] {
+				b.Stop()
+				if err := os.Rename(b.Data, b.Data+".old"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c.Start()
+			c.AwaitHealth()
+			for _, id := range []string{"broker-alone", "foreign-cluster", "several-clusters"} {
+				c.AwaitNoFinding(id)
+			}
+			c.MustKctl("check", "health", "--http-addr", c.Broker(1).HTTP)
+			if topics := c.MustKctl("topic", "list", "-o", "name", "-b", c.Broker(3).Addr); len(strings.Fields(topics)) != kept {
+				t.Errorf("topics: %q", topics)
+			}
+		})
+	}
+}
+
+func splitInThree(t *testing.T) *proc.Cluster {
+	c := proc.NewCluster(t, 3)
+	for _, b := range c.Brokers {
+		b.SetFlags()
+	}
+	c.Start()
+	for _, b := range c.Brokers {
+		b.Stop()
+		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
+	}
+	c.Start()
+	return c
+}
+
+// awaitSays repeats a command until it has a status, and its two outputs have all texts.
+func awaitSays(t *testing.T, c *proc.Cluster, want int, args []string, texts ...string) (all string) {
+	t.Helper()
+	testkit.Eventually(t, "kctl "+strings.Join(args, " ")+" says "+strings.Join(texts, ", "), func() bool {
+		out, said, status := c.Kctl(args...)
+		all = out + said
+		for _, text := range texts {
+			if !strings.Contains(all, text) {
+				return false
+			}
+		}
+		return status == want
+	})
+	return all
+}

@@ -1,0 +1,49 @@
+package process
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+func TestWithoutAQuorumEveryCommandAndPageSaysSo(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	c := healthyThree(t)
+	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
+	c.Broker(3).Kill()
+	awaitSays(t, c, 0, []string{"topic", "list", "-o", "jsonl"}, `"under_replicated":3`)
+	c.Broker(2).Kill()
+
+	const warning = "warning: the metadata log has no leader"
+	awaitSays(t, c, 0, []string{"broker", "list"}, warning, "unknown (was 0)", "unknown (was 3)", " ago ")
+	awaitSays(t, c, 0, []string{"topic", "list", "-o", "jsonl"}, warning, `"under_replicated":3`)
+	awaitSays(t, c, 0, []string{"cluster", "members", "-o", "jsonl"}, warning, `"out_of_sync":null`, `"out_of_sync":3`)
+	for command, status := range map[string]int{
+		"cluster status -o json": 0, "cluster raft list": 0, "config get topic t": 0, "mirror list": 0,
+		"txn list": 6, "txn describe x": 6, "schema get t-value": 6,
+	} {
+		all := awaitSays(t, c, status, strings.Fields(command+" --timeout 2s"), warning)
+		for _, text := range []string{"deadline exceeded", "shard error", "dial tcp", "raise --timeout"} {
+			if strings.Contains(all, text) {
+				t.Errorf("kctl %s says %q:\n%s", command, text, all)
+			}
+		}
+	}
+	awaitSays(t, c, 10, []string{"doctor", "--only", "group-trouble"}, "not-checked")
+
+	for _, path := range []string{"/brokers", "/topics", "/groups", "/storage"} {
+		testkit.Eventually(t, path+" says that there is no controller", func() bool {
+			resp, err := http.Get("http://" + c.Broker(1).HTTP + path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+			body, _ := io.ReadAll(resp.Body) // it is asked again
+			return strings.Contains(string(body), "what this broker last knew")
+		})
+	}
+}
