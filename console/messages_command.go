@@ -4,17 +4,16 @@ import (
 	"fmt"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // command is the kctl line that reads what the page shows.
 func (b browser) command(start string) string {
 	words := []string{"kctl consume", start}
 	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
-		words = append(words, "-b", shellWord(address(self.Endpoints[0])))
+		words = append(words, "-b", humanize.ShellWord(address(self.Endpoints[0])))
 	}
 	if b.Only >= 0 {
 		words = append(words, fmt.Sprint("--partitions ", b.Only))
@@ -24,11 +23,11 @@ func (b browser) command(start string) string {
 	}
 	for _, name := range []string{"key", "text", "where"} {
 		if text := b.v.param(name); text != "" && b.filter.IsSet() {
-			words = append(words, "--"+name, shellWord(text))
+			words = append(words, "--"+name, humanize.ShellWord(text))
 		}
 	}
 	if b.filter.Regex != nil {
-		words = append(words, "--grep", shellWord(printablePattern(b.filter.Regex.String())))
+		words = append(words, "--grep", humanize.ShellWord(printablePattern(b.filter.Regex.String())))
 	}
 	if b.Committed {
 		words = append(words, "--isolation read_committed")
@@ -36,7 +35,7 @@ func (b browser) command(start string) string {
 	if strings.HasPrefix(b.Name, "-") {
 		words = append(words, "--")
 	}
-	return strings.Join(append(words, shellWord(b.Name)), " ")
+	return strings.Join(append(words, humanize.ShellWord(b.Name)), " ")
 }
 
 // printablePattern escapes the characters of a regular expression that a terminal would act on.
@@ -50,20 +49,4 @@ func printablePattern(pattern string) string {
 		}
 	}
 	return b.String()
-}
-
-var plainWord = pattern.Lazy(`^[\w.:-]+$`)
-
-func shellWord(s string) string {
-	if plainWord().MatchString(s) {
-		return s
-	}
-	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }) {
-		var b strings.Builder // a terminal would act on such characters, and the page spells them out
-		for _, c := range []byte(s) {
-			fmt.Fprintf(&b, `\x%02x`, c)
-		}
-		return "$'" + b.String() + "'"
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

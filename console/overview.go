@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
@@ -229,7 +230,7 @@ func howToConnect(v *visit) {
 	first, _, _ := strings.Cut(addresses, ",")
 	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
 		"echo 'first record' | kctl produce hello -b ADDR\n"+
-		"kctl consume hello --start start --num 1 -b ADDR", "ADDR", shellWord(first)))
+		"kctl consume hello --start start --num 1 -b ADDR", "ADDR", humanize.ShellWord(first)))
 	shell.Half, shell.Help = true, "In a shell. The record then shows under Topics."
 	client := v.Code("Connect a client", "bootstrap.servers="+addresses+"\nsecurity.protocol="+protocol)
 	client.Half, client.Help = true, "Every Kafka client works as it is."

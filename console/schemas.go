@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/schema/formats"
@@ -188,7 +189,7 @@ func getCommand(s state.Version) string {
 		strings.HasPrefix(s.Subject, "-") || s.Deleted {
 		return fmt.Sprint("kctl schema get --guid ", s.GUID)
 	}
-	return fmt.Sprint("kctl schema get ", shellWord(s.Subject), " --version ", s.Version)
+	return fmt.Sprint("kctl schema get ", humanize.ShellWord(s.Subject), " --version ", s.Version)
 }
 
 func (v schemaVisit) versionTiles(s state.Version) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/node"
 )
 
@@ -46,7 +47,7 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 			line += " advertised as " + told.Addr()
 		}
 		if b.clients = append(b.clients, line); len(b.clients) == 1 && told.Addr() != "127.0.0.1:9092" {
-			bootstrap = " -b " + shellWord(told.Addr())
+			bootstrap = " -b " + humanize.ShellWord(told.Addr())
 		}
 		if _, secured := c.Logins[told.Name]; secured && len(b.clients) == 1 {
 			bootstrap += " --command-config client.properties"
@@ -154,14 +155,7 @@ func typedName(argv0 string, executable func() (string, error)) string {
 			return "kctl"
 		}
 	}
-	return shellWord(argv0)
-}
-
-func shellWord(s string) string {
-	if !strings.ContainsAny(s, " \t\n'\"\\$`&|;<>()[]*?#!{}") {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return humanize.ShellWord(argv0)
 }
 
 // notifySystemd sends a state to the socket of a unit with Type=notify (sd_notify(3)); without a socket it does nothing.
