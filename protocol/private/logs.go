@@ -40,6 +40,8 @@ type Setting struct {
 	Name     string `json:"name"`     // the option
 	Reason   string `json:"reason"`   // how it is read here, as a full clause without secrets
 	Fix      string `json:"fix"`      // what to write or run
+	// Set has the NAME=VALUE words that keep the meaning, if the value is stored in the cluster.
+	Set string `json:"set,omitempty"`
 }
 
 // UnknownPolicy is an imported topic whose policy nobody has set since.
@@ -86,6 +88,8 @@ type Log struct {
 	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
 	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction or failure.
 	HeldBy string `json:"held_by,omitempty"`
+	// Dir is the absolute path of its directory, if the broker knows it.
+	Dir string `json:"dir,omitempty"`
 }
 
 // ChecksumRequest asks for the checksum of a range of offsets.

@@ -99,6 +99,8 @@ type MirrorTopic struct {
 	MirrorLag
 	Partitions []MirrorPartition `json:"partitions,omitempty"`
 	Pending    []MirrorPending   `json:"pending,omitempty"`
+	// Unselected says that it is paused because the mirror's patterns have changed.
+	Unselected bool `json:"unselected,omitempty"`
 	// Frozen says that the source refuses records. ThawTo is the topic's own max.message.bytes from
 	// before; "" if it had none.
 	Frozen bool   `json:"frozen,omitempty"`
