@@ -133,7 +133,7 @@ func busy(r *metadata.Restore) error {
 		what = "the topic " + r.Topics[0].Name
 	}
 	if !r.Runs() {
-		state = "has failed: repeat its command to resume it"
+		state = "has failed: resume it with kctl backup restore --resume"
 	}
 	return archive.Refusedf("the restore of %s %s, or cancel it", what, state)
 }

@@ -1,6 +1,7 @@
 package archiveops
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"strings"
@@ -11,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// StartRestore begins a restore, or returns only its plan.
+// StartRestore begins a restore, or returns only its plan. The ID of a failed one resumes it.
 func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
-	q.ID = rand.Text()
+	q.ID = cmp.Or(q.ID, rand.Text())
 	return call(ctx, c, private.StartRestore, q)
 }
 
@@ -64,7 +65,7 @@ func outcome(r private.Restore) error {
 	}
 	return &fault.Error{
 		Text:   strings.Join(lines, "\n  "),
-		Advice: "remove the cause and run the same `kctl backup restore` again, or run `kctl backup cancel`",
+		Advice: "remove the cause and run `kctl backup restore --resume`, or run `kctl backup cancel`",
 	}
 }
 

@@ -23,7 +23,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 		Name: "restore", Usage: "bring back a topic, or the whole cluster",
 		Description: cmdline.Describe("A restore overwrites nothing: a topic needs a free name, and the whole cluster "+
 			"needs one without topics. It uses the newest complete point unless you choose one. The brokers do the "+
-			"work, so Ctrl-C does not stop it. Run the command again to follow it, or to resume it after a failure.",
+			"work, so Ctrl-C does not stop it. The same command, or --resume, follows it, or resumes it after a failure.",
 			"kctl backup restore --topic orders --as orders-noon --at 2026-12-24T12:00Z",
 			"kctl backup restore --from file:///mnt/karst --dry-run",
 			"kctl backup restore --take-over"),
@@ -36,6 +36,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "partial", Usage: "accept a partial point"},
 			&cli.BoolFlag{Name: "take-over", Usage: "become the store's owner in place of a lost cluster"},
 			&cli.StringFlag{Name: "from", Usage: "only read another store, at `URL`, with the brokers' credentials"},
+			&cli.BoolFlag{Name: "resume", Usage: "go on with the restore that runs or has failed, whatever began it"},
 			&cli.BoolFlag{Name: "force", Usage: "although the records do not seem to fit on the disks"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl backup status shows the outcome"},
 			ui.YesFlag(), cmdline.DryRunFlag()),
@@ -92,7 +93,16 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 			return q, exit.Usagef("--%s needs --%s", pair[0], pair[1])
 		}
 	}
-	for _, pair := range [][2]string{{"at", "point"}, {"take-over", "topic"}, {"take-over", "from"}} {
+	for _, pair := range [][2]string{
+		{"at", "point"},
+		{"take-over", "topic"},
+		{"take-over", "from"},
+		{"resume", "topic"},
+		{"resume", "at"},
+		{"resume", "point"},
+		{"resume", "from"},
+		{"resume", "take-over"},
+	} {
 		if c.IsSet(pair[0]) && c.IsSet(pair[1]) {
 			return q, exit.Usagef("give --%s or --%s, not both", pair[0], pair[1])
 		}
@@ -127,11 +137,20 @@ func restore(s *ui.Session, c *cli.Context) (*restored, error) {
 // startRestore shows the plan first, and then asks for the very point that it has shown.
 func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
 ) (*restored, error) {
+	var err error
+	if c.Bool("resume") {
+		if q.ID, err = cluster.UnfinishedRestore(c.Context); err != nil {
+			return nil, err
+		} else if q.ID == "" {
+			return nil, &exit.Error{Status: exit.NotFound, Text: "no restore runs or has failed"}
+		}
+	}
 	q.DryRun = true
 	plan, err := cluster.StartRestore(c.Context, q)
 	if err != nil {
 		return nil, err
 	}
+	plan.Resumed = plan.Resumed || q.ID != ""
 	sayPlan(s, plan)
 	if !plan.Resumed && !c.Bool("force") {
 		if err := cluster.CheckRoom(c.Context, plan.Topics); err != nil {
