@@ -30,6 +30,7 @@ type Outdated struct {
 	Source Source
 	Reason string // how it is read here: a clause in lower case, without secrets
 	Fix    string // what to write instead
+	Set    string // for a zero, the NAME=VALUE words that say what it means today
 }
 
 // Error joins the three parts.
@@ -94,7 +95,11 @@ const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.
 func (l *Layers) Outdated() (found []Outdated) {
 	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
 	add := func(s Synonym, reason, fix string) {
-		found = append(found, Outdated{Name: s.Name, Source: s.Source, Reason: reason, Fix: fix})
+		set := s.Name + "=2147483647"
+		if prefix, _, both := strings.Cut(s.Name, "retention."); both {
+			set = prefix + "retention.bytes=-1 " + prefix + "retention.ms=-1"
+		}
+		found = append(found, Outdated{Name: s.Name, Source: s.Source, Reason: reason, Fix: fix, Set: set})
 	}
 	const noLimit = "set it to 2147483647 for no limit"
 	if topic.oldZero("max.message.bytes") {

@@ -49,9 +49,11 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
 	s.MirrorExtras = found.Extras
 	states := map[string]int{}
+	settings, _ := ParseSettings(m.Settings) // they were checked before they were stored
 	for mt := range m.Topics() {
 		t := topicStatus(im, m, mt, g, o)
 		t.LateRecords = found.Late[mt.Name]
+		t.Unselected = mt.State == metadata.MirrorPaused && !settings.Selects(mt.Name)
 		s.Topics = append(s.Topics, t)
 		addLag(&s.MirrorLag, t.MirrorLag)
 		states[t.State]++

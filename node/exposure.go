@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"net"
+	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/config"
@@ -54,8 +55,19 @@ func exposure(n *Node) *private.Security {
 		s.ReadableSecrets = slices.DeleteFunc(secretFiles(c, current.Logins), func(file string) bool {
 			return file == "" || !vfs.OthersCanRead(file)
 		})
+		makeAbsolute(s.ReadableData)
+		makeAbsolute(s.ReadableSecrets)
 	}
 	return s
+}
+
+// makeAbsolute is for readers who do not know the broker's working directory.
+func makeAbsolute(paths []string) {
+	for i, path := range paths {
+		if abs, err := filepath.Abs(path); err == nil {
+			paths[i] = abs
+		}
+	}
 }
 
 func exposed(addr string) bool {

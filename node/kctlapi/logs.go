@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // maxProblems is how many logs are named in one answer.
@@ -39,8 +41,26 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.More = len(a.Logs) - maxProblems
 		a.Logs = a.Logs[:maxProblems]
 	}
+	h.nameDirectories(a.Logs)
 	hideLogs(&a, h.o.Guard.Caller(c))
 	return a
+}
+
+// nameDirectories says where the logs are, for the commands that work on their files.
+func (h *Handlers) nameDirectories(logs []private.Log) {
+	if len(logs) == 0 {
+		return
+	}
+	dirs := map[files.TopicPartition]string{}
+	for _, f := range h.o.Dirs.Found() {
+		dirs[f.TopicPartition] = f.Dir
+	}
+	for i, l := range logs {
+		tp := files.TopicPartition{Topic: l.Topic, Partition: l.Partition}
+		if dir, ok := dirs[tp]; ok {
+			logs[i].Dir, _ = filepath.Abs(filepath.Join(dir, tp.String())) // empty after an error
+		}
+	}
 }
 
 func describeProblem(t replica.Problem) private.Log {

@@ -12,9 +12,10 @@ import (
 // DescribeConfigs shows them like any others.
 func (h *Handlers) outdatedSettings() (all []private.Setting) {
 	add := func(resource string, o config.Outdated) {
-		all = append(all, private.Setting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix})
+		all = append(all, private.Setting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
 	}
 	for _, o := range h.o.Outdated {
+		o.Set = "" // a command would hide the value in the broker's file, but not correct it
 		add(fmt.Sprint("broker ", h.o.ID), o)
 	}
 	for _, s := range controller.OutdatedSettings(h.o.Cluster.View()) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -15,7 +16,14 @@ import (
 // uploadLagLimit is how long an upload may be due before it is reported.
 const uploadLagLimit = 5 * time.Minute
 
-const checkStore = "`kctl store check` tries each operation from every broker"
+const (
+	checkStore = "`kctl store check` tries each operation from every broker"
+	claimStore = "unless another cluster has replaced this one: `kctl store claim --yes`"
+)
+
+// lacksClaim reports whether a broker's reason is that the cluster must claim its store again.
+// Brokers send only the text.
+func lacksClaim(reason string) bool { return strings.Contains(reason, "run kctl store claim") }
 
 // ArchiveChecks lists the checks of the store, backups and restores.
 func ArchiveChecks() []Check {
@@ -54,7 +62,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker),
 				Evidence: "has no store, so it neither uploads nor reads archived records",
-				Fix:      "start it with --store " + store,
+				Fix:      "start it with --store " + humanize.ShellWord(store),
 			})
 		}
 	}
@@ -64,8 +72,12 @@ func storeMissing(s *Snapshot) (out []Finding) {
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") { // else it is storeMissing's
+			fix := checkStore
+			if lacksClaim(r.Halted) {
+				fix = claimStore
+			}
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: checkStore,
+				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: fix,
 				Evidence: "uploads nothing and keeps its local segments: " + r.Halted,
 			})
 		}
@@ -81,8 +93,9 @@ func backupDiffers(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		if r.Store != "" && !r.BackupDefault {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: "give every broker the same karst.backup",
+				Severity: Critical, Subject: BrokerSubject(r.Broker),
 				Evidence: "lacks karst.backup=true, so backups may stop or leave topics out while it is the controller",
+				Fix:      "give every broker the same karst.backup: `kctl config set broker default karst.backup=true`",
 			})
 		}
 	}
@@ -207,7 +220,8 @@ func restoreUnfinished(s *Snapshot) []Finding {
 	}
 	if r.State == private.RestoreFailed {
 		f.Severity, f.Evidence = Critical, "it has failed, and its topics stay read-only"
-		f.Fix = "remove the cause and run the same `kctl backup restore` again, or run `kctl backup cancel`"
+		f.Fix = "remove the cause and run `kctl backup restore --resume`, or end it and delete its topics: " +
+			"`kctl backup cancel --yes`"
 	}
 	if len(r.Errors) > 0 {
 		f.Topic, f.Evidence = r.Errors[0].Topic, f.Evidence+": "+firstOf(r.Errors)

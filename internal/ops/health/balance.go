@@ -58,7 +58,8 @@ func lacking(p *private.Plan) (text string) {
 func unbalanced(s *Snapshot) []Finding {
 	b := s.Balance
 	if text := lacking(b.Plan); text != "" && b.Cause == "" && b.Running+b.Waiting == 0 {
-		return []Finding{{Severity: Info, Subject: theCluster, Evidence: text, Fix: rebalanceFix}}
+		fix := rebalanceFix + ", and `kctl partition rebalance --yes` carries it out"
+		return []Finding{{Severity: Info, Subject: theCluster, Evidence: text, Fix: fix}}
 	}
 	return nil
 }

@@ -118,7 +118,7 @@ var faults = []example{
 	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(private.Log{
 		Topic: "t", Kind: private.LogAwaits, Reason: "why",
 	})},
-	{"retention-held", "until 2030-03-17T17:46:40Z; `kctl config set topic t message.timestamp.after", false, logFault(private.Log{
+	{"retention-held", "until 2030-03-17T17:46:40Z; `kctl topic trim t --before-offset 0:0", false, logFault(private.Log{
 		Topic: "t", Kind: private.LogHeld, Reason: "timestamps", UntilMs: 1_900_000_000_000,
 	})},
 	{"retention-held", "jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},

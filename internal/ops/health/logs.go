@@ -51,9 +51,17 @@ func logsUnopened(s *Snapshot) []Finding {
 	})
 }
 
+// directoryOf is the log's directory as a word of a shell. An older broker does not name it.
+func directoryOf(l private.Log) string {
+	return humanize.ShellWord(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
+}
+
+// logsDamaged repairs one directory only: the broker's other damaged logs may have replicas.
 func logsDamaged(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogDamaged, func(_ int32, l private.Log) Finding {
-		fix := "it is the only copy: stop the broker, then `kctl storage verify` and `kctl storage repair`"
+		fix := fmt.Sprintf("it is the only copy, so stop the broker. On its machine and as its user, "+
+			"`kctl storage repair %s --dry-run` shows which records are lost, and `kctl storage repair %[1]s --yes` "+
+			"gives them up. Then start it", directoryOf(l))
 		if len(s.partitionOf(l).Replicas) > 1 {
 			fix = "nothing, as long as another replica is in sync: it is copied anew from there. Look at the disk"
 		}
@@ -65,13 +73,14 @@ func logsDamaged(s *Snapshot) []Finding {
 // again, which also works when every broker has a replica.
 func replicasDiffer(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogDiffers, func(broker int32, l private.Log) Finding {
-		replicas := max(2, len(s.partitionOf(l).Replicas))
-		reassign := fmt.Sprintf("kctl partition reassign %s:%d", l.Topic, l.Partition)
+		replicas, partition := max(2, len(s.partitionOf(l).Replicas)), fmt.Sprintf("%s:%d", l.Topic, l.Partition)
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
-			Fix: fmt.Sprintf("read both: `kctl log dump` of each broker's files from offset %d on. Then copy the wrong "+
-				"replica anew; for that on broker %d: `%s --away-from %d -r %d --yes --wait`, then `%s -r %d --yes --wait`",
-				l.From, broker, reassign, broker, replicas-1, reassign, replicas),
+			Fix: fmt.Sprintf("read both: `kctl log dump %s --records --from %d` on its machine, and likewise on the "+
+				"leader's. Then copy the wrong replica anew; for that on broker %d: %s, then %s",
+				directoryOf(l), l.From, broker,
+				commandOn("`kctl partition reassign %s --away-from %d -r %d --wait --yes`", partition, broker, replicas-1),
+				commandOn("`kctl partition reassign %s -r %d --wait --yes`", partition, replicas)),
 		}
 	})
 }
@@ -80,32 +89,36 @@ func replicasAhead(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogAhead, func(_ int32, l private.Log) Finding {
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
-			Fix: fmt.Sprintf("keep this replica's files. If the leader (`kctl partition list %s`) does not hand over by "+
-				"itself, stop that broker at once", l.Topic),
+			Fix: "keep this replica's files. If the leader (" + commandOn("`kctl partition list %s`", l.Topic) +
+				") does not hand over by itself, stop that broker at once",
 		}
 	})
 }
 
 func leadersBehindArchive(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
+		fix := "nothing while the store answers; `kctl store check` shows why it does not"
+		if lacksClaim(l.Reason) {
+			fix = claimStore
+		}
 		return Finding{
 			Severity: Critical, Evidence: l.Reason,
-			Fix: "`kctl store claim` after a recovery; else nothing while the store answers, and `kctl store check` " +
-				"shows why it does not. To give up the archived records instead, " +
-				"turn tiering and backup off for the topic",
+			Fix: fix + ". To give up the archived records instead, turn tiering and backup off for the topic",
 		}
 	})
 }
 
-// trimAdvice says how to get rid of old records. DeleteRecords is refused on internal and compacted topics.
-func trimAdvice(t Topic) string {
+// trimAdvice says how to get rid of the records that retention would have deleted. DeleteRecords is
+// refused on internal and compacted topics.
+func trimAdvice(t Topic, l private.Log) string {
 	switch {
 	case t.Internal:
 		return "only compaction deletes records of an internal topic"
 	case t.CleanupPolicy == "compact":
 		return "to delete what is there, write tombstones or set cleanup.policy=compact,delete"
 	}
-	return "`kctl topic trim` deletes what is there"
+	return commandOn("`kctl topic trim %s --before-offset %d:%d --yes`", t.Name, l.Partition, l.To) +
+		" deletes these records now"
 }
 
 func held(s *Snapshot) []Finding {
@@ -118,12 +131,13 @@ func held(s *Snapshot) []Finding {
 		}
 		switch cause := cmp.Or(l.HeldBy, l.Reason); { // brokers of level 1 send only the text
 		case strings.Contains(cause, "timestamps"):
-			f.Fix = fmt.Sprintf("`kctl config set topic %s message.timestamp.after.max.ms=3600000`, or "+
-				"message.timestamp.type=LogAppendTime; %s", l.Topic, trimAdvice(s.topic(l.Topic)))
+			f.Fix = trimAdvice(s.topic(l.Topic), l) + "; " +
+				commandOn("`kctl config set topic %s message.timestamp.after.max.ms=3600000`", l.Topic) +
+				" refuses new ones that are more than an hour ahead"
 		case strings.Contains(cause, "transaction"):
 			f.Fix = fmt.Sprintf("`kctl txn find-hanging --topic %s` says whether it hangs, and how to end it", l.Topic)
 		case strings.Contains(cause, "replicas"):
-			f.Fix = fmt.Sprintf("`kctl partition list %s` shows the lagging replicas", l.Topic)
+			f.Fix = commandOn("`kctl partition list %s`", l.Topic) + " shows the lagging replicas"
 		default:
 			f.Fix = "the broker's log says more"
 		}
@@ -152,8 +166,8 @@ func unknownPolicies(s *Snapshot) (out []Finding) {
 		f := Finding{
 			Severity: Warning, Subject: topic, Topic: topic,
 			Evidence: "its cleanup policy under Kafka is not known, so it keeps every record and grows without limit",
-			Fix: fmt.Sprintf("set its cleanup.policy or retention.ms (docs/migration.md); to keep every record: "+
-				"`kctl topic alter %s -c retention.ms=-1`", topic),
+			Fix: "set its cleanup.policy or retention.ms (docs/migration.md); to keep every record: " + commandOn(
+				"`kctl topic alter %s -c cleanup.policy=delete -c retention.ms=-1 -c retention.bytes=-1`", topic),
 		}
 		if running[topic] {
 			f.Severity = Critical
@@ -177,8 +191,12 @@ func outdated(s *Snapshot) (out []Finding) {
 			if v.Name == private.Hidden {
 				f.Subject = v.Resource
 			}
-			if topic, ok := strings.CutPrefix(v.Resource, "topic "); ok {
-				f.Topic = topic
+			kind, name, _ := strings.Cut(v.Resource, " ")
+			if kind == "topic" {
+				f.Topic = name
+			}
+			if v.Set != "" {
+				f.Fix += "; to keep today's meaning: " + commandOn("`kctl config set "+kind+" %s %s`", name, v.Set)
 			}
 			out = append(out, f)
 		}

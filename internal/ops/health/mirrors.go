@@ -84,18 +84,28 @@ func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 	}
 	return Finding{
 		Severity: Critical, Evidence: fmt.Sprintf("partitions %s are FAILED and stay readable: %s", some(ids), why),
-		Fix: "`kctl mirror recover " + m.Name + "` shows what following the source would remove; a failover keeps it",
+		Fix: fmt.Sprintf("if the source still has the topic, %s shows which records it lacks, and %s removes them here "+
+			"and follows it again. Otherwise, or to keep them, end the copy: %s",
+			commandOn("`kctl mirror recover %s --topics %s --dry-run`", m.Name, onlyTopic(t.Name)),
+			commandOn("`kctl mirror recover %s --topics %s --yes`", m.Name, onlyTopic(t.Name)), failover(m, t.Name)),
 	}
 }
 
-func mirrorLateWrites(_ private.Mirror, t private.MirrorTopic) Finding {
+func failover(m private.Mirror, topic string) string {
+	return commandOn("`kctl mirror failover %s --topics %s --yes`", m.Name, onlyTopic(topic))
+}
+
+func mirrorStatus(m private.Mirror) string { return commandOn("`kctl mirror status %s`", m.Name) }
+
+func mirrorLateWrites(m private.Mirror, t private.MirrorTopic) Finding {
 	if t.LateRecords == 0 {
 		return Finding{}
 	}
 	return Finding{
 		Severity: Critical,
 		Evidence: fmt.Sprintf("%d records were written at the source after the cut-over, and are not here", t.LateRecords),
-		Fix:      "move the remaining producers to this cluster, and send those records again",
+		Fix: "move the remaining producers to this cluster, and send those records again. When all topics have " +
+			"moved, " + commandOn("`kctl mirror delete %s --yes`", m.Name) + " stops counting them",
 	}
 }
 
@@ -109,7 +119,8 @@ func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
 	}
 	return []Finding{{
 		Severity: Warning, Evidence: evidence,
-		Fix: "check the source and the network; `kctl mirror alter " + m.Name + "` changes the address or the login",
+		Fix: "check the source and the network. If it has moved: " +
+			commandOn("`kctl mirror alter %s --from HOST:PORT`", m.Name) + "; --mirror-config FILE gives the login",
 	}}
 }
 
@@ -130,7 +141,7 @@ func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 		if why := stall(t); why != "" && later[t.Name] {
 			out = append(out, Finding{
 				Severity: Warning, Topic: t.Name, Evidence: why,
-				Fix: "`kctl mirror status " + m.Name + " --partitions` shows each partition and its leader",
+				Fix: commandOn("`kctl mirror status %s --partitions`", m.Name) + " shows each partition and its leader",
 			})
 		}
 	}
@@ -168,20 +179,42 @@ func mirrorBehind(_ *Snapshot, m private.Mirror) []Finding {
 	}}
 }
 
-func mirrorPaused(_ *Snapshot, m private.Mirror) []Finding {
-	n := 0
+// mirrorPaused has a finding of its own for each topic that a resume would leave paused, or in
+// which it would delete records.
+func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
+	plain := 0
 	for _, t := range m.Topics {
-		if t.State == private.Paused {
-			n++
+		p, deletes := pendingSetting(t)
+		f := Finding{Severity: Warning, Topic: t.Name}
+		switch {
+		case t.State != private.Paused || t.Unselected && t.Deleted:
+			continue
+		case t.Unselected:
+			f.Evidence = "it is paused and read-only, because the mirror no longer selects it"
+			f.Fix = "keep it as an ordinary topic: " + failover(m, t.Name) + "; or delete it here: " +
+				commandOn("`kctl topic delete %s --yes`", t.Name)
+		case deletes:
+			f.Setting, f.Evidence = true, fmt.Sprintf("it is paused, and the source had %s=%s", p.Setting, p.Value)
+			f.Fix = "if that is a mistake, first undo it at the source; then " +
+				commandOn("`kctl mirror resume %s --topics %s`", m.Name, onlyTopic(t.Name))
+		default:
+			plain++
+			continue
 		}
+		out = append(out, f)
 	}
-	if n == 0 && m.State != private.Paused {
-		return nil
+	if plain == 0 && m.State != private.Paused {
+		return out
 	}
-	return []Finding{{
-		Severity: Warning, Fix: "kctl mirror resume " + m.Name,
-		Evidence: fmt.Sprintf("%d of %d topics are paused, while the source's retention goes on", n, len(m.Topics)),
-	}}
+	fix := commandOn("kctl mirror resume %s", m.Name)
+	if len(out) > 0 {
+		fix = "first resolve the findings about its other paused topics; then `" + fix + "`"
+	}
+	return append(out, Finding{
+		Severity: Warning, Fix: fix,
+		Evidence: fmt.Sprintf("%d of %d topics are paused, while the source's retention goes on",
+			plain+len(out), len(m.Topics)),
+	})
 }
 
 func mirrorMissed(_ private.Mirror, t private.MirrorTopic) Finding {
@@ -190,22 +223,31 @@ func mirrorMissed(_ private.Mirror, t private.MirrorTopic) Finding {
 	}
 	return Finding{
 		Severity: Warning, Evidence: fmt.Sprintf("the source deleted %d records before they were copied", t.Missed()),
-		Fix: "raise the retention at the source, or let the mirror copy faster",
+		Fix: "raise the retention at the source, or let the mirror copy faster; the count stays until the copy ends",
 	}
 }
 
-// mirrorDeletionPending leaves out the log start, which ordinary retention moves all the time.
-func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
+// pendingSetting leaves out the log start, which ordinary retention moves all the time.
+func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
 	i := slices.IndexFunc(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" })
 	if i < 0 {
+		return private.MirrorPending{}, false
+	}
+	return t.Pending[i], true
+}
+
+// mirrorDeletionPending leaves a paused topic to mirrorPaused: nothing is applied to it.
+func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
+	p, pending := pendingSetting(t)
+	if !pending || t.State == private.Paused {
 		return Finding{}
 	}
-	p := t.Pending[i]
 	return Finding{
 		Severity: Warning, Setting: true,
 		Evidence: fmt.Sprintf("the source has %s=%s, which applies here from %s", p.Setting, p.Value,
 			humanize.Timestamp(p.DueAtMs)),
-		Fix: "if that is a mistake, undo it at the source or run `kctl mirror pause " + m.Name + "`",
+		Fix: "if that is a mistake, undo it at the source or run " +
+			commandOn("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name)),
 	}
 }
 
@@ -226,7 +268,7 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 	if n := len(m.UsersToCreate); n > 0 {
 		out = append(out, Finding{
 			Severity: Info, Evidence: fmt.Sprintf("users of the source without a password here: %d", n),
-			Fix: "`kctl mirror status " + m.Name + "` lists them; create them before their clients move",
+			Fix: mirrorStatus(m) + " lists them; create them before their clients move",
 		})
 	}
 	return out
@@ -235,7 +277,7 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 func firstNote(m private.Mirror, notes []private.MirrorNote, severity Severity) Finding {
 	return Finding{
 		Severity: severity, Topic: notes[0].Topic, Evidence: strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes)),
-		Fix: "`kctl mirror status " + m.Name + "` has the whole list",
+		Fix: mirrorStatus(m) + " has the whole list",
 	}
 }
 

@@ -25,7 +25,7 @@ func mirroredPartition(p private.MirrorPartition) fault {
 
 var mirrorFaults = []example{
 	{
-		"mirror-failed", "critical mirror old, t: partitions 2 are FAILED and stay readable: why; `kctl mirror recover old`",
+		"mirror-failed", "critical mirror old, t: partitions 2 are FAILED and stay readable: why",
 		false, mirroredPartition(private.MirrorPartition{Partition: 2, State: private.Failed, Error: "why"}),
 	},
 	{"mirror-failed", "in a topic that you may not describe", false, mirrored(

@@ -1,10 +1,12 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -63,8 +65,8 @@ func protection(id, doc string, rule func(*private.Security) []weakness) Check {
 				subject = "brokers "
 			}
 			out = append(out, Finding{
-				Severity: Info, Subject: subject + strings.Join(brokers[w], ", "), Evidence: w.evidence, Fix: w.fix,
-				Setting: true, Weakness: true,
+				Severity: Info, Subject: subject + strings.Join(brokers[w], ", "), Evidence: w.evidence,
+				Fix: strings.Replace(w.fix, allHosts, s.hosts(), 1), Setting: true, Weakness: true,
 			})
 		}
 		return out
@@ -145,9 +147,31 @@ func allowEveryone(s *private.Security) []weakness {
 			"find it with `kctl acl list`, and give the right to named users instead"))
 }
 
+// allHosts stands in a fix for the host names of the brokers, which a rule for one broker lacks.
+const allHosts = "HOST..."
+
+// hosts has a word for each broker, with the names under which clients and brokers reach it.
+func (c Cluster) hosts() string {
+	var words []string
+	for _, b := range c.Brokers {
+		var names []string
+		for _, addr := range []string{b.Addr, b.ClusterAddr} {
+			if colon := strings.LastIndexByte(addr, ':'); colon > 0 {
+				names = append(names, strings.Trim(addr[:colon], "[]"))
+			}
+		}
+		word := humanize.ShellWord(strings.Join(slices.Compact(names), ","))
+		if len(names) > 0 && !slices.Contains(words, word) {
+			words = append(words, word)
+		}
+	}
+	return cmp.Or(strings.Join(words, " "), allHosts)
+}
+
 func clusterPortPlain(s *private.Security) []weakness {
 	return when(s.Cluster.Exposed && !s.Cluster.Login, "the cluster port gives anybody all records and metadata",
-		"run `kctl cluster certs` and set karst.cluster.tls=require; "+secureIt)
+		"make certificates with `kctl cluster certs "+allHosts+"`, and start each broker with the settings in its "+
+			"directory; "+secureIt)
 }
 
 func noGossipKey(s *private.Security) []weakness {
@@ -183,7 +207,7 @@ func noAuditLog(s *private.Security) []weakness {
 func dataReadable(s *private.Security) (out []weakness) {
 	for _, dir := range s.ReadableData {
 		out = append(out, weakness{
-			"every user of the machine can read records in " + dir, "on that machine: chmod o-rwx " + quoted(dir),
+			"every user of the machine can read records in " + dir, "on that machine: " + closeToOthers(dir),
 		})
 	}
 	return out
@@ -193,14 +217,13 @@ func secretsReadable(s *private.Security) (out []weakness) {
 	for _, file := range s.ReadableSecrets {
 		out = append(out, weakness{
 			"every user of the machine can read the secrets in " + file,
-			"give it to the broker's user or group, run chmod o-rwx " + quoted(file) + ", and replace the secrets",
+			"give it to the broker's user or group, run " + closeToOthers(file) + ", and replace the secrets",
 		})
 	}
 	return out
 }
 
-// quoted makes one word of a shell of a path.
-func quoted(path string) string { return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'" }
+func closeToOthers(path string) string { return "`chmod o-rwx " + humanize.ShellWord(path) + "`" }
 
 // crlOutdated is a warning: no release had revocation lists, so no script is surprised.
 func crlOutdated(s *Snapshot) (out []Finding) {
