@@ -105,10 +105,15 @@ func leaderless(s *Snapshot) []Finding {
 func underMinISR(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.MinISR }
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		return Finding{
+		f := Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR, some(ids)),
-			Fix: "bring brokers back; `kctl partition list " + t.Name + "` shows who is missing", brokers: missingFrom(t, ids),
+			Fix:     "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing",
+			brokers: missingFrom(t, ids),
 		}
+		if len(f.brokers) == 0 {
+			f.Fix = "it has fewer replicas than that; add some, or run `" + lowerMinISR(t, ids) + "`"
+		}
+		return f
 	})
 	// Only of a listed leaderless partition is it known whether the brokers' count has it.
 	others, doubtful := s.Partitions.UnderMinISR-n, s.Partitions.Leaderless
@@ -193,12 +198,33 @@ func underReplicated(s *Snapshot) (out []Finding) {
 	return out
 }
 
+// selection names some partitions of a topic for kctl, so that the others stay as they are.
+func selection(t Topic, ids []int32) string {
+	if len(ids) == len(t.Partitions) {
+		return t.Name
+	}
+	return t.Name + ":" + strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+}
+
+// lowerMinISR is the command after which each of some partitions can lose a replica, if it has two.
+func lowerMinISR(t Topic, ids []int32) string {
+	least := t.MinISR
+	for _, p := range t.Partitions {
+		if _, listed := slices.BinarySearch(ids, p.Index); listed {
+			least = min(least, len(p.Replicas))
+		}
+	}
+	return commandOn("kctl config set topic %s min.insync.replicas=%d", t.Name, max(1, least-1))
+}
+
+// singleReplica counts no draining broker, which gets no replicas.
 func singleReplica(s *Snapshot) []Finding {
-	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 1 && len(s.Live) > 1 }
-	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+	usable := len(s.Live) - s.Count("draining")
+	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 1 && usable > 1 }
+	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Warning, Evidence: fmt.Sprintf("one replica on %d brokers", len(s.Live)),
-			Fix: fmt.Sprintf("kctl partition reassign %s -r %d --yes", t.Name, min(3, len(s.Live))),
+			Fix: commandOn("kctl partition reassign %s -r %d --yes", selection(t, ids), min(3, usable)),
 		}
 	})
 	return out
@@ -208,11 +234,11 @@ func singleReplica(s *Snapshot) []Finding {
 func tooFewBrokers(s *Snapshot) []Finding {
 	brokers := max(len(s.Live), len(s.Brokers))
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) > brokers }
-	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Warning, Evidence: "more replicas than the cluster's " + humanize.Count(brokers, "broker"),
-			Fix: fmt.Sprintf("start or add brokers; `kctl partition reassign %s -r %d` previews keeping fewer copies",
-				t.Name, brokers),
+			Fix: "start or add brokers; or keep fewer copies: " +
+				commandOn("`kctl partition reassign %s -r %d --yes`", selection(t, ids), brokers),
 		}
 	})
 	return out
@@ -220,9 +246,9 @@ func tooFewBrokers(s *Snapshot) []Finding {
 
 func noSlack(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
-	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
-			Severity: Warning, Fix: fmt.Sprintf("kctl config set topic %s min.insync.replicas=%d", t.Name, max(1, t.MinISR-1)),
+			Severity: Warning, Fix: lowerMinISR(t, ids),
 			Evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: losing one broker stops acks=all",
 				t.MinISR),
 		}
@@ -234,7 +260,7 @@ func uncleanElections(s *Snapshot) []Finding {
 	bad := func(t Topic, _ Partition) bool { return !t.Internal && t.Unclean }
 	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
 		return Finding{
-			Severity: Warning, Fix: "kctl config set topic " + t.Name + " unclean.leader.election.enable=false",
+			Severity: Warning, Fix: commandOn("kctl config set topic %s unclean.leader.election.enable=false", t.Name),
 			Evidence: "unclean.leader.election.enable=true: a replica that lacks acknowledged records may lead",
 		}
 	})
