@@ -18,10 +18,10 @@ const (
 )
 
 // freeSpaceFix names only what frees space: DeleteRecords is refused on compacted and internal topics.
-const freeSpaceFix = "add space, move partitions (`kctl partition rebalance`), or lower " +
-	"retention.ms or retention.bytes. " +
-	"`kctl topic trim` deletes records at once, but not of internal topics or those with cleanup.policy=compact: " +
-	"these shrink by compaction, sooner with a lower min.cleanable.dirty.ratio"
+const freeSpaceFix = "add space, move partitions to emptier brokers (`kctl partition rebalance --yes`), or lower " +
+	"retention.ms or retention.bytes. `kctl topic list` shows the sizes. " +
+	"`kctl topic trim TOPIC --before TIME --yes` deletes records at once, but not of internal topics or those with " +
+	"cleanup.policy=compact: these shrink by compaction, sooner with a lower min.cleanable.dirty.ratio"
 
 // WriteFailures are the findings about log directories, replicas and metadata logs that refuse
 // writes. The evidence of each names its broker.
