@@ -124,8 +124,8 @@ func draining(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Warning, Subject: BrokerSubject(m.ID), unhealthy: m.OutOfSync > 0,
 				Evidence: fmt.Sprintf("broker %d is draining, which keeps %s", m.ID, keeps),
-				Fix: fmt.Sprintf("to keep it: `kctl broker drain %d --undo`, or `kctl cluster decommission %d --cancel`",
-					m.ID, m.ID),
+				Fix: fmt.Sprintf("to keep it: `kctl broker drain %d --undo`. After a decommission, run "+
+					"`kctl cluster decommission %d --cancel` instead, which also cancels the moves", m.ID, m.ID),
 			})
 		}
 	}
