@@ -141,7 +141,7 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 			continue
 		}
 		if fmt.Fprintln(w, ui.Wrap(indent+f.ID+"  ", text, width)); f.Advice() != "" {
-			fmt.Fprintln(w, ui.Wrap(indent+"  FIX  ", f.Advice(), width))
+			fmt.Fprintln(w, ui.WrapFix(indent+"  FIX  ", f.Advice(), width))
 		}
 	}
 	return output.WriteLines(w, lines, make([]bool, 3))

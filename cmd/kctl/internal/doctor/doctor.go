@@ -124,12 +124,12 @@ func paragraph(f health.Finding, width int) string {
 	if f.Cause != "" {
 		text := ui.Wrap("      SO  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
 		if f.Advice() != "" {
-			text += ui.Wrap("          FIX  ", f.Advice(), width) + "\n"
+			text += ui.WrapFix("          FIX  ", f.Advice(), width) + "\n"
 		}
 		return text
 	}
 	return ui.Wrap(fmt.Sprintf("%-10s", f.Severity), f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n" +
-		ui.Wrap("     FIX  ", f.Fix, width) + "\n"
+		ui.WrapFix("     FIX  ", f.Fix, width) + "\n"
 }
 
 // checks are those that the flags choose.

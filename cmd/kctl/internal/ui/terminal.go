@@ -60,16 +60,24 @@ func wrapLine(text string, width int) []string {
 		return []string{text}
 	}
 	indent := text[:len(text)-len(strings.TrimLeft(text, " "))]
-	var lines []string
-	line := indent
-	for word := range strings.FieldsSeq(text) {
+	lines := fill(strings.Fields(text), width-utf8.RuneCountInString(indent))
+	for i := range lines {
+		lines[i] = indent + lines[i]
+	}
+	return lines
+}
+
+// fill puts as many words on each line as fit, and at least one. There is at least one line.
+func fill(words []string, width int) (lines []string) {
+	line := ""
+	for _, word := range words {
 		switch {
-		case line == indent:
-			line += word
+		case line == "":
+			line = word
 		case utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) <= width:
 			line += " " + word
 		default:
-			lines, line = append(lines, line), indent+word
+			lines, line = append(lines, line), word
 		}
 	}
 	return append(lines, line)
