@@ -5,7 +5,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
 )
@@ -15,13 +17,13 @@ type Finding struct {
 	ID, Severity, Subject, Evidence, Fix string
 }
 
-// Commands lists the kctl commands of the fix: those in backquotes, or the whole fix if it is one.
+// Commands lists the commands of the fix: those in backquotes, or the whole fix if it is one.
 func (f Finding) Commands() (commands []string) {
 	if strings.HasPrefix(f.Fix, "kctl ") {
 		return []string{f.Fix}
 	}
 	for i, part := range strings.Split(f.Fix, "`") {
-		if i%2 == 1 && strings.HasPrefix(part, "kctl ") {
+		if i%2 == 1 && (strings.HasPrefix(part, "kctl ") || strings.HasPrefix(part, "chmod ")) {
 			commands = append(commands, part)
 		}
 	}
@@ -45,48 +47,88 @@ func (c *Cluster) Findings(id string) (found []Finding, status int, ok bool) {
 	return found, status, ok
 }
 
+// awaitFindings asks doctor until ok accepts its answer, which is logged if that never happens.
+func (c *Cluster) awaitFindings(id, what string, ok func(found []Finding, checked bool) bool) (found []Finding) {
+	c.t.Helper()
+	accepted := false
+	defer func() {
+		if !accepted {
+			c.t.Logf("the last findings: %+v", found)
+		}
+	}()
+	testkit.Eventually(c.t, what, func() bool {
+		var checked bool
+		found, _, checked = c.Findings(id)
+		if accepted = ok(found, checked); !accepted {
+			time.Sleep(100 * time.Millisecond) // each poll starts a process
+		}
+		return accepted
+	})
+	return found
+}
+
+func (c *Cluster) awaitSome(id string) []Finding {
+	c.t.Helper()
+	return c.awaitFindings(id, "doctor finds "+id, func(found []Finding, _ bool) bool { return len(found) > 0 })
+}
+
 // AwaitFinding waits until doctor has a finding with an id, and returns the first.
 func (c *Cluster) AwaitFinding(id string) Finding {
 	c.t.Helper()
-	var found []Finding
-	testkit.Eventually(c.t, "doctor finds "+id, func() bool {
-		found, _, _ = c.Findings(id)
-		return len(found) > 0
-	})
-	return found[0]
+	return c.awaitSome(id)[0]
 }
 
 // AwaitNoFinding waits until doctor has run the check with an id, and has found nothing.
 func (c *Cluster) AwaitNoFinding(id string) {
 	c.t.Helper()
-	testkit.Eventually(c.t, "doctor no longer finds "+id, func() bool {
-		found, _, ok := c.Findings(id)
-		return ok && len(found) == 0
+	c.awaitFindings(id, "doctor no longer finds "+id, func(found []Finding, checked bool) bool {
+		return checked && len(found) == 0
 	})
 }
 
 // FollowAdvice waits for a finding, runs the commands of its fix as they are printed, and waits
 // until the finding is gone. If the fix offers several ways, pick chooses the commands that contain
-// one of its texts.
+// one of its texts. Of several findings with the id, it follows all and returns the first.
 func (c *Cluster) FollowAdvice(id string, pick ...string) Finding {
 	c.t.Helper()
-	f := c.AwaitFinding(id)
-	ran := 0
-	for _, command := range f.Commands() {
-		picked := len(pick) == 0
-		for _, text := range pick {
-			picked = picked || strings.Contains(command, text)
-		}
-		if picked {
-			c.MustShell(command)
-			ran++
-		}
-	}
-	if ran == 0 {
-		c.t.Fatalf("the fix of %s has no command with %q: %s", id, pick, f.Fix)
+	found := c.awaitSome(id)
+	c.runAdvice(found, pick)
+	c.AwaitNoFinding(id)
+	return found[0]
+}
+
+// FollowAdviceBy is FollowAdvice for a fix with steps that are no commands, such as a restart or a
+// choice. steps takes them, and calls RunAdvice for the commands.
+func (c *Cluster) FollowAdviceBy(id string, steps func(Finding)) {
+	c.t.Helper()
+	for _, f := range c.awaitSome(id) {
+		steps(f)
 	}
 	c.AwaitNoFinding(id)
-	return f
+}
+
+// RunAdvice runs the commands of a fix that pick chooses, and returns what they have printed.
+func (c *Cluster) RunAdvice(f Finding, pick ...string) string {
+	c.t.Helper()
+	return c.runAdvice([]Finding{f}, pick)
+}
+
+// runAdvice runs a command only once if several findings have it.
+func (c *Cluster) runAdvice(found []Finding, pick []string) (printed string) {
+	c.t.Helper()
+	var ran []string
+	for _, f := range found {
+		for _, command := range f.Commands() {
+			has := func(text string) bool { return strings.Contains(command, text) }
+			if (len(pick) == 0 || slices.ContainsFunc(pick, has)) && !slices.Contains(ran, command) {
+				printed, ran = printed+c.MustShell(command), append(ran, command)
+			}
+		}
+	}
+	if len(ran) == 0 {
+		c.t.Fatalf("the fix of %s has no command with %q: %s", found[0].ID, pick, found[0].Fix)
+	}
+	return printed
 }
 
 // MustShell gives a command line to the shell, where kctl is the binary under test and talks to
@@ -94,10 +136,15 @@ func (c *Cluster) FollowAdvice(id string, pick ...string) Finding {
 func (c *Cluster) MustShell(line string) string {
 	c.t.Helper()
 	bin := c.t.TempDir()
-	if err := os.Symlink(Binary(c.t), filepath.Join(bin, "kctl")); err != nil {
+	kctl, err := filepath.Abs(Binary(c.t))
+	if err == nil {
+		err = os.Symlink(kctl, filepath.Join(bin, "kctl"))
+	}
+	if err != nil {
 		c.t.Fatal(err)
 	}
 	cmd := exec.Command("/bin/sh", "-c", line)
+	cmd.Dir = bin // no command may depend on where it is typed
 	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
