@@ -48,7 +48,7 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 # `make lint` vets.
 TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
 # Some tests of these packages measure time, so they run one package at a time.
-BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
+BROKERS = ./test/advice ./test/chaos ./test/crash ./test/powercut ./test/process
 # Each of these compiles or links the whole broker, or a Kafka client, once more. `make test` may
 # take 250 CPU-seconds more than the build, and has room for only a few such packages.
 HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \

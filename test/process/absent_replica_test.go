@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -308,14 +307,10 @@ func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 	for _, topic := range a.topics {
 		report = awaitKctl(t, a.c, `"`+topic+`-0 on broker 3`, "doctor", "--only", "replicas-differ", "-o", "json")
 	}
-	fixes := regexp.MustCompile("`kctl (partition reassign [^`]*)`").FindAllStringSubmatch(report, -1)
-	if len(fixes) != 2*len(a.topics) {
+	if strings.Count(report, "`kctl partition reassign") != 2*len(a.topics) {
 		t.Fatalf("doctor must name broker 3 alone, with two commands for each topic:\n%s", report)
 	}
-	for _, fix := range fixes {
-		a.c.MustKctl(strings.Fields(fix[1])...)
-	}
-	a.c.MustKctl("doctor", "--only", "replicas-differ")
+	a.c.FollowAdvice("replicas-differ")
 	a.demandTables()
 	restart(old) // the way back
 	a.demandTables()

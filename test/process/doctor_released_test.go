@@ -35,14 +35,6 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// followAdvice runs the quoted commands of doctor's output that contain a word.
-func followAdvice(t *testing.T, c *proc.Cluster, doctor, word string, more ...string) {
-	t.Helper()
-	for _, m := range regexp.MustCompile("`kctl ([^`]*"+word+"[^`]*)`").FindAllStringSubmatch(doctor, -1) {
-		c.MustKctl(append(strings.Fields(m[1]), more...)...)
-	}
-}
-
 // The markers of a committed transaction are lost, as in a power cut just after EndTxn.
 func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	t.Parallel()
@@ -91,8 +83,7 @@ func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	if _, said, status := c.Kctl("txn", "abort", "--topic", "out", "--partition", "0", "--start-offset", "0", "--yes"); status == 0 {
 		t.Fatal("an acknowledged commit was aborted:", said)
 	}
-	followAdvice(t, c, doctor, "txn commit", "--yes")
-	c.MustKctl("doctor", only)
+	c.FollowAdvice("hanging-transaction")
 	if got := read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
 		t.Error("the committed record is not delivered")
 	}
@@ -114,7 +105,8 @@ func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
 	t.Parallel()
 	logs := unpack(t, "../../storage/testdata/kafka-4.4-logdir.tgz")
 	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
-	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.cleaner.backoff.ms=6M")
+	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.retention.bytes=1073741824",
+		"log.cleaner.backoff.ms=6M")
 	b.SetFlags("--bootstrap", "--import")
 	c.Start()
 	_, err := kadm.NewClient(client(t, b.Addr)).CreateTopic(within(t), 1, 1,
@@ -130,6 +122,6 @@ func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
 	if !regexp.MustCompile(`policy-unknown +plain `).MatchString(policies) || strings.Contains(policies, " own ") {
 		t.Errorf("want the imported topics only:\n%s", policies)
 	}
-	followAdvice(t, c, policies, "topic alter")
-	c.MustKctl("doctor", "--only=policy-unknown")
+	c.FollowAdvice("policy-unknown")
+	demandText(t, c.MustKctl("config", "get", "topic", "plain", "retention.bytes"), "-1")
 }

@@ -1,0 +1,60 @@
+package advice
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// smallDisk is the setting for a log directory on a file system of 32 MiB.
+func smallDisk(t *testing.T) string {
+	t.Helper()
+	testkit.NeedsRoot(t)
+	dir := t.TempDir()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=32m"); err != nil {
+		testkit.Unable(t, "this test mounts a tmpfs: %v", err)
+	}
+	t.Cleanup(func() {
+		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
+			t.Error(err)
+		}
+	})
+	return "log.dirs=" + filepath.Join(dir, "log")
+}
+
+// fill writes 29 MB to the four partitions of t, which is 86 % of a small disk.
+func (s site) fill() {
+	s.t.Helper()
+	for p := range 4 {
+		s.MustShell(fmt.Sprint("head -c 5400000 /dev/urandom | base64 -w 10000 | kctl produce t -z none -p ", p))
+	}
+}
+
+func TestSpaceIsFreed(t *testing.T) {
+	begin(t)
+	s := startSite(t, 1, smallDisk(t), "log.segment.delete.delay.ms=100")
+	s.kctl("topic create t -p 4")
+	s.fill()
+	s.kctl("config set broker default karst.disk.reserve=8000000")
+	s.FollowAdviceBy("dir-full", func(f proc.Finding) {
+		s.demandText(s.RunAdvice(f, "topic list"), "MiB")
+		s.RunAdvice(choose(f, "TOPIC", "t", "TIME", "now"), "topic trim")
+	})
+	s.write("t", "a")
+	s.awaitRecords("t", "a")
+
+	s.kctl("config unset broker default karst.disk.reserve")
+	s.fill()
+	s.Add(2, smallDisk(t)).Start()
+	s.await("broker list -o go={{.id}}{{.state}}", "2alive")
+	s.FollowAdvice("disk-filling", "rebalance")
+	s.awaitSound("single-replica")
+	if n := strings.Count(s.kctl("consume t -s start --exit"), "\n"); n != 4*720+1 {
+		t.Errorf("t has %d records", n)
+	}
+}

@@ -1,0 +1,177 @@
+package advice
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func (s site) client() *kgo.Client {
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	s.must(err)
+	s.t.Cleanup(cl.Close)
+	return cl
+}
+
+// segments lists the files with the records of partition 0, in whichever directory below root.
+func (s site) segments(root, topic string) []string {
+	s.t.Helper()
+	found, err := filepath.Glob(filepath.Join(root, "*", topic+"-0", "*.log"))
+	if err != nil || len(found) == 0 {
+		s.t.Fatalf("%s has no segment below %s: %v", topic, root, err)
+	}
+	return found
+}
+
+func TestOnlyCopyIsRepaired(t *testing.T) {
+	begin(t)
+	root := oddDirectory(t)
+	s := newSite(t, 1)
+	here, err := os.Getwd()
+	s.must(err)
+	relative, err := filepath.Rel(here, root)
+	s.must(err)
+	b := s.Broker(1)
+	b.AddSettings("log.dirs=" + relative + "/1," + relative + "/2")
+	b.Start()
+	for _, topic := range []string{"-cut", "gone", "sound"} {
+		s.kctl("topic create -- " + topic)
+		s.write(topic, "a b")
+	}
+	b.Stop()
+	cut := s.segments(root, "-cut")[0]
+	whole, err := os.ReadFile(cut)
+	s.must(err)
+	s.must(os.Truncate(cut, int64(len(whole)-1)))
+	s.must(os.RemoveAll(filepath.Dir(s.segments(root, "gone")[0])))
+	b.Start()
+
+	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+		b.Stop()
+		s.RunAdvice(f)
+		b.Start()
+	})
+	for topic, want := range map[string]string{"-cut": "a c", "gone": "c", "sound": "a b c"} {
+		s.write(topic, "c")
+		s.awaitRecords(topic, want)
+	}
+	s.awaitSound()
+}
+
+func TestRecordsFromTheFutureHoldRetention(t *testing.T) {
+	begin(t)
+	s := startSite(t, 1)
+	s.kctl("topic create -p 2 -c retention.ms=1h -c message.timestamp.after.max.ms=30d -- -t")
+	cl := s.client()
+	produce := func(partition int32, value string, ahead time.Duration) error {
+		r := &kgo.Record{Topic: "-t", Partition: partition, Value: []byte(value), Timestamp: time.Now().Add(ahead)}
+		return cl.ProduceSync(t.Context(), r).FirstErr()
+	}
+	s.must(produce(1, "kept", 0))
+	// The record was two hours ahead when it was written, two hours ago.
+	s.must(produce(0, "held", 0))
+	s.backdate("-t")
+
+	s.FollowAdvice("retention-held")
+	if err := produce(0, "refused", 2*time.Hour); err == nil {
+		t.Error("the next record from the future was accepted")
+	}
+	s.awaitRecords("-t", "kept")
+	s.awaitSound()
+}
+
+// backdate makes the segments of partition 0 two hours old.
+func (s site) backdate(topic string) {
+	s.t.Helper()
+	b := s.Broker(1)
+	b.Stop()
+	then := time.Now().Add(-2 * time.Hour)
+	for _, segment := range s.segments(b.Data, topic) {
+		s.must(os.Chtimes(segment, then, then))
+	}
+	b.Start()
+}
+
+// unverified is a Produce request too old to add its partition to a transaction.
+type unverified struct{ *kmsg.ProduceRequest }
+
+func (unverified) MaxVersion() int16 { return 11 }
+
+// hang writes a record in a transaction that no coordinator knows.
+func (s site) hang(topic string, producer int64) {
+	s.t.Helper()
+	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: producer, Transactional: true})
+	s.must(build.Append(batch.Record{Key: []byte("k"), Value: []byte("open"), Timestamp: time.Now().UnixMilli()}))
+	records, err := build.Build()
+	s.must(err)
+	resp, err := s.client().Broker(1).Request(s.t.Context(), unverified{&kmsg.ProduceRequest{
+		TransactionID: new("lost"), Acks: -1, TimeoutMillis: 60_000,
+		Topics: []kmsg.ProduceRequestTopic{
+			{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: records}}},
+		},
+	}})
+	s.must(err)
+	s.must(kerr.ErrorForCode(resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode))
+}
+
+func TestHangingTransactionIsEnded(t *testing.T) {
+	begin(t)
+	s := startSite(t, 1, "transaction.partition.verification.enable=false")
+	s.kctl("topic create -- -t")
+	s.hang("-t", 1)
+	s.write("-t", "a")
+	s.FollowAdvice("hanging-transaction", "txn commit")
+	s.awaitRecords("-t", "open a")
+
+	// In a compacted topic it also holds the cleaner, whose finding leads to the same commands.
+	s.kctl("topic create -c cleanup.policy=compact -c segment.ms=1 -- -table")
+	s.hang("-table", 2)
+	s.until("the transaction's segment is closed", func() (string, bool) {
+		return "", len(s.segments(s.Broker(1).Data, "-table")) > 1
+	})
+	s.backdate("-table")
+	s.FollowAdviceBy("retention-held", func(f proc.Finding) {
+		f.Fix = s.MustShell(f.Commands()[0] + "; test $? = 10")
+		s.RunAdvice(f, "txn abort")
+	})
+	s.awaitRecords("-table", "")
+	s.awaitSound()
+}
+
+func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
+	begin(t)
+	s := newSite(t, 1, "log.cleaner.backoff.ms=6M")
+	b := s.Broker(1)
+	b.SetBinary(proc.ReleasedAt(t, 2))
+	b.Start()
+	s.kctl("topic create -c max.message.bytes=0 -c retention.ms=0 -c retention.bytes=0 -- -t")
+	s.kctl("config set broker default log.retention.ms=0 log.retention.bytes=0 max.connections.per.ip=0")
+	s.kctl("config set broker 1 message.max.bytes=0")
+	s.kctl("topic create plain")
+	s.write("-t", "a")
+	s.write("plain", "a")
+	b.SetBinary(proc.Binary(t))
+	s.restart(1)
+
+	s.FollowAdviceBy("setting-outdated", func(f proc.Finding) {
+		if f.Subject == "broker 1 log.cleaner.backoff.ms" {
+			s.demandText(f.Fix, "6m")
+			s.restart(1, "log.cleaner.backoff.ms=6m")
+		} else {
+			s.RunAdvice(f)
+		}
+	})
+	for _, topic := range []string{"-t", "plain"} {
+		s.write(topic, "b")
+		s.awaitRecords(topic, "a b")
+	}
+	s.awaitSound("data-readable") // the release made the files
+}

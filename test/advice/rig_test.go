@@ -1,0 +1,152 @@
+// Package advice tests that the fixes of `kctl doctor` work. Each test brings a state about on
+// broker processes, follows the fix as it is printed, and goes on as the user would.
+//
+// The names are those that a command line takes worst: "-a.b" looks like a flag and like a pattern.
+package advice
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
+
+// site is a cluster and its operator.
+type site struct {
+	*proc.Cluster
+	t *testing.T
+}
+
+// begin marks a test as slow and parallel.
+func begin(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+}
+
+// newSite makes n brokers and does not start them.
+func newSite(t *testing.T, n int, settings ...string) site {
+	t.Helper()
+	quick := []string{"offsets.topic.num.partitions=1", "log.retention.check.interval.ms=100"}
+	return site{proc.NewCluster(t, n, append(quick, settings...)...), t}
+}
+
+func startSite(t *testing.T, n int, settings ...string) site {
+	t.Helper()
+	s := newSite(t, n, settings...)
+	s.Start()
+	s.AwaitHealth()
+	return s
+}
+
+func (s site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// kctl runs a command whose arguments have no spaces.
+func (s site) kctl(line string) string {
+	s.t.Helper()
+	return s.MustKctl(strings.Fields(line)...)
+}
+
+// await repeats a command until it succeeds and prints a text.
+func (s site) await(line, text string) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("kctl %s prints %q", line, text), func() (string, bool) {
+		out, said, status := s.Kctl(strings.Fields(line)...)
+		return out + said, status == 0 && strings.Contains(out, text)
+	})
+}
+
+// until is testkit.Eventually for a condition that starts a process. It logs what was seen last.
+func (s site) until(what string, look func() (seen string, ok bool)) {
+	s.t.Helper()
+	seen, ok := "", false
+	defer func() {
+		if !ok {
+			s.t.Log(seen)
+		}
+	}()
+	testkit.Eventually(s.t, what, func() bool {
+		if seen, ok = look(); !ok {
+			time.Sleep(100 * time.Millisecond)
+		}
+		return ok
+	})
+}
+
+// restart starts a broker again, with further settings.
+func (s site) restart(id int, settings ...string) {
+	s.t.Helper()
+	b := s.Broker(id)
+	b.Stop()
+	b.AddSettings(settings...)
+	b.Start()
+}
+
+// write produces each word as a batch of its own, to partition 0.
+func (s site) write(topic, words string) {
+	s.t.Helper()
+	for word := range strings.FieldsSeq(words) {
+		s.MustShell("echo " + word + " | kctl produce -p 0 -- " + topic)
+	}
+}
+
+// awaitRecords waits until the committed records of a topic are exactly these words.
+func (s site) awaitRecords(topic, words string) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("%s has the records %q", topic, words), func() (string, bool) {
+		out, said, status := s.Kctl("consume", "-s", "start", "--exit", "--isolation", "read_committed", "--", topic)
+		return out + said, status == 0 && slices.Equal(strings.Fields(out), strings.Fields(words))
+	})
+}
+
+// ofThisMachine are the findings that depend on where the tests run.
+var ofThisMachine = []string{"listener-loopback", "disk-filling", "clock-skew"}
+
+// awaitSound waits until doctor finds nothing but these ids, so a fix has caused no other finding.
+func (s site) awaitSound(but ...string) {
+	s.t.Helper()
+	s.until("doctor finds nothing else", func() (string, bool) {
+		out, said, _ := s.Kctl("doctor", "-o", "json")
+		var found []proc.Finding
+		err := json.Unmarshal([]byte(out), &found)
+		return out + said, err == nil && !slices.ContainsFunc(found, func(f proc.Finding) bool {
+			return !slices.Contains(ofThisMachine, f.ID) && !slices.Contains(but, f.ID)
+		})
+	})
+}
+
+func (s site) demandText(got, want string) {
+	s.t.Helper()
+	if !strings.Contains(got, want) {
+		s.t.Fatalf("%q is not in:\n%s", want, got)
+	}
+}
+
+// oddDirectory has a name that a shell would take apart.
+func oddDirectory(t *testing.T) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), `Ann's  "$5" & more`)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// choose puts the user's values in the place of a fix's words in capitals.
+func choose(f proc.Finding, wordsAndValues ...string) proc.Finding {
+	f.Fix = strings.NewReplacer(wordsAndValues...).Replace(f.Fix)
+	return f
+}

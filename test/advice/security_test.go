@@ -1,0 +1,90 @@
+package advice
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const gossipKey = "AAAAAAAAAAAAAAAAAAAAAA=="
+
+// A broker is secured finding by finding. Its ports must be open to other machines for that, but
+// only this one connects. kctl keeps a listener of its own on loopback.
+func TestOpenBrokerIsSecured(t *testing.T) {
+	begin(t)
+	const open = "0.0.0.0:0"
+	s := newSite(t, 1, "super.users=User:ANONYMOUS", "karst.cluster.tls=off")
+	b := s.Broker(1)
+	host, _, _ := strings.Cut(b.Addr, ":")
+	listen := func(protocol string) {
+		b.Listeners = "PLAINTEXT://" + b.Addr + "," + protocol + "://" + open
+		b.AddSettings("advertised.listeners=PLAINTEXT://" + b.Addr + "," + protocol + "://" + host + ":0")
+	}
+	flags := []string{"--bootstrap", "--cluster-advertise", b.Cluster, "--gossip-advertise", b.Gossip}
+	b.SetFlags(flags...)
+	b.Cluster, b.Gossip = strings.Replace(b.Cluster, host, "0.0.0.0", 1), strings.Replace(b.Gossip, host, "0.0.0.0", 1)
+	b.HTTP = open
+	b.Start()
+	s.kctl("topic create t")
+	s.write("t", "a")
+	by := func(word string, settings ...string) func(proc.Finding) {
+		return func(f proc.Finding) {
+			s.demandText(f.Fix, word)
+			s.restart(1, settings...)
+		}
+	}
+	b.HTTP = host + ":0"
+	s.FollowAdviceBy("http-open", by("bind karst.http.addr"))
+
+	dir := t.TempDir()
+	key := filepath.Join(dir, "gossip.key")
+	s.must(os.WriteFile(key, []byte(gossipKey), 0o600))
+	s.FollowAdviceBy("no-gossip-key", by("karst.gossip.key.file", "karst.gossip.key.file="+key))
+
+	b.HTTP = open
+	s.FollowAdviceBy("cluster-port-plain", func(f proc.Finding) {
+		s.MustShell("cd " + dir + " && " + f.Commands()[0])
+		b.SetFlags(append(flags, "--config", filepath.Join(dir, "certs", host, "server.properties"))...)
+		s.restart(1, "karst.cluster.tls=require")
+	})
+	b.HTTP = "https://" + open
+	s.FollowAdviceBy("http-plain", by("https://"))
+
+	listen("SSL")
+	s.restart(1)
+	s.FollowAdviceBy("listener-open", by("ssl.client.auth=required", "ssl.client.auth=required"))
+
+	listen("SASL_PLAINTEXT")
+	s.restart(1, "authorizer.class.name=", "karst.audit.log=off")
+	s.FollowAdviceBy("password-in-clear", by("only SCRAM", "sasl.enabled.mechanisms=SCRAM-SHA-512"))
+	listen("SASL_SSL")
+	s.FollowAdviceBy("listener-unencrypted", by("SASL_SSL"))
+	s.FollowAdviceBy("no-audit-log", by("karst.audit.log", "karst.audit.log=stderr"))
+	s.FollowAdviceBy("no-authorizer", by("authorizer.class.name=karst", "authorizer.class.name=karst"))
+	s.awaitRecords("t", "a")
+	s.awaitSound("allow-everyone") // that is kctl's own anonymous super user
+}
+
+func TestFilesAreClosedToOtherUsers(t *testing.T) {
+	begin(t)
+	dir := oddDirectory(t)
+	key := filepath.Join(dir, "gossip.key")
+	s := newSite(t, 1, "log.dirs="+filepath.Join(dir, "log"), "karst.gossip.key.file="+key)
+	s.must(os.WriteFile(key, []byte(gossipKey), 0o600))
+	s.Start()
+	s.kctl("topic create t")
+	s.write("t", "a")
+	for _, path := range []string{key, s.segments(dir, "t")[0]} {
+		for ; path != filepath.Clean(os.TempDir()); path = filepath.Dir(path) {
+			s.must(os.Chmod(path, 0o755))
+		}
+	}
+	s.FollowAdvice("data-readable")
+	s.FollowAdvice("secret-readable")
+	s.restart(1)
+	s.awaitRecords("t", "a")
+	s.awaitSound()
+}

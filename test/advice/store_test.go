@@ -1,0 +1,139 @@
+package advice
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// storeSettings make backups only on request.
+func storeSettings(dir string) []string {
+	return []string{
+		"karst.store=file://" + dir, "karst.backup.interval.ms=0", "remote.log.manager.task.interval.ms=100",
+		"karst.store.upload.interval.ms=100",
+	}
+}
+
+// hide moves the objects with a suffix out of a store. mend brings them back.
+func (s site) hide(store, suffix string) (mend func()) {
+	s.t.Helper()
+	hidden := map[string][]byte{}
+	s.must(filepath.WalkDir(store, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, suffix) {
+			return err
+		}
+		if hidden[path], err = os.ReadFile(path); err != nil {
+			return err
+		}
+		return os.Remove(path)
+	}))
+	if len(hidden) == 0 {
+		s.t.Fatalf("the store has no %s", suffix)
+	}
+	return func() {
+		for path, content := range hidden {
+			s.must(os.WriteFile(path, content, 0o600))
+		}
+	}
+}
+
+func TestBackupsAreMadeAndRestored(t *testing.T) {
+	begin(t)
+	store := t.TempDir()
+	s := startSite(t, 1, append(storeSettings(store), "karst.backup=true")...)
+	s.kctl("topic create t")
+	s.write("t", "a b")
+	s.AwaitNoFinding("store-halted")
+	s.FollowAdvice("backup-overdue", "backup create")
+
+	mend := s.hide(store, ".piece")
+	for _, way := range []string{"backup cancel", "backup restore"} {
+		if _, said, status := s.Kctl("backup", "restore", "--topic", "t", "--as", "copy"); status == 0 {
+			t.Fatal("a restore without its records has succeeded:", said)
+		}
+		if way == "backup restore" {
+			mend()
+		}
+		s.FollowAdvice("restore-unfinished", way)
+	}
+	s.awaitRecords("copy", "a b")
+	if _, said, status := s.Kctl("backup", "restore", "--resume"); status != 3 {
+		t.Errorf("without a restore to resume: status %d, %s", status, said)
+	}
+
+	points := filepath.Join(store, "points")
+	s.must(os.Rename(points, points+".away"))
+	s.must(os.WriteFile(points, nil, 0o600))
+	s.kctl("config set broker default karst.backup.interval.ms=1")
+	s.FollowAdviceBy("backup-failing", func(f proc.Finding) {
+		s.kctl("config unset broker default karst.backup.interval.ms") // so that only the command makes one
+		s.must(os.Remove(points))
+		s.must(os.Rename(points+".away", points))
+		s.RunAdvice(f)
+	})
+
+	s.MustShell("echo secret | kctl user create ann --password-file -")
+	s.FollowAdviceBy("backup-unencrypted", func(proc.Finding) {
+		s.restart(1, "karst.store.key="+strings.Repeat("5a", 32))
+	})
+	s.write("t", "c")
+	s.await("backup create", "complete")
+	s.kctl("backup restore --topic t --as sealed")
+	s.awaitRecords("sealed", "a b c")
+	s.awaitSound()
+}
+
+func TestBrokersAgreeAboutTheirStore(t *testing.T) {
+	begin(t)
+	store := oddDirectory(t)
+	s := newSite(t, 2)
+	s.Broker(1).AddSettings(append(storeSettings(store), "karst.backup=true")...)
+	s.Start()
+	s.FollowAdviceBy("store-missing", func(f proc.Finding) {
+		words := s.MustShell(`printf '%s\n' ` + strings.TrimPrefix(f.Fix, "start it with "))
+		s.Broker(2).SetFlags(append(strings.Split(strings.TrimSpace(words), "\n"), "--join", s.Seeds())...)
+		s.restart(2)
+	})
+	s.AwaitHealth()
+	s.FollowAdvice("backup-differs")
+	s.kctl("topic create t -r 2 -c min.insync.replicas=1")
+	s.write("t", "a")
+	s.await("backup create", "complete")
+	s.awaitSound()
+}
+
+// The metadata is recovered from a copy that is older than the archive.
+func TestRecoveredClusterClaimsItsStore(t *testing.T) {
+	begin(t)
+	s := startSite(t, 1, storeSettings(t.TempDir())...)
+	b := s.Broker(1)
+	s.await("topic create t -c remote.storage.enable=true -c local.retention.ms=1", "")
+	tier := func(words string) {
+		s.write("t", words)
+		s.await("store status -o go=<{{.local_bytes}}>", "<0>")
+	}
+	recoverOldCopy := func(meanwhile string) {
+		raft, old := filepath.Join(b.Data, "raft"), filepath.Join(t.TempDir(), "raft")
+		b.Stop()
+		s.must(os.CopyFS(old, os.DirFS(raft)))
+		b.Start()
+		tier(meanwhile)
+		b.Stop()
+		s.must(os.RemoveAll(raft))
+		s.must(os.Rename(old, raft))
+		s.MustKctl("cluster", "recover", "--data", b.Data, "--yes")
+		b.Start()
+	}
+	tier("a")
+	recoverOldCopy("b")
+	s.FollowAdvice("store-halted", "claim")
+	recoverOldCopy("c")
+	s.FollowAdvice("leader-behind-archive", "claim")
+	tier("d")
+	s.awaitRecords("t", "a b c d")
+	s.awaitSound()
+}

@@ -1,0 +1,85 @@
+package advice
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestSettingsAndReplicasOfTopics(t *testing.T) {
+	begin(t)
+	s := startSite(t, 3)
+	s.kctl("topic create -r 3 -c unclean.leader.election.enable=true -- -a.b plain")
+	s.write("-a.b", "a")
+	s.FollowAdvice("unclean-elections")
+
+	s.kctl("topic alter -c min.insync.replicas=3 plain")
+	s.kctl("topic alter -c min.insync.replicas=5 -- -a.b")
+	s.FollowAdvice("no-slack")
+	s.await("config get topic plain min.insync.replicas -o go={{.value}}", "2")
+
+	s.kctl("topic create -r 1 -p 2 -c min.insync.replicas=2 -- -single")
+	s.write("-single", "a")
+	s.FollowAdvice("under-min-isr")
+
+	// A draining broker gets no replicas, and a partition that has enough must keep them.
+	s.kctl("partition reassign --to 1 --wait --yes -- -single:0")
+	s.kctl("partition reassign -r 3 --wait --yes -- -single:1")
+	s.kctl("broker drain 3")
+	s.FollowAdvice("single-replica")
+	s.FollowAdvice("broker-draining", "--undo")
+	s.awaitSound()
+	s.await("partition list -o go={{.replicas|len}} -- -single", "2\n3\n")
+
+	// Kafka's way to forget a broker leaves its replicas in the partitions.
+	s.Broker(3).Stop()
+	s.await("kafka-cluster unregister --id 3 --bootstrap-server "+s.Broker(1).Addr, "")
+	s.FollowAdvice("too-few-brokers")
+	s.FollowAdvice("no-slack")
+	s.awaitSound()
+	for _, topic := range []string{"-a.b", "-single"} {
+		s.write(topic, "b")
+		s.awaitRecords(topic, "a b")
+	}
+}
+
+func TestDecommissionIsTakenBack(t *testing.T) {
+	begin(t)
+	s := startSite(t, 3)
+	s.kctl("topic create t -p 3 -r 2")
+	s.MustShell("for p in 0 1 2; do head -c 1000000 /dev/urandom | base64 | kctl produce t -p $p; done")
+	s.kctl("cluster decommission 3 --throttle 1KiB/s --detach --yes")
+	s.FollowAdvice("broker-draining", "--cancel")
+	if moves := s.kctl("partition reassign --status -o json"); strings.Contains(moves, "running") {
+		t.Errorf("the broker still loses its replicas:\n%s", moves)
+	}
+	s.awaitSound("unbalanced") // the topic may have been placed unevenly
+}
+
+func TestNewBrokerGetsItsShare(t *testing.T) {
+	begin(t)
+	s := startSite(t, 1)
+	s.kctl("topic create t -p 12")
+	s.write("t", "a b")
+	s.Add(2).Start()
+	s.AwaitHealth()
+	s.FollowAdvice("unbalanced")
+	s.awaitSound("single-replica")
+	s.awaitRecords("t", "a b")
+}
+
+// The follower is dead, so the high watermark stays behind the records that acks=1 lets in.
+func TestRetentionWaitsForAReplica(t *testing.T) {
+	begin(t)
+	s := startSite(t, 3)
+	s.kctl("topic create --assignments 0:1,2 -c min.insync.replicas=2 -c retention.ms=1 -- -t")
+	s.Broker(2).Stop()
+	s.MustShell("echo a | kctl produce --acks 1 -- -t")
+	s.FollowAdviceBy("retention-held", func(f proc.Finding) {
+		s.demandText(s.RunAdvice(f, "partition list"), "-t")
+		s.FollowAdviceBy("under-min-isr", func(proc.Finding) { s.Broker(2).Start() })
+	})
+	s.FollowAdvice("no-slack")
+	s.awaitSound()
+}
