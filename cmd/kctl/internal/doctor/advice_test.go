@@ -1,0 +1,219 @@
+package doctor
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/ops/health"
+)
+
+// A fix that nobody has tried does not work. So each finding either has a test that follows its fix
+// on broker processes (package test/advice), or stands in one of the two lists below.
+
+// noCommand has the findings whose fix has no kctl command that changes something, with what the
+// user does instead.
+var noCommand = map[string]string{
+	"no-controller":                "start the voters; TestOperations runs the page on a lost quorum",
+	"voters-missing":               "wait",
+	"broker-silent":                "read the broker's log",
+	"replicas-offline":             "follow the finding about the directory or the log",
+	"metadata-stalled":             "repair the disk",
+	"metadata-lag":                 "repair the disk or the network",
+	"cluster-level":                "install the new release",
+	"certificate-expired":          "get a certificate from its authority",
+	"certificate-renewal-rejected": "get a certificate from its authority",
+	"certificate-expiring":         "get a certificate from its authority",
+	"crl-outdated":                 "get the list from its authority",
+	"listener-unusable":            "choose a host name and restart",
+	"disk-size-unknown":            "watch the disk by other means; the finding stays",
+	"log-unopened":                 "remove the cause that the evidence names",
+	"replica-ahead":                "stop the leader, if it does not hand over",
+	"under-replicated":             "start the broker, or wait",
+	"balance-paused":               "wait",
+	"mirror-stalled":               "remove the cause at the source",
+	"mirror-behind":                "wait, or choose a higher limit",
+	"mirror-missed-records":        "change the source; the count stays",
+	"mirror-rights-missing":        "grant the rights at the source",
+	"mirror-incomplete":            "read the list, and choose passwords for the users in it",
+	"upload-failing":               "repair the store",
+	"upload-behind":                "choose a higher limit, or repair the network",
+	"sweep-failing":                "repair the store",
+	"token-unverified":             "configure the identity provider and restart",
+	"allow-everyone":               "decide who needs which right",
+	"security-unknown":             "upgrade the broker, or log in as another user",
+	"listener-unreachable":         "choose an address, or change the firewall",
+	"clock-skew":                   "run a time service",
+	"file-system":                  "move the data, or mount it otherwise",
+	"slow-sync":                    "use another disk",
+}
+
+// notTried has the findings whose rule has a command that no test runs for them, with the reason.
+var notTried = map[string]string{
+	"dir-offline":      "the user repairs the disk; the commands in its rule are those of dir-full",
+	"dir-stalled":      "the user repairs the disk; the commands in its rule are those of dir-full",
+	"descriptor-limit": "raising a hard limit needs a privilege that tests lack",
+	"map-count":        "sysctl would change the machine that runs the tests",
+	"swap":             "sysctl would change the machine that runs the tests",
+}
+
+const repository = "../../../.."
+
+func TestEveryAdviceIsFollowedInATest(t *testing.T) {
+	var ids []string
+	for _, c := range health.Checks() {
+		ids = append(ids, c.ID)
+	}
+	for _, c := range localChecks() {
+		ids = append(ids, c.id)
+	}
+	followed := followedFindings(t)
+	for _, id := range ids {
+		switch listed := noCommand[id] + notTried[id]; {
+		case followed[id] == "" && listed == "":
+			t.Errorf("no test calls FollowAdvice(%q); CONTRIBUTING.md says how to add a finding", id)
+		case followed[id] != "" && listed != "":
+			t.Errorf("%s follows the advice of %s: take it out of the exceptions", followed[id], id)
+		}
+	}
+	for _, id := range slices.Concat(slices.Collect(maps.Keys(noCommand)), slices.Collect(maps.Keys(notTried))) {
+		if !slices.Contains(ids, id) {
+			t.Errorf("there is no finding %s: take it out of the exceptions", id)
+		}
+	}
+}
+
+func TestFindingsWithoutACommandHaveNone(t *testing.T) {
+	rules := readRules(t, repository+"/internal/ops/health", ".")
+	for id := range noCommand {
+		if commands, found := rules.changingCommands(id); !found {
+			t.Errorf("the rule of %s is not found in the source", id)
+		} else if len(commands) > 0 {
+			t.Errorf("the fix of %s has %q: follow it in a test, or add a command that only reads to onlyReads", id, commands)
+		}
+	}
+	// The search must reach a rule's own texts, its constants and the functions that it calls.
+	for id, want := range map[string]string{
+		"unclean-elections": "kctl config set", "store-halted": "kctl store claim", "mirror-failed": "kctl mirror failover",
+	} {
+		if commands, _ := rules.changingCommands(id); !slices.Contains(commands, want) {
+			t.Errorf("%s: found %q, want %q", id, commands, want)
+		}
+	}
+}
+
+// followedFindings maps each id that a test passes to FollowAdvice or FollowAdviceBy to that file.
+func followedFindings(t *testing.T) map[string]string {
+	followed, tree := map[string]string{}, os.DirFS(repository)
+	err := fs.WalkDir(tree, "test", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(name, "_test.go") {
+			return err
+		}
+		text, err := fs.ReadFile(tree, name)
+		if err != nil {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		for n := range ast.Preorder(file) {
+			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) > 0 {
+				if method, ok := call.Fun.(*ast.SelectorExpr); ok && strings.HasPrefix(method.Sel.Name, "FollowAdvice") {
+					followed[stringOf(call.Args[0])] = name
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return followed
+}
+
+// stringOf is the value of a string literal, and empty for any other node.
+func stringOf(n ast.Node) string {
+	literal, ok := n.(*ast.BasicLit)
+	if !ok {
+		return ""
+	}
+	text, _ := strconv.Unquote(literal.Value) // empty for a number
+	return text
+}
+
+// rules is the source of the checks.
+type rules struct {
+	rows     map[string][]ast.Node // the literals and calls that begin with a string, by that string
+	declared map[string][]ast.Node // functions, methods, constants and variables, by name
+}
+
+func readRules(t *testing.T, dirs ...string) rules {
+	r := rules{map[string][]ast.Node{}, map[string][]ast.Node{}}
+	for _, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, e := range entries {
+			if !strings.HasSuffix(e.Name(), ".go") || strings.HasSuffix(e.Name(), "_test.go") {
+				continue
+			}
+			file, err := parser.ParseFile(token.NewFileSet(), dir+"/"+e.Name(), nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.add(file)
+		}
+	}
+	return r
+}
+
+func (r rules) add(file *ast.File) {
+	for n := range ast.Preorder(file) {
+		var parts []ast.Expr
+		switch n := n.(type) {
+		case *ast.FuncDecl:
+			r.declared[n.Name.Name] = append(r.declared[n.Name.Name], n)
+		case *ast.ValueSpec:
+			for i, value := range n.Values {
+				r.declared[n.Names[i].Name] = append(r.declared[n.Names[i].Name], value)
+			}
+		case *ast.CompositeLit:
+			parts = n.Elts
+		case *ast.CallExpr:
+			parts = n.Args
+		}
+		if len(parts) >= 3 { // the id, what it looks for, and the rule
+			r.rows[stringOf(parts[0])] = append(r.rows[stringOf(parts[0])], n)
+		}
+	}
+}
+
+var (
+	mentioned = regexp.MustCompile(`kctl [a-z-]+( [a-z-]+)?`)
+	onlyReads = regexp.MustCompile(`^kctl (doctor|\S+ (list|status|describe|check|health|raft)$)`)
+)
+
+// changingCommands lists the commands in the texts of a check's row and of all that it refers to.
+// It goes by names alone, so it may find too much.
+func (r rules) changingCommands(id string) (commands []string, found bool) {
+	todo, seen := slices.Clone(r.rows[id]), map[string]bool{}
+	for i := 0; i < len(todo); i++ {
+		for n := range ast.Preorder(todo[i]) {
+			if name, ok := n.(*ast.Ident); ok && !seen[name.Name] {
+				seen[name.Name], todo = true, append(todo, r.declared[name.Name]...)
+			}
+			commands = append(commands, mentioned.FindAllString(stringOf(n), -1)...)
+		}
+	}
+	return slices.DeleteFunc(commands, onlyReads.MatchString), len(todo) > 0
+}
