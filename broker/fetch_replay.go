@@ -26,8 +26,8 @@ import (
 // throttle time only to one that reads nothing else, because clients pause for that time.
 
 const (
-	// replayPause is the longest that a fetch with held partitions waits, and so the longest throttle
-	// time. A portion is what the rate allows in that time.
+	// replayPause is the longest that a fetch with held partitions waits, and so the longest
+	// throttle time. A portion is what the rate allows in that time.
 	replayPause = 100 * time.Millisecond
 	// brieflyPaused replaces it for a fetch that lacks its connection's other partitions. The Java
 	// client leaves out those of which it has records in its buffer, and has one fetch in flight.

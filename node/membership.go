@@ -125,7 +125,10 @@ func (n *Node) replicaOptions() replica.Options {
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR, o.Stuck = n.cluster.LeaveISR, n.cluster.Stuck
-	o.SumOf, o.HeldBy = n.peers.Checksum, n.peers.HeldBy
+	o.SumOf = n.peers.Checksum
+	o.HeldBy = peerapi.Client{
+		Link: &peerapi.Pool{Link: n.member.Link(), Level: wire.TableLevel, InForce: n.cluster.Level},
+	}.HeldBy
 	o.Lease = n.cluster.Lease()
 	return o
 }
@@ -141,7 +144,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 	parts.start("comparison of compacted logs", tables.Run, nil)
 	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
 	apis = append(apis, n.cluster.Security().API(), n.cluster.Security().RevocationAPI(n.server.EndRevoked))
-	apis = append(apis, peerapi.TableAPI(tables), n.mirrors.API(), n.mirrors.extras.API(), n.restores.API())
+	apis = append(apis, peerapi.TableAPI(n.set, tables), n.mirrors.API(), n.mirrors.extras.API(), n.restores.API())
 	if n.archive.store != nil {
 		apis = append(apis, n.archive.backups.API())
 	}

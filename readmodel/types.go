@@ -48,7 +48,8 @@ type View struct {
 	At         time.Time
 	Image      *metadata.Image
 	Controller int32 // -1: none
-	// LastContact is how long ago this broker last heard of a controller, if it has none; -1: never.
+	// LastContact is how long ago this broker last heard of a controller, if it has none; -1:
+	// never.
 	LastContact time.Duration
 	Brokers     []Broker // by id
 	Topics      []Topic  // by name

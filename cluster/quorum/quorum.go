@@ -68,8 +68,8 @@ type Options struct {
 	// StallLimit is how long one write may take before it is fatal. 0: 60 s. Neither counts time in which the process did not run.
 	StallLimit time.Duration
 	Random     io.Reader // nil: crypto/rand
-	// OnTopics sees every change of topics after the snapshot that Open has restored, also one that a
-	// Subscription would merge away. It must not block. It may be nil.
+	// OnTopics sees every change of topics after the snapshot that Open has restored, also one that
+	// a Subscription would merge away. It must not block. It may be nil.
 	OnTopics func([]metadata.TopicChange)
 }
 

@@ -2,7 +2,6 @@ package peerapi
 
 import (
 	"context"
-	"errors"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -23,29 +22,11 @@ func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replic
 	return commitlog.Sum{From: a.From, To: a.To, CRC: a.CRC, Whole: a.Whole}, err
 }
 
-// HeldBy asks a leader whether the replicas have the records of a stray.
-func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.HoldRequest) (replica.Holding, error) {
-	a, err := private.Checksum.Call(ctx, peer{c.Link, leader}, private.ChecksumRequest{
-		TopicID: q.TopicID.String(), Partition: q.Partition, Epoch: -1, From: q.Last.End, To: q.Last.End,
-		LastEpoch: &q.Last.Epoch,
-	})
-	if err == nil && a.Holding == "" {
-		err = errors.New("it is not ready, or runs an earlier release")
-	}
-	return replica.Holding(a.Holding), err
-}
-
 // serveChecksum answers other brokers for partitions that are led here.
 func (s *Server) serveChecksum(ctx context.Context, q private.ChecksumRequest) private.ChecksumAnswer {
 	id, err := uuid.Parse(q.TopicID)
 	if err != nil {
 		return private.ChecksumAnswer{Failure: broker.PrivateFailure(err)}
-	}
-	if q.LastEpoch != nil {
-		holding, err := s.set.Holds(replica.HoldRequest{
-			TopicID: id, Partition: q.Partition, Last: commitlog.EpochEnd{Epoch: *q.LastEpoch, End: q.To},
-		})
-		return private.ChecksumAnswer{Holding: string(holding), Failure: broker.PrivateFailure(err)}
 	}
 	sum, err := s.set.Sum(ctx, replica.SumRequest{
 		TopicID: id, Partition: q.Partition, Epoch: metadata.LeaderEpoch(q.Epoch), From: q.From, To: q.To,

@@ -28,16 +28,41 @@ func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.T
 	}, err
 }
 
-// TableAPI is the row for the cluster port that answers Client.Table.
-func TableAPI(tables *replica.Tables) protocol.API {
-	return wire.Table.Route(func(c *protocol.Call, q *wire.PbTable) { serveTable(tables, c, q) })
+// HeldBy asks a leader whether the replicas have the records of a stray. Link must refuse calls
+// below wire.TableLevel.
+func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.HoldRequest) (replica.Holding, error) {
+	a, err := wire.Table.Call(ctx, c.Link, leader, &wire.PbTable{
+		Topic: q.TopicID[:], Partition: q.Partition, Stray: &wire.PbStrayEnd{LeaderEpoch: q.Last.Epoch, End: q.Last.End},
+	})
+	if err == nil && a.GetHolding() == "" {
+		err = errors.New("it is not ready, or runs an earlier release")
+	}
+	return replica.Holding(a.GetHolding()), err
+}
+
+// TableAPI is the row for the cluster port that answers Client.Table and Client.HeldBy.
+func TableAPI(set *replica.Set, tables *replica.Tables) protocol.API {
+	return wire.Table.Route(func(c *protocol.Call, q *wire.PbTable) {
+		switch {
+		case len(q.GetTopic()) != len(uuid.UUID{}):
+			c.Fail(errors.New("malformed topic id"))
+		case q.GetStray() != nil:
+			serveHolding(set, c, q)
+		default:
+			serveTable(tables, c, q)
+		}
+	})
+}
+
+func serveHolding(set *replica.Set, c *protocol.Call, q *wire.PbTable) {
+	holding, _ := set.Holds(replica.HoldRequest{ // empty after an error, and the caller asks again
+		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(),
+		Last: commitlog.EpochEnd{Epoch: q.GetStray().GetLeaderEpoch(), End: q.GetStray().GetEnd()},
+	})
+	wire.Table.Reply(c, &wire.PbTableSum{Holding: string(holding)})
 }
 
 func serveTable(tables *replica.Tables, c *protocol.Call, q *wire.PbTable) {
-	if len(q.GetTopic()) != len(uuid.UUID{}) {
-		c.Fail(errors.New("malformed topic id"))
-		return
-	}
 	a := tables.Answer(replica.TableRequest{
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(), Epoch: metadata.LeaderEpoch(q.GetLeaderEpoch()),
 		TablePart: commitlog.TablePart{From: q.GetFrom(), To: q.GetTo(), Part: q.GetPart(), Parts: q.GetParts()},

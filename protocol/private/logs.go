@@ -105,9 +105,6 @@ type ChecksumRequest struct {
 	Epoch     int32  `json:"leader_epoch"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
-	// LastEpoch makes it a question about a stray that ends at To in this leader epoch. From is To
-	// then, so that an earlier release refuses it without reading.
-	LastEpoch *int32 `json:"last_epoch,omitempty"`
 }
 
 // ChecksumAnswer is the checksum of the batch headers. A range that is not whole was compacted and cannot be compared.
@@ -116,7 +113,5 @@ type ChecksumAnswer struct {
 	To    int64  `json:"to"`
 	CRC   uint32 `json:"crc"`
 	Whole bool   `json:"whole"`
-	// Holding answers the question about a stray.
-	Holding string `json:"holding,omitempty"`
 	Failure
 }

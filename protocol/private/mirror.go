@@ -86,8 +86,8 @@ type MirrorLag struct {
 	RecordsPerSecond float64 `json:"records_per_second"`
 	BytesPerSecond   float64 `json:"bytes_per_second"`
 	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
-	// Last is set while the source does not answer. LagRecords is then a lower bound, and -1 in place
-	// of 0.
+	// Last is set while the source does not answer. LagRecords is then a lower bound, and -1 in
+	// place of 0.
 	Last *LastLag `json:"last,omitempty"`
 }
 

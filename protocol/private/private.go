@@ -172,8 +172,8 @@ type DecommissionRequest struct {
 	DryRun bool  `json:"dry_run"`
 	// Throttle is in bytes per second. A broker that sends no Plan ignores it.
 	Throttle int64 `json:"throttle,omitempty"`
-	// Partly says that the caller knows of stranded replicas. Otherwise they fail the dry run, because
-	// an earlier kctl would wait for them for ever.
+	// Partly says that the caller knows of stranded replicas. Otherwise they fail the dry run,
+	// because an earlier kctl would wait for them for ever.
 	Partly bool `json:"partly,omitempty"`
 	// GiveUp are stranded replicas as a dry run has listed them.
 	GiveUp []Stranded `json:"give_up,omitempty"`

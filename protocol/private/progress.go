@@ -36,8 +36,8 @@ type TopicProgress struct {
 	Stuck  Standing  `json:"stuck,omitzero"` // with unread records and a member
 	Held   Standing  `json:"held,omitzero"`  // at an open transaction
 
-	// Slowest is the partition with TimeLagMs. OthersTimeLagMs is the median of the other partitions
-	// with an offset. Slowest.Partitions is 0 if there are none, and otherwise 1.
+	// Slowest is the partition with TimeLagMs. OthersTimeLagMs is the median of the other
+	// partitions with an offset. Slowest.Partitions is 0 if there are none, and otherwise 1.
 	Slowest         Standing `json:"slowest,omitzero"`
 	OthersTimeLagMs int64    `json:"others_time_lag_ms,omitempty"`
 	// WatchedMs is how long the coordinator has been measuring. Stuck takes StuckAfterMs of that.

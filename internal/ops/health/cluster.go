@@ -24,7 +24,8 @@ type Member struct {
 	Node         private.Node
 	Responded    bool
 	ClusterLevel int32 // in force
-	// Stale says that the cluster has no controller, so the counts are those that were last recorded.
+	// Stale says that the cluster has no controller, so the counts are those that were last
+	// recorded.
 	Stale bool
 }
 

@@ -14,8 +14,8 @@ const HangingGap = "hanging transactions"
 // Gap is something that could not be gathered, so that no finding about it proves nothing.
 type Gap struct {
 	What, Why string
-	// Excused says that nothing has failed: the user lacks a right, or the broker lacks the request.
-	// That is the same at every run, so it is no warning.
+	// Excused says that nothing has failed: the user lacks a right, or the broker lacks the
+	// request. That is the same at every run, so it is no warning.
 	Excused bool `json:",omitempty"`
 }
 

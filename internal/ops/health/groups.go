@@ -49,8 +49,8 @@ const (
 	lossHorizon = 24 * time.Hour
 	// steadyBand is by which share two rates may differ and still count as equal.
 	steadyBand = 0.1
-	// commitNoise is the share of the arrivals up to which a lag's growth may come from the timing of
-	// commits alone.
+	// commitNoise is the share of the arrivals up to which a lag's growth may come from the timing
+	// of commits alone.
 	commitNoise = 0.02
 	// farBehind times the time lag of most partitions singles out a partition.
 	farBehind = 5

@@ -35,8 +35,8 @@ type Session struct {
 	Build    Build
 
 	ClientFile map[string]string // of --command-config; nil until it is read
-	// NoController says that the cluster was found without a controller. That is then the likely cause
-	// of a timeout, and more patience or another address would not help.
+	// NoController says that the cluster was found without a controller. That is then the likely
+	// cause of a timeout, and more patience or another address would not help.
 	NoController atomic.Bool
 }
 
