@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -80,7 +79,7 @@ func (c *checkpointer) write(kind int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := c.writeLocked(kind, false)
-	c.dir.reportFile(failing.Checkpoints, dirstate.CheckpointFile(kind), err)
+	c.dir.reportCheckpoint(dirstate.CheckpointFile(kind), err)
 	return err
 }
 

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -207,7 +206,7 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 				return // found again at the next start
 			}
 			err := dir.fs.RemoveAll(x.path)
-			dir.reportFile(failing.Retention, x.path, err)
+			dir.reportUnlink(x.path, err)
 			if err != nil {
 				d.o.Logger.Warn("cannot unlink a deleted log", "dir", x.path, "err", err)
 				due[i].due = d.o.Mono().Add(time.Minute)

@@ -3,6 +3,7 @@ package storage
 import (
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // A directory that is offline, and a log that is damaged, have findings of their own and are not
@@ -35,9 +36,15 @@ func (e *env) reportSync(l *commitlog.Log, err error) {
 	e.o.Failures.Report(work, err)
 }
 
-// reportFile records the outcome of background work on a file or folder of the directory.
-func (dir *directory) reportFile(part failing.Part, name string, err error) {
-	dir.o.Failures.Report(failing.Work{Part: part, Name: name, Owner: dir}, err)
+// reportCheckpoint records the outcome of writing a checkpoint or the manifest.
+func (dir *directory) reportCheckpoint(name string, err error) {
+	dir.o.Failures.Report(failing.Work{Part: failing.Checkpoints, Name: name, Owner: dir}, err)
+}
+
+// reportUnlink records the outcome of deleting a log that has left service.
+func (dir *directory) reportUnlink(path string, err error) {
+	topic := files.PartitionAside(path).Topic // ACLs may hide it
+	dir.o.Failures.Report(failing.Work{Part: failing.Retention, Topic: topic, Name: path, Owner: dir}, err)
 }
 
 // Ended implements failing.Owner.

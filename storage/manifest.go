@@ -3,7 +3,6 @@ package storage
 import (
 	"hash/maphash"
 
-	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -17,7 +16,7 @@ const largeManifest = 1000
 func (c *checkpointer) writeManifest() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	defer func() { c.dir.reportFile(failing.Checkpoints, dirstate.ManifestFile, err) }()
+	defer func() { c.dir.reportCheckpoint(dirstate.ManifestFile, err) }()
 	if c.listed == c.eachListed(func(dirstate.ManifestEntry) {}) {
 		return nil
 	}

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -74,8 +73,7 @@ func (l *strayList) bytes() int64 {
 
 // addStray takes over the stray at path. What cannot be read of it stays zero.
 func (dir *directory) addStray(path string, recent bool) {
-	name := filepath.Base(path)
-	s := Stray{Path: path, Recent: recent, TopicPartition: files.PartitionOf(name[:strings.LastIndexByte(name, '.')])}
+	s := Stray{Path: path, Recent: recent, TopicPartition: files.PartitionAside(path)}
 	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
 		s.TopicID = m.TopicID
 	}
@@ -122,6 +120,7 @@ func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 			wait = min(wait, left)
 		} else if ctx.Err() == nil && !dir.isKept(s.Path) {
 			if err := dir.deleteStray(s, "set aside "+dir.o.StrayKeep.String()+" ago"); err != nil {
+				dir.reportUnlink(s.Path, err)
 				dir.o.Logger.Warn("cannot unlink a deleted log", "dir", s.Path, "err", err)
 				wait = min(wait, time.Minute)
 			}
@@ -134,9 +133,15 @@ func (dir *directory) deleteStray(s Stray, reason string) error {
 	if err := dir.fs.RemoveAll(s.Path); err != nil {
 		return err
 	}
-	dir.strays.drop(s.Path)
+	dir.forgetStray(s)
 	dir.o.Logger.Info("log deleted", "dir", s.Path, "bytes", s.Bytes, "reason", reason)
 	return nil // no sync: one that returns after a power cut is only listed again
+}
+
+// forgetStray is for a stray that is no longer on the disk.
+func (dir *directory) forgetStray(s Stray) {
+	dir.strays.drop(s.Path)
+	dir.reportUnlink(s.Path, nil)
 }
 
 // Strays lists the strays in the directories that answer. It reads the disk, and forgets those that
@@ -148,7 +153,7 @@ func (d *Dirs) Strays() (all []Stray) {
 		}
 		for _, s := range dir.strays.list() {
 			if _, err := dir.fs.Stat(s.Path); errors.Is(err, fs.ErrNotExist) {
-				dir.strays.drop(s.Path)
+				dir.forgetStray(s)
 				continue
 			}
 			s.Kept = dir.isKept(s.Path)

@@ -112,6 +112,12 @@ func PartitionOf(dir string) TopicPartition {
 	return tp
 }
 
+// PartitionAside is PartitionOf for a directory that has an AsideName. A long topic is cut short.
+func PartitionAside(dir string) TopicPartition {
+	name := filepath.Base(dir)
+	return PartitionOf(name[:max(0, strings.LastIndexByte(name, '.'))])
+}
+
 // AsideName is the name for a partition's directory that leaves service: unique, and within the 255 bytes of a name.
 func AsideName(tp TopicPartition, unique uuid.UUID, suffix string) string {
 	tail := fmt.Sprintf(".%x%s", unique[:], suffix)
