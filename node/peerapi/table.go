@@ -32,7 +32,8 @@ func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.T
 // below wire.TableLevel.
 func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.HoldRequest) (replica.Holding, error) {
 	a, err := wire.Table.Call(ctx, c.Link, leader, &wire.PbTable{
-		Topic: q.TopicID[:], Partition: q.Partition, Stray: &wire.PbStrayEnd{LeaderEpoch: q.Last.Epoch, End: q.Last.End},
+		Topic: q.TopicID[:], Partition: q.Partition,
+		Stray: &wire.PbStrayEnd{LeaderEpoch: q.Last.Epoch, End: q.Last.End},
 	})
 	if err == nil && a.GetHolding() == "" {
 		err = errors.New("it is not ready, or runs an earlier release")

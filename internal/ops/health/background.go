@@ -9,12 +9,6 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// The ids of the findings that come from package failing.
-const (
-	backgroundFailing = "background-failing"
-	memoryOverLimit   = "memory-over-limit"
-)
-
 // partRule says what the failure of a part means.
 type partRule struct {
 	effect   string
@@ -93,18 +87,16 @@ func ruleOf(part failing.Part) partRule {
 	return warns("background work fails") // of a later release
 }
 
-// failingWork returns the rule for the part Memory, or for all others.
-func failingWork(memory bool) func(*Snapshot) []Finding {
-	return func(s *Snapshot) (out []Finding) {
-		for _, m := range s.Members() {
-			for _, p := range s.failingOn(m) {
-				if (failing.Part(p.Part) == failing.Memory) == memory {
-					out = append(out, s.failureFinding(m.ID, p))
-				}
+// failures has a finding for each broker and each of the chosen parts that fails there.
+func (s *Snapshot) failures(chosen func(failing.Part) bool) (out []Finding) {
+	for _, m := range s.Members() {
+		for _, p := range s.failingOn(m) {
+			if chosen(failing.Part(p.Part)) {
+				out = append(out, s.failureFinding(m.ID, p))
 			}
 		}
-		return out
 	}
+	return out
 }
 
 // failingOn prefers the answer about the logs, which has more details.
@@ -151,20 +143,26 @@ func withoutRepeats(found []Finding) []Finding {
 	})
 }
 
-// backgroundUnknown is only info, so that a rolling upgrade fails no check.
-func backgroundUnknown(s *Snapshot) []Finding {
-	var ids []int32
+// backgroundFailures also names the brokers that cannot tell. That is excused, so that a rolling
+// upgrade fails no check.
+func backgroundFailures(s *Snapshot) []Finding {
+	out := s.failures(func(part failing.Part) bool { return part != failing.Memory })
+	var old []int32
 	for _, m := range s.Members() {
 		if m.Responded && m.Node.Background == nil {
-			ids = append(ids, m.ID)
+			old = append(old, m.ID)
 		}
 	}
-	if len(ids) == 0 {
-		return nil
+	if len(old) == 0 {
+		return out
 	}
-	return []Finding{{
-		Severity: Info, Subject: BrokerList(ids),
-		Fix:      "finish the upgrade; until then only the log shows such failures",
-		Evidence: "an earlier release does not report whether its coordinators and background work fail",
-	}}
+	gap := Gap{
+		What: "coordinators and background work of " + BrokerList(old), Why: "an earlier release does not report them",
+		Excused: true,
+	}
+	return append(out, gap.Finding())
+}
+
+func memoryOverLimit(s *Snapshot) []Finding {
+	return s.failures(func(part failing.Part) bool { return part == failing.Memory })
 }

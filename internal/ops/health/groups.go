@@ -186,8 +186,8 @@ func (t topicProgress) lost() []Sentence {
 	}
 	advice := "its consumers go on where auto.offset.reset says"
 	if t.members == 0 { // otherwise the offsets cannot be reset
-		advice += fmt.Sprintf("; to go on with the oldest records that are left: "+
-			"`kctl group reset %s --topic %s --to current --yes`", groupArgument(t.group), t.Topic)
+		advice += "; to go on with the oldest records that are left: " +
+			commandOn("`kctl group reset %s --topic %s --to current --yes`", groupArgument(t.group), t.Topic)
 	}
 	return []Sentence{{
 		Reason: Lost, Severity: Warning, weight: float64(t.Lost),
@@ -220,8 +220,8 @@ func (t topicProgress) willLose() []Sentence {
 	}
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
-		Advice: fmt.Sprintf("let it catch up or, if the disks have room, raise the limit: "+
-			"`kctl config set topic %s %s=%s`", t.Topic, setting, enough),
+		Advice: "let it catch up or, if the disks have room, raise the limit: " +
+			commandOn("`kctl config set topic %s %s=%s`", t.Topic, setting, enough),
 	}}
 }
 
@@ -273,8 +273,8 @@ func (t topicProgress) stuck() []Sentence {
 
 // lookAt is the advice for a partition in which a group does not get on.
 func (t topicProgress) lookAt(s private.Standing) string {
-	return fmt.Sprintf("read its member's log, and the next record: `kctl consume %s -p %d -s %d -n 1`",
-		t.Topic, s.Partition, s.Offset)
+	return "read its member's log, and the next record: " +
+		commandOn("`kctl consume %s -p %d -s %d -n 1`", t.Topic, s.Partition, s.Offset)
 }
 
 func (t topicProgress) throttled() []Sentence {
@@ -456,16 +456,13 @@ func named(name string) string {
 	return strconv.Quote(name)
 }
 
-// groupArgument is a group's name for a shell, or a placeholder if it cannot be printed as it is.
+// groupArgument is a group's name for commandOn, or a placeholder if no command can show it.
 func groupArgument(name string) string {
 	unfit := func(r rune) bool { return r == '`' || !unicode.IsPrint(r) }
-	switch {
-	case len(name) > 255 || strings.HasPrefix(name, "-") || strings.ContainsFunc(name, unfit):
+	if len(name) > 255 || strings.ContainsFunc(name, unfit) {
 		return "GROUP"
-	case hostName().MatchString(name):
-		return name
 	}
-	return quoted(name)
+	return name
 }
 
 // Visible returns the part of p that a user with the given rights to describe may know.
@@ -511,7 +508,7 @@ func groupsInTrouble(s *Snapshot) (out []Finding) {
 		}
 		f := Finding{
 			Severity: Warning, Subject: "group " + named(p.Group), Group: p.Group, Topic: first.Topic, Evidence: first.Text,
-			Fix: cmp.Or(first.Advice, "`kctl group describe "+groupArgument(p.Group)+"` says more"),
+			Fix: cmp.Or(first.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
 		}
 		if p.Members == 0 || first.Severity != Warning {
 			f.Severity = Info

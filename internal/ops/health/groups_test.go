@@ -194,9 +194,9 @@ func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
 
 func TestGroupArgument(t *testing.T) {
 	for name, want := range map[string]string{
-		"app.1": "app.1", "it's $HOME": `'it'\''s $HOME'`, "a`b": "GROUP", "a\nb": "GROUP", "--yes": "GROUP",
+		"app.1": "app.1", "it's $HOME": `'it'\''s $HOME'`, "a`b": "GROUP", "a\nb": "GROUP", "--yes": "-- --yes",
 	} {
-		if got := groupArgument(name); got != want {
+		if got := commandOn("%s", groupArgument(name)); got != want {
 			t.Errorf("%q: got %s, want %s", name, got, want)
 		}
 	}

@@ -87,9 +87,8 @@ func Checks() []Check {
 		{"replicas-differ", "replicas with other records than their leader", Logs | Topics, replicasDiffer, nil},
 		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", Logs, replicasAhead, nil},
 		{"leader-behind-archive", "leaders that wait for archived records", Logs, leadersBehindArchive, nil},
-		{backgroundFailing, "coordinators and background work that fail", Logs, failingWork(false), nil},
-		{"background-unknown", "brokers that do not report their background work", 0, backgroundUnknown, nil},
-		{memoryOverLimit, "brokers whose memory stays above their limit", Logs, failingWork(true), nil},
+		{"background-failing", "coordinators and background work that fail", Logs, backgroundFailures, nil},
+		{"memory-over-limit", "brokers whose memory stays above their limit", Logs, memoryOverLimit, nil},
 		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, held, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
 		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},
@@ -113,7 +112,7 @@ func Checks() []Check {
 func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	for _, c := range checks {
 		for _, f := range c.run(s) {
-			f.ID = c.ID
+			f.ID = cmp.Or(f.ID, c.ID) // a gap has its own
 			if f.Topic == private.Hidden {
 				f = c.inHiddenTopic(f)
 			}

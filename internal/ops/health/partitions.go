@@ -78,7 +78,8 @@ func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
 			Severity: Critical, Evidence: "nobody leads " + some(ids), brokers: missingFrom(t, ids), ownFix: true,
-			Fix: fmt.Sprintf("start the brokers that hold them (`kctl partition list %s`)%s", t.Name, s.ifLost(t)),
+			Fix: "start the brokers that hold them (" + commandOn("`kctl partition list %s`", t.Name) + ")" +
+				s.ifLost(t),
 		}
 		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.answers) {
 			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
@@ -116,7 +117,7 @@ func (s *Snapshot) ifLost(t Topic) string {
 	slices.Sort(down)
 	switch {
 	case len(down) == 0:
-		return fmt.Sprintf("; if they are lost, `kctl partition elect --unclean %s`", t.Name)
+		return "; if they are lost, " + commandOn("`kctl partition elect --unclean %s`", t.Name)
 	case len(s.Nodes) == 0:
 		return "; if they are lost, start empty brokers with their ids"
 	}

@@ -36,6 +36,8 @@ var noCommand = map[string]string{
 	"listener-unusable":            "choose a host name and restart",
 	"disk-size-unknown":            "watch the disk by other means; the finding stays",
 	"log-unopened":                 "remove the cause that the evidence names",
+	"background-failing":           "remove the cause that the evidence names; package test/background does",
+	"memory-over-limit":            "raise the limit, or delete what the user can do without",
 	"replica-ahead":                "stop the leader, if it does not hand over",
 	"under-replicated":             "start the broker, or wait",
 	"balance-paused":               "wait",

@@ -1,0 +1,35 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func partFails(part failing.Part, subject, reason string) fault {
+	return onBroker2(func(n *private.Node) {
+		n.Background.Failing = []private.FailingPart{
+			{Part: string(part), Count: 3, ForMs: 120_000, Subject: subject, Reason: reason},
+		}
+	})
+}
+
+var backgroundFaults = []example{
+	{"background-failing", "critical broker 2 group-coordinator: for", true, partFails(failing.Groups, "o-1", "why")},
+	{"background-failing", "o-1: why (and 2 more)", false, partFails(failing.Compaction, "o-1", "why")},
+	{"background-failing", "`kctl doctor` names the cause", true, partFails(failing.Markers, "", "")},
+	{"background-failing", "warning broker 2 of-a-later-release", false, partFails("of-a-later-release", "", "why")},
+	{"memory-over-limit", "mostly groups", false, partFails(failing.Memory, "", "mostly groups")},
+	{NotChecked, "info coordinators and background work of broker 2", false, onBroker2(func(n *private.Node) {
+		n.Background = nil
+	})},
+}
+
+func TestEveryPartHasItsMeaning(t *testing.T) {
+	for _, part := range failing.Parts() {
+		if ruleOf(part).effect == ruleOf("").effect {
+			t.Errorf("ruleOf does not know %s", part)
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package kctlapi
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func TestFailuresAreCountedForAllAndExplainedByRight(t *testing.T) {
+	failures := failing.NewTracker()
+	for cause, w := range map[string]failing.Work{
+		"anybody's":      {Part: failing.Groups, Topic: metadata.OffsetsTopic},
+		"visible":        {Part: failing.Retention, Topic: "public"},
+		"secret topic":   {Part: failing.Compaction, Topic: "salaries"},
+		"secret group":   {Part: failing.DeadLetters, Topic: "public", Group: "salaries"},
+		"secret setting": {Part: failing.Keys, Name: "salaries"},
+	} {
+		failures.Report(w, errors.New(cause))
+	}
+	who := denying{"salaries": acl.All, acl.ClusterName: acl.DescribeConfigs}
+	for _, c := range []struct {
+		sees  func(failing.Work) bool
+		shown int
+	}{
+		{publicWork, 1},
+		{func(w failing.Work) bool { return seesWork(who, w) }, 2},
+		{func(w failing.Work) bool { return seesWork(denying{}, w) }, 5},
+	} {
+		parts, shown := failingParts(failures, c.sees), 0
+		for _, p := range parts {
+			if p.Reason != "" {
+				shown++
+			}
+		}
+		text := fmt.Sprint(parts)
+		leaks := strings.Contains(text, "secret") || strings.Contains(text, "salaries")
+		if len(parts) != 5 || shown != c.shown || leaks && shown < 5 {
+			t.Errorf("want the causes of %d: %s", c.shown, text)
+		}
+	}
+}
