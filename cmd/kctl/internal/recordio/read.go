@@ -259,7 +259,7 @@ func (r *reader) giveHint(ctx context.Context) error {
 	for _, sp := range r.pending {
 		known := Span{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
 		if !r.throttle.lately() {
-			next, err := r.skipEmpty(ctx, &known)
+			next, err := SkipEmpty(ctx, r.l, known, r.q.Isolation)
 			if err != nil {
 				return err
 			}
