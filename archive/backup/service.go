@@ -176,7 +176,11 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 		return a, err
 	}
 	j, err := t.submit("create "+q.Ticket, func(ctx context.Context, j *job) error {
-		return t.create(ctx, q.Keep, &j.created)
+		err := t.create(ctx, q.Keep, &j.created)
+		if err != nil && ctx.Err() == nil && !errors.As(err, new(*archive.RefusedError)) {
+			t.fail([]private.Note{{Text: err.Error()}}) // a script may have asked, and not looked
+		}
+		return err
 	})
 	if err != nil {
 		return a, err

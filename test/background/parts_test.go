@@ -28,7 +28,7 @@ var cases = map[failing.Part][]func(*site){
 	failing.Scrubber:     {scrubberCannotRead},
 	failing.Uploads:      {uploadFails},
 	failing.ArchiveReads: {archiveCannotBeRead},
-	failing.Backups:      {backupFails},
+	failing.Backups:      {backupFails, requestedBackupFails},
 	failing.Sweep:        {sweepFails},
 	failing.Mirrors:      {sourceIsDown},
 	failing.Audit:        {auditLogCannotBeWritten},

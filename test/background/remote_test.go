@@ -88,6 +88,19 @@ func backupFails(s *site) {
 	s.recovers()
 }
 
+func requestedBackupFails(s *site) {
+	store := s.startWithStore("karst.backup=true")
+	s.createTopic("t")
+	store.SetFault(denied, objects.Put)
+	if _, _, status := s.Kctl("backup", "create"); status == 0 {
+		s.Fatal("the backup has succeeded")
+	}
+	s.fails("no complete backup", working)
+	store.SetFaults(nil)
+	s.MustKctl("backup", "create")
+	s.recovers()
+}
+
 func sweepFails(s *site) {
 	store := s.startWithStore("karst.store.sweep.interval.ms=500")
 	store.SetFault(denied, objects.List)
