@@ -30,7 +30,7 @@ func TestParseBrokerDefaults(t *testing.T) {
 			RetentionCheckInterval: 5 * time.Minute, FlushInterval: time.Second,
 			RecoveryPointInterval: time.Minute, HighWatermarkInterval: 5 * time.Second, RecoveryThreads: 2,
 			DiskStall: 10 * time.Second, MetadataStall: time.Minute, DiskReserve: Reserve{Percent: 5},
-			PageWindow: -1,
+			PageWindow:         -1,
 			MoveBytesPerSecond: math.MaxInt64,
 			Cleaner:            Cleaner{Enable: true, Threads: 1, DedupeBytes: 128 << 20, LoadFactor: 0.9, BytesPerSecond: math.MaxFloat64, Backoff: 15 * time.Second},
 			ScrubInterval:      7 * 24 * time.Hour, ScrubBytesPerSecond: 10 << 20,

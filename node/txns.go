@@ -22,6 +22,6 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
 		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 		IntactSince: n.cluster.IntactSince,
-		Failures: n.failures,
+		Failures:    n.failures,
 	})
 }

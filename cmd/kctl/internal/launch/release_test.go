@@ -26,7 +26,7 @@ func TestMemoryIsReleasedOnceAfterEachGrowth(t *testing.T) {
 		})
 	}()
 	var kept [][]byte
-	for i := range uint64(2) {
+	for i := range int64(2) {
 		kept = append(kept, make([]byte, 4*leastGrowth))
 		testkit.Eventually(t, "memory is released", func() bool {
 			runtime.GC()

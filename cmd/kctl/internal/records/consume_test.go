@@ -50,7 +50,7 @@ func TestWaitingConsumerSaysWhy(t *testing.T) {
 	for from, want := range map[int64]string{0: "20 of 100 so far, --exit stops at the end", 5: "-s start also reads the 5 earlier ones"} {
 		if got := out.waiting([]recordio.Span{
 			{Log: ops.PartitionLog{End: from + 20}, From: from},
-		}); !strings.HasSuffix(got, want) {
+		}, 0); !strings.HasSuffix(got, want) {
 			t.Error(got)
 		}
 	}
