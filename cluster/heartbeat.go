@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
@@ -25,7 +26,8 @@ const (
 type MetadataDivergedError struct{ Index uint64 }
 
 func (e *MetadataDivergedError) Error() string {
-	return fmt.Sprintf("the metadata of this broker differs from that of the others at index %d: empty its --data and let it join again", e.Index)
+	return fmt.Sprintf("the metadata of this broker differs from that of the others at index %d: %s",
+		e.Index, quorum.Rejoin)
 }
 
 // ReplacedError means that another process has registered with this broker's id.

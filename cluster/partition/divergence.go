@@ -12,7 +12,8 @@ import (
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
 	a := FetchResponse{To: q}
 	// Retention passes only a follower that is not eligible, and that one is just out of range. An
-	// eligible one has records that this log may have lost, so it must refuse; see protectCommitted.
+	// eligible one has records that this log may have lost, so it must refuse; see
+	// protectCommitted.
 	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
 		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
 		return a

@@ -143,12 +143,17 @@ func (e *RemovedError) Error() string {
 		e.Server)
 }
 
+// Rejoin is the advice for a broker whose copy of the metadata cannot be used. Its logs may be the
+// only copies of their records.
+const Rejoin = "move raft/ and cluster.json out of its --data, keep its logs, and let it join again with its id"
+
 // FencedError means that the cluster was recovered from a lost quorum, and one of two nodes does not know of it.
 type FencedError struct{ Own, Peer uint64 }
 
 func (e *FencedError) Error() string {
 	if e.Own < e.Peer {
-		return fmt.Sprintf("the cluster was recovered without this node (generation %d, this one has %d): empty its --data and let it join again", e.Peer, e.Own)
+		return fmt.Sprintf("the cluster was recovered without this node (generation %d, this one has %d): %s",
+			e.Peer, e.Own, Rejoin)
 	}
-	return fmt.Sprintf("the peer is of a cluster before its recovery (generation %d, not %d): empty its --data and let it join again", e.Peer, e.Own)
+	return fmt.Sprintf("the peer is of a cluster before its recovery (generation %d, not %d): %s", e.Peer, e.Own, Rejoin)
 }
