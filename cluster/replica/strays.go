@@ -218,8 +218,7 @@ func (j *strayJudge) judge(ctx context.Context, stray storage.Stray, last *commi
 	case holding == Held:
 		return j.free(stray, "the replicas have all its records")
 	case holding == NotHeld:
-		return verdict{final: true, reason: "it has records that the leader lacks; they were never acknowledged, " +
-			"or were lost in an unclean election"}
+		return verdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
 	}
 	return verdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
 }

@@ -81,6 +81,10 @@ func leaderless(s *Snapshot) []Finding {
 			Fix: "start the brokers that hold them (" + commandOn("`kctl partition list %s`", t.Name) + ")" +
 				s.ifLost(t),
 		}
+		if s.Controller >= 0 && !slices.ContainsFunc(f.brokers, func(id int32) bool { return !s.alive(id) }) {
+			f.Fix = "all their brokers run, but none is known to have every committed record; " +
+				commandOn("`kctl partition elect --unclean %s`", t.Name) + " goes on with the longest log"
+		}
 		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.answers) {
 			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
 		}
@@ -117,7 +121,8 @@ func (s *Snapshot) ifLost(t Topic) string {
 	slices.Sort(down)
 	switch {
 	case len(down) == 0:
-		return "; if they are lost, " + commandOn("`kctl partition elect --unclean %s`", t.Name)
+		return "; if they are lost, " + commandOn("`kctl partition elect --unclean %s`", t.Name) +
+			" goes on with a live replica, which may be empty, and gives up the records that it lacks"
 	case len(s.Nodes) == 0:
 		return "; if they are lost, start empty brokers with their ids"
 	}

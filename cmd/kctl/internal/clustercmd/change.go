@@ -130,8 +130,11 @@ func decommission(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	planned := *cmp.Or(p.Plan, &private.Plan{})
+	node, answers := sn.Nodes[id]
+	hasStrays := func(d private.Directory) bool { return d.StrayBytes > 0 }
 	err = evacuate(s, c, id, evacuation{
 		ask: ask, bytes: planned.Bytes, giveUp: givenUp, replicas: p.Left,
+		onlyReplicas: answers && !slices.ContainsFunc(node.Dirs, hasStrays), unregistered: !sn.Registered(id),
 		remove: func(ctx context.Context) error { return removeBroker(ctx, l, private.RemoveRequest{Broker: id}) },
 		bytesLeft: func(now private.Progress) (int64, bool) {
 			ctx, cancel := l.WithTimeout(c)
@@ -167,6 +170,10 @@ type evacuation struct {
 	bytesLeft func(private.Progress) (left int64, known bool)
 	replicas  int // that the broker had at first
 	giveUp    []private.Stranded
+	// onlyReplicas says that the broker has answered, and has no log that is set aside. A dead one
+	// may have the last copy of a partition that was given up, also by an earlier command.
+	onlyReplicas bool
+	unregistered bool // it was removed by force
 }
 
 // step repeats an unanswered request. Each is idempotent.
@@ -232,21 +239,26 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 			return c.Context.Err()
 		}
 	}
+	gone := e.unregistered
 	err := retryUntilAnswered(c.Context, func() error {
 		ctx, cancel := context.WithTimeout(c.Context, 30*time.Second)
 		defer cancel()
 		err := e.remove(ctx)
-		if status, _ := exit.Classify(err); status == exit.NotFound { // an answer was lost, or it was removed by force
+		if status, _ := exit.Classify(err); gone && status == exit.NotFound {
 			return nil
 		}
+		gone = true // only the answer may be lost
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	data := ". Its data can be deleted"
-	if len(e.giveUp) > 0 { // the disk may yet turn up, with the only copy
-		data = fmt.Sprintf(", and %d given up", len(e.giveUp))
+	data := ". Its disks may hold logs that no replica has; look before you delete them"
+	if e.onlyReplicas {
+		data = ". Its data can be deleted"
+	}
+	if len(e.giveUp) > 0 {
+		data = fmt.Sprintf(", and %d given up", len(e.giveUp)) + data
 	}
 	_, err = fmt.Fprintf(s.Out, "broker %d is out of the cluster; %d replicas were moved%s\n", id, total, data)
 	return err
