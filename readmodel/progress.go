@@ -154,6 +154,10 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 			continue
 		}
 		o.sample.end, o.sample.lag = o.sample.end+int64(p.End), o.sample.lag+int64(p.Lag)
+		// The ends were read after the offsets. A copy may get its offsets before its records.
+		if logs[i].Leads && int64(p.Committed) > logs[i].End && t.Partitions[i].Copying == nil {
+			o.Beyond = append(o.Beyond, int32(i))
+		}
 		if p.Lag == 0 && !s.anyOpen {
 			continue
 		}

@@ -44,6 +44,8 @@ type TopicProgress struct {
 	WatchedMs int64 `json:"watched_ms,omitempty"`
 	// Throttled counts the partitions in which karst.replay.bytes.per.second slows the group down.
 	Throttled int `json:"throttled,omitempty"`
+	// Beyond lists the partitions whose log ends below the committed offset.
+	Beyond []int32 `json:"beyond,omitempty"`
 }
 
 // Retention says how much of a limit the unread records use: at 1 they may be deleted.

@@ -56,6 +56,18 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 	if said := c.MustKctl("group", "describe", "it's idle"); !strings.Contains(said, "2 records to read") {
 		t.Errorf("the reset has skipped records:\n%s", said)
 	}
+
+	c.MustKctl("topic", "create", "short", "-p", "1")
+	noError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "short"}).FirstErr())
+	var beyond kadm.Offsets // as after the loss of the log
+	beyond.AddOffset("short", 0, 150, -1)
+	noError(t, kadm.NewClient(cl).CommitAllOffsets(t.Context(), "ahead", beyond))
+	if f := c.FollowAdvice("group-trouble"); !strings.Contains(f.Evidence, "Will skip") {
+		t.Errorf("%+v", f)
+	}
+	if said := c.MustKctl("group", "describe", "ahead"); !strings.Contains(said, "1 record to read") {
+		t.Errorf("the reset has skipped the record:\n%s", said)
+	}
 }
 
 // evictTopic takes a topic's segments out of the page cache.

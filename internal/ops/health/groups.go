@@ -166,7 +166,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 	}
 	// Offsets of a topic that the members have given up stay for a while. They are no trouble.
 	if abandoned := t.members > 0 && !t.Subscribed; !abandoned {
-		all = slices.Concat(all, t.lost(), t.willLose(), t.held(), t.stuck(), t.throttled())
+		all = slices.Concat(all, t.lost(), t.beyond(), t.willLose(), t.held(), t.stuck(), t.throttled())
 	}
 	if t.Lag == 0 {
 		return all
@@ -194,6 +194,25 @@ func (t topicProgress) lost() []Sentence {
 		Text: fmt.Sprintf("Has lost %s%s, which were deleted beyond its committed offsets.",
 			humanize.Count(t.Lost, "record"), t.of("of")),
 		Advice: advice,
+	}}
+}
+
+// beyond is for a log that has lost records, as with a replaced disk. Its lag reads 0, and the
+// group never gets the records that are written until the log has reached its offset again.
+func (t topicProgress) beyond() []Sentence {
+	if len(t.Beyond) == 0 {
+		return nil
+	}
+	reset := commandOn("`kctl group reset %s --topic %s:%s --to start --yes`",
+		groupArgument(t.group), t.Topic, commaList(t.Beyond))
+	if t.members > 0 {
+		reset = "stop its members, then " + reset
+	}
+	return []Sentence{{
+		Reason: WillLose, Severity: Warning,
+		Text: fmt.Sprintf("Will skip records: its offset is beyond the end of the log in %s%s.",
+			humanize.Count(len(t.Beyond), "partition"), t.of("of")),
+		Advice: "to read what the log has now, which may repeat records: " + reset,
 	}}
 }
 
