@@ -31,10 +31,13 @@ func exposure(n *Node) *private.Security {
 		ConsoleOpen: c.Console && !secured && (c.ConsoleRecords || c.ConsoleWrite), PublicMetrics: c.PublicMetrics,
 	}
 	for _, l := range c.Listeners {
-		s.Listeners = append(s.Listeners, listenerPort(l, current.Logins[l.Name]))
+		p := listenerPort(l, current.Logins[l.Name])
+		p.Exposed = p.Exposed && !onLoopback(n.server.Addr(l.Name))
+		s.Listeners = append(s.Listeners, p)
 	}
 	if c.HTTPAddr != "" {
 		s.HTTP = private.Port{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), Login: secured, Cleartext: secured}
+		s.HTTP.Exposed = s.HTTP.Exposed && !onLoopback(n.HTTPAddr())
 	}
 	for _, p := range apiPorts(c) {
 		s.Listeners = append(s.Listeners, private.Port{
@@ -74,6 +77,9 @@ func exposed(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr) // checked when it was loaded
 	return !settings.IsLoopback(host)
 }
+
+// onLoopback is for a port with a host name, which Debian's hosts file may resolve to 127.0.1.1.
+func onLoopback(bound net.Addr) bool { return bound != nil && !exposed(bound.String()) }
 
 func listenerPort(l config.Listener, login config.Login) private.Port {
 	p := private.Port{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: login.TLS != nil}
