@@ -42,8 +42,8 @@ func (s mirrorSite) lose(ids ...int) {
 		awaitKctl(s.t, s.Cluster, dead, "doctor", "--only", "broker-down", "-o", "json")
 	}
 	testkit.Eventually(s.t, "every broker has the same metadata", func() bool {
-		_, _, status := s.Kctl("doctor", "--only", "metadata-lag")
-		return status == 0
+		found, status, _ := s.Findings("metadata-lag") // the lost brokers cannot be checked
+		return len(found) == 0 && (status == 0 || status == 10)
 	})
 }
 

@@ -58,7 +58,7 @@ type Check struct {
 // Checks lists all checks, in the order of their findings.
 func Checks() []Check {
 	return slices.Concat([]Check{
-		{noControllerID, "the metadata log has no leader", 0, noController, nil},
+		{"no-controller", "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
 		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
 		{"broker-silent", "live brokers that do not describe their logs", Logs, brokersSilent, nil},
