@@ -155,5 +155,6 @@ func (e *FencedError) Error() string {
 		return fmt.Sprintf("the cluster was recovered without this node (generation %d, this one has %d): %s",
 			e.Peer, e.Own, Rejoin)
 	}
-	return fmt.Sprintf("the peer is of a cluster before its recovery (generation %d, not %d): %s", e.Peer, e.Own, Rejoin)
+	return fmt.Sprintf("the peer is of a cluster before its recovery (generation %d, not %d): %s",
+		e.Peer, e.Own, Rejoin)
 }

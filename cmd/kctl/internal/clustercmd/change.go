@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node"
@@ -36,6 +37,10 @@ func anyBroker(ctx context.Context, l *admin.Client) (*kgo.Broker, func(), error
 	if err != nil {
 		return nil, nil, err
 	}
+	return anyBrokerOf(l, sn)
+}
+
+func anyBrokerOf(l *admin.Client, sn health.Cluster) (*kgo.Broker, func(), error) {
 	if sn.Controller < 0 {
 		return nil, nil, noController()
 	}
@@ -78,7 +83,11 @@ func decommission(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer closeClient()
-	b, closeIt, err := anyBroker(ctx, l)
+	sn, err := admin.TakeSnapshot(ctx, l)
+	if err != nil {
+		return err
+	}
+	b, closeIt, err := anyBrokerOf(l, sn)
 	if err != nil {
 		return err
 	}
