@@ -18,8 +18,8 @@ func (d *followed) report(err error) {
 	if slices.Contains(d.p.role.Load().meta.Adding, set.self) {
 		work, other = other, work
 	}
-	set.failures.Report(other, nil) // a move may have begun or ended since the last report
-	set.failures.Report(work, err)
+	set.env.failures.Report(other, nil) // a move may have begun or ended since the last report
+	set.env.failures.Report(work, err)
 }
 
 // Ended reports whether the partition is no longer fetched in this way.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
@@ -79,7 +80,8 @@ type env struct {
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
 	// synced is notified of syncs of a follower's log with karst.durability=fsync.
-	synced func(*Partition)
+	synced   func(*Partition)
+	failures *failing.Tracker
 	// stuck is Options.Stuck.
 	stuck func() []metadata.BrokerID
 	// rackOf returns a broker's rack; nil: clients are not sent to followers.

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"math"
+	"syscall"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -263,9 +265,14 @@ func (p *Partition) readFailed(err error) error {
 	}
 	var off *files.OfflineError
 	var damaged *files.CorruptError
-	if errors.As(err, &off) || errors.As(err, &damaged) {
+	switch {
+	case errors.As(err, &off), errors.As(err, &damaged), p.unloadable() != nil:
 		err = offline(p, err)
 		p.fail(err)
+	case errors.As(err, new(syscall.Errno)): // one file, and the client retries
+		p.env.failures.Report(failing.Work{
+			Part: failing.Reads, Topic: p.Topic(), Partition: p.index, Grace: failing.Failover, Expiry: failing.Recent,
+		}, err)
 	}
 	return err
 }

@@ -60,8 +60,23 @@ func (p *Partition) problems() (all []Problem) {
 		add(Problem{Damage: &commitlog.Damage{Err: err}})
 	case p.log == nil && p.Offline():
 		add(Problem{Unopened: err})
+	case p.unloadable() != nil:
+		add(Problem{Unopened: p.unloadable()})
 	case p.log != nil && err == nil && p.log.Blockage() != nil:
 		add(Problem{Held: p.log.Blockage()})
 	}
 	return all
+}
+
+// unloadable returns the error of a log that was left closed at the start, and that its first use
+// could not open. It refuses everything until a restart.
+func (p *Partition) unloadable() error {
+	if p.log == nil {
+		return nil
+	}
+	err := p.log.Err()
+	if errors.Is(err, commitlog.ErrClosed) || errors.As(err, new(*files.OfflineError)) {
+		return nil
+	}
+	return err
 }

@@ -87,7 +87,6 @@ type Set struct {
 	sub       func() Subscription
 	owned     func() bool
 	logger    *slog.Logger
-	failures  *failing.Tracker
 	restarted bool // an earlier run has used the log directories
 
 	byName *index[string]
@@ -119,7 +118,6 @@ func NewSet(o Options) *Set {
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
 		byName: newIndex[string](), byID: newIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 	}
-	s.failures = o.Failures
 	s.mu.changed = make(chan struct{})
 	s.replicate(o)
 	s.coming.Store(metadata.Empty())
@@ -143,7 +141,7 @@ func (s *Set) replicate(o Options) {
 	o.Fetch.setDefaults()
 	s.env = &env{
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, maxLag: o.MaxLag,
-		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, stuck: o.Stuck,
+		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, stuck: o.Stuck, failures: o.Failures,
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)

@@ -11,6 +11,7 @@ const (
 	Markers      Part = "transaction-markers"
 	Registry     Part = "schema-registry"
 	DeadLetters  Part = "dead-letters"
+	Reads        Part = "reads"
 	Replication  Part = "replication"
 	Moves        Part = "moves"
 	Syncs        Part = "syncs"
@@ -34,9 +35,9 @@ const (
 // Parts lists all parts.
 func Parts() []Part {
 	return []Part{
-		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Replication, Moves, Syncs, Checkpoints,
-		Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit, Certificates, Keys,
-		Controller, Setup, Memory,
+		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs,
+		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit,
+		Certificates, Keys, Controller, Setup, Memory,
 	}
 }
 

@@ -1,13 +1,16 @@
 package background
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -80,6 +83,44 @@ func scrubberCannotRead(s *site) {
 	s.segments("t", 3)
 	s.breakDisk(vfs.Read, "/t-0/00000000000000000000.log")
 	s.failsUntilMended(working)
+}
+
+// restartWithout restarts with a topic t of four segments, of which one cannot be opened.
+func (s *site) restartWithout(segment int) {
+	s.createTopic("t", "segment.ms=1")
+	s.segments("t", 3)
+	s.produce("t", "last")
+	s.stop()
+	s.breakDisk(vfs.Open, fmt.Sprintf("/t-0/%020d.log", segment))
+	s.boot()
+}
+
+func segmentCannotBeOpened(s *site) {
+	s.start(1, "log.retention.check.interval.ms=3600000")
+	s.restartWithout(1)
+	consumer := s.client(kgo.ConsumeTopics("t"))
+	consumer.PollFetches(s.patience()) // the first segment; it goes on fetching by itself
+	s.fails(errDisk.Error(), stopped)
+	s.mend()
+	s.poll(consumer, "last")
+	s.recovers()
+}
+
+func TestLogThatCannotBeLoadedIsAFinding(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	s := &site{T: t}
+	s.start(1)
+	s.restartWithout(3)
+	if f := s.AwaitFinding("log-unopened"); !strings.Contains(f.Evidence, errDisk.Error()) {
+		t.Errorf("%+v", f)
+	}
+	s.client(kgo.ConsumeTopics("t"))
+	await(t, "the cluster is unhealthy", func() bool { _, _, status := s.Kctl("cluster", "health"); return status == 10 })
+	s.stop()
+	s.boot()
+	s.AwaitNoFinding("log-unopened")
+	s.poll(s.client(kgo.ConsumeTopics("t")), "last")
 }
 
 func (s *site) breakAppends(topic string) {

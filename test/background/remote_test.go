@@ -128,3 +128,16 @@ func sourceIsDown(s *site) {
 	s.MustKctl("mirror", "failover", "old", "--yes")
 	s.recovers()
 }
+
+// The source answers every request, but for the fetch of one segment.
+func sourceCannotRead(s *site) {
+	source := &site{T: s.T}
+	source.start(1, "log.retention.check.interval.ms=3600000")
+	source.restartWithout(1)
+	s.start(1)
+	s.MustKctl("mirror", "create", "old", "--from", source.Broker(1).Addr)
+	s.fails("t-0", working)
+	source.mend()
+	s.recovers()
+	s.poll(s.client(kgo.ConsumeTopics("t")), "last")
+}

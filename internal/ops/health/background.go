@@ -38,6 +38,8 @@ func ruleOf(part failing.Part) partRule {
 		return stops("transaction markers are not written, so read_committed consumers wait")
 	case failing.Registry:
 		return stops("the schema registry cannot read its topic")
+	case failing.Reads:
+		return stops("consumers and followers get no records, because a segment cannot be read")
 	case failing.Syncs:
 		return stops("logs are not synced, so a power cut may lose their records and karst.durability=fsync waits")
 	case failing.Audit:

@@ -211,7 +211,11 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	if !s.take(e, step, log) {
 		return
 	}
-	e.succeeded()
+	// After an error the copy's last batch is fetched again. That proves nothing about the next
+	// one.
+	if onlyOld := len(r.Records) > 0 && len(step.Batches) == 0; !onlyOld || !behind {
+		e.succeeded()
+	}
 	if _, was := s.starved[e]; len(r.Records) > 0 || !behind || !log.state.Compacted {
 		delete(s.starved, e)
 	} else if !was {

@@ -86,7 +86,7 @@ groups:
         annotations: {summary: "{{ $labels.instance }} saw an unclean election or truncated committed records"}
       - alert: KarstClientsBlocked
         expr: >-
-          karst_background_failing_seconds{part=~"(group|share|transaction)-coordinator|transaction-markers|schema-registry|syncs"}
+          karst_background_failing_seconds{part=~"(group|share|transaction)-coordinator|transaction-markers|schema-registry|reads|syncs"}
           > 30
         labels: {severity: critical}
         annotations: {summary: "Clients wait because the part {{ $labels.part }} of {{ $labels.instance }} fails; run kctl doctor"}
