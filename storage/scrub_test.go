@@ -210,3 +210,22 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 		r.close(d)
 	})
 }
+
+func TestDamageEndsWithItsSegment(t *testing.T) {
+	r := newRig(t, 1)
+	d := r.start()
+	defer r.close(d)
+	l := r.log(d, orders, 1)
+	r.fill(l, 100)
+	end := l.Segments()[1].Base
+	l.MarkDamaged(commitlog.Damage{From: 0, To: end, Err: &files.CorruptError{}})
+	l.SetHighWatermark(l.End())
+	for _, start := range []int64{end - 1, end} {
+		if err := errors.Join(l.AdvanceStart(start), l.ApplyRetention(time.Now())); err != nil {
+			t.Fatal(err)
+		}
+		if damaged := l.Damaged() != nil; damaged != (start < end) {
+			t.Errorf("with the log start %d of %d: damaged is %v", start, end, damaged)
+		}
+	}
+}

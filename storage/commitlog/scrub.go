@@ -14,8 +14,16 @@ type Damage struct {
 	Err      error // a *CorruptError
 }
 
-// Damaged returns the damage that the scrubber, compaction or a read has found, or nil. TruncateFully clears it.
-func (l *Log) Damaged() *Damage { return l.damage.Load() }
+// Damaged returns the damage that the scrubber, compaction or a read has found, or nil.
+// TruncateFully clears it, and so does the deletion of the damaged segments.
+func (l *Log) Damaged() *Damage {
+	d := l.damage.Load()
+	if d != nil && d.From < d.To && l.segments.loaded() && l.segments.all()[0].base >= d.To {
+		l.damage.CompareAndSwap(d, nil)
+		return nil
+	}
+	return d
+}
 
 // MarkDamaged records damage and reports whether it is the first.
 func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
