@@ -99,7 +99,7 @@ func (n *Node) replicaOptions() replica.Options {
 		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
 		Failures:    n.failures,
-		Incarnation: n.cluster.Incarnation, Departures: n.departures, DeleteGrace: n.settingsAtStart().Topics.DeleteGrace,
+		Incarnation: n.cluster.Incarnation, Departures: n.departures,
 		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error {
 			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
 		},

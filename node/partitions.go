@@ -25,7 +25,8 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	if existing && before.RaftServer != "" {
 		existing = before.RaftServer == n.quorum.ServerID() // else the id belonged to a broker whose data is lost
 	}
-	c := n.settingsAtStart().Storage
+	settings := n.settingsAtStart()
+	c := settings.Storage
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id), Existing: existing, Incarnation: n.incarnation,
 		DataDir: n.o.Config.Data, Wall: n.o.Wall, Logger: n.log, Registerer: n.registry, Failures: n.failures,
@@ -49,7 +50,9 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	if err := openArchive(n, parts); err != nil {
 		return err
 	}
-	n.set = replica.NewSet(n.replicaOptions())
+	o := n.replicaOptions()
+	o.DeleteGrace = settings.Topics.DeleteGrace
+	n.set = replica.NewSet(o)
 	parts.start("log directories", dirs.Run, nil)
 	return nil
 }

@@ -406,7 +406,8 @@ func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	s.says("topic list", 0, `orders +3 +3 +\S.* +unknown \(was \d\) +unknown \(was \d\)`,
 		"metadata log has no leader")
 	s.says("topic list -o jsonl orders", 0, `"leaderless":null`)
-	s.says("doctor", exit.Unhealthy, `critical +no-controller .*\n(.*\n)*.*broker-down +broker 3 `, "!listener-unreachable")
+	s.says("doctor", exit.Unhealthy, `critical +no-controller .*\n(.*\n)*.*broker-down +broker 3 `,
+		"!listener-unreachable")
 	s.until("the groups are unknown, long before the timeout", func() bool {
 		_, stderr, status := execute(t, "", s.argv("group list --timeout 10m")...)
 		return status == exit.Timeout && strings.Contains(stderr, "the groups are unknown: the metadata log has no leader")

@@ -111,12 +111,15 @@ func TestLogThatCannotBeLoadedIsAFinding(t *testing.T) {
 	t.Parallel()
 	s := &site{T: t}
 	s.start(1)
-	s.restartWithout(3)
+	s.restartWithout(0)
 	if f := s.AwaitFinding("log-unopened"); !strings.Contains(f.Evidence, errDisk.Error()) {
 		t.Errorf("%+v", f)
 	}
 	s.client(kgo.ConsumeTopics("t"))
-	await(t, "the cluster is unhealthy", func() bool { _, _, status := s.Kctl("cluster", "health"); return status == 10 })
+	await(t, "the cluster is unhealthy", func() bool {
+		_, _, status := s.Kctl("cluster", "health")
+		return status == 10
+	})
 	s.stop()
 	s.boot()
 	s.AwaitNoFinding("log-unopened")

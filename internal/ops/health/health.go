@@ -104,7 +104,7 @@ func Checks() []Check {
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
 		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
-		{NotChecked, "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
+		{"not-checked", "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})
 }
 
