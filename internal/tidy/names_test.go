@@ -13,7 +13,6 @@ import (
 )
 
 var (
-	word      = regexp.MustCompile(`\w+`)
 	camelCase = regexp.MustCompile(`\b[A-Za-z][a-z0-9]+[A-Z]\w*`)
 	qualified = regexp.MustCompile(`\b([a-z]+)\.([A-Z]\w*)`)
 	goFile    = regexp.MustCompile(`\b\w+\.go\b`)

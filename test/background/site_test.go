@@ -8,6 +8,7 @@ package background
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -74,7 +75,14 @@ func (s *site) boot() {
 		s.must(err)
 		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
 		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: s.disks[i], Logger: logger})
-		nodes, s.stops = append(nodes, n), append(s.stops, testkit.Run(s.T, n.Run))
+		run := func(ctx context.Context) error {
+			err := n.Run(ctx)
+			if ctx.Err() != nil && errors.Is(err, errDisk) { // a log that could not be opened spoils the stop
+				return nil
+			}
+			return err
+		}
+		nodes, s.stops = append(nodes, n), append(s.stops, testkit.Run(s.T, run))
 	}
 	for _, n := range nodes {
 		select {

@@ -161,7 +161,7 @@ func (s *site) copy(ctx context.Context, copied *atomic.Int64) {
 	for ctx.Err() == nil {
 		session, err := kgo.NewGroupTransactSession(s.options(
 			kgo.TransactionalID("copier"), kgo.ConsumerGroup("copier"), kgo.ConsumeTopics("in"),
-			kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.RequireStableFetchOffsets(),
+			kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 			kgo.InstanceID("copier"), kgo.HeartbeatInterval(100*time.Millisecond), kgo.WithContext(ctx),
 		)...)
 		if err != nil {

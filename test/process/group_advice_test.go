@@ -78,7 +78,7 @@ func evictTopic(t *testing.T, b *proc.Broker, topic string) {
 		}
 		f, err := vfs.OS().OpenFile(path, os.O_RDONLY, 0)
 		noError(t, err)
-		defer f.Close()
+		defer func() { _ = f.Close() }()
 		noError(t, f.Sync())
 		f.DropCache(0)
 		if f.Cached(1 << 20) {
@@ -150,7 +150,8 @@ func TestLimitOnReplaysIsNamedAndCanBeLifted(t *testing.T) {
 	}
 	read := 0
 	poll := func() {
-		read += member.PollFetches(nil).NumRecords() //nolint:staticcheck // nil does not wait
+		//lint:ignore SA1012 franz-go does not wait with a nil context
+		read += member.PollFetches(nil).NumRecords()
 	}
 	testkit.Eventually(t, "the group's sentence names the setting", func() bool {
 		poll()
