@@ -81,6 +81,8 @@ func stickMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 	sound := client(t, c.Broker(1).Addr).SeedBrokers()[0]
 	round := 0
 	testkit.Eventually(t, "broker 3 cannot write the metadata log", func() bool {
+		// A broker that still has its ballast makes room once more.
+		ballast, _ := filepath.Glob(filepath.Join(disk, "data", "log", "*ballast*"))
 		for err = nil; err == nil; {
 			_, err = filler.Write(make([]byte, 1<<20))
 		}
@@ -98,7 +100,7 @@ func stickMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 		req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{change}}
 		_, _ = req.RequestWith(within(t), sound) // it may fail while broker 3 is the controller
 		_, body := c.Broker(3).Ready()
-		return strings.Contains(body, "metadata log")
+		return len(ballast) == 0 && strings.Contains(body, "metadata log")
 	})
 	return filler.Name()
 }
