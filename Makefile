@@ -51,11 +51,11 @@ TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/powercut ./test/process
 # Each of these compiles or links the whole broker, or a Kafka client, once more. `make test` may
 # take 250 CPU-seconds more than the build, and has room for only a few such packages.
-HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./internal/ops/groupops \
+HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./ops/groupops \
 	./node/login ./node/migrate ./test/groups ./test/mirror ./security/dial ./mirror/link/gauges \
-	./test/schemas ./console/rest ./console/recordview ./internal/ops/recordops \
+	./test/schemas ./console/rest ./console/recordview ./ops/recordops \
 	./test/archive ./archive/objects/s3 ./archive/gauges ./archive/backup ./archive/tier/upload \
-	./internal/ops/mirrorops $(addprefix ./internal/ops/mirrorops/,back rawlog verify) \
+	./ops/mirrorops $(addprefix ./ops/mirrorops/,back rawlog verify) \
 	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch mirrorconfig servecmd)
 QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
 SLOW  = $(sort $(dir $(shell grep -lE 'testkit.Slow|testing.Short' $(wildcard $(QUICK:=/*_test.go)))))

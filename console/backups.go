@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops/archiveops"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 

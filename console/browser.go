@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/console/recordview"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/recordops"
-	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/security/acl"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
-	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 // exportMessages adds the table that JSON and CSV have. Key and Value are always the stored bytes.

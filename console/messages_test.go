@@ -11,9 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
-	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops/recordops/recordtest"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
 )

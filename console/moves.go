@@ -11,8 +11,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/partitionops"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 // ops is the client for the operations that the console shares with kctl. It acts as the user.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/security/acl"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
-	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/ops/partitionops"
 )
 
 // noteBalance says what the balancer does, or that a rebalance would help.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops/fault"
-	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema/formats"
 	"github.com/karstlog/karst/schema/registry/state"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
 	"github.com/karstlog/karst/schema/registry/state"

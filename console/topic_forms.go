@@ -11,9 +11,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/partitionops"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"

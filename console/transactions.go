@@ -11,9 +11,9 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/group"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
-	"github.com/karstlog/karst/internal/ops/txnops"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/ops/txnops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"

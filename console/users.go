@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/scram"

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"

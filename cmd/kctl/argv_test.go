@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 )
 
 // execute runs a command line in this process and returns what it printed and its exit status.

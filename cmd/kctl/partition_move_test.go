@@ -9,9 +9,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops"
 )
 
 func TestCommandsSeeARunningMove(t *testing.T) {

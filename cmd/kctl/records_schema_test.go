@@ -13,9 +13,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
-	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops/recordops/recordtest"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
 )

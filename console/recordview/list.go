@@ -11,7 +11,7 @@ import (
 	template "github.com/DataDog/datadog-agent/pkg/template/html"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 //go:embed records.html

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/schema"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/records"
-	"github.com/karstlog/karst/internal/ops/recordops"
-	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
+	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/ops/recordops/recordtest"
 )
 
 func draw(t *testing.T, s Style, r kgo.Record) string {

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 // run is a piece of text of one colour.

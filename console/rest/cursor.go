@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 // cursor is a reader's place in a topic. Clients keep it for as long as they like, so its text

@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 // refusal is an error as the client sees it.

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/security/acl"
 )
 

@@ -17,10 +17,10 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/memory"
-	"github.com/karstlog/karst/internal/ops/fault"
-	"github.com/karstlog/karst/internal/ops/recordops"
-	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )

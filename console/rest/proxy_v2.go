@@ -14,10 +14,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/ops/fault"
-	"github.com/karstlog/karst/internal/ops/recordops"
-	"github.com/karstlog/karst/internal/ops/schemaops"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
 )

@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/lobby"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/security/acl"
 )
 

@@ -24,15 +24,10 @@ func folderOrder(t *testing.T) []string {
 	return nil
 }
 
-// rank is the place of a package's folder in the order, or -1. The last folder that covers it
-// counts, so internal/ops stands above the rest of internal.
+// rank is the place of a package's folder in the order, or -1.
 func rank(order []string, pkg string) int {
-	for i, folder := range slices.Backward(order) {
-		if covers(folder+"/...", pkg) {
-			return i
-		}
-	}
-	return -1
+	folder, _, _ := strings.Cut(pkg, "/")
+	return slices.Index(order, folder)
 }
 
 // The compiler refuses only cycles of packages. Two folders can still import each other through

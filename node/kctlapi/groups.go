@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/group"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"

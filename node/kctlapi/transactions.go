@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 

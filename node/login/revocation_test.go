@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs/certstest"
 )

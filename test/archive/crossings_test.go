@@ -23,10 +23,10 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/archiveops"
-	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 

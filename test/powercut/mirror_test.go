@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
 

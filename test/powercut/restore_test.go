@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
 

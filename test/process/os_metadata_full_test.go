@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

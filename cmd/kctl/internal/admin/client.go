@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/security/dial"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/ops/partitionops"
 	"github.com/karstlog/karst/protocol/private"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
 )
 
 // Ops is the client for the operations that kctl shares with the console.

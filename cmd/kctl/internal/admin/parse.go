@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 )
 
 // ParseResource takes "topic orders", "broker 1" or "broker default" off the arguments.

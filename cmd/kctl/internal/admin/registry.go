@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/ops/schemaops"
 )
 
 // RegistryFlag is for the commands that use schemas.

@@ -23,11 +23,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/fault"
-	"github.com/karstlog/karst/internal/ops/mirrorops"
-	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/ops/partitionops"
 )
 
 // manifest is what apply -f reads.

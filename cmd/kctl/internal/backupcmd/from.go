@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/ops/archiveops"
 )
 
 func fromFlags() []cli.Flag {

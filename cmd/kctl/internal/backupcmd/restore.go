@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
 )
 
 func clusterHealthCommand(s *ui.Session) *cli.Command {

@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/mirrorops"
 )
 
 func ConfigColumns() []output.Column[ops.ConfigRow] {

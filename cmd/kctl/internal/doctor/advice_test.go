@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops/health"
 )
 
 // A fix that nobody has tried does not work. So each finding either has a test that follows its fix
@@ -98,7 +98,7 @@ func TestEveryAdviceIsFollowedInATest(t *testing.T) {
 }
 
 func TestFindingsWithoutACommandHaveNone(t *testing.T) {
-	rules := readRules(t, repository+"/internal/ops/health", ".")
+	rules := readRules(t, repository+"/ops/health", ".")
 	for id := range noCommand {
 		if commands, found := rules.changingCommands(id); !found {
 			t.Errorf("the rule of %s is not found in the source", id)

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
 )
 
 // writeBundle writes the archive even if no broker answers: that is when people report bugs.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 

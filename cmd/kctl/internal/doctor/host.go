@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/ops/health"
 )
 
 // leastDescriptors and leastMaps are what a broker with thousands of partitions needs.

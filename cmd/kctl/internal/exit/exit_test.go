@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {

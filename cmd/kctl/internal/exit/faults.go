@@ -1,6 +1,6 @@
 package exit
 
-import "github.com/karstlog/karst/internal/ops/fault"
+import "github.com/karstlog/karst/ops/fault"
 
 // Commands build their errors as operations do. These shorthands save them a second import.
 

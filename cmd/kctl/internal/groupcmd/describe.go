@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/groupops"
 )
 
 func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/ops/groupops"
 )
 
 func TestBadArgumentsAreRefused(t *testing.T) {

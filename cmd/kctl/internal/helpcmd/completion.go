@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 )
 
 // CompleteWord is the hidden command that completion scripts call: kctl __complete WORD... CURRENT. It prints one candidate per line,

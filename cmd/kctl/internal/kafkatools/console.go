@@ -22,9 +22,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/groupstart"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 func consoleProducerAlias(*ui.Session) Alias {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/ops/groupops"
 )
 
 func consumerGroupsAlias() Alias {

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
-	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/ops/groupops"
 )
 
 func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Client, names []string, topics topicChoice) error {

@@ -15,9 +15,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/partitionops"
 )
 
 // replicaDir is a replica's current log directory and, during a move, its future one.

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 )
 
 func getOffsetsAlias(*ui.Session) Alias {

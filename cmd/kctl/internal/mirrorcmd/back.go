@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/ops/mirrorops"
-	"github.com/karstlog/karst/internal/ops/mirrorops/back"
-	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/ops/mirrorops/back"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/dial"
 )

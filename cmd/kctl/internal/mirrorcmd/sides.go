@@ -9,8 +9,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/protocol/private"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/mirrorconfig"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/dial"
 )
 

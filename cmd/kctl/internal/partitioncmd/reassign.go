@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/ops/partitionops"
 )
 
 func replicaMoveColumns() []output.Column[partitionops.ReplicaMove] {

@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 func ConsumeCommand(s *ui.Session) *cli.Command {

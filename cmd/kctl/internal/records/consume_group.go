@@ -18,10 +18,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/groupstart"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/groupops"
-	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/transient"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 // groupReading consumes as a group member from the committed offsets. -s applies to partitions without one.

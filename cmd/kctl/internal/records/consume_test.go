@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 )
 
 func TestFormatsFollowRpkAndKcat(t *testing.T) {

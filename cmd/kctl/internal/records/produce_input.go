@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 // source yields records until io.EOF. Partition is -1 where the input names none.

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
+	"github.com/karstlog/karst/ops/recordops/recordtest"
 )
 
 func readSource(src source) (out []*kgo.Record, err error) {

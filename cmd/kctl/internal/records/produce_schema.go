@@ -9,8 +9,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops/recordops"
 )
 
 func schemaFlags() []cli.Flag {

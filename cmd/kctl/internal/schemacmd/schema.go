@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/ops/schemaops"
 )
 
 // Command is `kctl schema`.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/acl"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 )
 
 // QuotaCommand is `kctl quota`.

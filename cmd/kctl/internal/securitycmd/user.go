@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/security/scram"

@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/ops/archiveops"
-	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/ops/mirrorops"
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/ops/txnops"
+	"github.com/karstlog/karst/ops/txnops"
 )
 
 // txnEnded is the result of an abort or a commit.

@@ -1,0 +1,46 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// AskArchive asks brokers at once for their part of the status of tiering and backups. Each broker
+// that does not answer is a gap.
+func (c Client) AskArchive(ctx context.Context, ids []int32, q private.ArchiveRequest,
+) (reports health.Archive, gaps []health.Gap) {
+	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Archive, error) {
+		a, err := private.DescribeArchive.Call(ctx, c.Kafka.Broker(int(id)), q)
+		return a, cmp.Or(err, a.Err())
+	})
+	for i, id := range ids {
+		if errs[i] != nil {
+			gaps = append(gaps, GapOf("the store of "+health.BrokerSubject(id), errs[i]))
+		} else {
+			reports = append(reports, answers[i])
+		}
+	}
+	return reports, gaps
+}
+
+// ArchiveOf is AskArchive for the brokers of a survey. It asks only if one has something to tell. A
+// release up to level 2 has no store, whatever its settings say.
+func (c Client) ArchiveOf(ctx context.Context, cluster health.Cluster) (health.Archive, []health.Gap) {
+	if !cluster.HasArchive() {
+		return nil, nil
+	}
+	var ids []int32
+	var old health.Archive
+	for _, m := range cluster.Members() {
+		if m.Node.SupportedLevel >= private.ArchiveLevel {
+			ids = append(ids, m.ID)
+		} else if m.Responded {
+			old = append(old, private.Archive{Broker: m.ID})
+		}
+	}
+	reports, gaps := c.AskArchive(ctx, ids, private.ArchiveRequest{})
+	return append(reports, old...), gaps
+}

@@ -1,0 +1,105 @@
+package archiveops
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const pollInterval = 100 * time.Millisecond
+
+// Points reads the backups in a store: through a cluster, or directly.
+type Points interface {
+	List(context.Context) ([]private.Point, error)
+	// VerifyStep checks the next part of a point.
+	VerifyStep(context.Context, private.VerifyRequest) (private.Verified, error)
+}
+
+// List implements Points.
+func (c *Client) List(ctx context.Context) ([]private.Point, error) {
+	a, err := call(ctx, c, private.ListBackups, private.Empty{})
+	return a.Points, err
+}
+
+// VerifyStep implements Points.
+func (c *Client) VerifyStep(ctx context.Context, q private.VerifyRequest) (private.Verified, error) {
+	return call(ctx, c, private.VerifyBackup, q)
+}
+
+// Verify checks a whole point, and returns the sum of the steps.
+func Verify(ctx context.Context, from Points, q private.VerifyRequest, progress func(Progress),
+) (sum private.Verified, _ error) {
+	for began := time.Now(); ; {
+		step, err := from.VerifyStep(ctx, q)
+		if err != nil {
+			return sum, err
+		}
+		sum.Point, sum.Objects, sum.Bytes = step.Point, sum.Objects+step.Objects, sum.Bytes+step.Bytes
+		sum.Problems = append(sum.Problems, step.Problems...)
+		if step.Next == "" {
+			return sum, nil
+		}
+		q.Point, q.Next = step.Point.Name, step.Next
+		progress(Progress{"verifying", sum.Point.Bytes, max(0, sum.Point.Bytes-sum.Bytes), time.Since(began)})
+	}
+}
+
+// Gone reports whether Verify has failed because the store does not have the point any more.
+func Gone(err error) bool {
+	f, ok := errors.AsType[*fault.Error](err)
+	return ok && f.Kind == fault.NotFound
+}
+
+// Create makes a backup, and returns once its point is in the store. The point may be partial.
+func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress)) (private.CreatedBackup, error) {
+	q := private.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
+	var most int64 // that was left to upload
+	for began := time.Now(); ; {
+		a, err := call(ctx, c, private.CreateBackup, q)
+		if err != nil || a.Point != nil {
+			return a, err
+		}
+		most = max(most, a.LeftBytes)
+		progress(Progress{cmp.Or(a.Waiting, "uploading"), most, a.LeftBytes, time.Since(began)})
+		if !tick.Sleep(ctx.Done(), pollInterval) {
+			return a, ctx.Err()
+		}
+	}
+}
+
+// Delete removes a point.
+func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (private.Point, error) {
+	a, err := call(ctx, c, private.DeleteBackup, private.DeleteBackupRequest{Point: name, DryRun: dryRun})
+	return a.Point, err
+}
+
+// PointState says in a word what a point is good for.
+func PointState(p private.Point) string {
+	switch {
+	case p.Error != "":
+		return "unreadable"
+	case p.Partial:
+		return "partial"
+	}
+	return "complete"
+}
+
+// Schedule says when backups are made. b may be nil.
+func Schedule(b *private.BackupStatus) string {
+	switch {
+	case b == nil:
+		return "unknown"
+	case !b.Enabled:
+		return "off"
+	case b.IntervalMs == 0:
+		return "on request"
+	}
+	return "every " + humanize.Duration(time.Duration(b.IntervalMs)*time.Millisecond)
+}

@@ -1,0 +1,126 @@
+// Package archiveops holds the operations on the store, backups and restores.
+//
+// The brokers do the work and hold all state. No request takes longer than private.Timeout, so
+// long work is polled or done in steps, and an operation that was interrupted can be run again.
+// The client's Timeout bounds how long the brokers may fail to answer, not the whole operation.
+package archiveops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrUnsupported means that the brokers are Apache Kafka, or of level 2 or less.
+var ErrUnsupported error = &fault.Error{
+	Kind: fault.Precondition, Text: "this cluster has no store and no backups",
+	Advice: "they need Karst at cluster level 3; `kctl cluster status` shows the level",
+}
+
+// answerTimeout lets a broker use up private.Timeout, and then say what it has waited for.
+const answerTimeout = private.Timeout + ops.ResponseTimeout
+
+// Client reaches a cluster. One goroutine at a time may use it.
+type Client struct {
+	ops.Client
+	last *kgo.Broker // that answered last; nil: look for the controller
+}
+
+// Open derives a client that waits long enough for the store. The caller closes it.
+func Open(c ops.Client) (_ *Client, err error) {
+	if c.Kafka, err = c.Derive(kgo.RequestTimeoutOverhead(answerTimeout)); err != nil {
+		return nil, err
+	}
+	return &Client{Client: c}, nil
+}
+
+// Close ends the connections.
+func (c *Client) Close() { c.Kafka.Close() }
+
+// answer is the answer to a private request.
+type answer interface{ Refusal() private.Failure }
+
+// call sends a request to the controller, or to any broker while there is none. All requests may
+// be repeated, so it outlasts the loss of a broker and a change of controller.
+func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, err error) {
+	failover := ops.Retry{Retriable: passes, Pause: 100 * time.Millisecond, Timeout: c.Timeout}
+	err = failover.Do(ctx, func() (err error) {
+		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+		defer cancel()
+		if c.last == nil {
+			c.last, err = c.controller(ctx)
+		}
+		if err == nil {
+			a, err = m.Call(ctx, c.last, q)
+		}
+		if err = cmp.Or(err, refusal(a.Refusal())); err != nil {
+			c.last = nil
+		}
+		return err
+	})
+	return a, cmp.Or(ctx.Err(), err)
+}
+
+func (c *Client) controller(ctx context.Context) (*kgo.Broker, error) {
+	b, err := c.BrokerWith(ctx, private.DescribeArchiveKey, ErrUnsupported)
+	if err != nil {
+		return nil, err
+	}
+	cluster, err := private.DescribeCluster.Call(ctx, b, private.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	if cluster.Controller < 0 || cluster.Controller == cluster.AnsweredBy {
+		return b, nil
+	}
+	b = c.Kafka.Broker(int(cluster.Controller))
+	node, err := private.DescribeNode.Call(ctx, b, private.Empty{})
+	if err == nil && node.SupportedLevel < private.ArchiveLevel {
+		err = fault.About(fmt.Sprintf("the controller, broker %d, runs an older release", node.ID), ErrUnsupported)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// passes reports whether an error may go away. Of the brokers' refusals, only a timeout does.
+func passes(err error) bool {
+	if f, ok := errors.AsType[*fault.Error](err); ok {
+		return f.Kind == fault.Timeout
+	}
+	return !fault.IsDenied(err)
+}
+
+// refusal turns a failure into an error of the right kind. Kafka's name for its code, and the
+// advice for that, would speak of other things than the store.
+func refusal(f private.Failure) error {
+	if f.Err() == nil {
+		return nil
+	}
+	err := &fault.Error{Text: f.Reason}
+	switch code := kerr.ErrorForCode(f.Code); code {
+	case kerr.ResourceNotFound, kerr.UnknownTopicOrPartition:
+		err.Kind = fault.NotFound
+	case kerr.TopicAlreadyExists:
+		err.Kind = fault.Conflict
+	case kerr.InvalidTopicException, kerr.InvalidConfig:
+		err.Kind = fault.Invalid
+	case kerr.NotController, kerr.RequestTimedOut, kerr.ThrottlingQuotaExceeded:
+		err.Kind = fault.Timeout
+	case kerr.PolicyViolation, kerr.InvalidRequest:
+		err.Kind = fault.Precondition
+	default:
+		err.Advice = "`kctl store check` tries the store from every broker"
+	}
+	return err
+}

@@ -1,0 +1,87 @@
+package archiveops
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// StartRestore begins a restore, or returns only its plan. The ID of a failed one resumes it.
+func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
+	q.ID = cmp.Or(q.ID, rand.Text())
+	return call(ctx, c, private.StartRestore, q)
+}
+
+// CancelRestore ends the restore with this id, or the one under way if id is empty.
+func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]string, error) {
+	a, err := call(ctx, c, private.CancelRestore, private.CancelRestoreRequest{ID: id, DryRun: dryRun})
+	return a.Topics, err
+}
+
+// FollowRestore waits until a restore has ended, and returns its last status. The error is nil only
+// if the controller has reported this very restore as done.
+func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
+) (last private.Restore, _ error) {
+	for seen := time.Now(); ; {
+		a, err := call(ctx, c, private.DescribeArchive, statusOnly)
+		switch {
+		case err != nil:
+			return last, fault.About("the outcome of the restore is unknown", err)
+		case a.Restore != nil && a.Restore.ID == id:
+			if last, seen = *a.Restore, time.Now(); last.State != private.RestoreRunning {
+				return last, outcome(last)
+			}
+			progress(RestoreProgress(last, c.Now()))
+		case time.Since(seen) > c.Timeout:
+			return last, &fault.Error{
+				Kind: fault.Timeout, Text: "the outcome of the restore is unknown: no controller reports it",
+				Advice: "`kctl backup status` shows the last restore",
+			}
+		default:
+			c.last = nil // it is not the controller any more
+		}
+		if !tick.Sleep(ctx.Done(), pollInterval) {
+			return last, ctx.Err()
+		}
+	}
+}
+
+func outcome(r private.Restore) error {
+	switch r.State {
+	case private.RestoreDone:
+		return nil
+	case private.RestoreCancelled:
+		return &fault.Error{Text: "the restore was cancelled"}
+	}
+	lines := []string{"the restore has failed, and its topics stay read-only"}
+	for _, n := range r.Errors {
+		lines = append(lines, n.Text)
+	}
+	return &fault.Error{
+		Text:   strings.Join(lines, "\n  "),
+		Advice: "remove the cause and run `kctl backup restore --resume`, or run `kctl backup cancel`",
+	}
+}
+
+// UnfinishedRestore is the id of the restore that runs or has failed; "" if there is none.
+func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
+	a, err := call(ctx, c, private.DescribeArchive, statusOnly)
+	if !a.Restore.Unfinished() {
+		return "", err
+	}
+	return a.Restore.ID, err
+}
+
+// Subject says what a restore brings back.
+func Subject(r private.Restore) string {
+	if r.Topic == "" {
+		return "the whole cluster"
+	}
+	return "topic " + r.Topic
+}

@@ -1,0 +1,103 @@
+package archiveops
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// room is what a broker can write before it refuses producers.
+type room struct {
+	broker int32
+	bytes  int64
+}
+
+// CheckRoom refuses the topics of a plan if they cannot fit on the disks, wherever their replicas
+// go. Without the figures it only warns: a lost cluster must not wait for them.
+func (c *Client) CheckRoom(ctx context.Context, topics []private.RestoredTopic) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	ids, err := c.Brokers(ctx)
+	rooms := make([]room, len(ids))
+	for i := 0; i < len(ids) && err == nil; i++ {
+		rooms[i], err = c.roomOf(ctx, ids[i])
+	}
+	if err != nil {
+		c.Warn("the space on the disks is not checked: %s", err)
+		return nil
+	}
+	return fits(topics, rooms)
+}
+
+func (c *Client) roomOf(ctx context.Context, id int32) (room, error) {
+	r := room{broker: id}
+	q := kmsg.NewPtrDescribeLogDirsRequest()
+	q.Topics = []kmsg.DescribeLogDirsRequestTopic{}
+	a, err := q.RequestWith(ctx, c.Kafka.Broker(int(id)))
+	if err == nil {
+		err = kerr.ErrorForCode(a.ErrorCode)
+	}
+	if err != nil {
+		return r, fmt.Errorf("broker %d: %w", id, err)
+	}
+	dirs := c.Directories(ctx, id, a)
+	for _, d := range dirs {
+		if d.Error == "" && (d.Total <= 0 || d.Usable < 0) {
+			return r, fmt.Errorf("broker %d does not know how much is free in %s", id, d.Path)
+		}
+	}
+	reserve := c.reserveOf(ctx, id)
+	for _, d := range private.Disks(dirs) {
+		r.bytes += max(0, d.Usable-reserve.Of(d.Total))
+	}
+	return r, nil
+}
+
+// reserveOf is zero for a user who may not read the broker's settings.
+func (c *Client) reserveOf(ctx context.Context, id int32) (reserve config.Reserve) {
+	described, _ := c.Admin.DescribeBrokerConfigs(ctx, id) // empty after an error
+	for _, broker := range described {
+		for _, setting := range broker.Configs {
+			if setting.Key == "karst.disk.reserve" {
+				reserve, _ = config.ParseReserve(setting.MaybeValue()) // the broker has checked it
+			}
+		}
+	}
+	return reserve
+}
+
+func fits(topics []private.RestoredTopic, rooms []room) error {
+	var onEach, inAll, free int64
+	for _, t := range topics {
+		if inAll += t.CopyBytes * int64(min(t.Replicas, len(rooms))); t.Replicas >= len(rooms) {
+			onEach += t.CopyBytes
+		}
+	}
+	for _, r := range rooms {
+		if free += r.bytes; onEach > r.bytes {
+			return tooLarge(onEach, r.bytes, fmt.Sprint("on broker ", r.broker))
+		}
+	}
+	if inAll > free {
+		return tooLarge(inAll, free, "on all brokers together")
+	}
+	return nil
+}
+
+func tooLarge(need, free int64, where string) error {
+	return &fault.Error{
+		Kind: fault.Precondition,
+		Text: fmt.Sprintf("the restore needs %s %s, and only %s are free above karst.disk.reserve",
+			humanize.Size(need), where, humanize.Size(free)),
+		Advice: "a full disk stops producers, so make room; or add --force if it needs less, " +
+			"as with --exact or on a file system that compresses",
+	}
+}

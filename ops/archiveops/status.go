@@ -1,0 +1,141 @@
+package archiveops
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrNoStore means that no broker has a store.
+var ErrNoStore error = &fault.Error{
+	Kind: fault.Precondition, Text: "this cluster has no store",
+	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
+}
+
+// electionTime is how long Status waits for a controller.
+const electionTime = 5 * time.Second
+
+// Status asks all live brokers, and again for a while if their answer may pass by itself. It warns
+// of those that do not answer: their figures are unknown.
+func (c *Client) Status(ctx context.Context) (health.Archive, error) {
+	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
+		return nil, err // one clear error for a missing right or an old release
+	}
+	for began := time.Now(); ; {
+		ids, err := c.Brokers(ctx)
+		if err != nil {
+			return nil, err
+		}
+		asked := time.Since(began)
+		reports, gaps := c.AskArchive(ctx, ids, private.ArchiveRequest{})
+		if asked < passesWithin(reports) && tick.Sleep(ctx.Done(), 2*tick.Base) {
+			continue
+		}
+		for _, g := range gaps {
+			c.Warn("no report about %s: %s", g.What, g.Why)
+		}
+		return reports, nil
+	}
+}
+
+// passesWithin is how long an election or a finding may last without being reported; 0: there is
+// none.
+func passesWithin(a health.Archive) time.Duration {
+	if a.Store() != "" && a.Backups() == nil {
+		return electionTime
+	}
+	return (&health.Snapshot{Archive: a}).SecondLook(health.ArchiveChecks())
+}
+
+// statusOnly asks for a topic that cannot exist, which keeps the answer small.
+var statusOnly = private.ArchiveRequest{Topic: private.Hidden}
+
+// Topic is the status of one topic with its partitions. It is nil if the topic is not archived, or
+// if no broker tells.
+func Topic(ctx context.Context, c ops.Client, name string) *private.ArchivedTopic {
+	ids, _ := c.Brokers(ctx) // then nobody is asked
+	reports, _ := c.AskArchive(ctx, ids, private.ArchiveRequest{Topic: name})
+	if topics := reports.Topics(); len(topics) > 0 {
+		return &topics[0]
+	}
+	return nil
+}
+
+// TieredBytes is the size in the store of each tiered topic, or nothing if the cluster does not
+// tell. One broker is enough for it.
+func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	b, err := c.BrokerWith(ctx, private.DescribeArchiveKey, ErrUnsupported)
+	if err != nil {
+		return nil
+	}
+	report, _ := private.DescribeArchive.Call(ctx, b, private.ArchiveRequest{}) // after an error it is empty
+	bytes := map[string]int64{}
+	for _, t := range report.Topics {
+		if t.Tiered {
+			bytes[t.Name] = t.ArchivedBytes
+		}
+	}
+	return bytes
+}
+
+// CheckStore lets every registered broker try its store. A broker that cannot be asked has a
+// Failure, so that a check never passes because somebody was left out.
+func (c *Client) CheckStore(ctx context.Context) ([]private.StoreCheck, error) {
+	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	cluster, err := private.DescribeCluster.Call(ctx, c.last, private.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	checks, errs := make([]private.StoreCheck, len(cluster.Brokers)), make([]error, len(cluster.Brokers))
+	var asking sync.WaitGroup
+	for i, b := range cluster.Brokers {
+		asking.Go(func() { checks[i], errs[i] = c.checkBroker(ctx, b) })
+	}
+	asking.Wait()
+	if i := slices.IndexFunc(errs, fault.IsDenied); i >= 0 {
+		return nil, errs[i]
+	}
+	if !slices.ContainsFunc(checks, func(k private.StoreCheck) bool { return k.Store != "" || k.Code == 0 }) {
+		return nil, ErrNoStore
+	}
+	return checks, nil
+}
+
+func (c *Client) checkBroker(ctx context.Context, b private.Broker) (check private.StoreCheck, err error) {
+	if b.State == "fenced" {
+		check.Reason = "not checked: the broker is down"
+	} else if check, err = private.CheckStore.Call(ctx, c.Kafka.Broker(int(b.ID)), private.Empty{}); err != nil {
+		check.Reason = "not checked: " + err.Error()
+	}
+	check.Broker = b.ID
+	return check, err
+}
+
+// Claim makes the cluster the owner of its store.
+func (c *Client) Claim(ctx context.Context, dryRun bool) (private.Claimed, error) {
+	return call(ctx, c, private.ClaimStore, private.ClaimRequest{DryRun: dryRun})
+}
+
+// Use says why a topic is archived.
+func Use(t private.ArchivedTopic) string {
+	switch {
+	case t.Tiered && t.Backup:
+		return "tiered and backed up"
+	case t.Tiered:
+		return "tiered"
+	}
+	return "backed up"
+}

@@ -1,0 +1,44 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrNoBalancer means that the brokers are Apache Kafka, or of level 2 or less.
+var ErrNoBalancer = errors.New("the brokers have no balancer")
+
+// DescribeBalance asks any broker. Only the controller knows what karst.balance=auto does: see
+// BalanceOf.
+func DescribeBalance(ctx context.Context, c Client, q private.BalanceRequest) (private.Balance, error) {
+	b, err := c.BrokerWith(ctx, private.DescribeBalanceKey, ErrNoBalancer)
+	if err != nil {
+		return private.Balance{}, err
+	}
+	a, err := private.DescribeBalance.Call(ctx, b, q)
+	return a, cmp.Or(err, a.Err())
+}
+
+// BalanceOf asks the controller of a surveyed cluster. It returns the zero value if there is none
+// that can tell, and a gap if that does not answer.
+func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (private.Balance, []health.Gap) {
+	if cluster.Nodes[cluster.Controller].LogBytes == nil || len(cluster.Brokers) < 2 {
+		return private.Balance{}, nil
+	}
+	return BalanceAt(ctx, c, cluster.Controller)
+}
+
+// BalanceAt is BalanceOf for a controller that is known to have the request.
+func BalanceAt(ctx context.Context, c Client, controller int32) (private.Balance, []health.Gap) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the controller waits for others
+	defer cancel()
+	a, err := private.DescribeBalance.Call(ctx, c.Kafka.Broker(int(controller)), private.BalanceRequest{})
+	if err = cmp.Or(err, a.Err()); err != nil {
+		return private.Balance{}, []health.Gap{GapOf("the balance of the brokers", err)}
+	}
+	return a, nil
+}

@@ -1,0 +1,175 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// CheckLevel lets the newest broker validate a change of the cluster's defaults during an upgrade. The request itself goes
+// to any broker, and an older one would store a setting that it does not know without a word.
+func CheckLevel(ctx context.Context, c Client, req *kmsg.IncrementalAlterConfigsRequest) error {
+	i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+		return r.ResourceType == kmsg.ConfigResourceTypeBroker && r.ResourceName == ""
+	})
+	if i < 0 {
+		return nil
+	}
+	sn, _ := c.Survey(ctx) // empty for Apache Kafka
+	if sn.LevelHeldBack() == "" {
+		return nil
+	}
+	dry := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	dry.ValidateOnly, dry.Resources = true, req.Resources[i:i+1]
+	resp, err := dry.RequestWith(ctx, c.Kafka.Broker(int(sn.Newest().ID)))
+	if err != nil || len(resp.Resources) == 0 {
+		return err
+	}
+	return fault.Kafka(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+}
+
+// Alteration is one setting that is changed.
+type Alteration struct {
+	Resource Resource
+	Key      string
+	From, To *string
+	Op       kmsg.IncrementalAlterConfigOp
+	Status   string
+}
+
+// Set returns the changes that give each of the keys the value.
+func (r Resource) Set(value string, keys ...string) (changes []Alteration) {
+	for _, key := range keys {
+		changes = append(changes, Alteration{Resource: r, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
+	}
+	return changes
+}
+
+// Unset returns the changes that restore the defaults of the keys.
+func (r Resource) Unset(keys ...string) (changes []Alteration) {
+	for _, key := range keys {
+		changes = append(changes, Alteration{Resource: r, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete})
+	}
+	return changes
+}
+
+// AlterOptions control AlterConfigs. Dry only validates. NoWait returns before the change is visible on all brokers.
+type AlterOptions struct{ Dry, NoWait bool }
+
+// AlterConfigs changes settings, and returns those of the resources that were not refused.
+func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOptions) ([]Alteration, error) {
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.ValidateOnly = o.Dry
+	wanted := map[Resource]map[string]*string{}
+	var order []Resource
+	for _, a := range changes {
+		if wanted[a.Resource] == nil {
+			wanted[a.Resource] = map[string]*string{}
+			order = append(order, a.Resource)
+			req.Resources = append(req.Resources, AlterResource(a.Resource, changes))
+		}
+		wanted[a.Resource][a.Key] = a.To
+	}
+	if err := CheckLevel(ctx, c, req); err != nil {
+		return nil, err
+	}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	failed := map[Resource]bool{}
+	err = fault.Each(resp.Resources, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
+		if r.ErrorCode == 0 {
+			return nil
+		}
+		res := Resource{Kind: r.ResourceType, Name: r.ResourceName}
+		failed[res] = true
+		return fault.About(res.String(),
+			nameHint(fault.Kafka(r.ErrorCode, r.ErrorMessage), res.Scope(), slices.Sorted(maps.Keys(wanted[res]))))
+	})
+	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return failed[a.Resource] })
+	if o.Dry || o.NoWait {
+		return done, err
+	}
+	for _, r := range order {
+		if failed[r] {
+			continue
+		}
+		waitErr := c.WaitForConfigs(ctx, r, wanted[r])
+		for i := range done {
+			if waitErr != nil && done[i].Resource == r {
+				done[i].Status = Unconfirmed
+			}
+		}
+		err = cmp.Or(err, waitErr)
+	}
+	return done, err
+}
+
+func AlterResource(r Resource, changes []Alteration) kmsg.IncrementalAlterConfigsRequestResource {
+	res := kmsg.NewIncrementalAlterConfigsRequestResource()
+	res.ResourceType, res.ResourceName = r.Kind, r.Name
+	for _, a := range changes {
+		if a.Resource == r {
+			cfg := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
+			cfg.Name, cfg.Op, cfg.Value = a.Key, a.Op, a.To
+			res.Configs = append(res.Configs, cfg)
+		}
+	}
+	return res
+}
+
+// FillPrevious records the previous values. They stay unset if the user may not describe the
+// resource.
+func FillPrevious(ctx context.Context, c Client, r Resource, changes []Alteration) error {
+	rows, err := c.ConfigRows(ctx, r, nil)
+	if err != nil {
+		if fault.IsDenied(err) {
+			return nil
+		}
+		return err
+	}
+	for i := range changes {
+		for _, row := range rows {
+			if changes[i].Resource == r && row.Key == changes[i].Key && row.Source == r.Source() {
+				changes[i].From = row.Value
+			}
+		}
+	}
+	return nil
+}
+
+// nameHint adds a spelling suggestion to the error.
+func nameHint(err error, scope config.Scope, keys []string) error {
+	for _, k := range keys {
+		o, known := config.Lookup(scope, k)
+		if known && o.Update == config.ReadOnly && errors.Is(err, kerr.InvalidRequest) {
+			return &fault.Error{Err: err, Advice: readOnlyAdvice(o)}
+		}
+		if !known && scope != 0 {
+			if near := config.Suggest(scope, k); near != "" {
+				return &fault.Error{Err: err, Advice: fmt.Sprintf("%s is not known; did you mean %s?", k, near)}
+			}
+		}
+	}
+	return err
+}
+
+// readOnlyAdvice names a setting of the same meaning that can change while brokers run, if any.
+func readOnlyAdvice(o config.Option) string {
+	for _, name := range o.Synonyms {
+		if other, _ := config.Lookup(o.Scope, name); other.Update != config.ReadOnly {
+			return fmt.Sprintf("set %s; it means the same, and changes at once", name)
+		}
+	}
+	return fmt.Sprintf("%s is read at the start; put it into the broker's file or environment, and restart", o.Name)
+}

@@ -1,0 +1,341 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Gather completes the result of Survey with what checks need. The cluster is empty for Apache Kafka.
+func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
+	var needs health.Parts
+	for _, k := range checks {
+		needs |= k.Needs
+	}
+	s := &health.Snapshot{Cluster: cluster, Taken: time.Now(), Growth: needs&health.Disks != 0}
+	if needs&^(health.Mirrors|health.Store|health.Balance|health.Groups) != 0 {
+		if err := c.gatherTopics(ctx, s); err != nil {
+			return nil, err
+		}
+	}
+	if needs&health.Topics != 0 {
+		c.gatherSettings(ctx, s)
+		c.gatherMoves(ctx, s)
+	}
+	if needs&health.Disks != 0 && len(s.Nodes) == 0 {
+		c.gatherDisks(ctx, s)
+	}
+	if needs&(health.Logs|health.Transactions) != 0 {
+		c.gatherLogs(ctx, s)
+	}
+	if needs&health.Transactions != 0 {
+		c.gatherHanging(ctx, s)
+	}
+	if needs&health.Mirrors != 0 && cluster.Mirrors > 0 {
+		c.gatherMirrors(ctx, s)
+	}
+	if needs&health.Groups != 0 && len(s.Nodes) > 0 && s.Controller >= 0 {
+		gatherGroups(ctx, c, s)
+	}
+	if needs&health.Store != 0 {
+		reports, gaps := c.ArchiveOf(ctx, cluster)
+		s.Archive, s.Gaps = reports, append(s.Gaps, gaps...)
+	}
+	if needs&health.Balance != 0 {
+		balance, gaps := BalanceOf(ctx, c, cluster)
+		s.Balance, s.Gaps = balance, append(s.Gaps, gaps...)
+	}
+	return s, nil
+}
+
+// GapOf is the gap that a failed request leaves.
+func GapOf(what string, err error) health.Gap {
+	return health.Gap{
+		What: what, Why: strings.ReplaceAll(fault.Text(err), "\n", "; "),
+		Excused: fault.IsDenied(err) || fault.IsUnsupported(err),
+	}
+}
+
+// failures collects the errors of single topics, so that a thousand with one cause are one gap.
+type failures map[int16][]string // by error code
+
+func (f failures) gaps(what string) (gaps []health.Gap) {
+	for _, code := range slices.Sorted(maps.Keys(f)) {
+		gaps = append(gaps, GapOf(what+" of "+humanize.Count(len(f[code]), "topic"),
+			fault.About(f[code][0], kerr.ErrorForCode(code))))
+	}
+	return gaps
+}
+
+// add ignores success, and a topic that has been deleted meanwhile.
+func (f failures) add(topic string, code int16) {
+	if code != 0 && code != kerr.UnknownTopicOrPartition.Code {
+		f[code] = append(f[code], topic)
+	}
+}
+
+// LookAgain sets Later if a check wants it, which takes up to two seconds and another survey. If
+// that fails, the first look stands, with a gap.
+func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []health.Check) {
+	pause := s.SecondLook(checks)
+	if pause == 0 {
+		return
+	}
+	var cluster health.Cluster
+	var err error
+	if !tick.Sleep(ctx.Done(), pause) {
+		err = ctx.Err()
+	} else if len(s.Nodes) > 0 {
+		cluster, err = c.Survey(ctx)
+	}
+	if err == nil {
+		s.Later, err = c.Gather(ctx, cluster, health.WithoutGroups(checks))
+	}
+	if err != nil {
+		s.Gaps = append(s.Gaps, GapOf("what only a second look shows", err))
+	}
+}
+
+// ask sends a request that any broker can answer to the controller if that responds. Its metadata is
+// the survey's, and it is no broker that hangs.
+func (c Client) ask(s *health.Snapshot) kmsg.Requestor {
+	if _, ok := s.Nodes[s.Controller]; ok {
+		return fallback{c.Kafka.Broker(int(s.Controller)), c.Kafka}
+	}
+	return c.Kafka
+}
+
+type fallback struct{ first, second kmsg.Requestor }
+
+// Request implements kmsg.Requestor.
+func (f fallback) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if resp, err := f.first.Request(ctx, req); err == nil {
+		return resp, nil
+	}
+	return f.second.Request(ctx, req)
+}
+
+func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.ask(s))
+	if err != nil {
+		return err
+	}
+	for _, b := range resp.Brokers {
+		s.Live = append(s.Live, health.Listener{Broker: b.NodeID, Host: b.Host, Port: b.Port})
+	}
+	failed := failures{}
+	for _, t := range resp.Topics {
+		if t.Topic == nil {
+			continue
+		}
+		if len(t.Partitions) == 0 { // otherwise they show what the error means
+			failed.add(*t.Topic, t.ErrorCode)
+		}
+		topic := health.Topic{Name: *t.Topic, Internal: t.IsInternal}
+		topic.Partitions = slices.Grow(topic.Partitions, len(t.Partitions))
+		for _, p := range t.Partitions {
+			topic.Partitions = append(topic.Partitions,
+				health.Partition{Index: p.Partition, Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR})
+		}
+		slices.SortFunc(topic.Partitions, func(a, b health.Partition) int { return cmp.Compare(a.Index, b.Index) })
+		s.Topics = append(s.Topics, topic)
+	}
+	s.Gaps = append(s.Gaps, failed.gaps("partitions")...)
+	slices.SortFunc(s.Live, func(a, b health.Listener) int { return cmp.Compare(a.Broker, b.Broker) })
+	slices.SortFunc(s.Topics, func(a, b health.Topic) int { return cmp.Compare(a.Name, b.Name) })
+	return nil
+}
+
+// topicIn finds a topic of a snapshot; nil if it has none of that name.
+func topicIn(s *health.Snapshot, name string) *health.Topic {
+	byName := func(t health.Topic, name string) int { return cmp.Compare(t.Name, name) }
+	i, ok := slices.BinarySearchFunc(s.Topics, name, byName)
+	if !ok {
+		return nil
+	}
+	return &s.Topics[i]
+}
+
+func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
+	const minISR, unclean, policy = "min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy"
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, t := range s.Topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.Name, ConfigNames: []string{minISR, unclean, policy},
+		})
+	}
+	if len(req.Resources) == 0 {
+		return
+	}
+	resp, err := req.RequestWith(ctx, c.ask(s))
+	if err != nil {
+		s.Gaps = append(s.Gaps, GapOf("settings of topics", err))
+		return
+	}
+	failed := failures{}
+	for _, r := range resp.Resources {
+		failed.add(r.ResourceName, r.ErrorCode)
+		t := topicIn(s, r.ResourceName)
+		for _, setting := range r.Configs {
+			switch {
+			case t == nil || setting.Value == nil:
+			case setting.Name == minISR:
+				t.MinISR, _ = strconv.Atoi(*setting.Value)
+			case setting.Name == unclean:
+				t.Unclean, _ = strconv.ParseBool(*setting.Value)
+			case setting.Name == policy:
+				t.CleanupPolicy = *setting.Value
+			}
+		}
+	}
+	s.Gaps = append(s.Gaps, failed.gaps("settings")...)
+}
+
+// gatherMoves marks the replicas that reassignments add. Without an answer no replica is excused.
+func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
+	if len(s.Nodes) > 0 && s.Partitions.Moving == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Kafka)
+	if err == nil {
+		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err != nil {
+		s.Gaps = append(s.Gaps, GapOf("running moves", err))
+		return
+	}
+	for _, moved := range resp.Topics {
+		t := topicIn(s, moved.Topic)
+		for _, p := range moved.Partitions {
+			if t != nil && p.Partition >= 0 && int(p.Partition) < len(t.Partitions) {
+				t.Partitions[p.Partition].Adding = p.AddingReplicas
+			}
+		}
+	}
+}
+
+// askEach asks brokers at once, so that one which does not answer cannot hide the others.
+func askEach[B, A any](ctx context.Context, ids []B, ask func(context.Context, B) (A, error)) ([]A, []error) {
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	answers, errs := make([]A, len(ids)), make([]error, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() { answers[i], errs[i] = ask(ctx, id) })
+	}
+	wg.Wait()
+	return answers, errs
+}
+
+// responsive are the live brokers without those that did not answer the survey.
+func responsive(s *health.Snapshot) (ids []int32) {
+	for _, l := range s.Live {
+		if _, responded := s.Nodes[l.Broker]; responded || len(s.Nodes) == 0 {
+			ids = append(ids, l.Broker)
+		}
+	}
+	return ids
+}
+
+func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
+	ids := responsive(s)
+	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
+		req := kmsg.NewPtrDescribeLogDirsRequest()
+		req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
+		resp, err := req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+		if err != nil {
+			return nil, err
+		}
+		return resp, kerr.ErrorForCode(resp.ErrorCode)
+	})
+	for i, id := range ids {
+		if errs[i] != nil {
+			s.Gaps = append(s.Gaps, GapOf("disks of "+health.BrokerSubject(id), errs[i]))
+			continue
+		}
+		for _, d := range answers[i].Dirs {
+			if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
+				s.Gaps = append(s.Gaps, GapOf(d.Dir+" of "+health.BrokerSubject(id), err))
+				continue
+			}
+			s.Disks = append(s.Disks, health.Disk{Broker: id, Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes})
+		}
+	}
+}
+
+func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
+	if len(s.Nodes) == 0 {
+		return // Apache Kafka does not have the request
+	}
+	ids := responsive(s)
+	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
+		logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+		return logs, cmp.Or(err, logs.Err())
+	})
+	s.Silent = map[int32]string{}
+	for i, id := range ids {
+		if errs[i] != nil {
+			s.Silent[id] = fault.Text(errs[i])
+			continue
+		}
+		s.Logs = append(s.Logs, answers[i])
+		if more := answers[i].More; more > 0 {
+			s.Gaps = append(s.Gaps, health.Gap{
+				What: "logs of " + health.BrokerSubject(id), Why: fmt.Sprintf("it has %d more problems than it lists", more),
+			})
+		}
+	}
+}
+
+func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
+	defer cancel()
+	status, err := private.DescribeMirrors.Call(ctx, c.ask(s), private.MirrorsRequest{})
+	if err = cmp.Or(err, status.Err()); err != nil {
+		s.Gaps = append(s.Gaps, GapOf("mirrors", err))
+	}
+	for _, id := range status.Unreached {
+		if _, alive := s.Nodes[id]; alive { // the others are reported as down
+			s.Gaps = append(s.Gaps, health.Gap{What: "mirrors on " + health.BrokerSubject(id), Why: "it has not reported"})
+		}
+	}
+	s.MirrorStatus = status.Mirrors
+}
+
+func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
+	defer cancel()
+	q := private.LagsRequest{Progress: true, Trouble: true}
+	lags, err := private.GroupLags.Call(ctx, c.ask(s), q)
+	if lags.Partial && tick.Sleep(ctx.Done(), health.Settle) { // a coordinator that loads for a moment is no finding
+		lags, err = private.GroupLags.Call(ctx, c.ask(s), q)
+	}
+	switch s.Groups = lags.Progress; {
+	case err != nil:
+		gap := GapOf("groups", err)
+		gap.Excused = gap.Excused || s.Level() == 1
+		s.Gaps = append(s.Gaps, gap)
+	case lags.Partial:
+		s.Gaps = append(s.Gaps, health.Gap{
+			What: "some groups", Why: "their coordinator is loading or does not answer",
+			Excused: s.Level() == 1, // such a broker reports no groups to the others
+		})
+	}
+}

@@ -1,0 +1,79 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+func MovesByGroup(moves []OffsetMove) map[string][]*OffsetMove {
+	out := map[string][]*OffsetMove{}
+	for i, m := range moves {
+		out[m.Group] = append(out[m.Group], &moves[i])
+	}
+	return out
+}
+
+// RefuseMembers finds active groups before any group is changed.
+func RefuseMembers(ctx context.Context, c ops.Client, groups []string) error {
+	return fault.Each(groups, func(group string) error {
+		if hasAnyMembers(ctx, c, group) { // the commit reports a group that cannot be reached
+			return hasMembers(group, nil)
+		}
+		return nil
+	})
+}
+
+func hasMembers(group string, cause error) error {
+	return &fault.Error{
+		Kind: fault.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed", Err: cause,
+		Advice: "stop its consumers first; `kctl group members " + group + "` lists them, `kctl group wait " + group + " --state Empty` waits",
+	}
+}
+
+func CommitMoves(ctx context.Context, c ops.Client, moves []OffsetMove) error {
+	byGroup := MovesByGroup(moves)
+	return fault.Each(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
+		return commitGroup(ctx, c, group, byGroup[group])
+	})
+}
+
+// commitGroup commits without being a member, which a coordinator allows while the group has none. Each move gets its
+// status from the answer.
+func commitGroup(ctx context.Context, c ops.Client, group string, moves []*OffsetMove) error {
+	offsets := kadm.Offsets{}
+	for _, m := range moves {
+		offsets.Add(kadm.Offset{Topic: m.Topic, Partition: m.Partition, At: m.To, LeaderEpoch: m.epoch, Metadata: m.metadata})
+	}
+	var resp kadm.OffsetResponses
+	share := moves[0].share || isShare(ctx, c, group)
+	err := retryCoordinator(ctx, func() (err error) {
+		if share {
+			resp, err = alterShareOffsets(ctx, c, group, offsets)
+		} else {
+			resp, err = c.Admin.CommitOffsets(ctx, group, offsets)
+		}
+		return cmp.Or(err, resp.Error())
+	})
+	for _, m := range moves {
+		m.restored = m.restored || share
+		m.Succeed("done")
+		r, ok := resp.Lookup(m.Topic, m.Partition)
+		if own := fault.Item(ok, r.Err, err); own != nil {
+			m.Status, m.Note, err = "failed", fault.Text(own), cmp.Or(err, own)
+		}
+	}
+	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) ||
+		errors.Is(err, kerr.StaleMemberEpoch) || errors.Is(err, kerr.NonEmptyGroup) {
+		return hasMembers(group, err)
+	}
+	return fault.About("group "+group, err)
+}

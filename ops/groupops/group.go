@@ -1,0 +1,246 @@
+// Package groupops describes groups of every type, measures their lag and changes their offsets.
+package groupops
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Compare computes the rates between two samples.
+func (g *ConsumerGroup) Compare(before *ConsumerGroup, took time.Duration) {
+	if before == nil || took <= 0 {
+		return
+	}
+	old := map[ops.TopicPartition]*int64{}
+	for _, p := range before.Partitions {
+		old[p.place()] = p.Committed
+	}
+	for i := range g.Partitions {
+		p := &g.Partitions[i]
+		if o := old[p.place()]; o != nil && p.Committed != nil {
+			r := float64(*p.Committed-*o) / took.Seconds()
+			p.Rate = &r
+		}
+	}
+}
+
+// ConsumerGroup is a group as its coordinator shows it.
+type ConsumerGroup struct {
+	ID           string
+	Kind         string // one of Types; "" when the broker is too old to tell
+	State        string
+	ProtocolType string
+	Assignor     string
+	Coordinator  int32
+	Epoch        *int32 // nil in a classic group, as is TargetEpoch
+	TargetEpoch  *int32
+	Topology     *Topology // of a streams group
+	Members      []GroupMember
+	Partitions   []GroupPartition
+	Rebalances   []private.Rebalance
+	Topics       int               // topics with an offset or an assignment
+	Why          []health.Sentence // the most urgent first; see Explain
+}
+
+// Lag sums the known partition lags. It is nil if none is known.
+func (g *ConsumerGroup) Lag() *int64 {
+	var sum *int64
+	for _, p := range g.Partitions {
+		if p.Lag != nil {
+			if sum == nil {
+				sum = new(int64)
+			}
+			*sum += *p.Lag
+		}
+	}
+	return sum
+}
+
+// Unmeasured counts the partitions whose leader did not answer. Their lag is missing from the total.
+func (g *ConsumerGroup) Unmeasured() (n int) {
+	for _, p := range g.Partitions {
+		if p.exists && p.Lag == nil {
+			n++
+		}
+	}
+	return n
+}
+
+// TimeLag returns the largest time lag of its partitions, in seconds.
+func (g *ConsumerGroup) TimeLag() *float64 {
+	var most *float64
+	for _, p := range g.Partitions {
+		if p.TimeLag != nil && (most == nil || *p.TimeLag > *most) {
+			most = p.TimeLag
+		}
+	}
+	return most
+}
+
+// learn merges the coordinator's report. Its lag is measured at one moment, so it replaces the lag computed here.
+func (g *ConsumerGroup) learn(d private.Group) {
+	g.Rebalances = d.Rebalances
+	for _, p := range d.Partitions {
+		for i := range g.Partitions {
+			q := &g.Partitions[i]
+			if q.Topic != p.Topic || q.Partition != p.Partition || p.Lag < 0 {
+				continue
+			}
+			q.Committed, q.End, q.Lag = &p.Committed, &p.End, &p.Lag
+			if p.TimeLagMs >= 0 {
+				s := float64(p.TimeLagMs) / 1000
+				q.TimeLag = &s
+			}
+			q.CommittedAt = new(humanize.Timestamp(p.CommittedMs))
+		}
+	}
+}
+
+func (g *ConsumerGroup) addMember(m GroupMember, assigned kadm.TopicsSet) {
+	m.Group, m.Host, m.Topics = g.ID, strings.TrimPrefix(m.Host, "/"), partitionsByName(assigned)
+	for _, t := range assigned.Sorted() {
+		for _, p := range t.Partitions {
+			m.Assigned = append(m.Assigned, ops.TopicPartition{Topic: t.Topic, Partition: p})
+		}
+	}
+	g.Members = append(g.Members, m)
+}
+
+// fillStreams gives each member the input partitions of its active tasks.
+func (g *ConsumerGroup) fillStreams(ctx context.Context, c ops.Client,
+	d *kmsg.StreamsGroupDescribeResponseGroup,
+) error {
+	if d.ErrorCode != 0 {
+		return kerr.ErrorForCode(d.ErrorCode)
+	}
+	inputs, internal := topicsOf(d.Topology)
+	names := slices.Sorted(maps.Keys(internal))
+	topics, err := c.Admin.ListTopics(ctx, names...)
+	if err != nil {
+		return err
+	}
+	g.State, g.Epoch, g.TargetEpoch, g.Topology = d.State, &d.Epoch, &d.AssignmentEpoch, &Topology{[]string{}, []string{}, []string{}}
+	if d.AssignorName != nil {
+		g.Assignor = *d.AssignorName
+	}
+	for _, name := range names {
+		if internal[name] {
+			g.Topology.Internal = append(g.Topology.Internal, name)
+		} else {
+			g.Topology.Sources = append(g.Topology.Sources, name)
+		}
+		if !topics.Has(name) {
+			g.Topology.Missing = append(g.Topology.Missing, name)
+		}
+	}
+	for _, m := range d.Members {
+		assigned := kadm.TopicsSet{}
+		for _, t := range m.Assignment.ActiveTasks {
+			for _, name := range inputs[t.SubtopologyID] {
+				absent := func(p int32) bool { return int(p) >= len(topics[name].Partitions) }
+				assigned.Add(name, slices.DeleteFunc(slices.Clone(t.Partitions), absent)...)
+			}
+		}
+		g.addMember(GroupMember{
+			ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: Streams, Epoch: &m.MemberEpoch,
+			Thread: &Thread{m.ProcessID, m.TopologyEpoch, tasksOf(m.Assignment), tasksOf(m.TargetAssignment)},
+		}, assigned)
+	}
+	return nil
+}
+
+// GroupMember is a member of a group.
+type GroupMember struct {
+	ID       string               `json:"member_id"`
+	Instance *string              `json:"instance_id"`
+	Client   string               `json:"client_id"`
+	Host     string               `json:"host"`
+	Topics   Partitions           `json:"assignment"`
+	Protocol string               `json:"protocol"` // one of Types
+	Epoch    *int32               `json:"epoch"`
+	Target   Partitions           `json:"target_assignment"` // in a group of the consumer protocol
+	Thread   *Thread              `json:"streams"`
+	Assigned []ops.TopicPartition `json:"-"`
+	Group    string               `json:"-"`
+}
+
+func IsOneOf(word string, wanted []string) bool {
+	return len(wanted) == 0 || slices.ContainsFunc(wanted, func(w string) bool { return strings.EqualFold(w, word) })
+}
+
+// ListGroups asks every broker. It waits for a coordinator that is taking over, and for a lost broker to leave the metadata.
+func ListGroups(ctx context.Context, c ops.Client) (listed kadm.ListedGroups, err error) {
+	err = ops.UnlessQuorumLost(ctx, c, "the groups are", func(ctx context.Context) error {
+		return retryCoordinator(ctx, func() error {
+			listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx) })
+			return err
+		})
+	})
+	return listed, err
+}
+
+func Missing(name string) error {
+	return &fault.Error{Text: "group " + name, Err: kerr.GroupIDNotFound, Advice: "`kctl group list` shows what exists"}
+}
+
+func FullGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
+	groups, err := DescribeGroups(ctx, c, names)
+	if err != nil {
+		return nil, err
+	}
+	if err := fillPartitions(ctx, c, groups); err != nil {
+		return nil, err
+	}
+	fillHistory(ctx, c, groups)
+	return groups, nil
+}
+
+// fillHistory adds recent rebalances and their reasons. Only Karst supports the request; with other brokers the history stays empty.
+func fillHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
+	byCoordinator := map[int32][]string{}
+	for _, g := range groups {
+		if g.Kind != Share {
+			byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
+		}
+	}
+	for id, names := range byCoordinator {
+		a, err := private.DescribeGroups.Call(ctx, c.Kafka.Broker(int(id)), private.GroupsRequest{Groups: names})
+		if err != nil {
+			continue
+		}
+		for _, d := range a.Groups {
+			for i := range groups {
+				if groups[i].ID == d.Group {
+					groups[i].learn(d)
+				}
+			}
+		}
+	}
+}
+
+// PartitionsText formats partitions as "orders:0,1 payments:0".
+func PartitionsText(topics Partitions) string {
+	var parts []string
+	for _, t := range slices.Sorted(maps.Keys(topics)) {
+		var numbers []string
+		for _, p := range topics[t] {
+			numbers = append(numbers, fmt.Sprint(p))
+		}
+		parts = append(parts, t+":"+strings.Join(numbers, ","))
+	}
+	return strings.Join(parts, " ")
+}

@@ -1,0 +1,90 @@
+package groupops
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// SavedOffset is a line of an export.
+type SavedOffset struct {
+	Group       string `json:"group"`
+	Topic       string `json:"topic" required:"true"`
+	Partition   int32  `json:"partition" required:"true"`
+	Offset      int64  `json:"offset" required:"true"`
+	LeaderEpoch int32  `json:"leader_epoch"`
+	Metadata    string `json:"metadata"`
+	Line        int    `json:"-"`
+}
+
+func (o SavedOffset) Place() ops.TopicPartition {
+	return ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}
+}
+
+// OffsetsFile holds saved offsets by group; "" has the rows that name none.
+type OffsetsFile map[string][]SavedOffset
+
+// Of returns the offsets for a group: its own rows if the file names it, else all rows, which makes
+// it a copy. Two different offsets for one partition are an error.
+func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error) {
+	sources := []string{"", group}
+	if f[group] == nil {
+		sources = slices.Sorted(maps.Keys(f))
+	}
+	out := map[ops.TopicPartition]SavedOffset{}
+	for _, source := range sources {
+		for _, r := range f[source] {
+			if old, twice := out[r.Place()]; twice && old.Offset != r.Offset {
+				return nil, fault.Invalidf("lines %d and %d give group %s two offsets for %s: %d and %d",
+					old.Line, r.Line, group, r.Place(), old.Offset,
+					r.Offset)
+			}
+			out[r.Place()] = r
+		}
+	}
+	return out, nil
+}
+
+// PlanImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
+func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetMove, error) {
+	topics := map[string]bool{}
+	for _, rows := range file {
+		for _, r := range rows {
+			topics[r.Topic] = true
+		}
+	}
+	logs, counts, err := reachableLogs(ctx, c, slices.Sorted(maps.Keys(topics)))
+	if err != nil {
+		return nil, err
+	}
+	var moves []OffsetMove
+	var errs []error
+	for _, group := range groups {
+		rows, err := file.Of(group)
+		if err != nil {
+			return nil, err
+		}
+		have, err := CommittedOffsets(ctx, c, group)
+		if err != nil {
+			return nil, err
+		}
+		for _, tp := range ops.SortedPlaces(rows) {
+			m := newMove(group, tp, have, rows[tp].Offset)
+			m.epoch, m.metadata, m.restored = rows[tp].LeaderEpoch, rows[tp].Metadata, true
+			if g, ok := logs[tp]; ok {
+				m = m.within(g)
+			} else if tp.Partition < counts[tp.Topic] {
+				m.Note = "not checked: no leader answered"
+			} else {
+				m.Status, m.Note = "failed", "no such topic or partition"
+				errs = append(errs, fault.About(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartition(tp)))
+			}
+			moves = append(moves, m)
+		}
+	}
+	return moves, fault.About("nothing changed", fault.All(errs...))
+}

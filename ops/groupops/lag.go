@@ -1,0 +1,300 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// GroupPartition is a partition of a topic in which a group has an offset or an assignment.
+type GroupPartition struct {
+	Topic       string   `json:"topic"`
+	Partition   int32    `json:"partition"`
+	Committed   *int64   `json:"committed"`
+	LeaderEpoch int32    `json:"leader_epoch"`
+	Metadata    string   `json:"metadata"`
+	CommittedAt *string  `json:"committed_at"` // null: the coordinator does not tell
+	Start       *int64   `json:"start"`
+	End         *int64   `json:"end"`
+	Lag         *int64   `json:"lag"`
+	TimeLag     *float64 `json:"time_lag_seconds"`
+	Member      *string  `json:"member_id"`
+	Client      *string  `json:"client_id"`
+	Host        *string  `json:"host"`
+	exists      bool     // false for an offset left over from a deleted topic
+	Rate        *float64 `json:"-"` // records consumed per second between two samples
+}
+
+func (p GroupPartition) place() ops.TopicPartition {
+	return ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+}
+
+// fillPartitions fetches committed offsets, end offsets and the age of the next record. End offsets are fetched second, so lag is never
+// negative. An offset beyond the end (truncated log, recreated topic) counts as no lag.
+func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
+	if err := fillOffsets(ctx, c, groups); err != nil {
+		return err
+	}
+	topics := map[string]bool{}
+	for i := range groups {
+		mine := map[string]bool{}
+		for _, p := range groups[i].Partitions {
+			topics[p.Topic], mine[p.Topic] = true, true
+		}
+		groups[i].Topics = len(mine)
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+	logs, counts, err := reachableLogs(ctx, c, slices.Sorted(maps.Keys(topics)))
+	if err != nil {
+		return err
+	}
+	oldest := map[nextRecord]time.Time{}
+	for i := range groups {
+		groups[i].Partitions = wholeTopics(groups[i].Partitions, counts)
+		for j := range groups[i].Partitions {
+			p := &groups[i].Partitions[j]
+			if p.measure(logs); p.Lag != nil && *p.Lag > 0 {
+				oldest[p.next()] = time.Time{}
+			}
+		}
+	}
+	timestamps(ctx, c, logs, oldest)
+	for i := range groups {
+		for j := range groups[i].Partitions {
+			groups[i].Partitions[j].age(oldest, c.Now())
+		}
+	}
+	return nil
+}
+
+func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err error) {
+	var names []string
+	for _, g := range groups {
+		if g.Kind != Share {
+			names = append(names, g.ID)
+		}
+	}
+	fetched := c.Admin.FetchManyOffsets(ctx, names...)
+	for i := range groups {
+		g := &groups[i]
+		if f := fetched[g.ID]; g.Kind != Share {
+			g.Partitions, err = partitionsOf(g, f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
+		} else {
+			g.Partitions, err = sharePartitions(ctx, c, g)
+		}
+		if err != nil {
+			return fault.About("group "+g.ID, err)
+		}
+	}
+	return nil
+}
+
+// partitionsOf joins offsets and assignments. A partition of a share group has no single member, and so shows none.
+func partitionsOf(g *ConsumerGroup, fetched kadm.OffsetResponses) []GroupPartition {
+	rows := map[ops.TopicPartition]*GroupPartition{}
+	fetched.Each(func(o kadm.OffsetResponse) {
+		if o.Err == nil && o.At >= 0 {
+			rows[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = &GroupPartition{
+				Topic: o.Topic, Partition: o.Partition, Committed: &o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
+			}
+		}
+	})
+	for _, m := range g.Members {
+		for _, tp := range m.Assigned {
+			if rows[tp] == nil {
+				rows[tp] = &GroupPartition{Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1}
+			}
+			if g.Kind != Share {
+				rows[tp].Member, rows[tp].Client, rows[tp].Host = &m.ID, &m.Client, &m.Host
+			}
+		}
+	}
+	var out []GroupPartition
+	for _, r := range rows {
+		out = append(out, *r)
+	}
+	return out
+}
+
+// wholeTopics adds the other partitions of the same topics, and sorts.
+func wholeTopics(out []GroupPartition, counts map[string]int32) []GroupPartition {
+	have := kadm.TopicsSet{}
+	for i, p := range out {
+		have.Add(p.Topic, p.Partition)
+		out[i].exists = p.Partition < counts[p.Topic]
+	}
+	for topic := range have {
+		for p := range counts[topic] {
+			if !have.Lookup(topic, p) {
+				out = append(out, GroupPartition{Topic: topic, Partition: p, LeaderEpoch: -1, exists: true})
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b GroupPartition) int { return a.place().Compare(b.place()) })
+	return out
+}
+
+func (p *GroupPartition) measure(logs map[ops.TopicPartition]ops.PartitionLog) {
+	g, ok := logs[p.place()]
+	if !ok {
+		return
+	}
+	p.Start, p.End = &g.Start, &g.End
+	p.Lag = cmp.Or(p.Lag, new(max(0, g.End-p.next().offset)))
+}
+
+// next is the committed offset of a measured partition, or its log start if there is none.
+func (p *GroupPartition) next() nextRecord {
+	return nextRecord{p.place(), *cmp.Or(p.Committed, p.Start)}
+}
+
+func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
+	if p.Lag == nil {
+		return
+	}
+	var seconds float64
+	if *p.Lag > 0 {
+		at := oldest[p.next()]
+		if at.IsZero() {
+			return
+		}
+		seconds = max(0, now.Sub(at).Round(time.Millisecond).Seconds())
+	}
+	p.TimeLag = &seconds
+}
+
+// reachableLogs returns log offsets, skipping leaderless partitions and deleted topics. It also returns each topic's partition count.
+func reachableLogs(ctx context.Context, c ops.Client,
+	topics []string,
+) (map[ops.TopicPartition]ops.PartitionLog, map[string]int32, error) {
+	resp, err := c.Metadata(ctx, topics)
+	if err != nil {
+		return nil, nil, err
+	}
+	out, counts := map[ops.TopicPartition]ops.PartitionLog{}, map[string]int32{}
+	var names []string
+	for _, t := range resp.Topics {
+		if t.Topic == nil || t.ErrorCode != 0 {
+			continue
+		}
+		names, counts[*t.Topic] = append(names, *t.Topic), int32(len(t.Partitions))
+		for _, p := range t.Partitions {
+			if p.Leader >= 0 {
+				tp := ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}
+				out[tp] = ops.PartitionLog{TopicPartition: tp, Leader: p.Leader, Epoch: p.LeaderEpoch, ID: t.TopicID}
+			}
+		}
+	}
+	if len(names) == 0 {
+		return out, counts, nil
+	}
+	// Partitions of unresponsive brokers are left out.
+	starts, _ := ops.RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
+		return c.Admin.ListStartOffsets(ctx, names...)
+	})
+	ends, _ := c.Admin.ListEndOffsets(ctx, names...)
+	for tp, g := range out {
+		start, ok := starts.Lookup(tp.Topic, tp.Partition)
+		end, ok2 := ends.Lookup(tp.Topic, tp.Partition)
+		if !ok || !ok2 || start.Err != nil || end.Err != nil {
+			delete(out, tp)
+			continue
+		}
+		g.Start, g.End = start.Offset, end.Offset
+		out[tp] = g
+	}
+	return out, counts, nil
+}
+
+// nextRecord is the record that a group reads next.
+type nextRecord struct {
+	ops.TopicPartition
+	offset int64
+}
+
+// timestamps fetches the wanted records for their timestamps. Those of unreadable records stay zero.
+func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
+	wanted map[nextRecord]time.Time,
+) {
+	byLeader := map[int32][]nextRecord{}
+	for w := range wanted {
+		if g, ok := logs[w.TopicPartition]; ok {
+			byLeader[g.Leader] = append(byLeader[g.Leader], w)
+		}
+	}
+	for leader, records := range byLeader {
+		slices.SortFunc(records, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
+		for chunk := range slices.Chunk(records, 64) {
+			timestampsOf(ctx, c, leader, logs, chunk, wanted)
+		}
+	}
+}
+
+func timestampsOf(ctx context.Context, c ops.Client, leader int32, logs map[ops.TopicPartition]ops.PartitionLog,
+	records []nextRecord, found map[nextRecord]time.Time,
+) {
+	req := kmsg.NewPtrFetchRequest()
+	req.MaxBytes, req.MinBytes, req.MaxWaitMillis = 32<<20, 1, 100
+	asked := map[ops.TopicPartition][]nextRecord{}
+	for _, r := range records {
+		if asked[r.TopicPartition] = append(asked[r.TopicPartition], r); len(asked[r.TopicPartition]) > 1 {
+			continue // another group's place in the same partition; a later round reads it
+		}
+		g := logs[r.TopicPartition]
+		t, p := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
+		t.Topic, t.TopicID = r.Topic, g.ID
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.Partition, max(r.offset, g.Start), 512<<10
+		if n := len(req.Topics); n > 0 && req.Topics[n-1].Topic == r.Topic {
+			req.Topics[n-1].Partitions = append(req.Topics[n-1].Partitions, p)
+			continue
+		}
+		t.Partitions = append(t.Partitions, p)
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := c.Kafka.Broker(int(leader)).RetriableRequest(ctx, req)
+	if err != nil {
+		return
+	}
+	for _, t := range resp.(*kmsg.FetchResponse).Topics {
+		for _, p := range t.Partitions {
+			tp := ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}
+			for _, g := range logs {
+				if t.Topic == "" && g.ID == t.TopicID {
+					tp.Topic = g.Topic
+				}
+			}
+			if rs := asked[tp]; len(rs) > 0 && p.ErrorCode == 0 {
+				found[rs[0]] = firstTimestamp(tp, max(rs[0].offset, logs[tp].Start), &p)
+			}
+		}
+	}
+	var again []nextRecord
+	for _, rs := range asked {
+		again = append(again, rs[1:]...)
+	}
+	if len(again) > 0 {
+		slices.SortFunc(again, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
+		timestampsOf(ctx, c, leader, logs, again, found)
+	}
+}
+
+// firstTimestamp is when the first record at or after an offset was written; zero when the answer holds none.
+func firstTimestamp(tp ops.TopicPartition, from int64, p *kmsg.FetchResponseTopicPartition) time.Time {
+	fp, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, Topic: tp.Topic, Partition: tp.Partition}, p,
+		kgo.DefaultDecompressor(), nil)
+	if len(fp.Records) == 0 {
+		return time.Time{}
+	}
+	return fp.Records[0].Timestamp
+}

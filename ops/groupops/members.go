@@ -1,0 +1,200 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// The types of groups.
+const (
+	Classic  = "classic"
+	Consumer = "consumer"
+	Share    = "share"
+	Streams  = "streams"
+)
+
+// Types lists the types of groups.
+var Types = []string{Classic, Consumer, Share, Streams}
+
+// TypeOf returns the type of a listed group. Brokers that do not report one have only classic groups.
+func TypeOf(g kadm.ListedGroup) string { return strings.ToLower(cmp.Or(g.GroupType, Classic)) }
+
+// describers fill in the state and the members of groups of one type.
+var describers = map[string]func(context.Context, ops.Client, []*ConsumerGroup) error{
+	Classic: describeClassic, Consumer: describeConsumer, Share: describeShare, Streams: describeStreams,
+}
+
+// DescribeGroups finds the named groups, or all, with their members, sorted. A name that no broker knows is an error.
+func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
+	for attempt := 1; ; attempt++ {
+		listed, err := ListGroups(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if _, ok := listed[name]; ok {
+				continue
+			}
+			if listed[name], err = findUnlisted(ctx, c, name); err != nil {
+				return nil, err
+			}
+		}
+		wanted := slices.DeleteFunc(listed.Sorted(), func(g kadm.ListedGroup) bool { return len(names) > 0 && !slices.Contains(names, g.Group) })
+		// A group may change its type or expire between the two requests.
+		if groups, err := describeListed(ctx, c, wanted); !errors.Is(err, kerr.GroupIDNotFound) || attempt == 3 {
+			return groups, err
+		}
+	}
+}
+
+// findUnlisted looks again for a group that no broker has listed, as happens while its coordinator moves.
+func findUnlisted(ctx context.Context, c ops.Client, name string) (kadm.ListedGroup, error) {
+	missing := unlistedGroup(ctx, c, name)
+	if !errors.Is(missing, kerr.GroupIDNotFound) {
+		return kadm.ListedGroup{}, missing
+	}
+	m, err := ops.MetadataRequest([]string{"__consumer_offsets"}).RequestWith(ctx, c.Kafka)
+	if err == nil && len(m.Topics) == 1 && m.Topics[0].ErrorCode == 0 { // else no group exists, or the user may not know
+		_ = retryCoordinator(ctx, func() error {
+			return describeClassic(ctx, c, []*ConsumerGroup{{ID: name}})
+		}) // waits for the move
+	}
+	listed, err := ListGroups(ctx, c)
+	if g, ok := listed[name]; ok || err != nil {
+		return g, err
+	}
+	return kadm.ListedGroup{}, missing
+}
+
+// unlistedGroup tells a missing group from one that the list hides because the user may not describe it.
+func unlistedGroup(ctx context.Context, c ops.Client, name string) error {
+	req := kmsg.NewPtrDescribeGroupsRequest()
+	req.Groups = []string{name}
+	// Every broker checks the right first. Looking for the coordinator would create the offsets topic.
+	resp, err := req.RequestWith(ctx, c.Kafka.SeedBrokers()[0])
+	if err == nil && len(resp.Groups) == 1 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code {
+		return fault.About("group "+name, kerr.GroupAuthorizationFailed)
+	}
+	return Missing(name)
+}
+
+func describeListed(ctx context.Context, c ops.Client, listed []kadm.ListedGroup) ([]ConsumerGroup, error) {
+	groups, byType := make([]ConsumerGroup, len(listed)), map[string][]*ConsumerGroup{}
+	for i, g := range listed {
+		groups[i] = ConsumerGroup{
+			ID: g.Group, Kind: strings.ToLower(g.GroupType), State: g.State,
+			ProtocolType: g.ProtocolType, Coordinator: g.Coordinator,
+		}
+		byType[TypeOf(g)] = append(byType[TypeOf(g)], &groups[i])
+	}
+	for _, kind := range Types {
+		if len(byType[kind]) == 0 {
+			continue
+		}
+		if err := describers[kind](ctx, c, byType[kind]); err != nil {
+			return nil, err
+		}
+	}
+	return groups, nil
+}
+
+// RequireType refuses named groups of another type. Names of no group pass.
+func RequireType(ctx context.Context, c ops.Client, kind string, names []string) error {
+	listed, err := ListGroups(ctx, c)
+	if err != nil {
+		return err
+	}
+	return fault.Each(names, func(name string) error {
+		if g, ok := listed[name]; ok && TypeOf(g) != kind {
+			return &fault.Error{
+				Kind: fault.Precondition, Text: "group " + name + " is a " + TypeOf(g) + " group, not a " + kind + " group",
+				Advice: "`kctl group` works with every type",
+			}
+		}
+		return nil
+	})
+}
+
+// hasAnyMembers asks only the group's coordinator. It reports false if that cannot be reached.
+func hasAnyMembers(ctx context.Context, c ops.Client, name string) bool {
+	for _, kind := range Types {
+		g := &ConsumerGroup{ID: name}
+		if err := describers[kind](ctx, c, []*ConsumerGroup{g}); !errors.Is(err, kerr.GroupIDNotFound) {
+			return len(g.Members) > 0
+		}
+	}
+	return false
+}
+
+func idsOf(groups []*ConsumerGroup) (ids []string) {
+	for _, g := range groups {
+		ids = append(ids, g.ID)
+	}
+	return ids
+}
+
+func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
+	described, err := c.Admin.DescribeGroups(ctx, idsOf(groups)...)
+	for _, g := range groups {
+		d, ok := described[g.ID]
+		if err := fault.Item(ok, d.Err, err); err != nil {
+			return fault.About("group "+g.ID, err)
+		}
+		g.State, g.ProtocolType, g.Assignor = d.State, cmp.Or(d.ProtocolType, g.ProtocolType), d.Protocol
+		for _, m := range d.Members {
+			assigned := kadm.TopicsSet{}
+			if a, ok := m.Assigned.AsConsumer(); ok {
+				for _, t := range a.Topics {
+					assigned.Add(t.Topic, t.Partitions...)
+				}
+			}
+			g.addMember(GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: Classic}, assigned)
+		}
+	}
+	return nil
+}
+
+func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
+	described, err := c.Admin.DescribeConsumerGroups(ctx, idsOf(groups)...)
+	for _, g := range groups {
+		d, ok := described[g.ID]
+		if err := fault.Item(ok, d.Err, err); err != nil {
+			return fault.About("group "+g.ID, err)
+		}
+		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.State, d.AssignorName, &d.Epoch, &d.AssignmentEpoch
+		for _, m := range d.Members {
+			member := GroupMember{
+				ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost,
+				Protocol: Consumer, Epoch: &m.MemberEpoch, Target: partitionsByName(m.TargetAssignment),
+			}
+			if m.MemberType == 0 { // KIP-1099
+				member.Protocol = Classic
+			}
+			g.addMember(member, m.Assignment)
+		}
+	}
+	return nil
+}
+
+// Partitions holds sorted partition numbers by topic, or tasks by subtopology.
+type Partitions = map[string][]int
+
+func partitionsByName(set kadm.TopicsSet) Partitions {
+	out := Partitions{}
+	for _, t := range set.Sorted() {
+		for _, p := range t.Partitions {
+			out[t.Topic] = append(out[t.Topic], int(p))
+		}
+	}
+	return out
+}

@@ -1,0 +1,63 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// FetchOffsets asks for the offsets of a group as its coordinator has them.
+func FetchOffsets(ctx context.Context, c ops.Client, group string) (fetched kadm.OffsetResponses, err error) {
+	err = retryCoordinator(ctx, func() (err error) {
+		fetched, err = c.Admin.FetchOffsets(ctx, group)
+		return cmp.Or(err, fetchError(fetched))
+	})
+	if len(fetched) == 0 && (err == nil || errors.Is(err, kerr.GroupIDNotFound)) && isShare(ctx, c, group) {
+		_, fetched, err = shareOffsets(ctx, c, group)
+	}
+	return fetched, err
+}
+
+// fetchError is the error of a partition whose offset could not be read. A deleted topic simply has no offsets.
+func fetchError(fetched kadm.OffsetResponses) error {
+	for _, o := range fetched.Sorted() {
+		if o.Err != nil && !errors.Is(o.Err, kerr.UnknownTopicOrPartition) && !errors.Is(o.Err, kerr.UnknownTopicID) {
+			return fault.About(ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}.String(), o.Err)
+		}
+	}
+	return nil
+}
+
+// CommittedOffsets returns the offsets of a group. A group that does not exist has none.
+func CommittedOffsets(ctx context.Context, c ops.Client, group string) (map[ops.TopicPartition]int64, error) {
+	out := map[ops.TopicPartition]int64{}
+	fetched, err := FetchOffsets(ctx, c, group)
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		return out, nil
+	}
+	if err != nil {
+		return nil, fault.About("group "+group, err)
+	}
+	fetched.Each(func(o kadm.OffsetResponse) {
+		if o.Err == nil && o.At >= 0 {
+			out[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.At
+		}
+	})
+	return out, nil
+}
+
+// retryCoordinator retries while no coordinator is available, for example while the offsets topic is being created.
+func retryCoordinator(ctx context.Context, do func() error) error {
+	starting := func(err error) bool {
+		return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||
+			errors.Is(err, kerr.NotCoordinator)
+	}
+	return ops.Retry{Retriable: starting, Pause: 50 * time.Millisecond}.Do(ctx, do)
+}

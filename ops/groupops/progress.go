@@ -1,0 +1,75 @@
+package groupops
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Explain gives measured groups their sentences. The coordinators' observations need Karst, and the
+// right to describe the cluster. Without them it goes by the lag alone.
+func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
+	q := private.LagsRequest{Progress: true}
+	for _, g := range groups {
+		if g.Why == nil {
+			q.Groups = append(q.Groups, g.ID)
+		}
+	}
+	if len(q.Groups) == 0 {
+		return
+	}
+	var lags private.Lags
+	if len(q.Groups) <= manyGroups { // else FillTotals has asked
+		ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout) // the broker waits for others
+		defer cancel()
+		lags, _ = private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
+	}
+	explainBy(lags, groups)
+	for i := range groups {
+		if g := &groups[i]; g.Why == nil {
+			g.Why = health.Explain(g.progress(c.Now()))
+		}
+	}
+}
+
+func explainBy(lags private.Lags, groups []ConsumerGroup) {
+	observed := map[string]private.GroupProgress{}
+	for _, p := range lags.Progress {
+		observed[p.Group] = p
+	}
+	for i := range groups {
+		if p := observed[groups[i].ID]; p.AtMs != 0 {
+			groups[i].Why = health.Explain(p)
+		}
+	}
+}
+
+// progress is what one look through Kafka's protocol shows.
+func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
+	out := private.GroupProgress{Group: g.ID, AtMs: now.UnixMilli(), Members: len(g.Members)}
+	for _, p := range g.Partitions { // sorted
+		if n := len(out.Topics); n == 0 || out.Topics[n-1].Topic != p.Topic {
+			reads := slices.ContainsFunc(g.Members, func(m GroupMember) bool { return len(m.Topics[p.Topic]) > 0 })
+			// Assignments are incomplete during a rebalance. The row of FillTotals stands for all topics.
+			reads = reads || len(g.Members) > 0 && (g.State != "Stable" || p.Topic == "")
+			out.Topics = append(out.Topics, private.TopicProgress{Topic: p.Topic, Subscribed: reads})
+		}
+		t := &out.Topics[len(out.Topics)-1]
+		switch {
+		case p.Lag == nil && p.exists:
+			t.Unmeasured++
+		case p.Lag == nil:
+		case p.Committed == nil && p.exists:
+			t.Lag, t.Uncommitted = t.Lag+*p.Lag, t.Uncommitted+*p.Lag
+		default:
+			if t.Lag += *p.Lag; p.TimeLag != nil {
+				t.TimeLagMs = max(t.TimeLagMs, int64(*p.TimeLag*1000))
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,222 @@
+package groupops
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// OffsetMove is a partition whose committed offset changes.
+type OffsetMove struct {
+	Group string
+	ops.TopicPartition
+	From     *int64
+	To       int64
+	End      int64 // of the log; 0 if it is unknown
+	epoch    int32 // leader epoch to commit; -1: unknown
+	metadata string
+	restored bool // from a file or of a share group: more than the offset changes
+	share    bool // the group is created as a share group if it does not exist
+	Note     string
+	Status   string
+}
+
+// Delta is To minus From, or nil if the group had no offset.
+func (m OffsetMove) Delta() *int64 {
+	if m.From == nil {
+		return nil
+	}
+	d := m.To - *m.From
+	return &d
+}
+
+// within limits a move to the offsets that the log has.
+func (m OffsetMove) within(g ops.PartitionLog) OffsetMove {
+	m.End = g.End
+	switch {
+	case m.To < g.Start:
+		m.To, m.epoch, m.Note = g.Start, -1, fmt.Sprintf("%d is before the start", m.To)
+	case m.To > g.End:
+		m.To, m.epoch, m.Note = g.End, -1, fmt.Sprintf("%d is beyond the end", m.To)
+	}
+	return m
+}
+
+// Succeed sets the status, or "unchanged" if the move changes nothing.
+func (m *OffsetMove) Succeed(status string) {
+	if m.Status = status; !m.restored && m.From != nil && *m.From == m.To {
+		m.Status = "unchanged"
+	}
+}
+
+// AsShare marks moves as those of share groups, which matters for groups that do not exist yet.
+func AsShare(moves []OffsetMove) {
+	for i := range moves {
+		moves[i].share = true
+	}
+}
+
+// Reset is a request to move a group's offsets.
+type Reset struct {
+	Group, Target string
+	Copied        map[ops.TopicPartition]int64 // from a file or another group; replaces target
+	Only          map[string][]int32
+	AllowNew      bool // include partitions without an offset
+}
+
+// selection is Only, else the partitions of the copied offsets. Empty means the group's topics.
+func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[string][]int32 {
+	if len(r.Only) > 0 {
+		return r.Only
+	}
+	only, leftOut := map[string][]int32{}, 0
+	for tp := range r.Copied {
+		if _, ok := have[tp]; ok || r.AllowNew {
+			only[tp.Topic] = append(only[tp.Topic], tp.Partition)
+		} else {
+			leftOut++
+		}
+	}
+	if leftOut > 0 {
+		c.Warn(leftOutWarning, humanize.Count(leftOut, "partition"))
+	}
+	return only
+}
+
+// PlanReset finds the offsets that a group would get.
+func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error) {
+	have, err := CommittedOffsets(ctx, c, r.Group)
+	if err != nil {
+		return nil, err
+	}
+	logs, err := resetLogs(ctx, c, have, r.selection(c, have), r.AllowNew)
+	if err != nil {
+		return nil, err
+	}
+	to, explicit := r.Copied, true
+	if to == nil {
+		if to, explicit, err = resetTargets(ctx, c, r.Target, have, logs); err != nil {
+			return nil, err
+		}
+	}
+	var moves []OffsetMove
+	for _, g := range logs {
+		if want, ok := to[g.TopicPartition]; ok {
+			moves = append(moves, newMove(r.Group, g.TopicPartition, have, want).within(g))
+		} else if !explicit {
+			return nil, &fault.Error{
+				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no offset of %s, so there is nothing to count from", g),
+			}
+		}
+	}
+	return moves, nil
+}
+
+const leftOutWarning = "left out %s in which the group has no offset; --allow-new-topics includes them"
+
+// MoveTo is a move to an offset that was planned earlier.
+func MoveTo(group string, tp ops.TopicPartition, offset int64) OffsetMove {
+	return newMove(group, tp, nil, offset)
+}
+
+func newMove(group string, tp ops.TopicPartition, have map[ops.TopicPartition]int64, to int64) OffsetMove {
+	m := OffsetMove{Group: group, TopicPartition: tp, To: to, epoch: -1, Status: "skipped"}
+	if o, ok := have[tp]; ok {
+		m.From = &o
+	}
+	return m
+}
+
+// resetLogs returns the partitions that a reset covers.
+func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]int64, only map[string][]int32,
+	allowNew bool,
+) ([]ops.PartitionLog, error) {
+	topics := slices.Sorted(maps.Keys(only))
+	if len(only) == 0 {
+		known := map[string]bool{}
+		for tp := range have {
+			known[tp.Topic] = true
+		}
+		topics = slices.Sorted(maps.Keys(known))
+	}
+	if len(topics) == 0 {
+		return nil, &fault.Error{
+			Kind: fault.NotFound, Text: "the group has no offsets",
+			Advice: "name topics with --topic, and add --allow-new-topics",
+		}
+	}
+	logs, err := c.Logs(ctx, topics, kgo.ReadUncommitted())
+	if err != nil {
+		return nil, err
+	}
+	var out []ops.PartitionLog
+	for _, g := range logs {
+		if wanted := only[g.Topic]; len(wanted) > 0 && !slices.Contains(wanted, g.Partition) {
+			continue
+		}
+		if _, ok := have[g.TopicPartition]; !ok && !allowNew {
+			if len(only) == 0 {
+				continue
+			}
+			return nil, &fault.Error{
+				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no offset of %s", g),
+				Advice: "add --allow-new-topics to give it one",
+			}
+		}
+		out = append(out, g)
+	}
+	if len(only) == 0 && len(out) < len(logs) {
+		c.Warn(leftOutWarning, humanize.Count(len(logs)-len(out), "partition"))
+	}
+	for topic, wanted := range only {
+		for _, p := range wanted {
+			if !slices.ContainsFunc(out, func(g ops.PartitionLog) bool { return g.Topic == topic && g.Partition == p }) {
+				return nil, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, p)}
+			}
+		}
+	}
+	return out, nil
+}
+
+// resetTargets turns a target into offsets. explicit: it names partitions, and the others stay where they are.
+func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops.TopicPartition]int64,
+	logs []ops.PartitionLog,
+) (to map[ops.TopicPartition]int64, explicit bool, err error) {
+	switch {
+	case target == "current":
+		return have, true, nil
+	case target == "":
+		return nil, false, ErrTarget
+	case target[0] == '+' || target[0] == '-':
+		by, err := strconv.ParseInt(target, 10, 64)
+		if err != nil {
+			return nil, false, ErrTarget
+		}
+		to = map[ops.TopicPartition]int64{}
+		for tp, o := range have {
+			to[tp] = ops.Shifted(o, by)
+		}
+		return to, false, nil
+	}
+	p, err := ops.ParsePosition(target)
+	if err != nil {
+		return nil, false, ErrTarget
+	}
+	to, err = c.Resolve(ctx, p, logs)
+	return to, p.Kind == ops.PerPartition, err
+}
+
+// ErrTarget means that a target does not follow TargetGrammar.
+var ErrTarget = fault.Invalidf("want %s", TargetGrammar)
+
+// TargetGrammar is what Reset.Target takes. The caller reads the last two into Reset.Copied.
+const TargetGrammar = "start, end, OFFSET, @TIME, @-1h, +N or -N (from where it is), current, " +
+	"P:OFFSET,P:OFFSET, group:OTHER, file:FILE"

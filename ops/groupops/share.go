@@ -1,0 +1,107 @@
+package groupops
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
+	described, err := c.Admin.DescribeShareGroups(ctx, idsOf(groups)...)
+	for _, g := range groups {
+		d, ok := described[g.ID]
+		if err := fault.Item(ok, d.Err, err); err != nil {
+			return fault.About("group "+g.ID, err)
+		}
+		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.GroupState, d.Assignor, &d.GroupEpoch, &d.AssignmentEpoch
+		for _, m := range d.Members {
+			g.addMember(GroupMember{ID: m.MemberID, Client: m.ClientID, Host: m.ClientHost, Protocol: Share, Epoch: &m.MemberEpoch}, m.Assignment)
+		}
+	}
+	return nil
+}
+
+// isShare reports false after any error. The coordinator then refuses what is meant for another type of group.
+func isShare(ctx context.Context, c ops.Client, group string) bool {
+	return describeShare(ctx, c, []*ConsumerGroup{{ID: group}}) == nil
+}
+
+// shareOffsets returns the start offsets of a share group, also in the form of committed offsets.
+func shareOffsets(ctx context.Context, c ops.Client,
+	group string,
+) (starts kadm.ShareOffsets, fetched kadm.OffsetResponses, err error) {
+	err = retryCoordinator(ctx, func() error {
+		described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
+		d, ok := described[group]
+		if err := fault.Item(ok, d.Err, err); err != nil {
+			return err
+		}
+		starts, fetched = d.Offsets, kadm.OffsetResponses{}
+		for topic, partitions := range starts {
+			for p, o := range partitions {
+				start := kadm.Offset{Topic: topic, Partition: p, At: o.StartOffset, LeaderEpoch: o.LeaderEpoch}
+				fetched.Add(kadm.OffsetResponse{Offset: start, Err: o.Err})
+			}
+		}
+		return fetchError(fetched)
+	})
+	return starts, fetched, err
+}
+
+// sharePartitions keeps the broker's lag, which leaves out records that were acknowledged out of order.
+func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]GroupPartition, error) {
+	starts, fetched, err := shareOffsets(ctx, c, g.ID)
+	partitions := partitionsOf(g, fetched)
+	for i, p := range partitions {
+		if lag := starts[p.Topic][p.Partition].Lag; p.Committed != nil && lag >= 0 {
+			partitions[i].Lag = &lag
+		}
+	}
+	return partitions, err
+}
+
+// alterShareOffsets answers like a commit.
+func alterShareOffsets(ctx context.Context, c ops.Client, group string,
+	offsets kadm.Offsets,
+) (kadm.OffsetResponses, error) {
+	altered, err := c.Admin.AlterShareGroupOffsets(ctx, group, offsets)
+	resp := kadm.OffsetResponses{}
+	for topic, partitions := range altered {
+		for p, err := range partitions {
+			resp.Add(kadm.OffsetResponse{Offset: offsets[topic][p], Err: err})
+		}
+	}
+	return resp, err
+}
+
+// CheckWholeTopics refuses to delete single partitions of a share group, which the protocol cannot express.
+func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
+	for topic, partitions := range only {
+		if len(partitions) > 0 && isShare(ctx, c, group) {
+			return fault.Invalidf("the offsets of the share group %s can be deleted only for whole topics: write --topic %s",
+				group, topic)
+		}
+	}
+	return nil
+}
+
+// DeleteOffsets deletes offsets of any type of group. A share group loses whole topics: see CheckWholeTopics.
+func DeleteOffsets(ctx context.Context, c ops.Client, group string,
+	set kadm.TopicsSet,
+) (kadm.DeleteOffsetsResponses, error) {
+	if !isShare(ctx, c, group) {
+		return c.Admin.DeleteOffsets(ctx, group, set)
+	}
+	deleted, err := c.Admin.DeleteShareGroupOffsets(ctx, group, set.Topics()...)
+	resp := kadm.DeleteOffsetsResponses{}
+	for topic, err := range deleted {
+		resp[topic] = map[int32]error{}
+		for p := range set[topic] {
+			resp[topic][p] = err
+		}
+	}
+	return resp, err
+}

@@ -1,0 +1,216 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Hanging finds the hanging transactions in partitions. It returns those that it is sure of also
+// with an error. Leaders search for themselves. Apache Kafka and earlier releases do not, nor does
+// any broker for a user who may not describe the cluster; there Kafka's requests are used.
+func (c Client) Hanging(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
+	first, err := c.hangingNow(ctx, topics)
+	if len(first) == 0 {
+		return nil, err
+	}
+	if !tick.Sleep(ctx.Done(), health.Settle) { // after a start, a coordinator writes lost markers again
+		return first, err
+	}
+	second, err := c.hangingNow(ctx, topics)
+	return health.StillHanging(first, second), err
+}
+
+func (c Client) hangingNow(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
+	led := map[int32]kadm.TopicsSet{}
+	var errs []error
+	for _, t := range topics.Sorted() {
+		if t.Err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", t.Topic, t.Err))
+		}
+		for _, p := range t.Partitions {
+			addLed(led, p.Leader, t.Topic, p.Partition)
+		}
+	}
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(led)), func(id int32) bool { return id < 0 })
+	reports, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
+		return private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	})
+	found, err := c.hanging(ctx, led, reports)
+	found = slices.DeleteFunc(found, func(t private.OpenTxn) bool { return !topics.Has(t.Topic) })
+	return found, errors.Join(append(errs, err)...)
+}
+
+func addLed(led map[int32]kadm.TopicsSet, leader int32, topic string, partition int32) {
+	set := led[leader]
+	set.Add(topic, partition)
+	led[leader] = set
+}
+
+// gatherHanging leaves out the partitions without a leader that answers: they have other findings.
+func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
+	led := map[int32]kadm.TopicsSet{}
+	ids := slices.DeleteFunc(responsive(s), func(id int32) bool {
+		return slices.ContainsFunc(s.Logs, func(l private.Logs) bool { return l.Broker == id && l.TxnsSearched })
+	})
+	for _, t := range s.Topics {
+		for _, p := range t.Partitions {
+			if slices.Contains(ids, p.Leader) {
+				addLed(led, p.Leader, t.Name, p.Index)
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	var err error
+	if s.Hanging, err = c.hanging(ctx, led, s.Logs); err != nil {
+		s.Gaps = append(s.Gaps, GapOf(health.HangingGap, err))
+	}
+}
+
+// hanging takes the results of the leaders that have searched, and searches the other partitions.
+func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet,
+	reports []private.Logs,
+) (found []private.OpenTxn, err error) {
+	for _, r := range reports {
+		if r.TxnsSearched {
+			found = append(found, r.Hanging...)
+			delete(led, r.Broker)
+		}
+	}
+	var rest kadm.TopicsSet
+	for _, set := range led {
+		set.Each(func(topic string, partition int32) { rest.Add(topic, partition) })
+	}
+	if len(rest) > 0 {
+		var more []private.OpenTxn
+		more, err = c.searchByRequests(ctx).Run(rest)
+		found = append(found, more...)
+	}
+	slices.SortFunc(found, func(a, b private.OpenTxn) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Start, b.Start))
+	})
+	return found, err
+}
+
+// HangingSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources are
+// functions, so that a caller inside a broker can read the metadata in place of the coordinators.
+type HangingSearch struct {
+	// Producers is as Client.Producers.
+	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)
+	// Consult returns the transactions with their Coordinator set.
+	Consult func([]private.OpenTxn) ([]private.OpenTxn, error)
+}
+
+func (c Client) searchByRequests(ctx context.Context) HangingSearch {
+	return HangingSearch{
+		Producers: func(set kadm.TopicsSet) ([]kadm.DescribedProducer, error) { return c.Producers(ctx, set) },
+		Consult: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
+			return open, consultCoordinators(ctx, kadm.NewClient(c.Kafka), open)
+		},
+	}
+}
+
+// Run reads its sources in the order that health.Hangs demands.
+func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
+	open, incomplete := s.openTransactions(partitions)
+	if len(open) == 0 {
+		return nil, incomplete
+	}
+	open, err := s.Consult(open)
+	if err != nil {
+		return nil, err
+	}
+	var again kadm.TopicsSet
+	open = slices.DeleteFunc(open, func(t private.OpenTxn) bool { return !health.Hangs(t) })
+	for _, t := range open {
+		again.Add(t.Topic, t.Partition)
+	}
+	if len(open) == 0 {
+		return nil, incomplete
+	}
+	still, err := s.openTransactions(again)
+	return health.StillHanging(still, open), cmp.Or(incomplete, err)
+}
+
+func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []private.OpenTxn, err error) {
+	producers, err := s.Producers(partitions)
+	for _, p := range producers {
+		if p.CurrentTxnStartOffset >= 0 {
+			open = append(open, OpenTxnOf(p))
+		}
+	}
+	return open, err
+}
+
+// OpenTxnOf is the transaction that a producer has open in its partition.
+func OpenTxnOf(p kadm.DescribedProducer) private.OpenTxn {
+	return private.OpenTxn{
+		Topic: p.Topic, Partition: p.Partition, ProducerID: p.ProducerID, Epoch: p.ProducerEpoch,
+		Start: p.CurrentTxnStartOffset,
+	}
+}
+
+// Producers returns the first error of a partition, and the sorted producers of the others.
+func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kadm.DescribedProducer, error) {
+	if len(partitions) == 0 { // that would ask for all topics
+		return nil, nil
+	}
+	described, err := kadm.NewClient(c.Kafka).DescribeProducers(ctx, partitions)
+	for _, p := range described.SortedPartitions() {
+		if err == nil && p.Err != nil {
+			err = fmt.Errorf("describe the producers of %s-%d: %w", p.Topic, p.Partition, p.Err)
+		}
+	}
+	return described.SortedProducers(), err
+}
+
+// probeID is a transactional id that nobody uses. A user who may describe it may describe all.
+const probeID = "kctl-find-hanging-probe"
+
+// consultCoordinators sets the Coordinator of each open transaction.
+func consultCoordinators(ctx context.Context, adm *kadm.Client, open []private.OpenTxn) error {
+	var producers []int64
+	for _, t := range open {
+		producers = append(producers, t.ProducerID)
+	}
+	producers = slices.Compact(slices.Sorted(slices.Values(producers)))
+	listed, err := adm.ListTransactions(ctx, producers, nil)
+	if err != nil {
+		return fmt.Errorf("list transactions: %w", err)
+	}
+	ids := listed.TransactionalIDs()
+	if len(ids) < len(producers) { // unknown, or hidden by ACLs: then a live transaction would seem to hang
+		ids = append(ids, probeID)
+	}
+	described, err := adm.DescribeTransactions(ctx, ids...)
+	if err != nil {
+		return fmt.Errorf("describe transactions: %w", err)
+	}
+	known := map[int64]kadm.DescribedTransaction{}
+	for _, d := range described {
+		if d.Err == nil {
+			known[d.ProducerID] = d
+		} else if !errors.Is(d.Err, kerr.TransactionalIDNotFound) {
+			return fmt.Errorf("describe all transactional ids: %w", d.Err)
+		}
+	}
+	for i, t := range open {
+		if d, ok := known[t.ProducerID]; ok {
+			open[i].Coordinator = &private.TxnKnowledge{
+				State: d.State, Epoch: d.ProducerEpoch, Includes: d.Topics.Lookup(t.Topic, t.Partition), Version: -1,
+			}
+		}
+	}
+	return nil
+}

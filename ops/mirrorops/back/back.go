@@ -1,0 +1,302 @@
+package back
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/failpoint"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	workers       = 8 // partitions that are sent at once
+	maxBatchBytes = 512 << 10
+)
+
+// Job is the way back of some topics of a mirror. Each step can be repeated, so a job that was
+// killed or has failed is simply run again.
+type Job struct {
+	rawlog.Sides
+	Mirror string
+	Topics []private.MirrorTopic // STOPPED or RETURNING
+	Groups func(name string) bool
+	DryRun bool
+}
+
+// Row is what happened to a partition.
+type Row struct {
+	ops.TopicPartition
+	Cut     int64 // where the copying ended
+	End     int64 // of the local log
+	Sent    int64 // records, by all runs together
+	Shift   int64 // how much lower the last record's offset is at the source; 0: all offsets are equal
+	Deleted int64 // offsets after Cut that were deleted here, and so cannot be sent
+	Groups  int   // whose offset was set
+	Err     error
+
+	way   *Partition
+	local *rawlog.Partition
+}
+
+// Run checks all that it can, and only then makes the topics read-only, lifts the freeze, and sends
+// the records and the offsets of groups.
+func (j Job) Run(ctx context.Context) ([]Row, error) {
+	topics, rows, err := j.check(ctx)
+	if err != nil {
+		return nil, fault.About("nothing was changed", err)
+	}
+	if j.DryRun {
+		return rows, nil
+	}
+	if err := j.move(ctx, topics, rows); err != nil {
+		return rows, &fault.Error{
+			Text: "the way back has stopped, and the topics stay read-only", Err: err, Advice: adviceFor(j.Mirror, err),
+		}
+	}
+	return rows, nil
+}
+
+func adviceFor(mirror string, err error) string {
+	cancel := "`kctl mirror back " + mirror + " --cancel` opens the topics here again"
+	if several, ok := errors.AsType[*fault.Several](err); ok {
+		err = several.First()
+	}
+	if errors.Is(err, errForeign) {
+		return "each side now has records that the other lacks; " + cancel
+	}
+	return "remove the cause and run the command again: it resumes; " + cancel
+}
+
+// Cancel opens the topics again. What was sent stays at the source, and a later run resumes.
+func (j Job) Cancel(ctx context.Context) error {
+	_, err := j.step(ctx, private.BackCancel)
+	return err
+}
+
+func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
+	state, err := j.step(ctx, private.BackRead)
+	if err != nil {
+		return nil, nil, err
+	}
+	topics, errs := make([]rawlog.Topic, len(j.Topics)), make([]error, len(j.Topics))
+	rawlog.InParallel(workers, len(topics), func(i int) {
+		if topics[i], errs[i] = j.Open(ctx, j.Topics[i]); errs[i] == nil {
+			errs[i] = j.checkTopic(topics[i], len(state.Topics[i].Partitions))
+		}
+		errs[i] = fault.About("topic "+j.Topics[i].Name, errs[i])
+	})
+	if err := fault.All(errs...); err != nil {
+		return nil, nil, err
+	}
+	var storing sync.Mutex
+	var rows []Row
+	var of []*rawlog.Topic
+	for i, t := range topics {
+		for n, local := range t.Local {
+			way := &Partition{
+				Local: local, Source: t.Source[n], Mark: state.Topics[i].Partitions[n].Mark, Store: j.store(t.Name, &storing),
+				BatchBytes: batchBytes(t), Patience: j.Source.Timeout,
+			}
+			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, way: way, local: local}), append(of, &topics[i])
+		}
+	}
+	if err := each(rows, func(i int) error { return rows[i].locate(ctx, of[i]) }); err != nil {
+		return nil, nil, err
+	}
+	_, err = j.awaitGroups(ctx)
+	return topics, rows, err
+}
+
+// checkTopic refuses a topic that the source cannot take, and warns of what it will not get.
+func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
+	warn := j.Local.Warn
+	format := rawlog.Value(t.SourceSettings, "message.format.version")
+	switch {
+	case len(t.Local) != partitions:
+		return &fault.Error{Kind: fault.Conflict, Text: "it is getting more partitions", Advice: "run the command again"}
+	case len(t.Source) < len(t.Local):
+		return &fault.Error{
+			Kind: fault.Precondition, Advice: "add the partitions at the source",
+			Text: fmt.Sprintf("it has %d partitions here and %d at the source", len(t.Local), len(t.Source)),
+		}
+	case t.SourceID != "" && t.SourceID != ops.TopicID(t.Source[0].TopicID):
+		return &fault.Error{Kind: fault.Conflict, Text: "the source has deleted it and created it again"}
+	case strings.HasPrefix(format, "0.") && !strings.HasPrefix(format, "0.11"):
+		warn("topic %s has message.format.version=%s at the source; before Kafka 3.0, raise it to send records",
+			t.Name, format)
+	}
+	if rawlog.Value(t.SourceSettings, "message.timestamp.type") == "LogAppendTime" {
+		warn("topic %s has LogAppendTime, so the source gives the records new timestamps", t.Name)
+	}
+	keptMs, err := strconv.ParseInt(rawlog.Value(t.LocalSettings, "delete.retention.ms"), 10, 64)
+	compacted := strings.Contains(rawlog.Value(t.LocalSettings, "cleanup.policy"), "compact")
+	if compacted && err == nil && j.Local.Now().UnixMilli()-t.EndedAtMs >= keptMs {
+		warn("topic %s has been open for longer than its delete.retention.ms, so compaction may have removed "+
+			"tombstones; a key that was deleted here then keeps its old value at the source", t.Name)
+	}
+	return nil
+}
+
+// batchBytes leaves room for a source that compresses a batch again, to a larger size.
+func batchBytes(t rawlog.Topic) int {
+	limit, err := strconv.Atoi(rawlog.Value(t.SourceSettings, mirror.MaxMessageBytes))
+	if t.Frozen { // the local topic has kept the value from before
+		limit, err = strconv.Atoi(cmp.Or(t.ThawTo, rawlog.Value(t.LocalSettings, mirror.MaxMessageBytes)))
+	}
+	if err != nil {
+		return maxBatchBytes
+	}
+	return min(maxBatchBytes, limit/2)
+}
+
+func (r *Row) locate(ctx context.Context, t *rawlog.Topic) (err error) {
+	if r.Cut, err = t.CopiedTo(ctx, int(r.Partition)); err != nil {
+		return err
+	}
+	r.way.Cut = r.Cut
+	b, err := r.local.Bounds(ctx)
+	if err != nil {
+		return err
+	}
+	r.End, r.Deleted = b.End, max(0, b.Start-r.Cut)
+	err = r.way.Locate(ctx)
+	r.Sent = r.way.Sent()
+	return err
+}
+
+func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error {
+	producerID, err := j.producerID(ctx)
+	if err != nil {
+		return fault.About("get a producer id from the source", err)
+	}
+	state, err := j.step(ctx, private.BackBegin)
+	if err != nil {
+		return err
+	}
+	for i, t := range topics {
+		if len(state.Topics[i].Partitions) != len(t.Local) {
+			return fmt.Errorf("topic %s has just got more partitions", t.Name)
+		}
+		for n, local := range t.Local {
+			local.Demand(state.Topics[i].Partitions[n].LeaderEpoch)
+		}
+	}
+	// The source opens only when nothing can be added here, so only one side takes writes.
+	if err := each(rows, func(i int) error { return rows[i].awaitEnd(ctx, j.Local.Timeout) }); err != nil {
+		return err
+	}
+	failpoint.At("back-thaw", j.Mirror)
+	if err := j.thaw(ctx, topics); err != nil {
+		return err
+	}
+	oneDone := j.Counter(len(rows))
+	if err := each(rows, func(i int) error {
+		defer oneDone()
+		return rows[i].send(ctx, producerID)
+	}); err != nil {
+		return err
+	}
+	failpoint.At("back-offsets", j.Mirror)
+	if err := j.sendOffsets(ctx, rows); err != nil {
+		return err
+	}
+	failpoint.At("back-finish", j.Mirror)
+	if err := each(rows, func(i int) error { return rows[i].way.Locate(ctx) }); err != nil {
+		return err
+	}
+	_, err = j.step(ctx, private.BackDone)
+	return err
+}
+
+func (j Job) producerID(ctx context.Context) (id int64, err error) {
+	err = rawlog.Retry(ctx, j.Source, func(ctx context.Context) error {
+		resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, j.Source.Kafka)
+		if err != nil {
+			return err
+		}
+		id = resp.ProducerID
+		return kerr.ErrorForCode(resp.ErrorCode)
+	})
+	return id, err
+}
+
+// awaitEnd finds the last end of a read-only log. A leader reports no end before all records of
+// earlier epochs are committed (KIP-207), and then only markers can follow.
+func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
+	errOpen := errors.New("a transaction is still open; `kctl txn list` shows it")
+	isOpen := func(err error) bool { return errors.Is(err, errOpen) }
+	return ops.Retry{Retriable: isOpen, Pause: 100 * time.Millisecond, Timeout: timeout}.Do(ctx, func() error {
+		b, err := r.local.Bounds(ctx)
+		if err == nil && b.Stable < b.End {
+			return &fault.Error{Kind: fault.Precondition, Err: errOpen}
+		}
+		r.End, r.Deleted = b.End, max(0, b.Start-r.Cut)
+		return err
+	})
+}
+
+func (r *Row) send(ctx context.Context, producerID int64) error {
+	r.way.ProducerID = producerID
+	err := r.way.Send(ctx, r.End)
+	r.Sent, r.Shift = r.way.Sent(), r.way.Shift()
+	return err
+}
+
+// each runs a step for all partitions. One that fails holds up no other.
+func each(rows []Row, do func(i int) error) error {
+	rawlog.InParallel(workers, len(rows), func(i int) { rows[i].Err = do(i) })
+	return fault.Each(rows, func(r Row) error { return fault.About(r.String(), r.Err) })
+}
+
+func (j Job) step(ctx context.Context, step private.BackStep) (private.BackState, error) {
+	q := private.BackRequest{Name: j.Mirror, Step: step}
+	for _, t := range j.Topics {
+		q.Topics = append(q.Topics, t.Name)
+	}
+	return j.ask(ctx, q)
+}
+
+// store sends one mark at a time, because concurrent changes of a mirror refuse each other.
+func (j Job) store(topic string, turn *sync.Mutex) Store {
+	return func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error) {
+		q := private.BackRequest{Name: j.Mirror, Step: private.BackStore, Topics: []string{topic}, Prev: prev, Next: next}
+		if prev != next && prev.To != 0 {
+			failpoint.At("back-sent", j.Mirror)
+		}
+		turn.Lock()
+		state, err := j.ask(ctx, q)
+		turn.Unlock()
+		if err != nil {
+			return prev, err
+		}
+		failpoint.At("back-marked", j.Mirror)
+		return state.Topics[0].Partitions[0].Mark, nil
+	}
+}
+
+func (j Job) ask(ctx context.Context, q private.BackRequest) (state private.BackState, err error) {
+	err = rawlog.Retry(ctx, j.Local, func(ctx context.Context) (err error) {
+		if state, err = private.MirrorBack.Call(ctx, j.Local.Kafka, q); err != nil {
+			return err
+		}
+		switch state.Code {
+		case kerr.InvalidRequest.Code, kerr.PolicyViolation.Code, kerr.ResourceNotFound.Code:
+			return &fault.Error{Kind: fault.Precondition, Text: state.Reason}
+		}
+		return state.Err() // such as no controller, or a conflict with another change: these pass
+	})
+	return state, err
+}

@@ -1,0 +1,193 @@
+package back
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+)
+
+// group is a local group with its offsets in the job's topics.
+type group struct {
+	name    string
+	share   bool
+	offsets kadm.Offsets
+}
+
+var errActive = errors.New("still has members here")
+
+// awaitGroups returns the groups that read the topics, once none of them has members. A member
+// could process records after its offset was sent.
+func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
+	isActive := func(err error) bool { return errors.Is(err, errActive) }
+	err = ops.Retry{Retriable: isActive, Pause: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
+		var described []groupops.ConsumerGroup
+		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) (err error) {
+			described, err = j.describeGroups(ctx)
+			return err
+		}); err != nil {
+			return err
+		}
+		groups, err = j.readers(ctx, described)
+		return err
+	})
+	return groups, err
+}
+
+// describeGroups lists the groups only while every coordinator can answer. A list lacks the groups
+// of a partition without a leader, and does not say so.
+func (j Job) describeGroups(ctx context.Context) ([]groupops.ConsumerGroup, error) {
+	leaders := func() (epochs []int32, err error) {
+		m, err := j.Local.Metadata(ctx, []string{"__consumer_offsets"})
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range m.Topics {
+			for _, p := range t.Partitions {
+				if epochs = append(epochs, p.LeaderEpoch); p.Leader < 0 {
+					return nil, kerr.CoordinatorNotAvailable
+				}
+			}
+		}
+		return epochs, nil
+	}
+	before, err := leaders()
+	if err != nil {
+		return nil, err
+	}
+	groups, err := groupops.DescribeGroups(ctx, j.Local, nil)
+	after, afterErr := leaders()
+	if err = cmp.Or(err, afterErr); err == nil && !slices.Equal(before, after) {
+		err = kerr.NotCoordinator
+	}
+	return groups, err
+}
+
+func (j Job) readers(ctx context.Context, described []groupops.ConsumerGroup) (groups []group, err error) {
+	ours := map[string]bool{}
+	for _, t := range j.Topics {
+		ours[t.Name] = true
+	}
+	for _, d := range described {
+		if !j.Groups(d.ID) {
+			continue
+		}
+		g := group{name: d.ID, share: d.Kind == groupops.Share}
+		if g.offsets, err = offsetsOf(ctx, j.Local, d.ID); err != nil {
+			return nil, err
+		}
+		g.offsets.KeepFunc(func(o kadm.Offset) bool { return ours[o.Topic] && o.At >= 0 })
+		reads := len(g.offsets) > 0
+		if reads {
+			groups = append(groups, g)
+		}
+		for _, m := range d.Members {
+			if reads || slices.ContainsFunc(m.Assigned, func(p ops.TopicPartition) bool { return ours[p.Topic] }) {
+				return nil, &fault.Error{
+					Kind: fault.Precondition, Err: fmt.Errorf("group %s %w", d.ID, errActive),
+					Advice: "stop its consumers; `kctl group members " + d.ID + "` lists them",
+				}
+			}
+		}
+	}
+	return groups, nil
+}
+
+// offsetsOf waits for offsets that are part of an open transaction.
+func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Offsets, err error) {
+	err = rawlog.Retry(ctx, c, func(ctx context.Context) error {
+		fetched, err := groupops.FetchOffsets(kadm.RequireStable(ctx), c, name)
+		if errors.Is(err, kerr.GroupIDNotFound) {
+			return nil
+		}
+		offsets = fetched.Offsets()
+		return err
+	})
+	return offsets, fault.About("group "+name, err)
+}
+
+// sendOffsets gives the groups at the source the positions that they have here.
+func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
+	groups, err := j.awaitGroups(ctx)
+	if err != nil {
+		return err
+	}
+	translated := make([]map[int64]int64, len(rows))
+	if err := each(rows, func(i int) (err error) {
+		translated[i], err = j.translate(ctx, &rows[i], groups)
+		return err
+	}); err != nil {
+		return err
+	}
+	return fault.Each(groups, func(g group) error {
+		var offsets kadm.Offsets
+		for i, r := range rows {
+			if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
+				// With an epoch of this cluster, Java's consumer would wait for the source to reach it.
+				o.At, o.LeaderEpoch = translated[i][o.At], -1
+				offsets.Add(o)
+			}
+		}
+		g.offsets = offsets
+		return fault.About("the source", j.commit(ctx, g))
+	})
+}
+
+func (j Job) translate(ctx context.Context, r *Row, groups []group) (map[int64]int64, error) {
+	var offsets []int64
+	for _, g := range groups {
+		if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
+			offsets = append(offsets, o.At)
+		}
+	}
+	to, exact, err := r.way.Translate(ctx, offsets)
+	if r.Groups = len(offsets); err == nil && !exact {
+		j.Local.Warn("%s: the replicas are compacted differently, so its groups may read some records again", r)
+	}
+	return to, err
+}
+
+// commit never rewinds a group: its consumers may be running at the source already.
+func (j Job) commit(ctx context.Context, g group) error {
+	there, err := offsetsOf(ctx, j.Source, g.name)
+	if err != nil {
+		return err
+	}
+	g.offsets.KeepFunc(func(o kadm.Offset) bool {
+		old, ok := there.Lookup(o.Topic, o.Partition)
+		if ok && old.At > o.At {
+			j.Local.Warn("group %s keeps offset %d of %s-%d at the source, which is ahead of %d", g.name, old.At,
+				o.Topic, o.Partition, o.At)
+		}
+		return !ok || old.At < o.At
+	})
+	if len(g.offsets) == 0 {
+		return nil
+	}
+	err = rawlog.Retry(ctx, j.Source, func(ctx context.Context) error {
+		if !g.share {
+			return j.Source.Admin.CommitAllOffsets(ctx, g.name, g.offsets)
+		}
+		altered, err := j.Source.Admin.AlterShareGroupOffsets(ctx, g.name, g.offsets)
+		for _, partitions := range altered {
+			for _, own := range partitions {
+				err = cmp.Or(err, own)
+			}
+		}
+		return err
+	})
+	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.NonEmptyGroup) {
+		return &fault.Error{Kind: fault.Precondition, Text: "group " + g.name + " has members already", Err: err}
+	}
+	return fault.About("group "+g.name, err)
+}

@@ -1,0 +1,331 @@
+// Package back sends the records that were written since a cut-over to the old source.
+//
+// The source gives them offsets of its own, so the job must know, after any kill, which records are
+// there. Counting them is not enough: each replica of the copy is compacted differently. Instead a
+// mark is stored in the mirror before each batch is sent. It names the batch's local range and the
+// source's end. If the source still ends there, the range is sent; otherwise it has arrived.
+//
+// A killed run may leave a request in flight, and two runs may overlap. So all runs are one
+// idempotent producer: the mark also holds the producer id and the sequence, and the source
+// accepts only one batch for each mark.
+package back
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Target is the source's partition.
+type Target interface {
+	rawlog.Log
+	Append(ctx context.Context, b batch.Batch) (base int64, err error)
+}
+
+// Store replaces the stored mark if it is prev, and returns what is stored then.
+type Store func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error)
+
+// Partition is the way back of one partition. The local log must be read-only.
+type Partition struct {
+	Local  rawlog.Log
+	Source Target
+	Cut    int64 // where the copying ended
+	// Mark is the stored one. Before the first batch, To is 0.
+	Mark       private.BackMark
+	Store      Store
+	ProducerID int64 // from the source, for the first mark
+	BatchBytes int   // before compression; a larger record is sent alone
+	// Patience is how long a batch of another run may take to show at the source.
+	Patience time.Duration
+
+	at position
+}
+
+// position says how far the records have arrived.
+type position struct {
+	local, source   int64 // the next offset on each side
+	epoch, sequence int32
+	// until is the end of a marked range that begins at local and has not arrived; 0: there is none.
+	until int64
+}
+
+// errOvertaken says that another run has stored a mark or sent a batch meanwhile.
+var errOvertaken = errors.New("another `kctl mirror back` is sending the same records")
+
+// Locate finds out how far earlier runs came. It fails if anybody else has written to the source.
+func (p *Partition) Locate(ctx context.Context) error {
+	for {
+		err := p.locate(ctx)
+		if err == nil {
+			return nil
+		}
+		stored, readErr := p.Store(ctx, p.Mark, p.Mark) // another run may have gone on
+		if readErr != nil || stored == p.Mark {
+			return err
+		}
+		p.Mark = stored
+	}
+}
+
+func (p *Partition) locate(ctx context.Context) error {
+	b, err := p.Source.Bounds(ctx)
+	if err != nil {
+		return fault.About("the source", err)
+	}
+	m := p.Mark
+	if m.To == 0 {
+		m = private.BackMark{Source: p.Cut, From: p.Cut, To: p.Cut}
+	}
+	if b.End < m.Source {
+		return &fault.Error{
+			Kind: fault.Conflict, Text: fmt.Sprintf("the source has lost records: it ends at %d, not %d", b.End, m.Source),
+		}
+	}
+	n, err := p.arrived(ctx, m, b)
+	if err != nil {
+		return err
+	}
+	p.at = position{local: m.To, source: b.End, epoch: m.ProducerEpoch, sequence: advance(m.Sequence, n)}
+	if n == 0 {
+		p.at.local, p.at.until = m.From, p.Mark.To
+	}
+	return nil
+}
+
+// arrived returns how many records the marked batch has at the source; 0 if it is not there.
+func (p *Partition) arrived(ctx context.Context, m private.BackMark, source rawlog.Bounds) (int64, error) {
+	if source.End == m.Source {
+		return 0, nil
+	}
+	if m.From == m.To || source.Stable < source.End {
+		return 0, foreign(m.Source, source.End)
+	}
+	base, seen, others := m.Source, false, false
+	err := rawlog.NewCursor(p.Source, m.Source, source.End).Each(ctx, func(r *rawlog.Record) {
+		seen, others = true, others || r.ProducerID != m.ProducerID
+		if int32(r.ProducerEpoch) < m.ProducerEpoch { // it came just before it was fenced
+			base = r.Offset + 1
+		}
+	})
+	n := source.End - base
+	if err == nil && !seen { // the source's retention was quicker, so only the number is left
+		var marked int64
+		marked, err = count(ctx, p.Local, m.From, m.To, nil)
+		others = marked != n
+	}
+	if err == nil && (others || n > m.To-m.From) {
+		return 0, foreign(m.Source, source.End)
+	}
+	return n, err
+}
+
+var errForeign = errors.New("somebody else has written to the source")
+
+func foreign(from, end int64) error {
+	return &fault.Error{
+		Kind: fault.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errForeign, from, end-1),
+		Advice: "each side has records that the other lacks, so they cannot be joined in order; stop that producer",
+	}
+}
+
+// advance adds to a sequence number, which wraps to 0.
+func advance(sequence int32, n int64) int32 { return int32((int64(sequence) + n) & math.MaxInt32) }
+
+// Send sends the committed records below end that have not arrived. Locate must come first.
+func (p *Partition) Send(ctx context.Context, end int64) error {
+	for waited := time.Duration(0); ; {
+		before := p.at
+		err := p.send(ctx, end)
+		if !errors.Is(err, errOvertaken) {
+			return err
+		}
+		const pause = 50 * time.Millisecond
+		waited += pause
+		if waited > p.Patience || !tick.Sleep(ctx.Done(), pause) {
+			return &fault.Error{Kind: fault.Conflict, Err: err, Advice: "let one of them finish"}
+		}
+		if p.Mark, err = p.Store(ctx, p.Mark, p.Mark); err != nil {
+			return err
+		}
+		if err := p.Locate(ctx); err != nil {
+			return err
+		}
+		if p.at != before {
+			waited = 0
+		}
+	}
+}
+
+func (p *Partition) send(ctx context.Context, end int64) error {
+	in := rawlog.NewCursor(p.Local, p.at.local, end)
+	next, err := nextCommitted(ctx, in)
+	for err == nil && next != nil {
+		var records []batch.Record
+		codec, size := next.Codec, 0
+		for err == nil && next != nil && p.takes(next, size) {
+			records, size = append(records, next.Record), size+sizeOf(next)
+			next, err = nextCommitted(ctx, in)
+		}
+		switch {
+		case err != nil:
+		case len(records) == 0:
+			// This replica has compacted the marked range away. The old batch must not be taken for
+			// the next one, so that has a new epoch.
+			p.at = position{local: p.at.until, source: p.at.source, epoch: p.at.epoch + 1}
+		default:
+			if err := p.sendBatch(ctx, records, codec); err != nil {
+				return err
+			}
+		}
+	}
+	return fault.About("read the local records", err)
+}
+
+func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, error) {
+	for {
+		if r, err := in.Next(ctx); r == nil || r.Committed() {
+			return r, err
+		}
+	}
+}
+
+// takes reports whether a record belongs to a batch that has size bytes so far. A marked range is
+// sent as it is, because an earlier batch for it may still arrive instead.
+func (p *Partition) takes(r *rawlog.Record, size int) bool {
+	if p.at.until != 0 {
+		return r.Offset < p.at.until
+	}
+	return size == 0 || size+sizeOf(r) <= p.BatchBytes
+}
+
+// sizeOf bounds the bytes of a record in a batch.
+func sizeOf(r *rawlog.Record) int {
+	const recordOverhead, headerOverhead = 36, 10
+	size := recordOverhead + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += headerOverhead + len(h.Key) + len(h.Value)
+	}
+	return size
+}
+
+func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec batch.Codec) error {
+	m := p.Mark
+	if m.To == 0 {
+		m.ProducerID = p.ProducerID
+	}
+	m.Source, m.ProducerEpoch, m.Sequence = p.at.source, p.at.epoch, p.at.sequence
+	m.From, m.To = p.at.local, max(p.at.until, records[len(records)-1].Offset+1)
+	base, err := p.markAndAppend(ctx, m, records, codec)
+	if errors.Is(err, kerr.UnknownProducerID) {
+		// Before Kafka 2.5, a producer whose records were deleted must begin again at 0 (KIP-360).
+		m.Sequence = 0
+		base, err = p.markAndAppend(ctx, m, records, codec)
+	}
+	n := int64(len(records))
+	switch {
+	case errors.Is(err, kerr.OutOfOrderSequenceNumber) || errors.Is(err, kerr.DuplicateSequenceNumber) ||
+		errors.Is(err, kerr.InvalidProducerEpoch):
+		return fmt.Errorf("%w: %w", errOvertaken, err)
+	case err != nil:
+		return fault.About(fmt.Sprintf("send offsets %d to %d", m.From, m.To-1), err)
+	case base != m.Source && m.ProducerEpoch > 0 && m.Sequence == 0:
+		return errOvertaken // perhaps by the batch that it was to fence
+	case base != m.Source:
+		return foreign(m.Source, base+n)
+	}
+	p.at = position{local: m.To, source: m.Source + n, epoch: m.ProducerEpoch, sequence: advance(m.Sequence, n)}
+	return nil
+}
+
+func (p *Partition) markAndAppend(ctx context.Context, m private.BackMark, records []batch.Record,
+	codec batch.Codec,
+) (base int64, err error) {
+	if m != p.Mark {
+		stored, err := p.Store(ctx, p.Mark, m)
+		if err != nil {
+			return 0, err
+		}
+		if p.Mark = stored; stored != m {
+			return 0, errOvertaken
+		}
+	}
+	w := batch.NewBuilder(batch.BuilderOptions{
+		Codec: codec, LeaderEpoch: -1, HasProducer: true,
+		ProducerID: m.ProducerID, ProducerEpoch: int16(m.ProducerEpoch), BaseSequence: m.Sequence,
+	})
+	for _, r := range records {
+		_ = w.Append(r) // Build returns the first error
+	}
+	b, err := w.Build()
+	if err != nil {
+		return 0, err
+	}
+	return p.Source.Append(ctx, b)
+}
+
+// Sent is how many records the source has got, from all runs.
+func (p *Partition) Sent() int64 { return p.at.source - p.Cut }
+
+// Shift is how much lower the last record's offset is at the source. At 0, all offsets are equal.
+func (p *Partition) Shift() int64 { return p.at.local - p.at.source }
+
+// Translate maps the local offsets of groups to the source's, once Send is done. It is not exact
+// if this replica has other records than the one that was sent. Groups then read some records
+// again, and skip none.
+func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
+	to = map[int64]int64{}
+	var within []int64
+	for _, o := range slices.Sorted(slices.Values(offsets)) {
+		switch {
+		case o >= p.at.local:
+			to[o] = p.at.source
+		case o <= p.Cut || p.Shift() == 0:
+			to[o] = o
+		default:
+			within = append(within, o)
+		}
+	}
+	if len(within) == 0 {
+		return to, true, nil
+	}
+	next, left := p.Cut, within
+	n, err := count(ctx, p.Local, p.Cut, p.at.local, func(offset int64) {
+		for ; len(left) > 0 && left[0] <= offset; left = left[1:] {
+			to[left[0]] = next
+		}
+		next++
+	})
+	for _, o := range left {
+		to[o] = next
+	}
+	if n != p.Sent() {
+		for _, o := range within {
+			to[o] = max(p.Cut, o-p.Shift())
+		}
+	}
+	return to, n == p.Sent(), err
+}
+
+// count counts the committed records of a range, and passes their offsets to visit, if any.
+func count(ctx context.Context, log rawlog.Log, from, end int64, visit func(int64)) (n int64, err error) {
+	err = rawlog.NewCursor(log, from, end).Each(ctx, func(r *rawlog.Record) {
+		if !r.Committed() {
+			return
+		}
+		if n++; visit != nil {
+			visit(r.Offset)
+		}
+	})
+	return n, err
+}

@@ -1,0 +1,34 @@
+package back
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// thaw lets a broker lift the freeze, with the mirror's login, and waits until each broker of the
+// source shows that.
+func (j Job) thaw(ctx context.Context, topics []rawlog.Topic) error {
+	if _, err := j.step(ctx, private.BackThaw); err != nil {
+		return fault.About("lift the freeze", err)
+	}
+	errs := make([]error, len(topics))
+	rawlog.InParallel(workers, len(topics), func(i int) {
+		t := topics[i]
+		if !t.Frozen {
+			return
+		}
+		want := map[string]*string{mirror.MaxMessageBytes: nil}
+		if t.ThawTo != "" {
+			want[mirror.MaxMessageBytes] = &t.ThawTo
+		}
+		errs[i] = fault.About("lift the freeze of "+t.Name, rawlog.Retry(ctx, j.Source, func(ctx context.Context) error {
+			return j.Source.WaitForConfigs(ctx, ops.TopicResource(t.Name), want)
+		}))
+	})
+	return fault.All(errs...)
+}

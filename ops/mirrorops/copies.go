@@ -1,0 +1,71 @@
+package mirrorops
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Commands about topics say when a mirror makes a topic read-only, or will undo their change. That
+// is an aside: it must not make them fail or wait long, on Kafka or without the right to ask.
+
+// Copy is a topic that a mirror keeps read-only.
+type Copy struct {
+	Mirror   string `json:"name"`
+	State    string `json:"state"`
+	settings mirror.Settings
+}
+
+// Copies returns the read-only topics by name, or none if the cluster does not tell.
+func Copies(ctx context.Context, c ops.Client) map[string]Copy {
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	b, err := c.BrokerWith(ctx, private.DescribeMirrorsKey, ErrUnsupported)
+	if err != nil {
+		return nil
+	}
+	all, _ := private.DescribeMirrors.Call(ctx, b, private.MirrorsRequest{}) // after an error it is empty
+	copies := map[string]Copy{}
+	for _, m := range all.Mirrors {
+		settings, _ := mirror.ParseSettings(m.Settings) // the broker has checked them
+		for _, t := range m.Topics {
+			if t.State != private.Stopped && !t.Deleted {
+				copies[t.Name] = Copy{m.Name, t.State, settings}
+			}
+		}
+	}
+	return copies
+}
+
+// WarnOfOverwrites names the changes of topic settings that a mirror will undo.
+func WarnOfOverwrites(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+	var copies map[string]Copy
+	asked := false
+	for _, a := range changes {
+		if a.Resource.Kind != kmsg.ConfigResourceTypeTopic {
+			continue
+		}
+		if !asked {
+			copies, asked = Copies(ctx, c), true
+		}
+		if t, ok := copies[a.Resource.Name]; ok && !HasEnded(t.State) && t.settings.Overwrites(a.Key) {
+			c.Warn("mirror %s will give %s the source's %s again; to keep yours, add it to the mirror's %s",
+				t.Mirror, a.Resource.Name, a.Key, mirror.PropertiesExclude)
+		}
+	}
+}
+
+// WarnOfNewCopies names the topics that a mirror will create again after their deletion.
+func WarnOfNewCopies(ctx context.Context, c ops.Client, topics []string) {
+	copies := Copies(ctx, c)
+	for _, name := range topics {
+		if t, ok := copies[name]; ok && !HasEnded(t.State) && t.settings.Selects(name) {
+			c.Warn("mirror %s will copy %s anew while the source has it; to prevent that, add it to the mirror's %s",
+				t.Mirror, name, mirror.TopicsExclude)
+		}
+	}
+}

@@ -1,0 +1,202 @@
+package mirrorops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A cut-over and a failover run in the brokers. The operations here start one and follow the
+// status, and report success only when every topic takes writes.
+
+const (
+	pollInterval = 100 * time.Millisecond
+	// staleFor is how long a broker may show a topic's state from before the request.
+	staleFor = 2 * time.Second
+)
+
+// Follow polls a mirror's status until done returns true or an error. It outlasts the loss of a
+// broker. It returns the last status that it has seen.
+func (c Client) Follow(ctx context.Context, name string, done func(private.Mirror) (bool, error),
+) (last private.Mirror, _ error) {
+	for {
+		began := time.Now()
+		attempt, cancel := context.WithTimeout(ctx, c.Timeout)
+		m, err := c.Status(attempt, name, false)
+		cancel()
+		if err == nil {
+			last = m
+			if ok, err := done(m); ok || err != nil {
+				return last, err
+			}
+		} else if ctx.Err() == nil && !passes(err) {
+			return last, err
+		}
+		// A status of many partitions takes the brokers longer, so it is asked for less often.
+		if !tick.Sleep(ctx.Done(), min(max(pollInterval, 4*time.Since(began)), time.Second)) {
+			return last, errors.Join(ctx.Err(), err)
+		}
+	}
+}
+
+// passes reports whether an error may go away. Only a refusal by a broker does not.
+func passes(err error) bool {
+	f, ok := errors.AsType[*fault.Error](err)
+	if ok {
+		return f.Kind == fault.Timeout
+	}
+	return !fault.IsDenied(err)
+}
+
+// Ended is the outcome of a cut-over or a failover.
+type Ended struct {
+	private.MirrorChanged
+	Mirror private.Mirror // the last status
+	Open   []string       // the topics of the request that take writes now
+}
+
+// End starts the cut-over or failover of q, and waits until its topics take writes. progress gets
+// each status meanwhile.
+func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress func(private.Mirror),
+) (e Ended, err error) {
+	// The brokers give up at q's timeout. After the last check they still have to open the
+	// partitions.
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.TimeoutMs)*time.Millisecond+max(c.Timeout, 30*time.Second))
+	defer cancel()
+	watch := ending{failover: q.Action == private.MirrorFailover}
+	if watch.named, err = mirror.NewFilter(q.Topics...); err != nil {
+		return e, fault.Invalidf("%s", err)
+	}
+	if e.MirrorChanged, err = c.Change(ctx, q); err != nil {
+		return e, err
+	}
+	watch.topics = e.Topics
+	e.Mirror, err = c.Follow(ctx, q.Name, func(m private.Mirror) (bool, error) {
+		progress(m)
+		return watch.look(m, c.Now())
+	})
+	if e.Open = watch.open; watch.failed && !watch.failover { // it would wait in vain
+		q.Action = private.MirrorCancel
+		_, cancelErr := c.Change(ctx, q)
+		return e, fault.All(err, cancelErr)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = &fault.Error{
+			Kind: fault.Timeout, Text: "the topics are not open for writes yet" + listed(e.Mirror.Waiting),
+			Advice: "the brokers go on; `kctl cluster health` shows what holds them up, and this command can be run " +
+				"again",
+		}
+	}
+	return e, err
+}
+
+// ending decides from successive statuses whether the copy of some topics has ended.
+type ending struct {
+	failover bool
+	topics   []string // those that the request has changed
+	// named also covers the topics that an earlier, interrupted request has left STOPPING, and
+	// those that have joined a cut-over since.
+	named   mirror.Filter
+	resumed time.Time // since when some topic is being copied again; zero: none is
+	open    []string  // the named topics that take writes
+	failed  bool      // a topic has failed meanwhile
+}
+
+func (e *ending) look(m private.Mirror, now time.Time) (done bool, err error) {
+	states, waiting := map[string]string{}, false
+	e.open = nil
+	for _, t := range m.Topics {
+		states[t.Name] = t.State
+		if e.named.Match(t.Name) && t.State == private.Stopped && !t.Deleted {
+			e.open = append(e.open, t.Name)
+		}
+		waiting = waiting || t.State == private.Stopping && (e.named.Match(t.Name) || t.Name == private.Hidden)
+	}
+	_, hides := states[private.Hidden]
+	i := slices.IndexFunc(e.topics, func(t string) bool {
+		certain := hides && e.failover && states[t] == "" // a failover is never given up
+		return states[t] != private.Stopped && states[t] != private.Stopping && !certain
+	})
+	switch {
+	case i >= 0 && hides && states[e.topics[i]] == "":
+		return false, &fault.Error{
+			Kind: fault.Precondition, Advice: "run the command again as a user with Describe on the topics",
+			Text: "the cut-over has begun, but its outcome is unknown: you may not describe " + e.topics[i],
+		}
+	case i < 0:
+		e.resumed = time.Time{}
+		return !waiting, nil
+	case e.resumed.IsZero():
+		e.resumed = now
+		return false, nil
+	case now.Sub(e.resumed) < staleFor:
+		return false, nil
+	}
+	if e.failed = states[e.topics[i]] == private.Failed; e.failed {
+		return false, hasFailed(m.Name, e.topics[i])
+	}
+	return false, &fault.Error{
+		Kind: fault.Precondition, Text: "the cut-over did not happen, and the mirror goes on" + listed(m.Waiting),
+		Advice: "stop what is active at the source or raise --timeout, then run the command again",
+	}
+}
+
+func hasFailed(name, topic string) error {
+	return &fault.Error{
+		Kind: fault.Precondition, Text: "the copy of " + topic + " has failed",
+		Advice: "`kctl mirror recover " + name + " --dry-run` says why, and what it costs to go on",
+	}
+}
+
+// listed continues a sentence with the first notes, each on a line of its own.
+func listed(notes []private.MirrorNote) string {
+	const most = 20
+	var b strings.Builder
+	for _, n := range notes[:min(len(notes), most)] {
+		b.WriteString("\n  " + n.Text)
+	}
+	if len(notes) > most {
+		fmt.Fprintf(&b, "\n  and %d more", len(notes)-most)
+	}
+	return b.String()
+}
+
+// Exactly returns patterns that match these topics and no others.
+func Exactly(topics []string) (patterns []string) {
+	for _, t := range topics {
+		patterns = append(patterns, regexp.QuoteMeta(t))
+	}
+	return patterns
+}
+
+// CaughtUp reports whether a mirror lacks at most maxLag records. Waiting is of no use after an
+// error.
+func CaughtUp(m private.Mirror, maxLag int64) (bool, error) {
+	for _, t := range m.Topics {
+		switch {
+		case t.Deleted:
+		case t.State == private.Failed:
+			return false, hasFailed(m.Name, t.Name)
+		case t.State == private.Paused:
+			return false, &fault.Error{
+				Kind: fault.Precondition, Text: "the copy of " + t.Name + " is paused",
+				Advice: "`kctl mirror resume " + m.Name + "` goes on",
+			}
+		}
+	}
+	return HasEnded(m.State) || m.SourceError == "" && m.LagRecords >= 0 && m.LagRecords <= maxLag, nil
+}
+
+// HasEnded reports whether nothing is copied in a state any more.
+func HasEnded(state string) bool {
+	return state == private.Stopped || state == private.Returning || state == private.Returned
+}

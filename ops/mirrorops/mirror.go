@@ -1,0 +1,133 @@
+// Package mirrorops creates, describes and changes mirrors. The brokers do the copying and hold all
+// state, so an operation that was interrupted can be run again.
+package mirrorops
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrUnsupported means that the brokers are Apache Kafka, or of level 2 or less.
+var ErrUnsupported error = &fault.Error{
+	Kind: fault.Precondition, Text: "no broker of this cluster has mirrors",
+	Advice: "-b names the Karst cluster that gets the copy, not the source; it needs cluster level 3",
+}
+
+// Client reaches the cluster that holds the copy.
+type Client struct{ ops.Client }
+
+// Describe returns the status of all mirrors, or of the one that q names.
+func (c Client) Describe(ctx context.Context, q private.MirrorsRequest) (private.Mirrors, error) {
+	answer, err := ops.RetryLostBroker(ctx, c.Client, func() (private.Mirrors, error) {
+		b, err := c.BrokerWith(ctx, private.DescribeMirrorsKey, ErrUnsupported)
+		if err != nil {
+			return private.Mirrors{}, err
+		}
+		return private.DescribeMirrors.Call(ctx, b, q)
+	})
+	if err == nil {
+		err = refusal(answer.Failure)
+	}
+	return answer, err
+}
+
+// Status returns the status of one mirror. It lists all partitions, or only those with an error.
+func (c Client) Status(ctx context.Context, name string, partitions bool) (private.Mirror, error) {
+	all, err := c.Describe(ctx, private.MirrorsRequest{Name: name, Partitions: partitions})
+	if err != nil {
+		return private.Mirror{}, err
+	}
+	i := slices.IndexFunc(all.Mirrors, func(m private.Mirror) bool { return m.Name == name })
+	if i < 0 {
+		return private.Mirror{}, &fault.Error{
+			Kind: fault.NotFound, Text: "there is no mirror " + name, Advice: listAdvice,
+		}
+	}
+	return all.Mirrors[i], nil
+}
+
+// Create makes a mirror, or only its plan. A refusal comes with the plan, as far as it is known.
+func (c Client) Create(ctx context.Context, q private.CreateMirrorRequest) (private.MirrorPlan, error) {
+	plan, err := callPatiently(ctx, c, private.CreateMirror, private.CreateMirrorKey, q)
+	if err == nil {
+		err = refusal(plan.Failure)
+	}
+	return plan, err
+}
+
+// WaitForTopics waits until every broker shows the topics of a plan with their leaders.
+func (c Client) WaitForTopics(ctx context.Context, plan private.MirrorPlan) error {
+	var names []string
+	for _, t := range plan.Topics {
+		if t.Refused == "" {
+			names = append(names, t.Name)
+		}
+	}
+	return c.WaitForLeaders(ctx, names)
+}
+
+// Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.
+func (c Client) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
+	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (private.MirrorChanged, error) {
+		return callPatiently(ctx, c, private.ChangeMirror, private.ChangeMirrorKey, q)
+	})
+	if err == nil {
+		err = refusal(changed.Failure)
+	}
+	return changed, err
+}
+
+// callPatiently gives a request the whole timeout, since the broker may have to wait for the
+// source.
+func callPatiently[Q, A any](ctx context.Context, c Client, m private.Method[Q, A], key int16, q Q) (a A, err error) {
+	const longest = 15 * time.Minute // that franz-go accepts
+	if c.Kafka, err = c.Derive(kgo.RequestTimeoutOverhead(min(max(c.Timeout, time.Second), longest))); err != nil {
+		return a, err
+	}
+	defer c.Kafka.Close()
+	b, err := c.BrokerWith(ctx, key, ErrUnsupported)
+	if err != nil {
+		return a, err
+	}
+	return m.Call(ctx, b, q)
+}
+
+const listAdvice = "`kctl mirror list` shows what exists"
+
+// refusal turns a failure into an error. Its code gives only the kind: Kafka's name for the code,
+// and the advice for it, would speak of topics or of this cluster where the mirror or its source is
+// meant.
+func refusal(f private.Failure) error {
+	if f.Err() == nil {
+		return nil
+	}
+	err := &fault.Error{Text: f.Reason}
+	switch code := kerr.ErrorForCode(f.Code); {
+	case fault.IsDenied(code):
+		return fault.Kafka(f.Code, &f.Reason)
+	case isAny(code, kerr.ResourceNotFound, kerr.UnknownTopicOrPartition):
+		err.Kind, err.Advice = fault.NotFound, listAdvice
+	case isAny(code, kerr.DuplicateResource, kerr.TopicAlreadyExists):
+		err.Kind = fault.Conflict
+	case isAny(code, kerr.InvalidConfig, kerr.InvalidRequest):
+		err.Kind = fault.Invalid
+	case kerr.IsRetriable(code):
+		err.Kind = fault.Timeout
+	default:
+		err.Kind = fault.Precondition
+	}
+	return err
+}
+
+func isAny(err error, codes ...error) bool {
+	return slices.ContainsFunc(codes, func(code error) bool { return errors.Is(err, code) })
+}

@@ -1,0 +1,155 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+)
+
+// Two compacted logs hold different records and must still give the same table. A key whose last
+// record is on both sides has the same value, so only the other keys are remembered: the suspects.
+// When there are too many, half of the hashes are left to a later pass over the logs. Memory stays
+// bounded, and time grows instead.
+
+// maxKeys is how many suspects a partition holds at once. They take up to about 64 MiB.
+const maxKeys = 800_000
+
+// confirmations is how often a key must differ. A tombstone that is removed between the reads of a
+// value and of itself makes a key differ once.
+const confirmations = 3
+
+// digest stands for a key. The seeds are random, so no input collides by design.
+type digest [2]uint64
+
+// share is the digests whose lowest bits are those of value.
+type share struct {
+	bits  uint
+	value uint64
+}
+
+func (s share) has(d digest) bool { return d[0]&(1<<s.bits-1) == s.value }
+
+// last holds the offset of a key's value on both sides, or none.
+type last struct{ source, copy int64 }
+
+const none = -1
+
+type keys struct {
+	seeds    [2]maphash.Seed
+	limit    int
+	current  share
+	later    []share
+	suspects map[digest]last
+}
+
+func newKeys(limit int) *keys {
+	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
+	return &keys{seeds: seeds, limit: limit, suspects: map[digest]last{}}
+}
+
+// of returns the digest of a record that counts for the table.
+func (k *keys) of(r *rawlog.Record) (digest, bool) {
+	if r == nil || r.Key == nil || !r.Committed() {
+		return digest{}, false
+	}
+	return digest{maphash.Bytes(k.seeds[0], r.Key), maphash.Bytes(k.seeds[1], r.Key)}, true
+}
+
+func (k *keys) track(s step) {
+	if s.source != nil && s.copy != nil && len(k.suspects) == 0 {
+		return
+	}
+	d, counts := k.of(s.either())
+	switch {
+	case !counts || s.trimmed || !k.current.has(d):
+	case s.source != nil && s.copy != nil:
+		delete(k.suspects, d)
+	default:
+		k.suspects[d] = last{}
+	}
+	for len(k.suspects) > k.limit {
+		k.later = append(k.later, share{k.current.bits + 1, k.current.value | 1<<k.current.bits})
+		k.current.bits++
+		maps.DeleteFunc(k.suspects, func(d digest, _ last) bool { return !k.current.has(d) })
+	}
+}
+
+// compareKeys judges the suspects of the first pass, and makes the passes that were put off.
+func (c *Check) compareKeys(ctx context.Context, k *keys) error {
+	for {
+		for i := 0; i < confirmations && len(k.suspects) > 0; i++ {
+			if err := c.acquit(ctx, k); err != nil {
+				return err
+			}
+		}
+		byOffset := func(a, b last) int { return cmp.Compare(max(a.source, a.copy), max(b.source, b.copy)) }
+		for _, l := range slices.SortedFunc(maps.Values(k.suspects), byOffset) {
+			if l.source > l.copy {
+				c.differ("the source's last value of a key, at offset %d, is missing in the copy", l.source)
+			} else {
+				c.differ("the copy's last value of a key, at offset %d, is not in the source", l.copy)
+			}
+		}
+		if len(k.later) == 0 {
+			return nil
+		}
+		clear(k.suspects)
+		k.current, k.later = k.later[0], k.later[1:]
+		if _, err := c.walk(ctx, k.track); err != nil {
+			return err
+		}
+	}
+}
+
+// acquit removes the suspects that have the same value on both sides, or a good reason not to.
+func (c *Check) acquit(ctx context.Context, k *keys) error {
+	for d := range k.suspects {
+		k.suspects[d] = last{none, none}
+	}
+	start, err := c.walk(ctx, func(s step) {
+		d, counts := k.of(s.either())
+		if l, suspect := k.suspects[d]; counts && suspect {
+			k.suspects[d] = last{after(l.source, s.source), after(l.copy, s.copy)}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(k.suspects, func(_ digest, l last) bool {
+		return l.source == l.copy || max(l.source, l.copy) < start
+	})
+	// A record behind the range lets compaction remove the key's last value in it.
+	for _, log := range []rawlog.Log{c.pair.Source, c.pair.Copy} {
+		if len(k.suspects) == 0 {
+			break
+		}
+		b, err := log.Bounds(ctx)
+		if err != nil {
+			return err
+		}
+		err = rawlog.NewCursor(log, c.result.To, b.Stable).Each(ctx, func(r *rawlog.Record) {
+			if d, counts := k.of(r); counts {
+				delete(k.suspects, d)
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// after is the offset of a key's value after a record of that key, if there is one.
+func after(offset int64, r *rawlog.Record) int64 {
+	switch {
+	case r == nil:
+		return offset
+	case r.Value == nil:
+		return none
+	}
+	return r.Offset
+}

@@ -1,0 +1,225 @@
+// Package verify compares a copied partition with its source, record by record.
+//
+// Both logs may be written, trimmed and compacted meanwhile. So the range is fixed first, the logs
+// are read side by side, and a record that only one side has needs an explanation: the other log
+// starts behind it, or compaction has replaced it. Whatever was not compared is counted and named.
+package verify
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// Verdict is the outcome for a partition.
+type Verdict string
+
+// The verdicts.
+const (
+	Equal      Verdict = "equal"      // all that both logs hold of the range
+	Empty      Verdict = "empty"      // no record is on both sides, and none is missing
+	Incomplete Verdict = "incomplete" // no difference so far, but a part could not be compared
+	Different  Verdict = "different"
+)
+
+// Pair is a partition on both sides.
+type Pair struct {
+	Source, Copy rawlog.Log
+	Compacted    bool // on either side
+	// CopiedTo is the offset at which the copying ended, or rawlog.StillCopying.
+	CopiedTo int64
+	// Returned says that the source's records from CopiedTo on came from the copy.
+	Returned bool
+	// MayDelete reports whether the copy may delete a record of this time while the source keeps it.
+	MayDelete func(timestampMs int64) bool
+}
+
+// Result says what was compared, and what was not.
+type Result struct {
+	Verdict     Verdict
+	From, To    int64 // the offsets that were compared
+	Records     int64 // on both sides, and equal
+	Differences int64
+	Compacted   int64 // records that compaction has removed from one side
+	Trimmed     int64 // records of the source that the copy has deleted, or the reverse
+	Left        int64 // offsets of the source from To on that were to be compared
+	Notes       []string
+}
+
+// maxNamed is how many differences of a partition are described.
+const maxNamed = 3
+
+// Check is the comparison of one partition.
+type Check struct {
+	pair    Pair
+	maxKeys int
+	from    int64 // the source's start
+	target  int64 // the end of what is to be compared
+	result  Result
+}
+
+// Plan fixes the range: all that the source holds now.
+func Plan(ctx context.Context, p Pair) (*Check, error) {
+	// The copy is asked first: only then is it never ahead of a healthy source.
+	copied, source, err := p.bounds(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &Check{pair: p, maxKeys: maxKeys, from: source.Start, target: min(source.End, p.CopiedTo)}
+	if end := min(copied.End, p.CopiedTo); end > source.End {
+		c.differ("the copy has offsets %d to %d, which the source does not have", source.End, end-1)
+	}
+	if source.End > p.CopiedTo && !p.Returned {
+		c.differ("the source has offsets %d to %d, which were never copied", p.CopiedTo, source.End-1)
+	}
+	if copied.Start < min(source.Start, copied.End) {
+		c.note("not compared: offsets below %d, which the source has deleted", source.Start)
+	}
+	if copied.End > p.CopiedTo {
+		c.note("not compared: offsets from %d on, written after the copying ended", p.CopiedTo)
+	}
+	return c, nil
+}
+
+func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err error) {
+	if copied, err = p.Copy.Bounds(ctx); err != nil {
+		return copied, source, fmt.Errorf("the copy: %w", err)
+	}
+	if source, err = p.Source.Bounds(ctx); err != nil {
+		return copied, source, fmt.Errorf("the source: %w", err)
+	}
+	return copied, source, nil
+}
+
+// Run compares. Until patience is closed, it waits for the copy and for open transactions.
+func (c *Check) Run(ctx context.Context, patience <-chan struct{}) Result {
+	r := &c.result
+	err := c.awaitRange(ctx, patience)
+	if err == nil {
+		err = c.compare(ctx)
+	}
+	if err != nil {
+		r.To = r.From
+		c.note("not compared: %s", err)
+	}
+	r.Left = max(0, c.target-r.To)
+	switch {
+	case r.Differences > 0:
+		r.Verdict = Different
+	case err != nil || r.Left > 0:
+		r.Verdict = Incomplete
+	case r.Records == 0:
+		r.Verdict = Empty
+	default:
+		r.Verdict = Equal
+	}
+	return *r
+}
+
+// awaitRange sets From and To to what can be read on both sides.
+func (c *Check) awaitRange(ctx context.Context, patience <-chan struct{}) error {
+	r := &c.result
+	r.From = min(c.from, c.target)
+	for {
+		copied, source, err := c.pair.bounds(ctx)
+		if err != nil {
+			return err
+		}
+		if r.To = max(r.From, min(c.target, copied.Stable, source.Stable)); r.To == c.target {
+			return nil
+		}
+		if tick.Sleep(patience, 50*time.Millisecond) {
+			continue
+		}
+		if copied.End <= r.To {
+			c.note("not compared: offsets %d to %d, which the copy does not have yet", r.To, c.target-1)
+		} else {
+			c.note("not compared: offsets %d to %d, behind an open transaction", r.To, c.target-1)
+		}
+		return nil
+	}
+}
+
+func (c *Check) compare(ctx context.Context) error {
+	r, keys := &c.result, newKeys(c.maxKeys)
+	var early, lastEarly int64 // records that the copy has deleted too early, and the last of them
+	start, err := c.walk(ctx, func(s step) {
+		switch one := s.either(); {
+		case s.source != nil && s.copy != nil:
+			c.compareRecords(s.source, s.copy)
+		case s.trimmed:
+			r.Trimmed++
+			if s.copy == nil && !c.pair.MayDelete(one.Timestamp) {
+				early, lastEarly = early+1, one.Offset
+			}
+		case c.pair.Compacted:
+			r.Compacted++
+		case s.copy == nil:
+			c.differ("offset %d is missing in the copy", one.Offset)
+		default:
+			c.differ("offset %d is only in the copy", one.Offset)
+		}
+		if c.pair.Compacted {
+			keys.track(s)
+		}
+	})
+	if err == nil {
+		err = c.compareKeys(ctx, keys)
+	}
+	if err == nil && early > 0 {
+		err = c.checkDeleted(ctx, lastEarly)
+	}
+	if r.Trimmed > 0 {
+		c.note("not compared: %d records below offset %d, which one side has deleted", r.Trimmed, start)
+	}
+	return err
+}
+
+// checkDeleted accepts records below the copy's start only if the source has deleted them since.
+func (c *Check) checkDeleted(ctx context.Context, last int64) error {
+	_, source, err := c.pair.bounds(ctx)
+	if err == nil && source.Start <= last {
+		c.differ("the copy has deleted offset %d and those before it, which the source still has", last)
+	}
+	return err
+}
+
+func (c *Check) compareRecords(source, copied *rawlog.Record) {
+	sameHeader := func(a, b batch.Header) bool { return bytes.Equal(a.Key, b.Key) && same(a.Value, b.Value) }
+	var field string
+	switch {
+	case !same(source.Key, copied.Key):
+		field = "another key"
+	case !same(source.Value, copied.Value):
+		field = "another value"
+	case !slices.EqualFunc(source.Headers, copied.Headers, sameHeader):
+		field = "other headers"
+	case source.Timestamp != copied.Timestamp:
+		field = "another timestamp"
+	case source.Aborted != copied.Aborted:
+		field = "a transaction with another outcome"
+	default:
+		c.result.Records++
+		return
+	}
+	c.differ("offset %d has %s", source.Offset, field)
+}
+
+// same tells null from empty.
+func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+
+func (c *Check) differ(format string, args ...any) {
+	if c.result.Differences++; c.result.Differences <= maxNamed {
+		c.note(format, args...)
+	}
+}
+
+func (c *Check) note(format string, args ...any) {
+	c.result.Notes = append(c.result.Notes, fmt.Sprintf(format, args...))
+}

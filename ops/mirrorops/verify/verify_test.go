@@ -1,0 +1,151 @@
+package verify
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog/rawlogtest"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+type logs struct {
+	source, copy *rawlogtest.Log
+	pair         *Pair
+}
+
+func run(t *testing.T, source, copied string, keys int, change func(logs)) Result {
+	t.Helper()
+	l := logs{rawlogtest.New(source), rawlogtest.New(copied), nil}
+	l.pair = &Pair{Source: l.source, Copy: l.copy, CopiedTo: rawlog.StillCopying}
+	l.pair.MayDelete = func(int64) bool { return false }
+	if change != nil {
+		change(l)
+	}
+	c, err := Plan(t.Context(), *l.pair)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.maxKeys = keys
+	over := make(chan struct{})
+	close(over)
+	return c.Run(t.Context(), over)
+}
+
+// once changes a log before its first fetch at or after an offset.
+func once(l *rawlogtest.Log, at int64, change func()) {
+	l.BeforeFetch = func(offset int64) error {
+		if offset >= at {
+			l.BeforeFetch = nil
+			change()
+		}
+		return nil
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	compacted := func(l logs) { l.pair.Compacted = true }
+	const six = "a=1 b=1 c=1 d=1 e=1 f=1"
+	for _, c := range []struct {
+		name, source, copy string
+		change             func(logs)
+		verdict            Verdict
+		records            int64
+		note               string
+	}{
+		{"equal", "a=1 +b=1 abort +c=1 commit d", "a=1 +b=1 abort +c=1 commit d", nil, Equal, 4, ""},
+		{"no records", "", "", nil, Empty, 0, ""},
+		{"value", "a=1 b=1", "a=1 b=2", nil, Different, 1, "offset 1 has another value"},
+		{"null is not empty", "a", "a=", nil, Different, 0, "another value"},
+		{"key", "a=1", "b=1", nil, Different, 0, "another key"},
+		{"outcome", "+a=1 commit", "+a=1 abort", nil, Different, 0, "another outcome"},
+		{"missing", "a=1 a=2 a=3", "a=1 . a=3", nil, Different, 2, "offset 1 is missing in the copy"},
+		{"missing at the end", "a=1 a=2", "a=1 .", nil, Different, 1, "offset 1 is missing in the copy"},
+		{"extra", ". a=2", "a=1 a=2", nil, Different, 1, "offset 0 is only in the copy"},
+		{"longer", "a=1", "a=1 a=2", nil, Different, 1, "offsets 1 to 1, which the source does not have"},
+		{"behind", six, "a=1 b=1", nil, Incomplete, 2, "2 to 5, which the copy does not have yet"},
+		{"open transaction", "a=1 +b=1 c=1", "a=1 +b=1 c=1", nil, Incomplete, 1, "1 to 2, behind an open transaction"},
+		{"unreadable", six, six, func(l logs) {
+			l.copy.BeforeFetch = func(offset int64) error {
+				return map[int64]error{4: errors.New("no leader")}[offset]
+			}
+		}, Incomplete, 4, "not compared: the copy: no leader"},
+		{"a broker that sends nothing", six, six, func(l logs) {
+			l.source.Batches = l.source.Batches[:2]
+		}, Incomplete, 2, "sends nothing for offset 2"},
+
+		{"written meanwhile", six, six, func(l logs) { once(l.source, 2, func() { l.source.Write("g=1") }) }, Equal, 6, ""},
+		{"source trimmed", six, six, func(l logs) { l.source.Start = 2 }, Equal, 4, "offsets below 2"},
+		{"all trimmed", six, six, func(l logs) { l.source.Start = 6 }, Empty, 0, "offsets below 6"},
+		{"source trimmed meanwhile", six, six, func(l logs) {
+			once(l.source, 2, func() { l.source.Start = 5 })
+		}, Equal, 3, "3 records below offset 5"},
+		{"both trimmed meanwhile", six, six, func(l logs) {
+			once(l.copy, 2, func() { l.source.Start, l.copy.Start = 4, 4 })
+		}, Equal, 4, "2 records below offset 4"},
+		{"copy trimmed too early", six, six, func(l logs) { l.copy.Start = 2 }, Different, 4, "has deleted offset 1"},
+		{"copy's retention", six, six, func(l logs) {
+			l.copy.Start, l.pair.MayDelete = 2, func(int64) bool { return true }
+		}, Equal, 4, "2 records below offset 2"},
+
+		{"after the cut-over", "a=1", "a=1 b=1", func(l logs) { l.pair.CopiedTo = 1 }, Equal, 1, "offsets from 1 on"},
+		{"late write", "a=1 b=1", "a=1 b=1", func(l logs) { l.pair.CopiedTo = 1 }, Different, 1, "never copied"},
+		{"after back", "a=1 b=1", "a=1 b=1", func(l logs) {
+			l.pair.CopiedTo, l.pair.Returned = 1, true
+		}, Equal, 1, "from 1 on"},
+
+		{"compacted differently", ". b=1 a=2 b=2", "a=1 . a=2 b=2", compacted, Equal, 2, ""},
+		{"tombstone removed", ". . b=1", "a=1 a b=1", compacted, Equal, 1, ""},
+		{"aborted record removed", "a=1 . abort", "a=1 +a=2 abort", compacted, Equal, 1, ""},
+		{"last value lost", "a=1 b=1 a=2", "a=1 b=1 .", compacted, Different, 2, "source's last value of a key, at offset 2"},
+		{"replaced by an aborted record", "a=1 +a=2 abort", ". +a=2 abort", compacted, Different, 1, "at offset 0"},
+		{"tombstone missed", ". . b=1", "a=1 . b=1", compacted, Different, 1, "copy's last value of a key, at offset 0"},
+		{"tombstone lost", "a=1 a b=1", "a=1 . b=1", compacted, Different, 2, "copy's last value of a key, at offset 0"},
+		{"replaced behind the range", six, six, func(l logs) {
+			compacted(l)
+			once(l.source, 2, func() { l.source.Write("e=2").Remove(4) })
+		}, Equal, 5, ""},
+		{"tombstone removed meanwhile", "a=1 b=1 c=1 a", "a=1 b=1 c=1 a", func(l logs) {
+			compacted(l)
+			once(l.source, 2, func() { l.source.Remove(0); l.source.Remove(3) })
+		}, Equal, 3, ""},
+	} {
+		r := run(t, c.source, c.copy, maxKeys, c.change)
+		notes := strings.Join(r.Notes, "; ")
+		if r.Verdict != c.verdict || r.Records != c.records || !strings.Contains(notes, c.note) ||
+			c.note == "" && notes != "" {
+			t.Errorf("%s: %+v, want %s, %d records, %q", c.name, r, c.verdict, c.records, c.note)
+		}
+	}
+}
+
+func TestTimestampsAndHeadersAreCompared(t *testing.T) {
+	headers := func(value []byte) []batch.Header { return []batch.Header{{Key: []byte("h"), Value: value}} }
+	for note, copied := range map[string]batch.Record{
+		"offset 0 has another timestamp": {Timestamp: -1, Headers: headers(nil)},
+		"offset 0 has other headers":     {Timestamp: 5, Headers: headers([]byte{})},
+	} {
+		r := run(t, "", "", maxKeys, func(l logs) {
+			l.source.Add(rawlogtest.Batch(batch.BuilderOptions{Codec: batch.LZ4},
+				batch.Record{Timestamp: 5, Headers: headers(nil)}))
+			l.copy.Add(rawlogtest.Batch(batch.BuilderOptions{}, copied))
+		})
+		if r.Verdict != Different || r.Notes[0] != note {
+			t.Errorf("%+v, want %s", r, note)
+		}
+	}
+}
+
+func TestManyKeysTakeSeveralPassesAndNoneIsLeftOut(t *testing.T) {
+	var source, copied strings.Builder
+	for i := range 30 {
+		fmt.Fprintf(&source, "lost%d=1 gone%d=1 gone%d ", i, i, i)
+		copied.WriteString(". . . ")
+	}
+	r := run(t, source.String(), copied.String(), 10, func(l logs) { l.pair.Compacted = true })
+	if r.Differences != 30 || r.Compacted != 90 || len(r.Notes) != maxNamed {
+		t.Errorf("%+v, want 30 differences", r)
+	}
+}

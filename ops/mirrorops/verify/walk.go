@@ -1,0 +1,57 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+)
+
+// step is an offset at which at least one side has a record.
+type step struct {
+	source, copy *rawlog.Record
+	trimmed      bool // the side without a record starts behind this offset
+}
+
+func (s step) either() *rawlog.Record { return cmp.Or(s.source, s.copy) }
+
+// side is a log that is being read, with its next record. Markers are left out: compaction removes
+// them, and their outcome is compared with the records.
+type side struct {
+	name   string
+	cursor *rawlog.Cursor
+	head   *rawlog.Record // nil at the end
+}
+
+func (s *side) advance(ctx context.Context) (err error) {
+	for {
+		if s.head, err = s.cursor.Next(ctx); err != nil {
+			return fmt.Errorf("%s: %w", s.name, err)
+		}
+		if s.head == nil || !s.head.Control {
+			return nil
+		}
+	}
+}
+
+// walk reads the range on both sides, in the order of offsets. It returns the highest start.
+func (c *Check) walk(ctx context.Context, visit func(step)) (start int64, err error) {
+	source := side{name: "the source", cursor: rawlog.NewCursor(c.pair.Source, c.result.From, c.result.To)}
+	copied := side{name: "the copy", cursor: rawlog.NewCursor(c.pair.Copy, c.result.From, c.result.To)}
+	err = cmp.Or(source.advance(ctx), copied.advance(ctx))
+	for err == nil && (source.head != nil || copied.head != nil) {
+		switch a, b := source.head, copied.head; {
+		case b == nil || a != nil && a.Offset < b.Offset:
+			visit(step{source: a, trimmed: a.Offset < copied.cursor.Start})
+			err = source.advance(ctx)
+		case a == nil || b.Offset < a.Offset:
+			visit(step{copy: b, trimmed: b.Offset < source.cursor.Start})
+			err = copied.advance(ctx)
+		default:
+			visit(step{source: a, copy: b})
+			err = cmp.Or(source.advance(ctx), copied.advance(ctx))
+		}
+	}
+	return max(source.cursor.Start, copied.cursor.Start), err
+}

@@ -1,0 +1,143 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+)
+
+// outageCheck is how long a request may take before the cluster is asked whether waiting can help.
+const outageCheck = time.Second
+
+// UnlessQuorumLost calls ask, and gives up once most voters are gone. Their partitions then get no
+// new leaders, so ask would wait for its timeout. what begins the error: "the groups are".
+func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	lost := make(chan error, 1)
+	go func() { // its result is received below
+		defer close(lost)
+		for tick.Sleep(ctx.Done(), outageCheck) {
+			sn, err := c.Survey(ctx)
+			if err != nil || ctx.Err() != nil {
+				return // Apache Kafka, or the user may not ask
+			}
+			if voters := len(sn.Voters()); sn.Controller < 0 && voters > 0 && 2*sn.LiveVoters() <= voters {
+				lost <- &fault.Error{
+					Kind: fault.Timeout, Advice: "`kctl cluster health` says which brokers to start",
+					Text: fmt.Sprintf("%s unknown: the metadata log has no leader (%d of %d voters answer)",
+						what, sn.LiveVoters(), voters),
+				}
+				cancel()
+			}
+		}
+	}()
+	err := ask(ctx)
+	cancel()
+	if cause := <-lost; cause != nil && err != nil {
+		return cause
+	}
+	return err
+}
+
+// Stale says why what the brokers tell may be old: the cluster has no controller to keep its
+// metadata true. It is empty if the seeds know a controller, or if none answers. It needs no right,
+// and costs one small request to each seed while all is well.
+func (c Client) Stale(ctx context.Context) string {
+	brief, cancel := context.WithTimeout(ctx, outageCheck)
+	defer cancel()
+	lacksController := func(m *kmsg.MetadataResponse) bool { return m != nil && m.Version > 0 && m.ControllerID < 0 }
+	if !slices.ContainsFunc(askSeeds(brief, c.Kafka), lacksController) {
+		return ""
+	}
+	sn, err := c.Survey(ctx)
+	if err != nil || sn.Controller >= 0 { // the user may not ask, or that seed is cut off from the others
+		return "a broker knows no controller: what it tells may be old, and it cannot change anything"
+	}
+	return sn.Stale()
+}
+
+// Split asks the seeds for their cluster, and returns nil if they agree. It needs no right, and
+// works with Apache Kafka too.
+func (c Client) Split(ctx context.Context) health.Split {
+	if len(c.Seeds) < 2 {
+		return nil
+	}
+	all, err := c.Derive(kgo.SeedBrokers(c.Seeds...))
+	if err != nil {
+		return nil // the caller's own client fails in the same way
+	}
+	defer all.Close()
+	var contacts []health.Contact
+	for i, m := range askSeeds(ctx, all) {
+		if m != nil && m.ClusterID != nil {
+			contacts = append(contacts, health.Contact{Addr: c.Seeds[i], ClusterID: *m.ClusterID})
+		}
+	}
+	return health.SplitOf(contacts)
+}
+
+// askSeeds returns each seed's metadata without topics; nil for one that did not answer. A
+// suspended seed delays it by stragglerTimeout.
+func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers, _ := askEach(ctx, cl.SeedBrokers(), func(ctx context.Context, b *kgo.Broker) (*kmsg.MetadataResponse, error) {
+		resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, b)
+		if err != nil {
+			return nil, err
+		}
+		time.AfterFunc(stragglerTimeout, cancel)
+		return resp, nil
+	})
+	return answers
+}
+
+// LeaderSizes asks each live broker how large the replicas are that it leads. It also returns the
+// brokers that did not answer. One that refuses to tell is not among them.
+func LeaderSizes(ctx context.Context, c Client,
+	topics []kmsg.MetadataResponseTopic,
+) (map[TopicPartition]int64, []int32) {
+	leaders := map[TopicPartition]int32{}
+	var asked []kmsg.DescribeLogDirsRequestTopic
+	for _, t := range topics {
+		one := kmsg.DescribeLogDirsRequestTopic{Topic: *t.Topic}
+		for _, p := range t.Partitions {
+			one.Partitions, leaders[TopicPartition{*t.Topic, p.Partition}] = append(one.Partitions, p.Partition), p.Leader
+		}
+		asked = append(asked, one)
+	}
+	if len(asked) == 0 { // that would ask for all
+		return nil, nil
+	}
+	ids, _ := c.Brokers(ctx) // without them all sizes are unknown
+	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
+		return (&kmsg.DescribeLogDirsRequest{Topics: asked}).RequestWith(ctx, c.Kafka.Broker(int(id)))
+	})
+	sizes := map[TopicPartition]int64{}
+	var silent []int32
+	for i, id := range ids {
+		if errs[i] != nil {
+			silent = append(silent, id)
+			continue
+		}
+		for _, d := range answers[i].Dirs {
+			for _, t := range d.Topics {
+				for _, p := range t.Partitions {
+					if tp := (TopicPartition{t.Topic, p.Partition}); leaders[tp] == id && !p.IsFuture {
+						sizes[tp] = p.Size
+					}
+				}
+			}
+		}
+	}
+	return sizes, silent
+}

@@ -1,0 +1,104 @@
+package partitionops
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// ReassignmentFile is Kafka's format.
+type ReassignmentFile struct {
+	Version    int                     `json:"version"`
+	Partitions []ReassignmentPartition `json:"partitions" required:"true"`
+}
+
+type ReassignmentPartition struct {
+	Topic     string   `json:"topic" required:"true"`
+	Partition int32    `json:"partition" required:"true"`
+	Replicas  []int32  `json:"replicas" required:"true"`
+	LogDirs   []string `json:"log_dirs,omitempty"`
+}
+
+// Reassignment is a parsed ReassignmentFile. A replica that is not in Dirs may use any log directory.
+type Reassignment struct {
+	Replicas map[ops.TopicPartition][]int32
+	Dirs     map[ReplicaPlace]string
+	Mistakes []error // in the file itself; CheckPlan reports them together with those it finds
+}
+
+func (f ReassignmentFile) Plan() Reassignment {
+	out := Reassignment{Replicas: map[ops.TopicPartition][]int32{}, Dirs: map[ReplicaPlace]string{}}
+	wrong := func(format string, args ...any) { out.Mistakes = append(out.Mistakes, fault.Invalidf(format, args...)) }
+	if len(f.Partitions) == 0 {
+		wrong("the plan names no partition")
+	}
+	for _, p := range f.Partitions {
+		tp := ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+		if _, twice := out.Replicas[tp]; twice {
+			wrong("%s is there twice", tp)
+		}
+		out.Replicas[tp] = p.Replicas
+		if len(p.Replicas) == 0 {
+			wrong("%s has no replicas", tp)
+		}
+		count := map[int32]int{}
+		for _, b := range p.Replicas {
+			if count[b]++; count[b] == 2 {
+				wrong("%s names broker %d twice", tp, b)
+			}
+		}
+		if len(p.LogDirs) > 0 && len(p.LogDirs) != len(p.Replicas) {
+			wrong("%s has %d replicas and %d log_dirs", tp, len(p.Replicas), len(p.LogDirs))
+			continue
+		}
+		for i, dir := range p.LogDirs {
+			if dir != "any" {
+				out.Dirs[ReplicaPlace{tp, p.Replicas[i]}] = dir
+			}
+		}
+	}
+	return out
+}
+
+// CheckPlan returns the plan's partitions as they are now, or every error in the plan, so that a bad plan moves nothing.
+// A broker that is down still counts as known if it has a replica.
+func CheckPlan(ctx context.Context, c ops.Client, plan Reassignment) ([]PartitionRow, error) {
+	all, err := PartitionRows(ctx, c, nil, true)
+	if err != nil {
+		return nil, err
+	}
+	brokers, err := c.Brokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range all {
+		brokers = append(brokers, Without(r.Replicas, brokers)...)
+	}
+	have, mistakes := RowsByPlace(all), slices.Clone(plan.Mistakes)
+	var rows []PartitionRow
+	for _, tp := range ops.SortedPlaces(plan.Replicas) {
+		r, ok := have[tp]
+		if !ok {
+			mistakes = append(mistakes, ops.MissingPartition(tp))
+		}
+		for _, b := range slices.Compact(Without(plan.Replicas[tp], brokers)) {
+			mistakes = append(mistakes, fault.Invalidf("%s: Unknown broker id %d", tp, b))
+		}
+		rows = append(rows, r)
+	}
+	return rows, fault.All(mistakes...)
+}
+
+// ReplicaPlace is a replica of a partition.
+type ReplicaPlace struct {
+	ops.TopicPartition
+	Broker int32
+}
+
+// String is the replica as Kafka's tool writes it.
+func (r ReplicaPlace) String() string {
+	return fmt.Sprintf("%s-%d-%d", r.Topic, r.Partition, r.Broker)
+}

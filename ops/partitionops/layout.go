@@ -1,0 +1,138 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sort"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// LiveBrokers returns the live brokers with their racks, by id. All are open.
+func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var out []planner.Broker
+	for _, b := range resp.Brokers {
+		out = append(out, planner.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: planner.Open})
+	}
+	slices.SortFunc(out, func(a, b planner.Broker) int { return cmp.Compare(a.ID, b.ID) })
+	return out, nil
+}
+
+// readLayout describes the cluster to the planner, as it will be when the running moves have ended.
+// It uses Kafka's requests. Karst from level 3 on adds the traffic, and the brokers that are away.
+func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r planner.Request, err error) {
+	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
+		return nil, r, err
+	}
+	if rows, err = PartitionRows(ctx, c, nil, true); err != nil {
+		return nil, r, err
+	}
+	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
+	if err != nil && !errors.Is(err, ops.ErrNoBalancer) {
+		c.Warn("the plan does not know the traffic: %s", fault.Text(err))
+	}
+	for _, away := range inputs.Away {
+		r.Brokers = slices.DeleteFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == away.ID })
+		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.Closed, Away: true})
+	}
+	r.Partitions = make([]planner.Partition, len(rows))
+	for i, row := range rows {
+		r.Partitions[i] = planner.Partition{
+			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: planner.Unknown,
+			Traffic: inputs.Traffic[row.Topic],
+		}
+	}
+	if err := readSizes(ctx, c, rows, r); err != nil {
+		c.Warn("some sizes are unknown: %s", fault.Text(err))
+	}
+	return rows, r, nil
+}
+
+// readSizes fills in the disks and the sizes of the leaders' logs, as far as brokers answer. kadm
+// would put every replica into a map.
+func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner.Request) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	for _, shard := range c.Kafka.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
+		if shard.Err != nil {
+			err = cmp.Or(err, fault.About(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
+			continue
+		}
+		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
+		err = cmp.Or(err, fault.Kafka(resp.ErrorCode, nil))
+		at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == shard.Meta.NodeID })
+		if at >= 0 {
+			r.Brokers[at].Capacity, r.Brokers[at].Used = planner.Space(c.Directories(ctx, shard.Meta.NodeID, resp))
+		}
+		for _, d := range resp.Dirs {
+			for _, t := range d.Topics {
+				first := sort.Search(len(rows), func(i int) bool { return rows[i].Topic >= t.Topic })
+				for _, p := range t.Partitions {
+					i := first + int(p.Partition)
+					if i >= first && i < len(rows) && rows[i].Leader == shard.Meta.NodeID && rows[i].Topic == t.Topic &&
+						rows[i].Partition == p.Partition && !p.IsFuture {
+						r.Partitions[i].Bytes = p.Size
+					}
+				}
+			}
+		}
+	}
+	return err
+}
+
+// replicaSizes returns the sizes of the replicas of some partitions, as far as brokers answer.
+func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[ReplicaPlace]int64 {
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	dirs, _ := c.Admin.DescribeAllLogDirs(ctx, of)
+	sizes := map[ReplicaPlace]int64{}
+	dirs.Each(func(d kadm.DescribedLogDir) {
+		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			if !p.IsFuture {
+				sizes[ReplicaPlace{ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, d.Broker}] = p.Size
+			}
+		})
+	})
+	return sizes
+}
+
+// BytesLeft is what the new replicas of running moves still lack. A replica that cannot be measured
+// counts as empty. known is false if no source can.
+func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int64, known bool) {
+	running := kadm.TopicsSet{}
+	for _, m := range moves {
+		if m.Status == "running" {
+			running.Add(m.Topic, m.Partition)
+		}
+	}
+	if len(running) == 0 {
+		return 0, false
+	}
+	sizes := replicaSizes(ctx, c, running)
+	for _, m := range moves {
+		var whole int64
+		for _, id := range m.From {
+			whole = max(whole, sizes[ReplicaPlace{m.TopicPartition, id}])
+		}
+		known = known || whole > 0
+		for _, id := range m.Moved() {
+			left += max(0, whole-sizes[ReplicaPlace{m.TopicPartition, id}])
+		}
+	}
+	return left, known
+}

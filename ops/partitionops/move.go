@@ -1,0 +1,186 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// StartMoves starts reassignments and sets each move's status from the controller's answer.
+func StartMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+	return alterReplicas(ctx, c, moves, "started", func(m ReplicaMove) []int32 { return m.To })
+}
+
+// RequestCancel is like StartMoves. It returns when the controller has answered.
+func RequestCancel(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+	return alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
+}
+
+// CancelMoves is RequestCancel, and waits until all brokers show the old replicas.
+// A move that completed first keeps its new replicas and is an error.
+func CancelMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+	err := RequestCancel(ctx, c, moves)
+	for i, m := range moves {
+		if m.Status == "cancelled" {
+			moves[i].To = m.From
+		}
+	}
+	return fault.All(err, waitForReplicas(ctx, c, moves, "cancelled"))
+}
+
+func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, success string,
+	target func(ReplicaMove) []int32,
+) error {
+	req := kadm.AlterPartitionAssignmentsReq{}
+	for i, m := range moves {
+		req.Assign(m.Topic, m.Partition, target(m))
+		moves[i].Status = "failed"
+	}
+	resp, err := c.Admin.AlterPartitionAssignments(ctx, req)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for i, m := range moves {
+		r, ok := resp[m.Topic][m.Partition]
+		err := fault.Item(ok, fault.WithMessage(r.Err, r.ErrMessage), nil)
+		if err == nil {
+			moves[i].Status = success
+		}
+		errs = append(errs, fault.About(m.String(), err))
+	}
+	return fault.All(errs...)
+}
+
+// WaitForMoves waits until every move that has not failed has its new replicas, and updates the
+// statuses. It calls progress at each look.
+func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progress func(left int)) error {
+	w := moveWatch{moves: moves, stopped: map[ops.TopicPartition]time.Time{}}
+	left, said := len(moves), time.Now()
+	for {
+		rows, err := PartitionRows(ctx, c, nil, true)
+		if err == nil {
+			left = w.update(RowsByPlace(rows), time.Now())
+		} else if fault.IsDenied(err) {
+			return err // other errors pass: a long move outlives controllers and connections
+		}
+		if left == 0 {
+			return fault.All(append(w.errs, waitForReplicas(ctx, c, moves, "done"))...)
+		}
+		if err != nil && time.Since(said) > 10*time.Second {
+			said = time.Now()
+			c.Warn("%s", fault.Text(err))
+		}
+		progress(left)
+		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
+			late := &fault.Error{
+				Kind: fault.Timeout,
+				Text: fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue",
+					left, len(moves), c.Timeout),
+				Advice: "`kctl partition reassign --status --wait --timeout 1h` waits longer",
+			}
+			stalled := slices.DeleteFunc(slices.Clone(moves), func(m ReplicaMove) bool { return m.Status != waiting })
+			if len(stalled) > 0 {
+				late.Text, late.Advice = late.Text+", but "+withoutLeader(stalled), leaderAdvice
+			}
+			return fault.All(append(w.errs, late)...)
+		}
+	}
+}
+
+// moveWatch follows moves to their end. A move that no longer runs is not necessarily done: someone may have cancelled it.
+type moveWatch struct {
+	moves []ReplicaMove
+	// stopped is when a move was first seen neither running nor complete. One look proves nothing, since a broker's
+	// metadata may be stale.
+	stopped map[ops.TopicPartition]time.Time
+	errs    []error
+}
+
+// update returns the number of moves that have not ended.
+func (w *moveWatch) update(rows map[ops.TopicPartition]PartitionRow, now time.Time) (left int) {
+	for i := range w.moves {
+		m := &w.moves[i]
+		r, since := rows[m.TopicPartition], w.stopped[m.TopicPartition]
+		switch {
+		case m.Status == "done" || m.Status == "failed":
+		case r.Moving():
+			m.Status = "running"
+			if r.Leader < 0 {
+				m.Status = waiting
+			}
+			delete(w.stopped, m.TopicPartition)
+			left++
+		case slices.Equal(r.Replicas, m.To):
+			m.Status = "done"
+		case since.IsZero():
+			w.stopped[m.TopicPartition] = now
+			left++
+		case now.Sub(since) < ops.FailoverTimeout:
+			left++
+		default:
+			m.Status = "failed"
+			w.errs = append(w.errs, &fault.Error{
+				Kind: fault.Conflict,
+				Text: fmt.Sprintf("%s: the move to %s was cancelled or replaced; replicas now: %s", m, humanize.IDs(m.To),
+					cmp.Or(humanize.IDs(r.Replicas), "none")),
+			})
+		}
+	}
+	return left
+}
+
+// waitForReplicas waits until every broker shows the new replicas of the moves with the given status.
+func waitForReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, status string) error {
+	want, topics := map[ops.TopicPartition][]int32{}, map[string]bool{}
+	for _, m := range moves {
+		if m.Status == status {
+			want[m.TopicPartition], topics[m.Topic] = m.To, true
+		}
+	}
+	if len(want) == 0 {
+		return nil
+	}
+	return c.WaitEverywhere(ctx, "the new replicas", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := ops.MetadataOf(ctx, b, slices.Sorted(maps.Keys(topics)))
+		if err != nil {
+			return false, err
+		}
+		return !slices.ContainsFunc(PartitionsIn(resp.Topics), func(r PartitionRow) bool {
+			to, moved := want[r.TopicPartition]
+			return moved && !slices.Equal(r.Replicas, to)
+		}), nil
+	})
+}
+
+// RunningMoves returns the running moves of the given partitions, or of all if only is empty.
+func RunningMoves(ctx context.Context, c ops.Client, only map[string][]int32) ([]ReplicaMove, error) {
+	running, err := ListReassignments(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	var out []ReplicaMove
+	for tp, r := range running {
+		if wanted, named := only[tp.Topic]; len(only) > 0 && (!named || len(wanted) > 0 && !slices.Contains(wanted, tp.Partition)) {
+			continue
+		}
+		out = append(out, ReplicaMove{tp, Without(r.Replicas, r.AddingReplicas), Without(r.Replicas, r.RemovingReplicas), "running"})
+	}
+	slices.SortFunc(out, func(a, b ReplicaMove) int { return a.Compare(b.TopicPartition) })
+	return out, nil
+}

@@ -1,0 +1,81 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrNoThrottle refuses a throttle on Apache Kafka, or on brokers of level 2 or less.
+var ErrNoThrottle error = &fault.Error{
+	Kind: fault.Precondition, Text: "nothing was moved: this throttle needs Karst at cluster level 3",
+	Advice: "`kctl kafka-reassign-partitions --execute --throttle` works on every cluster",
+}
+
+// ParseThrottle reads bytes per second, such as 50MiB/s or 50MiB. The empty text is 0: no throttle.
+func ParseThrottle(text string) (int64, error) {
+	if text = strings.TrimSpace(text); text == "" {
+		return 0, nil
+	}
+	rate, _, ok := humanize.ParseSize(strings.TrimSuffix(text, "/s"))
+	if !ok || rate < private.MinThrottle {
+		return 0, &fault.Error{
+			Kind: fault.Invalid, Text: fmt.Sprintf("the throttle %q is not a rate of 1KiB/s or more, such as 50MiB/s", text),
+		}
+	}
+	return rate, nil
+}
+
+// StartThrottled is StartMoves with a limit on the bytes per second that each broker sends and
+// fetches; 0 is none. The controller takes the throttle off when the moves end.
+func StartThrottled(ctx context.Context, c ops.Client, moves []ReplicaMove, throttle int64) error {
+	if throttle == 0 {
+		return StartMoves(ctx, c, moves)
+	}
+	for i := range moves {
+		moves[i].Status = "failed"
+	}
+	b, err := c.BrokerWith(ctx, private.StartMovesKey, ErrNoThrottle)
+	if err != nil {
+		return err
+	}
+	const perRequest = 2000 // a broker has private.Timeout for them
+	var errs []error
+	for part := range slices.Chunk(moves, perRequest) {
+		q := private.MovesRequest{Throttle: throttle}
+		for _, m := range part {
+			q.Moves = append(q.Moves, private.Move{Topic: m.Topic, Partition: m.Partition, To: m.To})
+		}
+		a, err := private.StartMoves.Call(ctx, b, q)
+		if err = cmp.Or(err, fault.Kafka(a.Code, &a.Reason)); err != nil {
+			return fault.All(append(errs, err)...)
+		}
+		for i, f := range a.Moves[:min(len(a.Moves), len(part))] {
+			if f.Code == 0 {
+				part[i].Status = "started"
+			}
+			errs = append(errs, fault.About(part[i].String(), fault.Kafka(f.Code, &f.Reason)))
+		}
+	}
+	return fault.All(errs...)
+}
+
+// LeadAfter has the preferred leaders of moved partitions lead. One that cannot yet is left to the
+// controller, which tries again by itself.
+func LeadAfter(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+	set := kadm.TopicsSet{}
+	for _, m := range moves {
+		set.Add(m.Topic, m.Partition)
+	}
+	_, err := ElectLeaders(ctx, c, kadm.ElectPreferredReplica, set)
+	return err
+}

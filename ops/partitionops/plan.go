@@ -1,0 +1,156 @@
+package partitionops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ReplicaMove is a partition whose replicas change.
+type ReplicaMove struct {
+	ops.TopicPartition
+	From, To []int32
+	Status   string
+}
+
+// Moved returns the brokers that must copy the partition.
+func (m ReplicaMove) Moved() []int32 { return Without(m.To, m.From) }
+
+// Plan has the moves of a plan. They include those that run already, so that a repeated command
+// waits for them. The sums start from the end of those.
+type Plan struct {
+	Moves   []ReplicaMove
+	Running int // of the moves
+	private.Plan
+}
+
+// PlanRebalance plans to even out the whole cluster.
+func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
+	rows, r, err := readLayout(ctx, c)
+	if err != nil {
+		return Plan{}, err
+	}
+	r.Goal = planner.Even
+	listed := map[int32]bool{}
+	for _, b := range r.Brokers {
+		if listed[b.ID] = true; b.Role != planner.Open {
+			c.Warn("broker %d is down or draining: it keeps its replicas, and gets none", b.ID)
+		}
+	}
+	for i, row := range rows { // without a broker's rack, a move might put two replicas into it
+		r.Partitions[i].Fixed = row.Leader < 0 ||
+			slices.ContainsFunc(row.Replicas, func(id int32) bool { return !listed[id] })
+	}
+	return makePlan(rows, r, func(int) bool { return true })
+}
+
+// Placement says where the replicas of some partitions may be.
+type Placement struct {
+	Only     map[string][]int32 // as for ChosenPartitions
+	To       []int32            // they are spread over these brokers; empty: they stay where they may
+	AwayFrom []int32
+	Factor   int // 0: as many replicas as each has
+}
+
+// PlanReassign plans to place partitions. They also leave the brokers that are down.
+func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, error) {
+	rows, r, err := readLayout(ctx, c)
+	if err != nil {
+		return Plan{}, err
+	}
+	for _, id := range want.To {
+		r.Goal = planner.Spread
+		if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id && b.Role == planner.Open }) {
+			return Plan{}, &fault.Error{
+				Kind: fault.NotFound, Text: fmt.Sprintf("there is no live broker %d that takes replicas", id),
+			}
+		}
+	}
+	named, err := ChosenPartitions(ctx, c, want.Only)
+	if err != nil {
+		return Plan{}, err
+	}
+	chosen := RowsByPlace(named)
+	for i, row := range rows {
+		_, ok := chosen[row.TopicPartition]
+		r.Partitions[i].Fixed, r.Partitions[i].Factor = !ok, want.Factor
+		for _, id := range row.Replicas {
+			if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id }) {
+				r.Brokers = append(r.Brokers, planner.Broker{ID: id, Away: true})
+			}
+		}
+	}
+	live, err := LiveBrokers(ctx, c)
+	if err != nil {
+		return Plan{}, err
+	}
+	for i, b := range r.Brokers {
+		if len(want.To) > 0 && !slices.Contains(want.To, b.ID) || slices.Contains(want.AwayFrom, b.ID) ||
+			!slices.ContainsFunc(live, func(l planner.Broker) bool { return l.ID == b.ID }) {
+			r.Brokers[i].Role = planner.Leaving
+		}
+	}
+	return makePlan(rows, r, func(i int) bool { return !r.Partitions[i].Fixed })
+}
+
+// makePlan needs the rows in the order of the request's partitions.
+func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool) (Plan, error) {
+	planned, err := planner.Make(r)
+	if _, ok := errors.AsType[*planner.FitError](err); ok {
+		err = &fault.Error{
+			Kind: fault.Precondition, Text: err.Error(), Advice: "allow more brokers, or fewer replicas with -r",
+		}
+	}
+	if err != nil {
+		return Plan{}, err
+	}
+	plan, moves := Plan{Plan: planned.Summary}, planned.Moves
+	for i, row := range rows {
+		to := r.Partitions[i].Replicas
+		if len(moves) > 0 && moves[0].Topic == row.Topic && moves[0].Index == row.Partition {
+			to, moves = moves[0].To, moves[1:]
+		}
+		if chosen(i) {
+			if plan.Moves = AppendMove(plan.Moves, row, to); row.Moving() {
+				plan.Running++
+			}
+		}
+	}
+	return plan, nil
+}
+
+// AppendMove adds a move unless the partition is already there. One that is still on its way is
+// added, so that a repeated command waits for it.
+func AppendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
+	if !r.Moving() && slices.Equal(to, r.Replicas) {
+		return moves
+	}
+	return append(moves, ReplicaMove{r.TopicPartition, r.Origin(), to, "planned"})
+}
+
+// Describe says what a plan copies, and how long that takes at a throttle; 0 is none.
+func Describe(p private.Plan, throttle int64) string {
+	text := fmt.Sprintf("%s to change, %s to copy in %s", humanize.Count(p.Partitions, "partition"),
+		humanize.Size(p.Bytes), humanize.Count(p.Replicas, "replica"))
+	if p.Replicas > 0 && throttle == 0 {
+		text += ", at full speed"
+	} else if p.Replicas > 0 {
+		d, ends := planner.Duration(p, throttle)
+		text += fmt.Sprintf(": about %s at %s/s", humanize.Duration(max(d, time.Second)), humanize.Size(throttle))
+		if !ends {
+			text += ", but only once producers write less than that; lately they wrote more"
+		}
+	}
+	if p.Estimated > 0 {
+		text += fmt.Sprintf(". Sizes are unknown for %s, and estimated", humanize.Count(p.Estimated, "partition"))
+	}
+	return text
+}

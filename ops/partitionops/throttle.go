@@ -1,0 +1,77 @@
+package partitionops
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops"
+)
+
+// A throttle has two halves (KIP-73): brokers have rates, and each topic lists the replicas that
+// they apply to, as partition:broker. Set both before a move starts, or it begins at full speed.
+const (
+	LeaderRate       = "leader.replication.throttled.rate"
+	FollowerRate     = "follower.replication.throttled.rate"
+	DirRate          = "replica.alter.log.dirs.io.max.bytes.per.second"
+	LeaderReplicas   = "leader.replication.throttled.replicas"
+	FollowerReplicas = "follower.replication.throttled.replicas"
+)
+
+// Copy holds the brokers that a moving partition is copied from and to.
+type Copy struct{ From, To []int32 }
+
+// Copies holds a Copy for each moving partition.
+type Copies map[ops.TopicPartition]Copy
+
+// Add includes a move. Add running moves first: a move that replaces one has the same sources.
+func (all Copies) Add(moves ...ReplicaMove) {
+	for _, m := range moves {
+		c, moving := all[m.TopicPartition]
+		if !moving {
+			c.From = m.From
+		}
+		c.To = slices.Concat(c.To, Without(m.To, slices.Concat(c.From, c.To)))
+		all[m.TopicPartition] = c
+	}
+}
+
+// Brokers returns all sources and destinations, sorted.
+func (all Copies) Brokers() (ids []int32) {
+	for _, c := range all {
+		ids = append(append(ids, c.From...), c.To...)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// Lists returns the changes that put the replicas on their topics' lists. Set replaces
+// a list, as Kafka's tool does; Append keeps what is on it.
+func (all Copies) Lists(op kmsg.IncrementalAlterConfigOp) (changes []ops.Alteration) {
+	leaders, followers := map[string][]string{}, map[string][]string{}
+	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {
+		for _, id := range ids {
+			to[tp.Topic] = append(to[tp.Topic], fmt.Sprintf("%d:%d", tp.Partition, id))
+		}
+	}
+	for tp, c := range all {
+		pairs(leaders, tp, c.From)
+		pairs(followers, tp, c.To)
+	}
+	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
+		list := func(key string, pairs []string) ops.Alteration {
+			slices.Sort(pairs)
+			return ops.Alteration{Resource: ops.TopicResource(topic), Key: key, To: new(strings.Join(pairs, ",")), Op: op}
+		}
+		changes = append(changes, list(LeaderReplicas, leaders[topic]), list(FollowerReplicas, followers[topic]))
+	}
+	return changes
+}
+
+// Rates returns the changes that limit a broker's throttled replication in both directions.
+func Rates(broker ops.Resource, bytesPerSecond int64) []ops.Alteration {
+	return broker.Set(fmt.Sprint(bytesPerSecond), LeaderRate, FollowerRate)
+}

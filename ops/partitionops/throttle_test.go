@@ -1,0 +1,38 @@
+package partitionops
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops"
+)
+
+func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
+	move := func(partition int32, from, to []int32) ReplicaMove {
+		return ReplicaMove{TopicPartition: ops.TopicPartition{Topic: "t", Partition: partition}, From: from, To: to}
+	}
+	copies := Copies{}
+	copies.Add(move(0, []int32{1, 2}, []int32{2, 3}), move(1, []int32{2}, []int32{4}))
+	copies.Add(move(0, []int32{1, 2, 3}, []int32{3, 5})) // replaces the first, so 3 is no source yet
+	var got []string
+	for _, a := range copies.Lists(kmsg.IncrementalAlterConfigOpSet) {
+		got = append(got, fmt.Sprint(a.Resource, " ", a.Key, "=", *a.To))
+	}
+	want := []string{"topic t " + LeaderReplicas + "=0:1,0:2,1:2", "topic t " + FollowerReplicas + "=0:3,0:5,1:4"}
+	if !slices.Equal(got, want) || !slices.Equal(copies.Brokers(), []int32{1, 2, 3, 4, 5}) {
+		t.Error(got, copies.Brokers())
+	}
+}
+
+func TestReplicaThatAMoveAddsIsNoReasonForAnAlert(t *testing.T) {
+	p := PartitionRow{Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2}, Adding: []int32{3}}
+	if p.UnderReplicated() {
+		t.Error("under-replicated with all its old replicas in sync")
+	}
+	if p.ISR = p.ISR[:1]; !p.UnderReplicated() {
+		t.Error("not under-replicated without an old replica")
+	}
+}

@@ -1,0 +1,302 @@
+package recordops
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/ops/schemaops"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Codec decodes and encodes records by their schemas. It asks the registry only when a record
+// names one, and is for one goroutine. A nil Codec decodes nothing.
+type Codec struct {
+	// Claim, if set, is asked for the memory that encoding one key or value takes.
+	Claim func(bytes int) (memory.Claim, error)
+
+	registry *schemaops.Client
+	failures map[schemaName]failure
+	guesses  map[string]int // by topic: ids that numbers seemed to name
+	recent   [2]found       // spares most records the registry client's lock and timer
+}
+
+// NewCodec asks nothing yet.
+func NewCodec(r *schemaops.Client) *Codec {
+	return &Codec{registry: r, failures: map[schemaName]failure{}, guesses: map[string]int{}}
+}
+
+type schemaName struct {
+	id          int32
+	guid        [16]byte
+	topic, part string // an id may be that of the subject's context
+}
+
+type found struct {
+	name schemaName
+	target
+}
+
+// failure is kept for a moment, so that a million records do not ask a million times.
+type failure struct {
+	err   error
+	until time.Time
+}
+
+const (
+	lookupTime  = 8 * time.Second // outlasts the loss of a broker
+	failureTime = 10 * time.Second
+	maxFailures = 1000
+	// maxGuesses is how many ids may be absent before a topic's 8 bytes are numbers unasked.
+	// Millisecond times, for one, begin with 0 and "name" another id every few hours.
+	maxGuesses = 32
+)
+
+// part is the key or the value.
+type part struct{ name, header string }
+
+var keyPart, valuePart = part{"key", schema.KeyHeader}, part{"value", schema.ValueHeader}
+
+func (p part) subject(topic string) string { return topic + "-" + p.name }
+
+// headerIn returns the header that names the part's schema, or nil.
+func (p part) headerIn(r *kgo.Record) (value []byte) {
+	for _, h := range r.Headers {
+		if h.Key == p.header {
+			value = h.Value
+		}
+	}
+	return value
+}
+
+// Field is the key or the value of a record.
+type Field struct {
+	Raw  []byte
+	JSON []byte // what its schema makes of it; nil if it names none, or with Err
+	Err  error  // why it was not decoded although it names a schema
+
+	by      target
+	doc     []byte
+	checked bool // doc is known
+}
+
+// Schema describes what decoded the field. Message is empty unless the type is Protobuf.
+func (f *Field) Schema() (id int32, t schema.Type, message string) {
+	return f.by.id, f.by.schema.Type(), f.by.message
+}
+
+// Number returns the 64-bit integer in 8 bytes that are not text and have no schema.
+func (f *Field) Number() (int64, bool) {
+	if f.JSON != nil || f.Err != nil || !isLong(f.Raw) {
+		return 0, false
+	}
+	return int64(binary.BigEndian.Uint64(f.Raw)), true
+}
+
+func isLong(data []byte) bool { return len(data) == 8 && !IsText(data) }
+
+// IsText reports whether data is UTF-8 that is not better shown as hex. Tabs, line ends and the
+// escapes of coloured logs are text.
+func IsText(data []byte) bool {
+	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool {
+		return r < ' ' && !unicode.IsSpace(r) && r != '\x1b'
+	})
+}
+
+// Shown is the field as people see and search it: decoded, a number's digits, or as it is.
+func (f *Field) Shown() []byte {
+	if f.JSON != nil {
+		return f.JSON
+	}
+	if n, ok := f.Number(); ok {
+		return strconv.AppendInt(nil, n, 10)
+	}
+	return f.Raw
+}
+
+// find returns the values at a path. Text that is no JSON is a string, and has no fields.
+func (f *Field) find(steps []string) [][]byte {
+	if !f.checked {
+		if f.doc, f.checked = f.JSON, true; f.doc == nil {
+			f.doc = Document(f.Shown())
+		}
+	}
+	if f.doc == nil && len(steps) == 0 && f.Raw != nil && IsText(f.Raw) {
+		return [][]byte{AppendString(nil, f.Raw)}
+	}
+	return descend(nil, f.doc, steps, maxPathDepth)
+}
+
+// View is a record whose key and value are decoded at their first use.
+type View struct {
+	ctx              context.Context
+	codec            *Codec
+	record           *kgo.Record
+	key, value       Field
+	hasKey, hasValue bool
+}
+
+// View begins to look at a record. ctx bounds its questions to the registry.
+func (c *Codec) View(ctx context.Context, r *kgo.Record) *View {
+	return &View{ctx: ctx, codec: c, record: r}
+}
+
+// Record is the record as it is stored.
+func (v *View) Record() *kgo.Record { return v.record }
+
+// Key never fails: a key that cannot be decoded has the cause.
+func (v *View) Key() *Field {
+	if !v.hasKey {
+		v.key.Raw, v.hasKey = v.record.Key, true
+		v.decode(&v.key, keyPart)
+	}
+	return &v.key
+}
+
+// Value is as Key.
+func (v *View) Value() *Field {
+	if !v.hasValue {
+		v.value.Raw, v.hasValue = v.record.Value, true
+		v.decode(&v.value, valuePart)
+	}
+	return &v.value
+}
+
+// Decoded returns a copy of the record with JSON in place of what has a schema.
+func (v *View) Decoded() *kgo.Record {
+	r := *v.record
+	if doc := v.Key().JSON; doc != nil {
+		r.Key = doc
+	}
+	if doc := v.Value().JSON; doc != nil {
+		r.Value = doc
+	}
+	return &r
+}
+
+// err is the cause of a failure among the parts that were used.
+func (v *View) err() error { return cmp.Or(v.value.Err, v.key.Err) }
+
+func (v *View) decode(f *Field, p part) {
+	if v.codec == nil || f.Raw == nil {
+		return
+	}
+	header := p.headerIn(v.record)
+	frame, err := schema.Split(header, f.Raw)
+	if errors.Is(err, schema.ErrNoFrame) {
+		return
+	}
+	// A 64-bit number below 2^56 looks like a prefix. The first 24 bits of one below 2^24 name id 0.
+	guess := header == nil && len(f.Raw) == 8
+	if guess && (frame.ID == 0 || v.codec.guesses[v.record.Topic] >= maxGuesses) {
+		return
+	}
+	failures := len(v.codec.failures)
+	if err == nil {
+		f.by, err = v.codec.named(v.ctx, frame, p, v.record.Topic)
+	}
+	if err == nil {
+		f.JSON, err = f.by.decode(frame, header != nil)
+	}
+	if err == nil || !guess || f.by.schema == nil && !isAbsent(err) {
+		f.Err = err
+	} else if len(v.codec.failures) > failures {
+		v.codec.guesses[v.record.Topic]++
+	}
+}
+
+// isAbsent reports whether the user can know of no such schema, as opposed to a passing failure.
+func isAbsent(err error) bool {
+	code := schemaops.Code(err)
+	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
+}
+
+func (c *Codec) named(ctx context.Context, f schema.Frame, p part, topic string) (target, error) {
+	name := schemaName{f.ID, f.GUID, topic, p.name}
+	for i := range c.recent {
+		if c.recent[i].name == name {
+			return c.recent[i].target, nil
+		}
+	}
+	if known, ok := c.failures[name]; ok && time.Now().Before(known.until) {
+		return target{}, known.err
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	defer cancel()
+	parsed, err := c.registry.ParsedFrame(ctx, f, p.subject(topic))
+	if err == nil {
+		c.recent = [2]found{{name, target{id: parsed.Version.ID, schema: parsed.Schema}}, c.recent[0]}
+		return c.recent[0].target, nil
+	}
+	if f.ByGUID {
+		err = fmt.Errorf("schema %s: %w", schema.FormatGUID(f.GUID), err)
+	} else {
+		err = fmt.Errorf("schema id %d: %w", f.ID, err)
+	}
+	if len(c.failures) >= maxFailures {
+		clear(c.failures)
+	}
+	c.failures[name] = failure{err, time.Now().Add(failureTime)}
+	return target{}, err
+}
+
+// target is a schema, and the way in which records name it.
+type target struct {
+	id       int32
+	schema   schema.Schema
+	message  string
+	inHeader bool // the record has a header for it, and no prefix
+	standard bool // see Choice
+}
+
+// decode notes the message and the way of naming in t.
+func (t *target) decode(f schema.Frame, inHeader bool) (doc []byte, err error) {
+	payload, err := f.Payload(t.schema.Type())
+	if err == nil {
+		doc, err = t.schema.Decode(payload)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("schema id %d: %w", t.id, err)
+	}
+	if t.inHeader = inHeader; t.schema.Type() == schema.Protobuf {
+		t.message = t.schema.RecordName(payload.Message)
+	}
+	return doc, nil
+}
+
+// AppendDecodedJSON is AppendJSON with the decoded key and value. Encoder.ParseJSON reads it back.
+// It adds value_schema_id and for Protobuf value_message, or value_error beside a value that stays
+// raw; and the same for the key.
+func AppendDecodedJSON(b []byte, v *View) []byte {
+	b = appendField(appendPosition(b, v.record), keyPart, v.Key())
+	b = AppendHeaders(append(b, `,"headers":`...), v.record.Headers)
+	return append(appendField(b, valuePart, v.Value()), '}')
+}
+
+func appendField(b []byte, p part, f *Field) []byte {
+	name := func(suffix string) []byte {
+		return append(append(append(append(b, `,"`...), p.name...), suffix...), `":`...)
+	}
+	if f.JSON == nil {
+		if b = AppendBytes(name(""), f.Raw); f.Err != nil {
+			b = AppendString(name("_error"), bytes.ToValidUTF8([]byte(f.Err.Error()), nil))
+		}
+		return b
+	}
+	b = append(name(""), f.JSON...)
+	if b = strconv.AppendInt(name("_schema_id"), int64(f.by.id), 10); f.by.message != "" {
+		b = AppendString(name("_message"), []byte(f.by.message))
+	}
+	return b
+}

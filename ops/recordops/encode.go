@@ -1,0 +1,230 @@
+package recordops
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// ChoiceGrammar lists the ways to choose a schema.
+const ChoiceGrammar = "latest, a version, or id:N"
+
+// Choice says by which schemas to encode. Versions are those of the subjects TOPIC-key and
+// TOPIC-value. A part without a choice stays as it is.
+type Choice struct {
+	Key, Value string
+	Message    string // of a Protobuf value; empty: the first
+	KeyMessage string
+	Standard   bool // the JSON is the format's own, as clients of the REST Proxy send it
+}
+
+// Encoder turns JSON into records of one topic. It is for one goroutine.
+type Encoder struct {
+	codec      *Codec
+	topic      string
+	key, value target // without a schema where none is chosen
+}
+
+// Encoder looks up the chosen schemas, so that all records get the same version.
+func (c *Codec) Encoder(ctx context.Context, topic string, choice Choice) (e *Encoder, err error) {
+	e = &Encoder{codec: c, topic: topic}
+	if e.key, err = e.choose(ctx, keyPart, choice.Key, choice.KeyMessage); err != nil {
+		return nil, fault.About("key schema", err)
+	}
+	if e.value, err = e.choose(ctx, valuePart, choice.Value, choice.Message); err != nil {
+		return nil, fault.About("value schema", err)
+	}
+	e.key.standard, e.value.standard = choice.Standard, choice.Standard
+	return e, nil
+}
+
+func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t target, err error) {
+	digits, byID := strings.CutPrefix(choice, "id:")
+	n, notNumber := strconv.ParseUint(digits, 10, 31)
+	switch {
+	case choice == "" && message == "":
+		return t, nil
+	case choice == "":
+		return t, fault.Invalidf("a message is named, but no schema: want %s", ChoiceGrammar)
+	case choice != "latest" && (notNumber != nil || n == 0 && !byID):
+		return t, fault.Invalidf("%.40q: want %s", choice, ChoiceGrammar)
+	case byID:
+		t, err = e.codec.named(ctx, schema.Frame{ID: int32(n)}, p, e.topic)
+	default:
+		parsed, err := e.codec.registry.ParsedVersion(ctx, p.subject(e.topic), cmp.Or(int32(n), state.Latest))
+		if err != nil {
+			return t, err
+		}
+		t.id, t.schema = parsed.Version.ID, parsed.Schema
+	}
+	if t.message = message; err == nil && message != "" && t.schema.Type() != schema.Protobuf {
+		return t, fault.Invalidf("only Protobuf has messages, and schema id %d is %s", t.id, t.schema.Type())
+	}
+	return t, err
+}
+
+// EncodesValues reports whether a schema is chosen for values.
+func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
+
+// Encode replaces the JSON in a record's key and value where a schema is chosen. Null stays null.
+// The error is fault.Invalid, and names the field.
+func (e *Encoder) Encode(r *kgo.Record) (err error) {
+	if e.key.schema != nil && r.Key != nil {
+		if r.Key, err = e.counted(e.key.encodeKey, r.Key); err != nil {
+			return fault.About("key", err)
+		}
+		keyPart.dropHeader(r)
+	}
+	if e.value.schema != nil && r.Value != nil {
+		if r.Value, err = e.counted(e.value.encode, r.Value); err != nil {
+			return fault.About("value", err)
+		}
+		valuePart.dropHeader(r)
+	}
+	return nil
+}
+
+// counted encodes under a claim. The registry is not asked meanwhile, because it claims memory too.
+func (e *Encoder) counted(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
+	if e.codec.Claim == nil {
+		return encode(doc)
+	}
+	need, err := schema.CheckValues(doc)
+	if err != nil {
+		return nil, fault.Invalidf("%s", err)
+	}
+	claim, err := e.codec.Claim(need)
+	if err != nil {
+		return nil, err
+	}
+	defer claim.Release()
+	return encode(doc)
+}
+
+// dropHeader removes what would win over a new prefix.
+func (p part) dropHeader(r *kgo.Record) {
+	r.Headers = slices.DeleteFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == p.header })
+}
+
+func (t target) encode(doc []byte) (_ []byte, err error) {
+	var payload schema.Payload
+	if s, ok := t.schema.(schema.Standard); ok && t.standard {
+		payload, err = s.EncodeStandard(doc)
+	} else {
+		payload, err = t.schema.Encode(doc, t.message)
+	}
+	switch {
+	case err != nil:
+		return nil, fault.Invalidf("%s", err)
+	case t.inHeader:
+		return append([]byte{}, payload.Bytes...), nil // empty is not null
+	}
+	return schema.Join(t.id, payload), nil
+}
+
+// encodeKey also takes a string without its quotes, which is how people write a key.
+func (t target) encodeKey(text []byte) ([]byte, error) {
+	encoded, err := t.encode(text)
+	if err != nil && bytes.IndexAny(text, `{["`) != 0 && IsText(text) {
+		if quoted, err := t.encode(AppendString(nil, text)); err == nil {
+			return quoted, nil
+		}
+	}
+	return encoded, err
+}
+
+// given is what a line says about its key or its value.
+type given struct {
+	json    json.RawMessage
+	id      *int32 // the part is decoded
+	message string
+	failed  bool // it is raw, because it could not be decoded
+}
+
+func (g *given) set(suffix string, raw json.RawMessage) error {
+	switch suffix {
+	case "":
+		g.json = raw
+	case "_error":
+		g.failed = true
+	case "_message":
+		if json.Unmarshal(raw, &g.message) != nil {
+			return errors.New("want a string")
+		}
+	case "_schema_id":
+		if json.Unmarshal(raw, &g.id) != nil {
+			return errors.New("want a schema's id")
+		}
+	}
+	return nil
+}
+
+// ParseJSON reads a line of AppendJSON where no registry is at hand.
+func ParseJSON(line []byte) (*kgo.Record, error) {
+	return new(Encoder).ParseJSON(context.Background(), line)
+}
+
+// ParseJSON reads a line of AppendJSON or AppendDecodedJSON. A key or value is encoded by the
+// chosen schema, else by the one that the line names. Partition is -1 if the line names none, and
+// Timestamp is zero likewise. Unless the registry fails, the error is fault.Invalid.
+func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, error) {
+	r, key, value, err := parseLine(line)
+	if err != nil {
+		return nil, fault.Invalidf("%s", err)
+	}
+	if r.Key, err = e.bytesOf(ctx, r, keyPart, key); err != nil {
+		return nil, fault.About("key", err)
+	}
+	if r.Value, err = e.bytesOf(ctx, r, valuePart, value); err != nil {
+		return nil, fault.About("value", err)
+	}
+	return r, nil
+}
+
+func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g given) (data []byte, err error) {
+	t := e.value
+	if p == keyPart {
+		t = e.key
+	}
+	// Beside an id, null is what a schema has decoded, and no tombstone.
+	if g.json == nil || g.failed || g.id == nil && (t.schema == nil || string(g.json) == "null") {
+		if data, err = bytesFromJSON(g.json); err != nil {
+			return nil, fault.Invalidf("%s", err)
+		}
+		return data, nil
+	}
+	if t.schema != nil {
+		p.dropHeader(r)
+	} else if t, err = e.namedByLine(ctx, r, p, *g.id); err != nil {
+		return nil, err
+	}
+	t.message = cmp.Or(t.message, g.message)
+	return e.counted(t.encode, g.json)
+}
+
+// namedByLine finds the schema as a consumer will: a header wins.
+func (e *Encoder) namedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t target, err error) {
+	if e.codec == nil {
+		return t, fault.Invalidf("it names schema id %d, and there is no registry", id)
+	}
+	frame, header := schema.Frame{ID: id}, p.headerIn(r)
+	if len(header) > 0 {
+		if frame, err = schema.Split(header, nil); err != nil {
+			return t, fault.Invalidf("%s", err)
+		}
+	}
+	t, err = e.codec.named(ctx, frame, p, e.topic)
+	t.inHeader = len(header) > 0
+	return t, err
+}

@@ -1,0 +1,171 @@
+package recordops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"hash/fnv"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// Place is where a topic's producers put a key, as far as a sample of its records shows. A reader
+// that finds nothing there must read the other partitions before it says that the key is absent.
+type Place struct {
+	Partitions []int32 // nil: all of them
+	Why        string  // a clause that says which partitions, and why; empty for a single one
+}
+
+const (
+	sampledPartitions = 8
+	sampledKeys       = 16 // at each end of a partition
+	sampleBytes       = 16 << 10
+)
+
+// Place compares the oldest and newest keys of some partitions with the usual partitioners. Kafka
+// does not record which one a producer uses, nor when partitions were added. logs are of one topic.
+func (k *Key) Place(ctx context.Context, c ops.Client, codec *Codec, logs []ops.PartitionLog) Place {
+	if len(logs) < 2 {
+		return Place{}
+	}
+	topics, err := c.Topics(ctx, []string{logs[0].Topic}, true)
+	var sample []*kgo.Record
+	if err == nil {
+		sample, err = sampleKeys(ctx, c.Kafka, topics[0].TopicID, logs)
+	}
+	if err != nil {
+		return Place{Why: fmt.Sprintf("all partitions, because no sample of their keys could be read (%s)", err)}
+	}
+	return k.placeAmong(ctx, codec, sample, len(topics[0].Partitions))
+}
+
+func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) Place {
+	if len(sample) == 0 {
+		return Place{Why: "all partitions, because no keys show how this topic is partitioned"}
+	}
+	fitting := slices.DeleteFunc(partitioners(), func(hash kgo.PartitionerHasher) bool {
+		return slices.ContainsFunc(sample, func(r *kgo.Record) bool { return hash(r.Key, count) != int(r.Partition) })
+	})
+	if len(fitting) == 0 {
+		return Place{Why: "all partitions, because no usual partitioner explains where this topic's keys are: " +
+			"partitions were added, or producers choose in other ways"}
+	}
+	var p Place
+	for _, r := range sample {
+		form, ok := k.like(codec.View(ctx, r).Key())
+		if !ok {
+			return Place{Why: "all partitions, because the bytes that the key has under its schema are not known"}
+		}
+		for _, hash := range fitting {
+			if form != nil {
+				p.Partitions = append(p.Partitions, int32(hash(form, count)))
+			}
+		}
+	}
+	if p.Partitions == nil {
+		return Place{Why: "all partitions, because the key does not fit the schema of this topic's keys"}
+	}
+	p.Partitions = slices.Compact(slices.Sorted(slices.Values(p.Partitions)))
+	numbers := strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Partitions), "[]"), " ", " and ")
+	p.Why = fmt.Sprintf("only partition %s of %d, where this topic's producers put the key", numbers, count)
+	return p
+}
+
+// partitioners are the defaults of Java (murmur2), of librdkafka (CRC-32), and of Sarama and
+// kafka-go (FNV-1a).
+func partitioners() []kgo.PartitionerHasher {
+	java := kgo.StickyKeyPartitioner(nil).ForTopic("")
+	return []kgo.PartitionerHasher{
+		func(key []byte, n int) int { return java.Partition(&kgo.Record{Key: key}, n) },
+		func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) },
+		kgo.SaramaCompatHasher(func(key []byte) uint32 {
+			h := fnv.New32a()
+			_, _ = h.Write(key) // a hash never fails
+			return h.Sum32()
+		}),
+	}
+}
+
+// sampleKeys reads at both ends of some partitions. The first is among them, because it has been
+// there longest.
+func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.PartitionLog) ([]*kgo.Record, error) {
+	logs = slices.DeleteFunc(slices.Clone(logs), func(g ops.PartitionLog) bool { return g.Start >= g.End })
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	n := min(len(logs), sampledPartitions)
+	samples, errs := make([][]*kgo.Record, 2*n), make([]error, 2*n)
+	var wg sync.WaitGroup
+	for i := range n {
+		g := logs[i*len(logs)/n]
+		g.ID = id
+		wg.Go(func() {
+			samples[i], errs[i] = keysFrom(ctx, cl, g, g.Start)
+			samples[n+i], errs[n+i] = keysFrom(ctx, cl, g, max(g.Start, g.End-sampledKeys))
+		})
+	}
+	wg.Wait()
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
+		return nil, errs[i]
+	}
+	return slices.Concat(samples...), nil
+}
+
+// keysFrom returns records with only their keys and the headers that name the keys' schemas.
+func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int64) (keys []*kgo.Record, _ error) {
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.Partition, p.FetchOffset, p.PartitionMaxBytes = g.Partition, from, sampleBytes
+	req := kmsg.NewPtrFetchRequest()
+	req.MinBytes, req.MaxWaitMillis = 1, 1000 // for archived records
+	req.Topics = []kmsg.FetchRequestTopic{
+		{Topic: g.Topic, TopicID: g.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+	}
+	resp, err := req.RequestWith(ctx, cl.Broker(int(g.Leader)))
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return nil, errNoSample
+	}
+	part := resp.Topics[0].Partitions[0]
+	if part.ErrorCode != 0 {
+		return nil, kerr.ErrorForCode(part.ErrorCode)
+	}
+	if len(part.RecordBatches) == 0 {
+		return nil, errNoSample
+	}
+	reader := batch.NewReader(maxSampledBatch)
+	defer reader.Close()
+	for b, rest, err := batch.Next(part.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+		for _ = reader.Reset(b); !b.Control() && len(keys) < sampledKeys && reader.Next(); {
+			// Partitioners disagree on empty keys.
+			if r := reader.Record(); r.Offset >= from && len(r.Key) > 0 && len(r.Key) < sampleBytes {
+				keys = append(keys, keyOnly(g, r))
+			}
+		}
+	}
+	return keys, nil
+}
+
+// maxSampledBatch bounds what is unpacked of a batch. The sample goes without the rest.
+const maxSampledBatch = 4 << 20
+
+var errNoSample = errors.New("the broker sent no records")
+
+func keyOnly(g ops.PartitionLog, r *batch.Record) *kgo.Record {
+	key := &kgo.Record{Topic: g.Topic, Partition: g.Partition, Key: slices.Clone(r.Key)}
+	for _, h := range r.Headers {
+		if string(h.Key) == keyPart.header {
+			key.Headers = []kgo.RecordHeader{{Key: keyPart.header, Value: slices.Clone(h.Value)}}
+		}
+	}
+	return key
+}

@@ -1,0 +1,46 @@
+package recordops
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// franz-go converts a record's timestamp through nanoseconds in 64 bits, which hold the years 1678
+// to 2261. Outside of them the product wraps around without an error, in both directions.
+
+// RecordTime reads the timestamp of a record in a file. A negative number is milliseconds too.
+func RecordTime(text string) (time.Time, error) {
+	if ms, err := strconv.ParseInt(text, 10, 64); err == nil && ms < 0 {
+		return time.UnixMilli(ms), CheckTimestamp(text, time.UnixMilli(ms))
+	}
+	t, err := timetext.Time(text, time.Now())
+	if err != nil {
+		return t, fault.Invalidf("%s", err)
+	}
+	return t, CheckTimestamp(text, t)
+}
+
+func CheckTimestamp(text string, t time.Time) error {
+	if t.Before(time.Unix(0, math.MinInt64)) || t.After(time.Unix(0, math.MaxInt64)) {
+		return fmt.Errorf("%s is outside the years 1678 to 2261, which can be written; "+
+			"numbers are milliseconds since 1970", text)
+	}
+	return nil
+}
+
+// RestoreTimestamps calls RestoreTimestamp for each record.
+func RestoreTimestamps(fetches kgo.Fetches) { fetches.EachRecord(RestoreTimestamp) }
+
+// RestoreTimestamp undoes the wrap-around in a fetched record, such as that of a producer that
+// wrote microseconds. 10^6 is 2^6 times an odd number, so the product keeps 58 bits of the time.
+func RestoreTimestamp(r *kgo.Record) {
+	const inverse = 0x790fb65668c26139 // of 15625, modulo 2^64
+	r.Timestamp = time.UnixMilli(int64(uint64(r.Timestamp.UnixNano())*inverse) >> 6)
+}

@@ -1,0 +1,52 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrCannotRevoke means that no broker has the request: they are Apache Kafka, or of level 2 or
+// less.
+var ErrCannotRevoke = errors.New("no broker of this cluster can end a user's connections")
+
+// Revocation is a stored revocation, with the brokers that have not confirmed it.
+type Revocation struct{ private.Revoked }
+
+// Revoke ends a principal's access on all brokers. An error means that it may not be stored.
+func (c Client) Revoke(ctx context.Context, q private.RevokeRequest) (Revocation, error) {
+	b, err := c.BrokerWith(ctx, private.RevokeKey, ErrCannotRevoke)
+	if err != nil {
+		return Revocation{}, err
+	}
+	answer, err := private.Revoke.Call(ctx, b, q)
+	if err == nil && answer.Err() != nil {
+		err = fault.Kafka(answer.Code, &answer.Reason)
+	}
+	return Revocation{answer}, err
+}
+
+// Complete reports whether no broker can still serve the principal's old logins.
+func (r Revocation) Complete() bool { return len(r.Unreached)+len(r.OlderRelease) == 0 }
+
+// Remarks names the brokers that have not confirmed, in sentences; "" if all have.
+func (r Revocation) Remarks() string {
+	var remarks []string
+	for _, group := range []struct {
+		ids  []int32
+		text string
+	}{
+		{r.Unreached, "could not be reached and may still serve the user, until it has caught up or is stopped"},
+		{r.OlderRelease, "runs an older release and keeps the user's connections open; restart or upgrade it"},
+		{r.Stopped, "is stopped, and applies the change before it serves again"},
+	} {
+		for _, id := range group.ids {
+			remarks = append(remarks, fmt.Sprintf("broker %d %s", id, group.text))
+		}
+	}
+	return strings.Join(remarks, "; ")
+}

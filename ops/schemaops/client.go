@@ -1,0 +1,254 @@
+// Package schemaops is a client of the schema registry's API, for kctl, the console and the HTTP
+// API. It reaches the brokers' registry or any other, always with the rights of one user.
+package schemaops
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/routes"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Client is safe for concurrent use. A refusal is a *fault.Error of the right kind, or matches
+// fault.ErrDenied; Code returns the API's number.
+//
+// The subject "" stands for the whole registry in settings, and ":.name:" for a context.
+type Client struct {
+	send   Transport
+	parsed cache
+}
+
+// Over returns a client with its own way to the registry.
+func Over(send Transport) *Client { return &Client{send: send} }
+
+// Code returns the API's error code in err, such as state.CodeNoSubject, or 0.
+func Code(err error) int {
+	if e, ok := errors.AsType[*state.Error](err); ok {
+		return e.Code
+	}
+	return 0
+}
+
+// call sends one call with a body, which may be nil, and decodes the answer.
+func call[A any](ctx context.Context, c *Client, method, uri string, body []byte) (answer A, err error) {
+	a, err := c.send(ctx, private.SchemaCall{Method: method, URI: uri, Body: body})
+	if err != nil {
+		return answer, err
+	}
+	if a.Status/100 != 2 {
+		return answer, refusal(a)
+	}
+	if err := json.Unmarshal(a.Body, &answer); err != nil {
+		return answer, fmt.Errorf("the answer is not that of a schema registry: %w", err)
+	}
+	return answer, nil
+}
+
+func refusal(a private.SchemaAnswer) error {
+	e := &state.Error{}
+	if json.Unmarshal(a.Body, e) != nil || e.Code == 0 || e.Message == "" {
+		e.Code, e.Message = a.Status, fmt.Sprintf("the registry answers %d %s", a.Status, http.StatusText(a.Status))
+	}
+	f := &fault.Error{Err: e}
+	switch {
+	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
+		f.Err = denied{e}
+	case e.Code == state.CodeSubjectNotDeleted || e.Code == state.CodeVersionNotDeleted ||
+		e.Code == state.CodeNotPermitted || e.Code == state.CodeReferenced || e.Code == state.CodeIncompatible:
+		f.Kind = fault.Precondition
+	case a.Status == http.StatusNotFound:
+		f.Kind = fault.NotFound
+	case a.Status/100 == 4:
+		f.Kind = fault.Invalid
+	case e.Code == state.CodeNoLeader:
+		f.Kind = fault.Timeout
+	}
+	return f
+}
+
+// denied is a refusal that matches fault.ErrDenied.
+type denied struct{ refusal *state.Error }
+
+func (d denied) Error() string   { return d.refusal.Message }
+func (d denied) Unwrap() []error { return []error{d.refusal, fault.ErrDenied} }
+
+// escape keeps proxies from taking a subject of dots for a step in the path.
+func escape(subject string) string {
+	if strings.Trim(subject, ".") == "" {
+		return strings.ReplaceAll(subject, ".", "%2E")
+	}
+	return url.PathEscape(subject)
+}
+
+func subjectPath(subject string) string { return "/subjects/" + escape(subject) }
+
+func versionPath(subject string, version int32) string {
+	if version == state.Latest {
+		return subjectPath(subject) + "/versions/latest"
+	}
+	return subjectPath(subject) + "/versions/" + strconv.Itoa(int(version))
+}
+
+func settingPath(root, subject string) string {
+	return strings.TrimSuffix(root+"/"+escape(subject), "/")
+}
+
+func flag(name string, on bool) string { return "?" + name + "=" + strconv.FormatBool(on) }
+
+func filterQuery(f state.Filter) string {
+	return flag("deleted", f.Deleted) + "&deletedOnly=" + strconv.FormatBool(f.DeletedOnly) +
+		"&latestOnly=" + strconv.FormatBool(f.LatestOnly) + "&subjectPrefix=" + url.QueryEscape(f.Prefix)
+}
+
+// version fills in the type, which other registries leave out for Avro.
+func version(v state.Version, err error) (state.Version, error) {
+	if v.Type == "" && v.Text != "" {
+		v.Type = schema.Avro
+	}
+	return v, err
+}
+
+// Subjects lists the subjects that the user may describe. The prefix state.AllContexts gives all.
+func (c *Client) Subjects(ctx context.Context, f state.Filter) ([]string, error) {
+	return call[[]string](ctx, c, http.MethodGet, "/subjects"+filterQuery(f), nil)
+}
+
+// Schemas lists the versions of those subjects, with their texts.
+func (c *Client) Schemas(ctx context.Context, f state.Filter) ([]state.Version, error) {
+	all, err := call[[]state.Version](ctx, c, http.MethodGet, "/schemas"+filterQuery(f), nil)
+	for i := range all {
+		all[i], _ = version(all[i], nil) // it returns the error that it gets
+	}
+	return all, err
+}
+
+// Versions lists the numbers of a subject's versions.
+func (c *Client) Versions(ctx context.Context, subject string, deleted bool) ([]int32, error) {
+	return call[[]int32](ctx, c, http.MethodGet, subjectPath(subject)+"/versions"+flag("deleted", deleted), nil)
+}
+
+// Version returns a version of a subject, or with state.Latest its last one.
+func (c *Client) Version(ctx context.Context, subject string, n int32, deleted bool) (state.Version, error) {
+	return version(call[state.Version](ctx, c, http.MethodGet, versionPath(subject, n)+flag("deleted", deleted), nil))
+}
+
+// ByID returns the schema of an id. hint is the subject that it is expected under, or "". Other
+// registries may leave out the subject and the version.
+func (c *Client) ByID(ctx context.Context, id int32, hint string) (state.Version, error) {
+	uri := "/schemas/ids/" + strconv.Itoa(int(id))
+	if hint != "" {
+		uri += "?subject=" + url.QueryEscape(hint)
+	}
+	v, err := version(call[state.Version](ctx, c, http.MethodGet, uri, nil))
+	v.ID = id
+	return v, err
+}
+
+// ByGUID returns the schema of a GUID, as schema.FormatGUID prints it.
+func (c *Client) ByGUID(ctx context.Context, guid string) (state.Version, error) {
+	return version(call[state.Version](ctx, c, http.MethodGet, "/schemas/guids/"+escape(guid), nil))
+}
+
+// Register adds v.Schema to v.Subject, unless that has it. v.ID and v.Version are for IMPORT mode.
+// Other registries may answer with the id alone.
+func (c *Client) Register(ctx context.Context, v state.Version, normalize bool) (state.Version, error) {
+	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema})
+	uri := subjectPath(v.Subject) + "/versions" + normalizing(normalize)
+	return version(call[state.Version](ctx, c, http.MethodPost, uri, body))
+}
+
+// Lookup returns the live version of a subject that has a schema.
+func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, normalize bool) (state.Version, error) {
+	uri := subjectPath(subject) + normalizing(normalize)
+	return version(call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s)))
+}
+
+// normalizing leaves the choice to the subject's settings unless on is set.
+func normalizing(on bool) string {
+	if on {
+		return flag("normalize", true)
+	}
+	return ""
+}
+
+// Check compares a schema with one version, or for version 0 as a registration would.
+func (c *Client) Check(ctx context.Context, subject string, n int32, s state.Schema) (routes.Compatibility, error) {
+	path := subjectPath(subject) + "/versions"
+	if n != 0 {
+		path = versionPath(subject, n)
+	}
+	return call[routes.Compatibility](ctx, c, http.MethodPost, "/compatibility"+path+flag("verbose", true), state.JSON(s))
+}
+
+// Delete deletes one version, or for version 0 the subject. It returns the deleted versions.
+func (c *Client) Delete(ctx context.Context, subject string, n int32, permanent bool) ([]int32, error) {
+	if n == 0 {
+		return call[[]int32](ctx, c, http.MethodDelete, subjectPath(subject)+flag("permanent", permanent), nil)
+	}
+	n, err := call[int32](ctx, c, http.MethodDelete, versionPath(subject, n)+flag("permanent", permanent), nil)
+	if err != nil {
+		return nil, err
+	}
+	return []int32{n}, nil
+}
+
+// Config returns a subject's own settings, or with inherited those in force.
+func (c *Client) Config(ctx context.Context, subject string, inherited bool) (state.Config, error) {
+	uri := settingPath("/config", subject) + flag("defaultToGlobal", inherited)
+	return call[state.Config](ctx, c, http.MethodGet, uri, nil)
+}
+
+// SetConfig sets the fields that are not zero.
+func (c *Client) SetConfig(ctx context.Context, subject string, set state.Config) error {
+	update := routes.ConfigUpdate{Compatibility: set.Level, Config: set}
+	update.Level = ""
+	_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", subject), state.JSON(update))
+	return err
+}
+
+// DeleteConfig removes a subject's own settings.
+func (c *Client) DeleteConfig(ctx context.Context, subject string) error {
+	_, err := call[json.RawMessage](ctx, c, http.MethodDelete, settingPath("/config", subject), nil)
+	return err
+}
+
+// Mode returns a subject's own mode, or with inherited the one in force.
+func (c *Client) Mode(ctx context.Context, subject string, inherited bool) (state.Mode, error) {
+	uri := settingPath("/mode", subject) + flag("defaultToGlobal", inherited)
+	a, err := call[routes.ModeBody](ctx, c, http.MethodGet, uri, nil)
+	return a.Mode, err
+}
+
+// SetMode sets a mode, or for "" removes it. force allows IMPORT despite live versions.
+func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, force bool) error {
+	method, body := http.MethodPut, state.JSON(routes.ModeBody{Mode: mode})
+	if mode == "" {
+		method, body = http.MethodDelete, nil
+	}
+	_, err := call[json.RawMessage](ctx, c, method, settingPath("/mode", subject)+flag("force", force), body)
+	return err
+}
+
+// Topic describes the registry's topic. Only Karst has this call, and the next.
+func (c *Client) Topic(ctx context.Context) (private.RegistryTopic, error) {
+	return call[private.RegistryTopic](ctx, c, http.MethodGet, private.RegistryTopicPath, nil)
+}
+
+// Own adopts the registry's topic, or with owned false releases it.
+func (c *Client) Own(ctx context.Context, owned, dryRun bool) (private.RegistryTopic, error) {
+	method := http.MethodDelete
+	if owned {
+		method = http.MethodPost
+	}
+	return call[private.RegistryTopic](ctx, c, method, private.RegistryTopicPath+flag("dryRun", dryRun), nil)
+}

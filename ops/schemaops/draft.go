@@ -1,0 +1,182 @@
+package schemaops
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/formats"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Draft is a schema as a user hands it in.
+type Draft struct {
+	Subject string
+	// Text is the schema, or a saved answer of the API or of `kctl schema get -o json`.
+	Text string
+	File string // its name, if it came from one
+	// Type may be empty. Then the file's name decides, else the text, else the latest version.
+	Type       string
+	References []string // NAME=SUBJECT[:VERSION]
+}
+
+// ParseVersion reads a version's number, or "latest". Empty text gives 0.
+func ParseVersion(text string) (int32, error) {
+	if text == "latest" {
+		return state.Latest, nil
+	}
+	n, err := strconv.ParseUint(text, 10, 31)
+	if text != "" && (err != nil || n == 0) {
+		return 0, fault.Invalidf("a version is a number from 1, or latest, not %.40q", text)
+	}
+	return int32(n), nil
+}
+
+// ReferenceText is a reference as a Draft takes it.
+func ReferenceText(r schema.Reference) string {
+	return r.Name + "=" + r.Subject + ":" + strconv.Itoa(int(r.Version))
+}
+
+func parseReference(text string) (schema.Reference, error) {
+	name, subject, _ := strings.Cut(strings.TrimSpace(text), "=")
+	r := schema.Reference{Name: name, Subject: subject, Version: state.Latest}
+	if colon := strings.LastIndexByte(subject, ':'); colon >= 0 {
+		if n, err := ParseVersion(subject[colon+1:]); err == nil && n != 0 {
+			r.Subject, r.Version = subject[:colon], n
+		}
+	}
+	if r.Name == "" || r.Subject == "" {
+		return r, fault.Invalidf("a reference is written NAME=SUBJECT or NAME=SUBJECT:VERSION, not %.100q", text)
+	}
+	return r, nil
+}
+
+// unwrap returns the schema in a saved answer, or else the text. Taken for a JSON Schema, an
+// answer would accept every record.
+func unwrap(text string) state.Schema {
+	var saved struct {
+		state.Schema
+		KctlType    schema.Type     `json:"schema_type"`
+		KctlRuleSet *state.RuleSet  `json:"rule_set"`
+		OwnType     json.RawMessage `json:"type"`
+	}
+	if json.Unmarshal([]byte(text), &saved) != nil || saved.Text == "" || saved.OwnType != nil ||
+		formats.Guess(text) != "" {
+		return state.Schema{Text: text}
+	}
+	saved.Type, saved.RuleSet = cmp.Or(saved.Type, saved.KctlType, schema.Avro), cmp.Or(saved.RuleSet, saved.KctlRuleSet)
+	return saved.Schema
+}
+
+// Complete returns the schema of a draft, with its type and references.
+func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err error) {
+	if !utf8.ValidString(d.Text) { // JSON would carry it with its letters replaced
+		return s, fault.Invalidf("%v", textfile.ErrNotUTF8)
+	}
+	if s = unwrap(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
+		return s, fault.Invalidf("the schema is empty")
+	}
+	if err := schema.CheckSize(s.Text); err != nil {
+		return s, fault.Invalidf("%v", err)
+	}
+	for _, text := range d.References {
+		r, err := parseReference(text)
+		if err != nil {
+			return s, err
+		}
+		others := slices.DeleteFunc(s.References, func(saved schema.Reference) bool { return saved.Name == r.Name })
+		s.References = append(others, r)
+	}
+	byName := map[string]schema.Type{".avsc": schema.Avro, ".proto": schema.Protobuf}[strings.ToLower(path.Ext(d.File))]
+	if known := cmp.Or(schema.Type(d.Type), s.Type, byName, formats.Guess(s.Text)); known != "" {
+		if s.Type, err = schema.ParseType(string(known)); err != nil {
+			return s, fault.Invalidf("%v", err)
+		}
+		return s, nil
+	}
+	latest, err := c.Version(ctx, d.Subject, state.Latest, false)
+	if s.Type = latest.Type; Code(err) == state.CodeNoSubject {
+		err = &fault.Error{
+			Kind: fault.Invalid, Text: "the text does not show which type of schema it is",
+			Advice: "add --type avro, --type protobuf or --type json",
+		}
+	}
+	return s, err
+}
+
+// Verdict is the result of a comparison.
+type Verdict struct {
+	Reasons []string // why the schema is not compatible; empty if it is
+	// Text says it in a sentence. It also says if nothing was compared: a misspelt subject passes.
+	Text string
+}
+
+// Err is nil for a compatible schema.
+func (v Verdict) Err() error {
+	if len(v.Reasons) == 0 {
+		return nil
+	}
+	return &fault.Error{Kind: fault.Precondition, Text: v.Text}
+}
+
+// Compare checks a schema against one version, or for version 0 as a registration would.
+func (c *Client) Compare(ctx context.Context, subject string, version int32, s state.Schema) (Verdict, error) {
+	answer, err := c.Check(ctx, subject, version, s)
+	if err != nil {
+		return Verdict{}, err
+	}
+	config, err := c.Config(ctx, subject, true)
+	if err != nil {
+		return Verdict{}, err
+	}
+	under := subject + " under " + string(config.Level)
+	if version > 0 {
+		under = "version " + strconv.Itoa(int(version)) + " of " + under
+	}
+	if !answer.IsCompatible {
+		if len(answer.Messages) == 0 {
+			answer.Messages = []string{"the registry gives no reason"}
+		}
+		return Verdict{answer.Messages, "the schema is not compatible with " + under}, nil
+	}
+	switch _, err := c.Versions(ctx, subject, false); {
+	case Code(err) == state.CodeNoSubject:
+		return Verdict{Text: "the schema is valid; " + subject + " has no versions to compare it with"}, nil
+	case err != nil:
+		return Verdict{}, err
+	case config.Level == "NONE":
+		return Verdict{Text: "the schema is valid; " + under + " compares nothing"}, nil
+	}
+	return Verdict{Text: "the schema is compatible with " + under}, nil
+}
+
+// Existing returns the live version of a subject that has a schema, if there is one.
+func (c *Client) Existing(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
+	found, err := c.Lookup(ctx, v.Subject, v.Schema, normalize)
+	if code := Code(err); code == state.CodeNoSubject || code == state.CodeNoSchema {
+		return found, false, nil
+	}
+	return found, err == nil, err
+}
+
+// Add is Register. It also says whether the version is new, and always learns its number.
+func (c *Client) Add(ctx context.Context, v state.Version, normalize bool) (_ state.Version, isNew bool, _ error) {
+	before, existed, err := c.Existing(ctx, v, normalize)
+	if err != nil {
+		return v, false, err
+	}
+	made, err := c.Register(ctx, v, normalize)
+	if err == nil && made.Version == 0 {
+		made, err = c.Lookup(ctx, v.Subject, v.Schema, normalize)
+	}
+	made.Subject, made.Type = cmp.Or(made.Subject, v.Subject), v.Type
+	return made, !existed || made.ID != before.ID || made.Version != before.Version, err
+}

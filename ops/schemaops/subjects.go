@@ -1,0 +1,196 @@
+package schemaops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// History returns the numbers of all versions of a subject, and of those that are not deleted.
+func (c *Client) History(ctx context.Context, subject string) (all, live []int32, err error) {
+	if all, err = c.Versions(ctx, subject, true); err != nil {
+		return nil, nil, err
+	}
+	if live, err = c.Versions(ctx, subject, false); Code(err) == state.CodeNoSubject {
+		err = nil
+	}
+	return all, live, err
+}
+
+// Deletion is what Delete is to remove.
+type Deletion struct {
+	Subject   string // an alias is replaced by the subject that it stands for
+	Version   int32  // 0: the whole subject; never state.Latest, which could change before the deletion
+	Permanent bool
+	Versions  []state.Version
+}
+
+// PlanDeletion returns what Delete would remove, or why it would refuse.
+func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32, permanent bool) (Deletion, error) {
+	d := Deletion{Version: version, Permanent: permanent}
+	all, live, err := c.History(ctx, subject)
+	if err != nil {
+		return d, err
+	}
+	numbers := live
+	if permanent || len(live) == 0 {
+		numbers = all
+	}
+	if version != 0 && len(numbers) > 0 {
+		if version == state.Latest {
+			d.Version = slices.Max(numbers)
+		}
+		numbers = []int32{d.Version}
+	}
+	for _, n := range numbers {
+		v, err := c.Version(ctx, subject, n, true)
+		if err != nil {
+			return d, err
+		}
+		if d.Subject, d.Versions = v.Subject, append(d.Versions, v); slices.Contains(live, n) == permanent {
+			return d, outOfOrder(v, permanent)
+		}
+	}
+	if err := c.CheckWritable(ctx, d.Subject); err != nil {
+		return d, err
+	}
+	return d, c.checkUnreferenced(ctx, d)
+}
+
+// CheckOwned gives a dry run the refusal that any change gets while the topic is not adopted. It
+// passes where the topic cannot be seen: in another registry, or without Describe on the cluster.
+func (c *Client) CheckOwned(ctx context.Context) error {
+	if t, err := c.Topic(ctx); err == nil && t.Exists && !t.Owned {
+		return &fault.Error{Kind: fault.Precondition, Err: state.NotOwned(t.Name)}
+	}
+	return nil
+}
+
+// CheckWritable is CheckOwned, and adds the refusal that the mode READONLY would give.
+func (c *Client) CheckWritable(ctx context.Context, subject string) error {
+	if err := c.CheckOwned(ctx); err != nil {
+		return err
+	}
+	mode, _, err := c.ModeInForce(ctx, subject)
+	if err != nil || mode != state.ReadOnly {
+		return err
+	}
+	return &fault.Error{
+		Kind: fault.Precondition, Text: cmp.Or(subject, "the registry") + " is in the mode READONLY",
+		Advice: "`kctl schema mode --help` says how to change that",
+	}
+}
+
+func outOfOrder(v state.Version, permanent bool) error {
+	f := &fault.Error{Kind: fault.Precondition, Text: fmt.Sprintf("version %d of %s is ", v.Version, v.Subject)}
+	if permanent {
+		f.Text += "in use, and only a deleted version can be removed permanently"
+		f.Advice = "run the command without --permanent first"
+	} else {
+		f.Text += "already deleted"
+		f.Advice = "--permanent removes it for good"
+	}
+	return f
+}
+
+func (c *Client) checkUnreferenced(ctx context.Context, d Deletion) error {
+	own := map[int32]bool{}
+	for _, v := range d.Versions {
+		own[v.ID] = true
+	}
+	for _, v := range d.Versions {
+		ids, err := c.ReferencedBy(ctx, v, d.Permanent)
+		if err != nil {
+			return err
+		}
+		if ids = slices.DeleteFunc(ids, func(id int32) bool { return own[id] }); len(ids) > 0 {
+			return &fault.Error{Kind: fault.Precondition, Text: fmt.Sprintf(
+				"version %d of %s is referenced by the schema with id %d; delete that first", v.Version, v.Subject, ids[0])}
+		}
+	}
+	return nil
+}
+
+// ReferencedBy returns the ids of the schemas that reference a version.
+func (c *Client) ReferencedBy(ctx context.Context, v state.Version, deleted bool) ([]int32, error) {
+	uri := versionPath(v.Subject, v.Version) + "/referencedby" + flag("deleted", deleted)
+	ids, err := call[[]int32](ctx, c, http.MethodGet, uri, nil)
+	if code := Code(err); code == state.CodeNoSubject || code == state.CodeNoVersion {
+		return nil, nil // other registries do not answer for a deleted version
+	}
+	return ids, err
+}
+
+// Beside returns the full name of a subject that a version of referrer references.
+func Beside(referrer, subject string) string {
+	v := state.Version{Subject: referrer, Schema: state.Schema{References: []schema.Reference{{Subject: subject}}}}
+	return inContextOf(v)[0].Subject
+}
+
+// Consequence says what a deletion means for the records that were written with its schemas.
+func Consequence(permanent bool) string {
+	if permanent {
+		return "Records written with it can never be decoded again, unless another subject has the same id."
+	}
+	return "Records written with it stay readable, but producers no longer find it under this subject."
+}
+
+// Settings are those in force for a subject, a context or the registry.
+type Settings struct {
+	state.Config
+	Own bool // it has settings of its own; the registry always has
+}
+
+// Settings returns the settings in force, and whether they are all inherited.
+func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err error) {
+	if s.Config, err = c.Config(ctx, subject, true); err != nil {
+		return s, err
+	}
+	if s.Policy == "" {
+		s.Policy = schema.Strict
+	}
+	_, err = c.Config(ctx, subject, false)
+	if s.Own = err == nil; Code(err) == state.CodeNoConfig || Code(err) == state.CodeNoSubject {
+		err = nil
+	}
+	return s, err
+}
+
+// ModeInForce returns the mode, and whether it is the subject's own.
+func (c *Client) ModeInForce(ctx context.Context, subject string) (mode state.Mode, own bool, err error) {
+	if mode, err = c.Mode(ctx, subject, false); Code(err) != state.CodeNoMode && Code(err) != state.CodeNoSubject {
+		return mode, true, err
+	}
+	mode, err = c.Mode(ctx, subject, true)
+	return mode, false, err
+}
+
+// Modes returns the modes, the default first.
+func Modes() []state.Mode { return []state.Mode{state.ReadWrite, state.ReadOnly, state.Import} }
+
+// Policies returns the compatibility policies, the default first.
+func Policies() []schema.Policy { return []schema.Policy{schema.Strict, schema.Lenient} }
+
+// Names returns levels, modes or policies as plain texts.
+func Names[T ~string](values []T) (names []string) {
+	for _, v := range values {
+		names = append(names, string(v))
+	}
+	return names
+}
+
+// OneOf reads a level, a mode or a policy in any letter case.
+func OneOf[T ~string](what, text string, values []T) (T, error) {
+	value := T(strings.ToUpper(strings.ReplaceAll(text, "-", "_")))
+	if !slices.Contains(values, value) {
+		return "", fault.Invalidf("the %s must be one of %s, not %.40q", what, strings.Join(Names(values), ", "), text)
+	}
+	return value, nil
+}

@@ -1,0 +1,81 @@
+package schemaops
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// maxAnswerBytes bounds what is read from another registry.
+const maxAnswerBytes = 256 << 20
+
+// ErrUnsupported means that the brokers are Apache Kafka, or of level 2 or less.
+var ErrUnsupported error = &fault.Error{
+	Kind: fault.Precondition, Text: "this cluster has no schema registry",
+	Advice: "it needs Karst at cluster level 3; --registry URL names another registry",
+}
+
+// Transport sends one call of the REST API as one user. A refusal is an answer, not an error.
+type Transport func(context.Context, private.SchemaCall) (private.SchemaAnswer, error)
+
+// New reaches the brokers' own registry by Kafka's protocol, and outlasts the loss of a broker.
+func New(c ops.Client) *Client {
+	var last atomic.Pointer[kgo.Broker] // that answered
+	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
+		sent := false
+		failover := ops.Retry{Pause: 100 * time.Millisecond, Timeout: max(c.Timeout, time.Second)}
+		// A second DELETE could take another version, or call the first one's work a failure.
+		failover.Retriable = func(err error) bool {
+			return !errors.Is(err, ErrUnsupported) && !fault.IsDenied(err) && (!sent || q.Method != http.MethodDelete)
+		}
+		err = failover.Do(ctx, func() (err error) {
+			b := last.Load()
+			if b == nil {
+				if b, err = c.BrokerWith(ctx, private.SchemasKey, ErrUnsupported); err != nil {
+					return err
+				}
+			}
+			sent = true
+			if a, err = private.Schemas.Call(ctx, b, q); err != nil {
+				b = nil
+			}
+			last.Store(b)
+			return err
+		})
+		return a, err
+	})
+}
+
+// AtURL reaches any registry over HTTP. A user and a password in the URL are sent as Basic.
+func AtURL(base string, client *http.Client) *Client {
+	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
+		r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))
+		if err != nil || r.URL.Scheme != "http" && r.URL.Scheme != "https" { // err would quote the password
+			return a, fault.Invalidf("the registry's address must be a URL such as http://localhost:8081")
+		}
+		r.Header.Set("Accept", "application/vnd.schemaregistry.v1+json, application/json")
+		r.Header.Set("Content-Type", "application/vnd.schemaregistry.v1+json")
+		resp, err := client.Do(r)
+		if err != nil {
+			return a, err
+		}
+		defer resp.Body.Close()
+		a.Status = resp.StatusCode
+		if a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes+1)); len(a.Body) > maxAnswerBytes {
+			err = fmt.Errorf("the registry's answer has more than %d bytes", maxAnswerBytes)
+		}
+		return a, err
+	})
+}

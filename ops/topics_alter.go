@@ -1,0 +1,84 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// TopicOutcome is the controller's answer for one topic of a request.
+type TopicOutcome struct {
+	Topic   string
+	Err     error
+	Created kmsg.CreateTopicsResponseTopic // only from CreateTopics
+}
+
+// Failure is Err with the topic's name in front, or nil.
+func (o TopicOutcome) Failure() error { return fault.About("topic "+o.Topic, o.Err) }
+
+// CreateTopics returns an outcome for each topic, or the error of the whole request. With dry, the
+// controller only validates. Other brokers may not know the topics yet: see WaitForTopics.
+func (c Client) CreateTopics(ctx context.Context, dry bool,
+	topics ...kmsg.CreateTopicsRequestTopic,
+) ([]TopicOutcome, error) {
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.TimeoutMillis, req.ValidateOnly, req.Topics = c.timeoutMillis(), dry, topics
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var out []TopicOutcome
+	for _, t := range resp.Topics {
+		out = append(out, TopicOutcome{t.Topic, fault.Kafka(t.ErrorCode, t.ErrorMessage), t})
+	}
+	return out, nil
+}
+
+// AddPartitions is like CreateTopics, for topics that exist.
+func (c Client) AddPartitions(ctx context.Context, dry bool,
+	topics ...kmsg.CreatePartitionsRequestTopic,
+) ([]TopicOutcome, error) {
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.TimeoutMillis, req.ValidateOnly, req.Topics = c.timeoutMillis(), dry, topics
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var out []TopicOutcome
+	for _, t := range resp.Topics {
+		out = append(out, TopicOutcome{Topic: t.Topic, Err: fault.Kafka(t.ErrorCode, t.ErrorMessage)})
+	}
+	return out, nil
+}
+
+// DeleteTopics is like CreateTopics. Other brokers may still list the topics: see WaitForAbsence.
+func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutcome, error) {
+	req := kmsg.NewPtrDeleteTopicsRequest()
+	req.TimeoutMillis, req.TopicNames = c.timeoutMillis(), names
+	for _, name := range names {
+		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var out []TopicOutcome
+	for _, t := range resp.Topics {
+		name := *cmp.Or(t.Topic, new(""))
+		out = append(out, TopicOutcome{Topic: name, Err: fault.Kafka(t.ErrorCode, t.ErrorMessage)})
+	}
+	return out, nil
+}
+
+// AllTopics reduces the result of CreateTopics, AddPartitions or DeleteTopics to its failures.
+func AllTopics(outcomes []TopicOutcome, err error) error {
+	if err == nil && len(outcomes) == 0 {
+		return fault.ErrNoAnswer
+	}
+	return cmp.Or(err, fault.Each(outcomes, TopicOutcome.Failure))
+}
+
+func (c Client) timeoutMillis() int32 { return int32(c.Timeout.Milliseconds()) }

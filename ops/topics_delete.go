@@ -1,0 +1,42 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// Undeletable returns the outcomes of the topics that brokers refuse to delete. It is for a dry
+// run, which DeleteTopics lacks. A topic whose settings the user may not see counts as deletable.
+func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
+	var refused []TopicOutcome
+	refuse := func(topic string, code error, why string) {
+		refused = append(refused, TopicOutcome{Topic: topic, Err: fault.WithMessage(code, why)})
+	}
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, t := range topics {
+		if t.IsInternal {
+			refuse(*t.Topic, kerr.InvalidTopicException, "it is internal and cannot be deleted")
+		}
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: *t.Topic, ConfigNames: []string{config.RegistryOwner},
+		})
+	}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range resp.Resources {
+		for _, s := range r.Configs {
+			if s.Name == config.RegistryOwner && s.Value != nil && *s.Value == "true" {
+				refuse(r.ResourceName, kerr.PolicyViolation,
+					"it belongs to Karst's schema registry and cannot be deleted; `kctl schema release` ends that")
+			}
+		}
+	}
+	return refused, nil
+}

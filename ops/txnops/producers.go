@@ -1,0 +1,103 @@
+package txnops
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Producer is a producer that the leader of a partition remembers.
+type Producer struct {
+	kadm.DescribedProducer
+	TxnID   string
+	Hanging private.OpenTxn // set by FindHanging
+}
+
+func (p *Producer) Open() bool { return p.CurrentTxnStartOffset >= 0 }
+
+func (p Producer) Start() *int64 {
+	if !p.Open() {
+		return nil
+	}
+	return &p.CurrentTxnStartOffset
+}
+
+// DescribeProducers lists the producers of topics, sorted; partitions empty: all.
+func DescribeProducers(ctx context.Context, c ops.Client, topics []string, partitions []int) ([]Producer, error) {
+	found, err := c.Admin.ListTopicsWithInternal(ctx, topics...)
+	if err != nil {
+		return nil, err
+	}
+	set := kadm.TopicsSet{}
+	for _, t := range found.Sorted() {
+		if t.Err != nil {
+			return nil, fault.About(t.Topic, t.Err)
+		}
+		for _, p := range t.Partitions.Numbers() {
+			if len(partitions) == 0 || slices.Contains(partitions, int(p)) {
+				set.Add(t.Topic, p)
+			}
+		}
+	}
+	if len(set) == 0 {
+		return nil, fault.About(topics[0], kerr.UnknownTopicOrPartition)
+	}
+	described, err := c.Admin.DescribeProducers(ctx, set)
+	owners, ownersErr := producerOwners(ctx, c)
+	errs := []error{err, ownersErr}
+	var out []Producer
+	described.EachPartition(func(p kadm.DescribedProducersPartition) {
+		errs = append(errs, fault.About(ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}.String(), p.Err))
+		p.ActiveProducers.Each(func(d kadm.DescribedProducer) {
+			out = append(out, Producer{DescribedProducer: d, TxnID: owners[d.ProducerID]})
+		})
+	})
+	slices.SortFunc(out, func(a, b Producer) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.ProducerID, b.ProducerID))
+	})
+	return out, fault.All(errs...)
+}
+
+// producerOwners finds the transactional ids of producer ids. If one were missing, its open transaction would seem to hang.
+func producerOwners(ctx context.Context, c ops.Client) (map[int64]string, error) {
+	out := map[int64]string{}
+	listed, err := List(ctx, c, nil)
+	listed.Each(func(t kadm.ListedTransaction) { out[t.ProducerID] = t.TxnID })
+	return out, fault.About("list transactions", err)
+}
+
+// FindHanging finds the producers whose open transaction no coordinator will end.
+func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer, error) {
+	details, err := c.Admin.ListTopicsWithInternal(ctx, topics...)
+	if err != nil {
+		return nil, err
+	}
+	hanging, err := c.Hanging(ctx, details)
+	described := map[string][]Producer{}
+	var out []Producer
+	for _, t := range hanging {
+		if _, ok := described[t.Topic]; !ok { // only for more columns, which need more rights
+			described[t.Topic], _ = DescribeProducers(ctx, c, []string{t.Topic}, nil)
+		}
+		p := Producer{DescribedProducer: kadm.DescribedProducer{
+			Leader: details[t.Topic].Partitions[t.Partition].Leader, Topic: t.Topic, Partition: t.Partition,
+			ProducerID: t.ProducerID, ProducerEpoch: t.Epoch, CurrentTxnStartOffset: t.Start,
+			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
+		}}
+		for _, d := range described[t.Topic] {
+			if d.Partition == t.Partition && d.CurrentTxnStartOffset == t.Start {
+				p = d
+			}
+		}
+		p.Hanging = t
+		out = append(out, p)
+	}
+	return out, err
+}

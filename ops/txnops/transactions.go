@@ -1,0 +1,94 @@
+// Package txnops describes and ends transactions.
+package txnops
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// Transaction is a transactional id as its coordinator shows it.
+type Transaction struct {
+	ID          string
+	Producer    int64
+	Epoch       int16
+	State       string
+	Open        *time.Duration // age of the open transaction; nil if there is none
+	Timeout     time.Duration
+	Partitions  map[string][]int32
+	Count       int
+	Coordinator int32
+}
+
+// List asks every broker for the transactional ids in some states, or in all. It waits for a lost
+// broker to leave the metadata.
+func List(ctx context.Context, c ops.Client, states []string) (listed kadm.ListedTransactions, err error) {
+	err = ops.UnlessQuorumLost(ctx, c, "the transactions are", func(ctx context.Context) error {
+		listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedTransactions, error) {
+			return c.Admin.ListTransactions(ctx, nil, states)
+		})
+		return err
+	})
+	return listed, err
+}
+
+// Describe describes transactional ids, sorted.
+func Describe(ctx context.Context, c ops.Client, ids []string) ([]Transaction, error) {
+	described, requestErr := c.Admin.DescribeTransactions(ctx, ids...)
+	var out []Transaction
+	err := fault.Each(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
+		d, ok := described[id]
+		if err := fault.Item(ok, d.Err, requestErr); err != nil {
+			return fault.About(id, err)
+		}
+		out = append(out, newTransaction(d))
+		return nil
+	})
+	return out, err
+}
+
+func newTransaction(d kadm.DescribedTransaction) Transaction {
+	t := Transaction{
+		ID: d.TxnID, Producer: d.ProducerID, Epoch: d.ProducerEpoch, State: d.State, Coordinator: d.Coordinator,
+		Timeout: time.Duration(d.TimeoutMillis) * time.Millisecond, Partitions: map[string][]int32{},
+	}
+	for _, ts := range d.Topics.Sorted() {
+		t.Partitions[ts.Topic] = slices.Sorted(slices.Values(ts.Partitions))
+		t.Count += len(ts.Partitions)
+	}
+	if d.StartTimestamp > 0 {
+		open := max(0, time.Since(time.UnixMilli(d.StartTimestamp)))
+		t.Open = &open
+	}
+	return t
+}
+
+// Fence refuses the producer of a transactional id from now on, which aborts its open transaction.
+func Fence(ctx context.Context, c ops.Client, t Transaction) error {
+	req := kmsg.NewPtrInitProducerIDRequest()
+	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout.Milliseconds())
+	for {
+		resp, err := req.RequestWith(ctx, c.Kafka)
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, kerr.ConcurrentTransactions) {
+			return fault.About(t.ID, err)
+		}
+		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+}

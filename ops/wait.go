@@ -1,0 +1,182 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// Unconfirmed is the status of a change that was made, but that some broker did not show in time.
+const Unconfirmed = "unconfirmed"
+
+// WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any
+// broker.
+func (c Client) WaitEverywhere(ctx context.Context, what string,
+	seen func(context.Context, int32, *kgo.Broker) (bool, error),
+) error {
+	brokers, err := c.Brokers(ctx)
+	if err != nil {
+		return err
+	}
+	pause := 5 * time.Millisecond
+	for _, id := range brokers {
+		for {
+			ok, err := seen(ctx, id, c.Kafka.Broker(int(id)))
+			if ok {
+				break
+			}
+			if err != nil {
+				if live, listErr := c.Brokers(ctx); listErr == nil && !slices.Contains(live, id) {
+					break // it has died since; it catches up before it serves again
+				}
+			}
+			if err != nil && !kerr.IsRetriable(err) && !LostBroker(err) && ctx.Err() == nil {
+				return err
+			}
+			if !tick.Sleep(ctx.Done(), pause) {
+				if errors.Is(ctx.Err(), context.Canceled) {
+					return ctx.Err()
+				}
+				return &fault.Error{
+					Kind:   fault.Timeout,
+					Text:   fmt.Sprintf("the change was made, but broker %d does not show %s after %s", id, what, c.Timeout),
+					Advice: "kctl doctor shows whether it is in trouble; otherwise raise --timeout, or give --no-wait",
+				}
+			}
+			pause = min(2*pause, 250*time.Millisecond)
+		}
+	}
+	return nil
+}
+
+// WaitForTopics waits until the topics have at least that many partitions, all with a leader, on every broker.
+func (c Client) WaitForTopics(ctx context.Context, names []string, partitions int) error {
+	const what = "the topic with its leaders"
+	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := MetadataOf(ctx, b, names)
+		if err != nil {
+			return false, err
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode != 0 || len(t.Partitions) < partitions {
+				return false, nil
+			}
+			if slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }) {
+				return false, nil
+			}
+		}
+		return len(resp.Topics) == len(names), nil
+	})
+}
+
+// WaitForLeaders waits until every broker shows the topics with their leaders, but for those that
+// the user may not describe.
+func (c Client) WaitForLeaders(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	missing := func(t kmsg.MetadataResponseTopic) bool {
+		return t.ErrorCode != 0 && t.ErrorCode != kerr.TopicAuthorizationFailed.Code ||
+			slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 })
+	}
+	return c.WaitEverywhere(ctx, "the topics", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := MetadataOf(ctx, b, names)
+		return err == nil && !slices.ContainsFunc(resp.Topics, missing), err
+	})
+}
+
+// WaitForAbsence waits until no broker knows the topics. A topic made anew under the same name counts as gone.
+func (c Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) error {
+	const what = "that the topic is gone"
+	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := MetadataOf(ctx, b, slices.Sorted(maps.Keys(ids)))
+		if err != nil {
+			return false, err
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode != kerr.UnknownTopicOrPartition.Code && t.Topic != nil && t.TopicID == ids[*t.Topic] {
+				return false, nil
+			}
+		}
+		return true, nil
+	})
+}
+
+func MetadataOf(ctx context.Context, b *kgo.Broker, names []string) (*kmsg.MetadataResponse, error) {
+	resp, err := b.RetriableRequest(ctx, MetadataRequest(names))
+	if err != nil {
+		return nil, err
+	}
+	return resp.(*kmsg.MetadataResponse), nil
+}
+
+// WaitForConfigs waits until every broker shows the values; nil stands for a value that is not set on the resource.
+func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]*string) error {
+	// A broker omits a cluster default that it has not applied yet, but also one that it does not know.
+	isDefault, patience := r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "", time.Now().Add(2*time.Second)
+	return c.WaitEverywhere(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
+		if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" && r.Name != fmt.Sprint(id) {
+			return true, nil // only the broker itself answers for its settings
+		}
+		resp, err := b.RetriableRequest(ctx, r.Describe(slices.Sorted(maps.Keys(want))))
+		if err != nil {
+			return false, err
+		}
+		for _, res := range resp.(*kmsg.DescribeConfigsResponse).Resources {
+			if res.ErrorCode != 0 || isDefault && omitsAny(res.Configs, want) && time.Now().Before(patience) {
+				return false, nil
+			}
+			for _, c := range res.Configs {
+				if v, asked := want[c.Name]; asked && !c.IsSensitive && !shows(c, v, r) {
+					return false, nil
+				}
+			}
+		}
+		return true, nil
+	})
+}
+
+func omitsAny(listed []kmsg.DescribeConfigsResponseResourceConfig, want map[string]*string) bool {
+	for name, value := range want {
+		if value != nil && !slices.ContainsFunc(listed, func(c kmsg.DescribeConfigsResponseResourceConfig) bool { return c.Name == name }) {
+			return true
+		}
+	}
+	return false
+}
+
+func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resource) bool {
+	if want == nil {
+		return c.Source != r.Source()
+	}
+	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
+}
+
+// waitWhileAllowed is WaitEverywhere for changes that may revoke the caller's login or Describe
+// permission.
+func (c Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kgo.Broker) (bool, error)) error {
+	return c.WaitEverywhere(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		ok, err := seen(b)
+		return ok && err == nil || fault.IsDenied(err), err
+	})
+}
+
+// includes reports whether have has all values of want. A missing key counts as the zero value.
+func includes[K, V comparable](have, want map[K]V) bool {
+	for k, v := range want {
+		if have[k] != v {
+			return false
+		}
+	}
+	return true
+}
