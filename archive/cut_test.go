@@ -63,7 +63,8 @@ func TestWindowIsDisturbedByEachEndOfATransaction(t *testing.T) {
 		{"it is completed", r.complete, true},
 	} {
 		before := r.im
-		if c.do(); Undisturbed(before, r.im) == c.disturbs {
+		c.do()
+		if Undisturbed(before, r.im) == c.disturbs {
 			t.Errorf("%s: undisturbed is %v", c.name, c.disturbs)
 		}
 	}

@@ -47,7 +47,8 @@ func newSamples(t testing.TB) samples {
 	}
 	w := PieceBuilder{BlockBytes: 3*batch.MinSize - 1}
 	for _, b := range []batch.Batch{sampleBatch(10, 12, 70), sampleBatch(12, 15, 50), sampleBatch(20, 21, 60)} {
-		if s.batches = append(s.batches, b...); w.Add(b) != nil {
+		s.batches = append(s.batches, b...)
+		if w.Add(b) != nil {
 			t.Fatal("a sound batch is refused")
 		}
 	}
@@ -72,7 +73,8 @@ func newSamples(t testing.TB) samples {
 		},
 	}
 	object, pointErr := s.point.Encode()
-	if s.objects["point"] = object; err != nil || pointErr != nil {
+	s.objects["point"] = object
+	if err != nil || pointErr != nil {
 		t.Fatal(err, pointErr)
 	}
 	return s

@@ -107,7 +107,8 @@ func (p *Point) summarize() {
 		for i := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 			pointer := p.Pointer(id)
-			if p.Bytes += pointer.Bytes; pointer.Committed.Compare(p.LastCommit) > 0 {
+			p.Bytes += pointer.Bytes
+			if pointer.Committed.Compare(p.LastCommit) > 0 {
 				p.LastCommit = pointer.Committed
 			}
 			c, cut := p.Cut(id)

@@ -245,7 +245,8 @@ func TestSmallPiecesAreMergedALogarithmicNumberOfTimes(t *testing.T) {
 			if c.Merge(first, Piece{Start: start, End: end, Bytes: end - start - 1}) {
 				t.Fatal("a piece that lacks a byte has replaced its parts")
 			}
-			if uploads++; !c.Merge(first, Piece{Start: start, End: end, Bytes: end - start}) {
+			uploads++
+			if !c.Merge(first, Piece{Start: start, End: end, Bytes: end - start}) {
 				t.Fatalf("the merge at offset %d is refused", start)
 			}
 		}

@@ -112,7 +112,8 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	f.api, f.call, f.version = h, c, c.Version()
 	f.maxBytes = h.maxBytes
 	allowed, throttled := h.quotas.fetchAllowance(c, h.maxBytes)
-	if f.throttled = throttled; throttled || f.version >= 3 { // older versions would get stuck at a batch above the limit
+	f.throttled = throttled
+	if throttled || f.version >= 3 { // older versions would get stuck at a batch above the limit
 		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
 	if f.version <= lastConverted {

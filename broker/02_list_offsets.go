@@ -176,7 +176,8 @@ func (l *offsetLookup) open(set *replica.Set, r *kmsg.ListOffsetsRequest, topic 
 	}
 	_ = l.part.AwaitConfirmed() // ConfirmedEnds refuses in the right order
 	l.ends, err = l.part.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
-	if l.visible = l.ends.HighWatermark; r.IsolationLevel == 1 {
+	l.visible = l.ends.HighWatermark
+	if r.IsolationLevel == 1 {
 		l.visible = l.ends.Stable
 	}
 	return err

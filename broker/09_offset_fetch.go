@@ -205,7 +205,8 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(q.Partitions))
 	for _, p := range q.Partitions {
 		a := f.partition(p, nil)
-		if a.ErrorCode = failed; failed == codeNone {
+		a.ErrorCode = failed
+		if failed == codeNone {
 			a = f.stable(t.Topic, p, nil)
 			if o, ok := offset(t.Topic, p); ok && coordinator.Current(now, &o) {
 				if o.Metadata != "" && f.repeatsTooMuch(t.Topic, p, o.Metadata) {

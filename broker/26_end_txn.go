@@ -19,7 +19,8 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
 	p, err := h.end(c, req)
-	if resp.ErrorCode = endTxnCode(err, req.Version); err != nil {
+	resp.ErrorCode = endTxnCode(err, req.Version)
+	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
 	resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch

@@ -42,7 +42,8 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 		}
 		out.ErrorCode, out.ErrorMessage = codeOf(err), message(err)
 		size := resp.add(out)
-		if again.answered(0, size); defaults {
+		again.answered(0, size)
+		if defaults {
 			resp.defaults += size
 		}
 	}

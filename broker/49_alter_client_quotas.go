@@ -85,7 +85,8 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 		if _, duplicate := ch.remove[op.Key]; duplicate {
 			return ch, fmt.Errorf("%w: key %.100q appears twice", quota.ErrInvalid, op.Key)
 		}
-		if ch.remove[op.Key] = op.Remove; op.Remove {
+		ch.remove[op.Key] = op.Remove
+		if op.Remove {
 			continue
 		}
 		q := metadata.Quota{Entity: ch.entity, Key: op.Key, Value: op.Value}
@@ -100,7 +101,8 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 func describeQuotaOps(ops []kmsg.AlterClientQuotasRequestEntryOp) string {
 	words := make([]string, len(ops))
 	for i, op := range ops {
-		if words[i] = "remove " + op.Key; !op.Remove {
+		words[i] = "remove " + op.Key
+		if !op.Remove {
 			words[i] = fmt.Sprintf("set %s=%.15g", op.Key, op.Value)
 		}
 	}

@@ -25,7 +25,8 @@ func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCrede
 		failed = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
 			var gone []string
 			for _, ch := range changes {
-				if ch.addTo(cmd, s); ch.deletesUser(s) {
+				ch.addTo(cmd, s)
+				if ch.deletesUser(s) {
 					gone = append(gone, ch.principal())
 				}
 			}

@@ -39,7 +39,8 @@ func (h *offsetsAPI) producers(topic string, partition int32, denied error) kmsg
 	if err = cmp.Or(denied, err); err == nil {
 		err = fillProducers(p, &out)
 	}
-	if out.ErrorCode = codeOf(err); err != nil {
+	out.ErrorCode = codeOf(err)
+	if err != nil {
 		text := err.Error()
 		out.ErrorMessage = &text
 	}

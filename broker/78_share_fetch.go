@@ -39,7 +39,8 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 			for _, b := range p.AcknowledgementBatches {
 				named.Acks = append(named.Acks, share.Ack{First: b.FirstOffset, Last: b.LastOffset, Types: b.AcknowledgeTypes})
 			}
-			if r.Partitions = append(r.Partitions, named); len(named.Acks) > 0 && r.Epoch == delivery.OpenSession {
+			r.Partitions = append(r.Partitions, named)
+			if len(named.Acks) > 0 && r.Epoch == delivery.OpenSession {
 				fault = "the request that opens a share session cannot acknowledge records"
 			}
 		}

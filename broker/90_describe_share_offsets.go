@@ -62,7 +62,8 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 				Partition: partition, StartOffset: share.NoStart, Lag: -1, ErrorCode: codeOf(denied), ErrorMessage: message(denied),
 			}
 			if l, ok := byPartition[group.TopicPartition{Topic: t.Topic, Partition: partition}]; ok {
-				if p.StartOffset, p.LeaderEpoch = l.Offset, l.LeaderEpoch; l.Known {
+				p.StartOffset, p.LeaderEpoch = l.Offset, l.LeaderEpoch
+				if l.Known {
 					p.Lag = l.Pending()
 				}
 			}

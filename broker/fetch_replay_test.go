@@ -42,7 +42,8 @@ func (r *madeUpReader) fetch(began time.Time, at time.Duration) {
 			limit.Wanted = int(n)
 			n = min(n, max(int64(limit.Allowed)/l.batch, min(int64(limit.Allowed), 1))*l.batch)
 		}
-		if r.got(&items[i], int(n)); n > 0 {
+		r.got(&items[i], int(n))
+		if n > 0 {
 			l.read, l.got = l.read+n, at
 		}
 	}
@@ -119,10 +120,12 @@ func TestCachedRecordsDoNotWaitForReplays(t *testing.T) {
 	}
 	// The client leaves the cached partition out, first for a moment and then for good.
 	r.logs = r.logs[:4]
-	if r.fetch(r.now, time.Millisecond); r.last.alone || r.last.pause != brieflyPaused {
+	r.fetch(r.now, time.Millisecond)
+	if r.last.alone || r.last.pause != brieflyPaused {
 		t.Errorf("after a moment: %+v", r.last)
 	}
-	if r.fetch(r.now, lately); !r.last.alone || r.last.pause != replayPause {
+	r.fetch(r.now, lately)
+	if !r.last.alone || r.last.pause != replayPause {
 		t.Errorf("later: %+v", r.last)
 	}
 }

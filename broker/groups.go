@@ -144,7 +144,8 @@ func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string,
 	}
 	if !r.Create {
 		imported := false
-		if err := h.groups.View(id, func(g *group.Group) { imported = g.Type() == r.Type }); !imported {
+		err := h.groups.View(id, func(g *group.Group) { imported = g.Type() == r.Type })
+		if !imported {
 			return err
 		}
 	}

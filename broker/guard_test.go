@@ -172,7 +172,8 @@ func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
 	}
 	n, streak := 0, 0
 	testkit.Eventually(t, "20 ACLs in a row in force everywhere when answered", func() bool { // a broker that stalls may miss one
-		if n, streak = n+1, streak+1; !inForceAtOnce(fmt.Sprint("t", n)) {
+		n, streak = n+1, streak+1
+		if !inForceAtOnce(fmt.Sprint("t", n)) {
 			streak = 0
 		}
 		return streak >= 20 && inForceAtOnce("t")

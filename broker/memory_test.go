@@ -108,7 +108,8 @@ func TestOldConsumersGetLessWhileResponsesAreUnread(t *testing.T) {
 	if small, large := bytes(0), bytes(1); small == 0 || large != 0 {
 		t.Errorf("while memory is short: %d and %d bytes", small, large)
 	}
-	if others.Release(); bytes(1) == 0 {
+	others.Release()
+	if bytes(1) == 0 {
 		t.Error("no records afterwards")
 	}
 }

@@ -32,7 +32,8 @@ func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error)
 		return p.admitClaimed(records, admit)
 	}
 	p.wakes.Fire() // the request's earlier batches need not wait
-	if limit := p.rules.MaxDecompressedBytes; len(records) <= smallBatchBytes {
+	limit := p.rules.MaxDecompressedBytes
+	if len(records) <= smallBatchBytes {
 		lowered := limit <= 0 || limit > smallDecompressedBytes
 		if lowered {
 			p.rules.MaxDecompressedBytes = smallDecompressedBytes

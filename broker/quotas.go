@@ -222,7 +222,8 @@ func (m *mutations) finish() {
 	for _, partitions := range m.reserved {
 		refund += partitions
 	}
-	if delay, _ := m.quotas.charge(m.call, quota.Mutation, -refund); m.refused || !m.strict {
+	delay, _ := m.quotas.charge(m.call, quota.Mutation, -refund)
+	if m.refused || !m.strict {
 		m.quotas.throttle(m.call, quota.Mutation, delay)
 	}
 }

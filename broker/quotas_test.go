@@ -23,7 +23,8 @@ import (
 func quotaEntry(entity, key string, value float64) (e kmsg.AlterClientQuotasRequestEntry) {
 	for i, word := range strings.Fields(entity) {
 		kind, name, named := strings.Cut(word, "=")
-		if e.Entity = append(e.Entity, kmsg.AlterClientQuotasRequestEntryEntity{Type: kind}); named {
+		e.Entity = append(e.Entity, kmsg.AlterClientQuotasRequestEntryEntity{Type: kind})
+		if named {
 			e.Entity[i].Name = &name
 		}
 	}
@@ -99,7 +100,8 @@ func TestProducerOverItsQuotaIsAnsweredAndThenNotRead(t *testing.T) {
 	if throttle(dialAccount(t, b, "ann")) == 0 {
 		t.Error("a new connection escapes the quota")
 	}
-	if setQuota(root, "user=ann", "producer_byte_rate", 0); throttle(dialAccount(t, b, "ann")) != 0 {
+	setQuota(root, "user=ann", "producer_byte_rate", 0)
+	if throttle(dialAccount(t, b, "ann")) != 0 {
 		t.Error("a removed quota still applies")
 	}
 }

@@ -143,7 +143,8 @@ func (h *shareAPI) applyState(c *protocol.Call, r stateRequest) (next func() (sh
 	results := h.share.Store.DoHere(valid)
 	return func() (share.State, error) {
 		result := store.Result{Err: errs[0]}
-		if errs = errs[1:]; result.Err == nil {
+		errs = errs[1:]
+		if result.Err == nil {
 			result, results = results[0], results[1:]
 		}
 		if result.Err != nil || result.State == nil {

@@ -72,7 +72,8 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 	for topic, ps := range partitions {
 		for _, p := range ps {
 			at := place{topic, p}
-			if offsets[at] = to.value; to.kind == offset {
+			offsets[at] = to.value
+			if to.kind == offset {
 				continue
 			}
 			if offsets[at], err = lowest(lists, at); err != nil {

@@ -32,7 +32,8 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	err := m.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
 	im := m.Image()
 	for _, i := range at {
-		if errs[i] = err; err == nil && !epochsChanged(im, &changes[i]) {
+		errs[i] = err
+		if err == nil && !epochsChanged(im, &changes[i]) {
 			errs[i] = &metadata.IneligibleReplicaError{Broker: self.Broker, Reason: "proposing an ISR with an ineligible member"}
 		}
 	}

@@ -149,7 +149,8 @@ func (m *Member) runLease(ctx context.Context) {
 			return
 		}
 		for ctx.Err() == nil && l.wanted.Load() > l.confirmed.Load() {
-			if began := l.check(); m.confirmed(ctx) {
+			began := l.check()
+			if m.confirmed(ctx) {
 				l.confirmed.Store(began)
 			} else {
 				tick.Sleep(ctx.Done(), retryPause)

@@ -193,7 +193,8 @@ func (l *metadataLog) decidePaced(ctx context.Context, n int, bytesPerSecond int
 		var changes []metadata.PartitionChange
 		for _, i := range open {
 			ch, err := decision(v, i)
-			if errs[i] = err; err == nil {
+			errs[i] = err
+			if err == nil {
 				cmds, at = append(cmds, alter([]metadata.PartitionChange{ch})...), append(at, i)
 				changes = append(changes, ch)
 			}

@@ -80,7 +80,8 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 			m.o.Logger.Debug("a broker did not report its log ends", "broker", b.ID, "err", err)
 		}
 		for i, e := range answers {
-			if p := names[b.ID][i]; e.GetKnown() || e.GetUnservable() {
+			p := names[b.ID][i]
+			if e.GetKnown() || e.GetUnservable() {
 				ends[p] = append(ends[p], controller.LogEnd{
 					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(), Unservable: e.GetUnservable(),
 				})

@@ -51,7 +51,8 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 	}
 	for n, err := range a.log.propose(ctx, cmds) {
 		r := &results[at[n]]
-		if r.Err = err; err == nil {
+		r.Err = err
+		if err == nil {
 			r.Topic, _ = a.log.quorum.Image().TopicByID(cmds[n].(metadata.CreateTopic).ID)
 			if r.Topic == nil { // deleted already
 				r.Err = &metadata.UnknownTopicError{Name: topics[at[n]].Name}

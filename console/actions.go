@@ -83,7 +83,8 @@ func (v *visit) done(format string, args ...any) {
 func withAnswer(v *visit, address string) string {
 	path, query, _ := strings.Cut(address, "?")
 	q, _ := url.ParseQuery(query) // the console wrote it
-	if q.Set("done", "1"); v.said != "" {
+	q.Set("done", "1")
+	if v.said != "" {
 		q.Set("said", v.said)
 		q.Set("seal", seal(v, v.said))
 	}

@@ -76,7 +76,8 @@ func showRestore(v *visit, r *private.Restore, now time.Time) {
 			archiveops.Subject(shown), badge(cmp.Or(restoreTones[r.State], page.Info), r.State), r.Point,
 			time.UnixMilli(r.StartedMs), page.Bytes(r.Bytes), nil, nil, nil,
 		}
-		if p := archiveops.RestoreProgress(*r, now); r.State == private.RestoreRunning {
+		p := archiveops.RestoreProgress(*r, now)
+		if r.State == private.RestoreRunning {
 			row[5], row[6], row[7] = r.Step, page.Progress(p.Percent()), page.Millis(p.LeftMs())
 		}
 		rows = append(rows, row)

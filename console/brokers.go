@@ -31,7 +31,8 @@ func addressesOf(v *visit, id int32) (all []string) {
 // brokerState shows a broker's state in kctl's words, and exports that of the metadata.
 func brokerState(v *visit, id int32, state string) page.Shown {
 	c := health.Cluster{Nodes: map[int32]private.Node{}}
-	if c.Brokers = []private.Broker{{ID: id, State: state}}; !slices.Contains(v.view.Silent, id) {
+	c.Brokers = []private.Broker{{ID: id, State: state}}
+	if !slices.Contains(v.view.Silent, id) {
 		c.Nodes[id] = private.Node{}
 	}
 	shown := badge(page.Bad, c.Members()[0].State)
@@ -171,7 +172,8 @@ func absentBroker(v *visit, b readmodel.Broker) {
 		if !slices.Contains(p.Replicas, metadata.BrokerID(b.ID)) {
 			continue
 		}
-		switch row := []any{topicLink(topic), page.ID(p.Index), leaderOf(v, p), replicasOf(v, p)}; {
+		row := []any{topicLink(topic), page.ID(p.Index), leaderOf(v, p), replicasOf(v, p)}
+		switch {
 		case p.Leader == metadata.NoBroker:
 			offline = append(offline, row)
 		case metadata.IsInternal(topic):

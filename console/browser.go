@@ -70,7 +70,8 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	if b.filter, err = parseFilter(v); err != nil {
 		return b, err
 	}
-	if b.style.Mark = b.filter.Regex; b.filter.Text != nil {
+	b.style.Mark = b.filter.Regex
+	if b.filter.Text != nil {
 		b.style.Mark = b.filter.Text.Regex
 	}
 	if b.style.Columns, err = recordops.ParsePaths(v.param("columns")); err != nil {

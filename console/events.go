@@ -46,7 +46,8 @@ func (s story) coming() bool {
 func fold(events []readmodel.Event) (kept []*story) {
 	var all, causes []*story
 	for _, e := range events {
-		if all = append(all, &story{Event: e}); e.Kind == "broker" {
+		all = append(all, &story{Event: e})
+		if e.Kind == "broker" {
 			causes = append(causes, all[len(all)-1])
 		}
 	}
@@ -111,7 +112,8 @@ func (s story) told() (page.Tone, string) {
 // eventsTable folds the events for people, and exports them all.
 func eventsTable(v *visit) {
 	var rows [][]any
-	if events := visibleEvents(v); v.Format() != "" {
+	events := visibleEvents(v)
+	if v.Format() != "" {
 		for _, e := range events {
 			rows = append(rows, []any{e.At, e.Kind, e.Text})
 		}

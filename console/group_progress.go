@@ -33,7 +33,8 @@ func sentenceTone(s health.Sentence) page.Tone {
 func leadWith(v *visit, why []health.Sentence) {
 	var lines []string
 	for _, s := range why {
-		if lines = append(lines, s.Text); s.Advice != "" {
+		lines = append(lines, s.Text)
+		if s.Advice != "" {
 			lines = append(lines, "Advice: "+s.Advice+".")
 		}
 	}
@@ -45,7 +46,8 @@ func rateTiles(v *visit, p private.GroupProgress) {
 	if pace, ok := health.PaceOf(p); ok {
 		read = page.Shown{As: health.Rate(pace.Read), Export: pace.Read}
 		arrive = page.Shown{As: health.Rate(pace.Arrive), Export: pace.Arrive}
-		if left = page.Millis(pace.Left.Milliseconds()); pace.Left == 0 {
+		left = page.Millis(pace.Left.Milliseconds())
+		if pace.Left == 0 {
 			left = page.Shown{As: "keeps up", Export: 0}
 		} else if pace.Left < 0 {
 			left = page.Shown{As: "never"}

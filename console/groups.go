@@ -61,7 +61,8 @@ func groupsPage(v *visit) error {
 		if !v.may(acl.Describe, acl.Group, g.ID) {
 			continue
 		}
-		if states[g.State] = true; state == "" || state == g.State {
+		states[g.State] = true
+		if state == "" || state == g.State {
 			g, whole := visiblePart(v, g)
 			partly[g.ID] = !whole
 			why := health.Explain(visibleProgress(v, g))[0]

@@ -87,7 +87,8 @@ func (u user) location(address string) string {
 	client := *u.client
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	resp := certstest.Must(client.Get(address))
-	if _ = resp.Body.Close(); resp.StatusCode != http.StatusSeeOther {
+	_ = resp.Body.Close()
+	if resp.StatusCode != http.StatusSeeOther {
 		u.t.Fatalf("%s: %s", address, resp.Status)
 	}
 	return resp.Header.Get("Location")
@@ -198,7 +199,8 @@ func TestLoginByCertificate(t *testing.T) {
 	r.TLS = &tls.ConnectionState{
 		VerifiedChains: [][]*x509.Certificate{{own.Cert}}, PeerCertificates: []*x509.Certificate{own.Cert},
 	}
-	if c.broker.Broker().Handler().ServeHTTP(w, r); w.Code != 401 {
+	c.broker.Broker().Handler().ServeHTTP(w, r)
+	if w.Code != 401 {
 		t.Errorf("a certificate that another server has verified: %d", w.Code)
 	}
 }
@@ -217,7 +219,8 @@ func TestLoginByToken(t *testing.T) {
 		u.expect(401, "/users", "", "Authorization", "Bearer "+bad)
 	}
 	resp := certstest.Must(c.browser().client.Get(u.base + "/topics?format=json"))
-	if _ = resp.Body.Close(); resp.StatusCode != 401 || resp.Header.Get("WWW-Authenticate") == "" {
+	_ = resp.Body.Close()
+	if resp.StatusCode != 401 || resp.Header.Get("WWW-Authenticate") == "" {
 		t.Errorf("a script without a login gets %s, %v", resp.Status, resp.Header)
 	}
 }
@@ -285,7 +288,8 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	certstest.Swap(t, c.crl, c.revoking(own))
 	certstest.Must(io.ReadAll(tail))
 	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection is refused altogether
-		if _ = resp.Body.Close(); resp.StatusCode != 401 {
+		_ = resp.Body.Close()
+		if resp.StatusCode != 401 {
 			t.Errorf("on the open connection: %s", resp.Status)
 		}
 	}

@@ -25,7 +25,8 @@ var (
 )
 
 func messagesPage(v *visit, t *metadata.Topic) error {
-	if produceForm(v, t); v.redirect != "" {
+	produceForm(v, t)
+	if v.redirect != "" {
 		return nil
 	}
 	if err := mayBrowse(v, t); err != nil {
@@ -42,7 +43,8 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
-	if err = s.run(); len(s.found) > 0 {
+	err = s.run()
+	if len(s.found) > 0 {
 		v.partial(err)
 		err = nil
 	}
@@ -144,7 +146,8 @@ func (s *search) summary() string {
 
 func (s *search) show(failed bool) error {
 	v := s.v
-	if v.Command = s.command(s.start); len(s.rest) > 0 {
+	v.Command = s.command(s.start)
+	if len(s.rest) > 0 {
 		v.More = v.With("cursor", s.rest.String())
 		if s.filter.Key != nil && s.Only < 0 && !s.narrow {
 			v.More = v.With("cursor", s.rest.String(), "partition", allPartitions)

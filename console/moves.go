@@ -78,7 +78,8 @@ func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	}
 	move.From = copyOf(&t.Partitions[move.Partition]).From
 	copies := partitionops.Copies{}
-	if copies.Add(move); len(copies[move.TopicPartition].To) == 0 {
+	copies.Add(move)
+	if len(copies[move.TopicPartition].To) == 0 {
 		return nil
 	}
 	return listReplicas(v, move.Topic, copies)

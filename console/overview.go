@@ -117,7 +117,8 @@ func firstOffline(v *visit) (name string) {
 			continue
 		}
 		lacksLeader := func(p readmodel.Partition) bool { return p.Leader == metadata.NoBroker }
-		if name = fmt.Sprint(t.Name, "/", slices.IndexFunc(v.view.Partitions(t.Name), lacksLeader)); !t.Internal {
+		name = fmt.Sprint(t.Name, "/", slices.IndexFunc(v.view.Partitions(t.Name), lacksLeader))
+		if !t.Internal {
 			break
 		}
 	}

@@ -124,7 +124,8 @@ func TestConsoleOpensNothingUnasked(t *testing.T) {
 		}
 		u.post(c.write, "/topics", "do=Create topic&topic=new")
 		w := httptest.NewRecorder()
-		if b.Broker().Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, u.base+messages, nil)); w.Code != 404 {
+		b.Broker().Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, u.base+messages, nil))
+		if w.Code != 404 {
 			t.Errorf("%s: the mounted handler answers %d", c.sets, w.Code)
 		}
 	}

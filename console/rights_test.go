@@ -94,7 +94,8 @@ func TestRightsTableIsComplete(t *testing.T) {
 	registrations := 0
 	for _, dir := range []string{"protocol/private", "cluster/wire", "console", "console/*", "node", "node/*"} {
 		for _, path := range certstest.Must(filepath.Glob("../" + dir + "/*.go")) {
-			if source := string(certstest.Must(os.ReadFile(path))); !strings.HasSuffix(path, "_test.go") {
+			source := string(certstest.Must(os.ReadFile(path)))
+			if !strings.HasSuffix(path, "_test.go") {
 				served = append(served, submatches(`Method\[.*\]\{\s*(?:Key: )?(\d+)`, source)...)
 				served = append(served, submatches(`Key += (1\d{4})\b`, source)...)
 				registrations += strings.Count(source, "NewServeMux(")
@@ -245,7 +246,8 @@ func (g guarded) call(name, key, body string) (int, string) {
 		}
 		return certstest.Must(io.ReadAll(io.LimitReader(c, int64(size))))
 	}
-	if format := kmsg.NewRequestFormatter(); name != "" {
+	format := kmsg.NewRequestFormatter()
+	if name != "" {
 		exchange(format.AppendRequest(nil, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 1))
 		exchange(format.AppendRequest(nil,
 			&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + name + "\x00secret")}, 2))

@@ -120,7 +120,8 @@ func (v schemaVisit) settings(subject string) error {
 		if !own {
 			shown, value = page.Hinted{Value: shown, Hint: "inherited"}, inherit
 		}
-		if v.Tile(label, shown); subject != "" {
+		v.Tile(label, shown)
+		if subject != "" {
 			options = append([]string{inherit}, options...)
 		}
 		return page.Field{Name: name, Label: label, Value: value, Options: options}
@@ -196,10 +197,12 @@ func (v schemaVisit) offerDeletion(s state.Version, subjectDeleted bool) {
 		}
 		v.destructive(page.Form{Title: title, Help: schemaops.Consequence(permanent)}, s.Subject, func() error {
 			_, err := v.registry.Delete(v.ctx, s.Subject, version, permanent)
-			if v.redirect = subjectAddress(s.Subject, version); permanent {
+			v.redirect = subjectAddress(s.Subject, version)
+			if permanent {
 				v.redirect = "/schemas"
 			}
-			if v.done("%s %s of %s.", verb, what, s.Subject); version == 0 {
+			v.done("%s %s of %s.", verb, what, s.Subject)
+			if version == 0 {
 				v.done("%s %s.", verb, s.Subject)
 			}
 			return schemaRefusal(err)

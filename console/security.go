@@ -31,7 +31,8 @@ func securityTab(tab string, show func(*visit) error) func(*visit) error {
 
 // explainSecurity stands for pages that scripts do not find without security.
 func explainSecurity(v *visit) error {
-	if v.Live = false; v.Format() != "" || v.posted() {
+	v.Live = false
+	if v.Format() != "" || v.posted() {
 		v.Status = http.StatusNotFound
 	}
 	v.Lead(page.Info, "Security is off, so there are no users, ACLs, quotas or tokens to manage here.",
@@ -124,7 +125,8 @@ func aclsPage(v *visit) error {
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
 	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() error { return addACL(v) })
 	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, func() error { return removeACL(v) })
-	if v.query("Check access", accessFields()...); v.param("operation") == "" {
+	v.query("Check access", accessFields()...)
+	if v.param("operation") == "" {
 		return nil
 	}
 	return checkAccess(v)
@@ -229,7 +231,8 @@ func setQuota(v *visit) error {
 		return invalid("Value: a quota must be above 0. An empty value removes it.")
 	}
 	whose := v.input("type") + " " + cmp.Or(v.input("entity"), "(default)")
-	if v.done("%s of %s is now %s.", v.input("quota"), whose, text); text == "" {
+	v.done("%s of %s is now %s.", v.input("quota"), whose, text)
+	if text == "" {
 		v.done("%s of %s was removed.", v.input("quota"), whose)
 	}
 	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}

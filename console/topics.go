@@ -64,7 +64,8 @@ func topicsPage(v *visit) error {
 	}
 	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
 		Empty = "No topics yet."
-	if createTopicForm(v); hasNoTopics(v) && v.operator() {
+	createTopicForm(v)
+	if hasNoTopics(v) && v.operator() {
 		howToConnect(v)
 	}
 	return nil
@@ -91,7 +92,8 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 func topicPage(v *visit, topic *metadata.Topic) error {
 	kept := ownSettings(v, ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy)
 	retentionForm(v, topic.Name, kept)
-	if topicForms(v, topic); v.redirect != "" {
+	topicForms(v, topic)
+	if v.redirect != "" {
 		return nil
 	}
 	t, ok := v.view.Topic(topic.Name)
@@ -164,7 +166,8 @@ func replicasOf(v *visit, p readmodel.Partition) page.Shown {
 	var list page.List
 	for _, id := range p.Replicas {
 		b, registered := v.view.Image.Broker(id)
-		switch name := fmt.Sprint(id); {
+		name := fmt.Sprint(id)
+		switch {
 		case !registered || b.Fenced:
 			list = append(list, badge(page.Bad, name+" down"))
 		case slices.Contains(v.view.Silent, int32(id)):
@@ -196,7 +199,8 @@ func partitionsTable(v *visit, topic string) {
 		})
 	}
 	t := v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)
-	if t.Hide("ISR"); !slices.ContainsFunc(all, func(p readmodel.Partition) bool { return len(p.ELR) > 0 }) {
+	t.Hide("ISR")
+	if !slices.ContainsFunc(all, func(p readmodel.Partition) bool { return len(p.ELR) > 0 }) {
 		t.Hide("ELR")
 	}
 }
@@ -237,7 +241,8 @@ func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
 
 func topicSettingsPage(v *visit, t *metadata.Topic) error {
 	settingForm(v, "", ops.TopicResource(t.Name))
-	if topicForms(v, t); v.redirect != "" {
+	topicForms(v, t)
+	if v.redirect != "" {
 		return nil
 	}
 	described, err := v.admin.DescribeTopicConfigs(v.ctx, t.Name)

@@ -52,7 +52,8 @@ func TestPagesClaimNothingAboutAbsentBrokers(t *testing.T) {
 	if err := groupsPage(v); err != nil || !strings.HasPrefix(v.Tables[0].Empty, "Unknown") {
 		t.Errorf("groups: %q, %v", v.Tables[0].Empty, err)
 	}
-	if leadWithPlan(v, 0, ""); v.Leading.Tone != page.Warn {
+	leadWithPlan(v, 0, "")
+	if v.Leading.Tone != page.Warn {
 		t.Errorf("rebalance: %+v", v.Leading)
 	}
 }

@@ -89,7 +89,8 @@ func (k *kind) finish(s *step, st *Step) {
 		st.records = append(append(st.records, k.reset()...), &MetadataRecord{Group: g.id, Metadata: m})
 		g.resumeClassic(s.now, m)
 	}
-	if s.out.Job = st.job; st.job != nil {
+	s.out.Job = st.job
+	if st.job != nil {
 		k.jobs = append(k.jobs, st.job)
 	}
 	if len(st.records) > 0 {

@@ -57,8 +57,11 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 	if v != nil {
 		t.byPartition.Set(tp.Partition, t.pack(v))
 		o.commits++
-	} else if t.byPartition.Delete(tp.Partition); t.byPartition.Len() == 0 {
-		o.byTopic.Delete(tp.Topic)
+	} else {
+		t.byPartition.Delete(tp.Partition)
+		if t.byPartition.Len() == 0 {
+			o.byTopic.Delete(tp.Topic)
+		}
 	}
 	o.count += t.byPartition.Len()
 }

@@ -66,7 +66,8 @@ func (w *writes) end(id Write) *pendingWrite {
 	if f == nil {
 		return nil
 	}
-	if delete(w.open, id); len(w.open) == 0 {
+	delete(w.open, id)
+	if len(w.open) == 0 {
 		w.open = nil
 	}
 	if w.deleting == id {

@@ -62,7 +62,8 @@ func TestOldCommitsGo(t *testing.T) {
 	}
 	n := 0
 	got.Each(func(o kadm.OffsetResponse) {
-		if n++; o.At != rounds-1 || o.Err != nil {
+		n++
+		if o.At != rounds-1 || o.Err != nil {
 			t.Errorf("partition %d: %+v", o.Partition, o)
 		}
 	})

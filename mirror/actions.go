@@ -158,7 +158,8 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	})
 	a := Action{Answer: private.MirrorChanged{Topics: Names(changed)}}
 	a.Change = Edit(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
-		if mt.State = t.Mirror.State; !after.Selects(mt.Name) {
+		mt.State = t.Mirror.State
+		if !after.Selects(mt.Name) {
 			mt.State = metadata.MirrorPaused
 			a.note(mt.Name, "topic %s is no longer selected, so it is paused; delete it or fail it over", mt.Name)
 		}

@@ -74,7 +74,8 @@ func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackReque
 		return t, false, badRequest("a mark is for one partition that exists")
 	case markOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorReturning:
 		at, found := findMark(&t, q.Next.Partition)
-		if t.Marks = slices.Clone(t.Marks); !found {
+		t.Marks = slices.Clone(t.Marks)
+		if !found {
 			t.Marks = slices.Insert(t.Marks, at, metadata.BackMark{})
 		}
 		t.Marks[at] = metadata.BackMark(q.Next)

@@ -77,7 +77,8 @@ func TestBackHoldsTheTopicStillUntilItIsDone(t *testing.T) {
 	if c := r.role(); stored.State != metadata.MirrorReturned || stored.Frozen || c == nil || c.Hold {
 		t.Fatalf("%+v, role %+v", stored, c)
 	}
-	if r.step(private.BackRequest{Step: private.BackCancel}); r.role() != nil {
+	r.step(private.BackRequest{Step: private.BackCancel})
+	if r.role() != nil {
 		t.Fatalf("role %+v", r.role())
 	}
 }

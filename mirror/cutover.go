@@ -160,7 +160,8 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
-		if own[s.Name] = ""; s.Settings[MaxMessageBytes].Own {
+		own[s.Name] = ""
+		if s.Settings[MaxMessageBytes].Own {
 			own[s.Name] = s.Settings[MaxMessageBytes].Value
 		}
 	}
@@ -169,7 +170,8 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 		return read && mt.Freeze && !mt.Frozen
 	})
 	return Edit(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
-		if mt.Frozen, mt.ThawTo = true, own[mt.Name]; mt.ThawTo == FrozenBytes { // by a mirror that is gone
+		mt.Frozen, mt.ThawTo = true, own[mt.Name]
+		if mt.ThawTo == FrozenBytes { // by a mirror that is gone
 			mt.ThawTo = t.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name})[MaxMessageBytes]
 		}
 	})

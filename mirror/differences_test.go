@@ -143,7 +143,8 @@ func TestUnreadSettingsChangeNothing(t *testing.T) {
 	c.source = []SourceTopic{sourceTopic("a", 2), sourceTopic("b", 1)}
 	c.source[0].Settings, c.source[1].Settings = nil, nil
 	wantNotes(t, c.poll().Refused)
-	if c.wantSettings("a", "retention.ms=5"); len(c.partitions("a")) != 2 || c.partitions("b") != nil {
+	c.wantSettings("a", "retention.ms=5")
+	if len(c.partitions("a")) != 2 || c.partitions("b") != nil {
 		t.Errorf("a: %v, b: %v", c.partitions("a"), c.partitions("b"))
 	}
 }
@@ -172,7 +173,8 @@ func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
 	change(time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=delete")
 	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=delete") // another value began to wait anew
 	change(testDelay, "retention.ms=-1", "retention.bytes=200", "cleanup.policy=delete")
-	if c.wantSettings("a", "retention.ms=-1"); len(c.record("a").Pending) > 0 {
+	c.wantSettings("a", "retention.ms=-1")
+	if len(c.record("a").Pending) > 0 {
 		t.Errorf("a mistake that was taken back is pending: %+v", c.record("a").Pending)
 	}
 }
@@ -191,11 +193,13 @@ func TestTopicsKeepNameAndID(t *testing.T) {
 	c.source[1], c.source[2] = sourceTopic("a", 3, "segment.ms=7"), sourceTopic("noid", 2) // ids after an upgrade
 	c.source[1].ID[1] = 1                                                                  // another topic
 	c.poll()
-	if c.wantSettings("a", "segment.ms="); len(c.partitions("a")) != 1 || !c.partitions("noid")[1].Copying.TakesBatches() {
+	c.wantSettings("a", "segment.ms=")
+	if len(c.partitions("a")) != 1 || !c.partitions("noid")[1].Copying.TakesBatches() {
 		t.Errorf("a: %+v, noid: %+v", c.partitions("a"), c.partitions("noid"))
 	}
 	c.source = nil
-	if c.poll(); c.im.TopicCount() != 2 {
+	c.poll()
+	if c.im.TopicCount() != 2 {
 		t.Error("a topic was deleted with the source's")
 	}
 }
@@ -203,7 +207,8 @@ func TestTopicsKeepNameAndID(t *testing.T) {
 func TestManyPartitionsTakeSeveralCommands(t *testing.T) {
 	const most = controller.MaxPartitionsPerRequest
 	c := newControlled(t, sourceTopic("a", 2), sourceTopic("b", most+1))
-	if c.poll(); c.im.PartitionCount() != most+3 {
+	c.poll()
+	if c.im.PartitionCount() != most+3 {
 		t.Errorf("%d partitions", c.im.PartitionCount())
 	}
 }
@@ -235,11 +240,13 @@ func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {
 	c.do(c.target("b").Failover(c.now), nil)
 	c.apply(metadata.DeleteTopic{ID: uuid.UUID{'a'}})
 	c.apply(metadata.DeleteTopic{ID: uuid.UUID{'b'}})
-	if c.poll(); c.partitions("a") == nil || c.partitions("b") != nil {
+	c.poll()
+	if c.partitions("a") == nil || c.partitions("b") != nil {
 		t.Fatalf("a: %v, b: %v", c.partitions("a"), c.partitions("b"))
 	}
 	c.do(c.target().Resume())
-	if c.poll(); c.partitions("b") == nil || c.record("b").State != metadata.MirrorMirroring {
+	c.poll()
+	if c.partitions("b") == nil || c.record("b").State != metadata.MirrorMirroring {
 		t.Errorf("after resume: %+v", c.record("b"))
 	}
 }

@@ -42,7 +42,8 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	}
 	f.observe(now, r.Start, r.End, log)
 	if f.phase == comparing {
-		if s := f.compare(r, emptyTo, log, local); f.phase == comparing {
+		s := f.compare(r, emptyTo, log, local)
+		if f.phase == comparing {
 			return s
 		}
 	}

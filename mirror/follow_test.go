@@ -244,7 +244,8 @@ func TestFollowerAcceptsEpochsThatWereCompactedAway(t *testing.T) {
 		c.catchUp()
 		c.source.remove(1, 2)
 		c.source.write(epoch, 1, "c")
-		if c.SetSourceEpoch(2); diverges {
+		c.SetSourceEpoch(2)
+		if diverges {
 			c.wantFailure(Diverged, 1)
 		} else {
 			c.catchUp()
@@ -297,13 +298,15 @@ func TestFollowerFailsWhenTombstonesMayBeMissed(t *testing.T) {
 			c.local.compacted = test.compacted
 			c.source.write(0, 1, "a")
 			c.catchUp()
-			if c.now = c.now.Add(test.away); test.watched {
+			c.now = c.now.Add(test.away)
+			if test.watched {
 				c.Unchanged(c.now)
 			} else {
 				c.restart(0)
 			}
 			c.source.write(0, 1, "tombstone", "b")
-			if c.source.remove(1, 2); test.fails {
+			c.source.remove(1, 2)
+			if test.fails {
 				c.wantFailure(TombstonesMissed, 0)
 			} else {
 				c.catchUp()
@@ -319,13 +322,15 @@ func TestFollowerRemembersAnAbsenceUntilItHasCaughtUp(t *testing.T) {
 		c.source.write(0, 1, "a")
 		c.catchUp()
 		c.now = c.now.Add(2 * time.Hour)
-		if c.source.write(0, 1, "b"); caughtUp {
+		c.source.write(0, 1, "b")
+		if caughtUp {
 			c.catchUp()
 		}
 		c.source.end++ // compacted away
 		c.crowded = true
 		c.step()
-		if c.source.write(0, 1, "c"); caughtUp {
+		c.source.write(0, 1, "c")
+		if caughtUp {
 			c.catchUp()
 		} else {
 			c.wantFailure(TombstonesMissed, 0)
@@ -340,7 +345,8 @@ func TestFollowerCoversACompactedEndOnlyWithProof(t *testing.T) {
 	c.source.remove(1, 3)
 	c.SetSourceEpoch(1)
 	for _, c.crowded = range []bool{false, true} {
-		if c.local.compacted = c.crowded; c.run() != nil || c.local.end != 1 || !c.Behind(c.local.State()) {
+		c.local.compacted = c.crowded
+		if c.run() != nil || c.local.end != 1 || !c.Behind(c.local.State()) {
 			t.Fatalf("the log ends at %d", c.local.end)
 		}
 	}
@@ -412,7 +418,8 @@ func TestFollowerConvertsWhatKafkaSends(t *testing.T) {
 				}
 			}
 		}
-		if r.Close(); i != 6 || !c.Verified() {
+		r.Close()
+		if i != 6 || !c.Verified() {
 			t.Errorf("%s: %d records, verified %v", name, i, c.Verified())
 		}
 	}
@@ -462,7 +469,8 @@ func TestLagGrowsWhileBehindOrUnanswered(t *testing.T) {
 		t.Helper()
 		c.now = c.now.Add(d)
 		p := c.Progress(c.now, c.local.State())
-		if m.Describe(c.now, &p); p.LagRecords != records || p.Lag != lag || p.BytesLeft != 100*records ||
+		m.Describe(c.now, &p)
+		if p.LagRecords != records || p.Lag != lag || p.BytesLeft != 100*records ||
 			p.BytesPerSecond != rate {
 			t.Fatalf("%+v", p)
 		}

@@ -96,7 +96,8 @@ func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
 	}
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/topics": 503} {
 		resp := certstest.Must(client.Get("https://" + n.HTTPAddr().String() + path))
-		if _ = resp.Body.Close(); resp.StatusCode != want {
+		_ = resp.Body.Close()
+		if resp.StatusCode != want {
 			t.Errorf("%s: %s", path, resp.Status)
 		}
 	}

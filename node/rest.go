@@ -56,7 +56,8 @@ func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
 				"addr", l.Addr().String())
 		}
 		server := newHTTPServer(n, p.handler(n, newAPIGate(logins, p.Addr, "")))
-		if l = n.lobby.Guard(server, l, p.TLS); p.TLS {
+		l = n.lobby.Guard(server, l, p.TLS)
+		if p.TLS {
 			l = n.https.Listen(l)
 		}
 		serveHTTP(parts, p.option, server, l)

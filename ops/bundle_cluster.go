@@ -23,7 +23,8 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 	AddPart(b, "cluster.json", "brokers, quorum, disks, partitions, problems of logs", first, nil)
 	b.Missing = append(b.Missing, s.Gaps...)
 	for _, m := range s.Members() {
-		if why, silent := s.Silent[m.ID]; !m.Responded {
+		why, silent := s.Silent[m.ID]
+		if !m.Responded {
 			b.Missing = append(b.Missing, health.Gap{What: health.BrokerSubject(m.ID), Why: m.State})
 		} else if silent {
 			b.Missing = append(b.Missing, health.Gap{What: "logs of " + health.BrokerSubject(m.ID), Why: why})

@@ -63,7 +63,8 @@ func (r Resource) Explain(name, value string) Explained {
 	o, known := config.Lookup(r.Scope(), name)
 	e := Explained{Words: value, Typed: value, Doc: o.Doc, Secret: !known || o.Sensitive || o.Hides(value)}
 	e.Changeable = known && o.Update != config.ReadOnly && (o.Update != config.PerBroker || r.Name != "")
-	if list := strings.Trim(o.Valid, "[]"); o.Type == config.TypeBoolean {
+	list := strings.Trim(o.Valid, "[]")
+	if o.Type == config.TypeBoolean {
 		e.Choices = []string{"true", "false"}
 	} else if list != o.Valid && strings.Contains(list, ", ") {
 		e.Choices = strings.Split(list, ", ")
@@ -110,7 +111,8 @@ func timeInWords(ms int64) (words string, exact bool) {
 func (r Resource) FromWords(name, text string) string {
 	o, _ := config.Lookup(r.Scope(), name)
 	lower := strings.ToLower(text)
-	if without, _ := endless(o); lower == "forever" || lower == "never" || lower == "no limit" {
+	without, _ := endless(o)
+	if lower == "forever" || lower == "never" || lower == "no limit" {
 		return cmp.Or(without, text)
 	}
 	for _, u := range slices.Backward(timeUnits) {

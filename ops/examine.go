@@ -327,7 +327,8 @@ func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	if lags.Partial && tick.Sleep(ctx.Done(), health.Settle) { // a coordinator that loads for a moment is no finding
 		lags, err = private.GroupLags.Call(ctx, c.ask(s), q)
 	}
-	switch s.Groups = lags.Progress; {
+	s.Groups = lags.Progress
+	switch {
 	case err != nil:
 		gap := GapOf("groups", err)
 		gap.Excused = gap.Excused || s.Level() == 1

@@ -100,7 +100,8 @@ func (r *release) pods(t *testing.T) services {
 			s.Volumes = append(s.Volumes, cmp.Or(volumes[m.Name], m.Name+"-"+name)+":"+m.MountPath)
 		}
 		for _, service := range r.services {
-			if port := service.Spec.Ports[0]; service.Spec.Selector[apps.StatefulSetPodNameLabel] == name {
+			port := service.Spec.Ports[0]
+			if service.Spec.Selector[apps.StatefulSetPodNameLabel] == name {
 				s.Ports = append(s.Ports, fmt.Sprintf("%d:%d", port.NodePort, port.Port))
 			}
 		}

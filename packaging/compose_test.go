@@ -60,7 +60,8 @@ func (p *project) start(name string) *container {
 		return c
 	}
 	for other, on := range c.DependsOn {
-		switch dependency := p.start(other); on.Condition {
+		dependency := p.start(other)
+		switch on.Condition {
 		case "service_healthy":
 			dependency.waitHealthy()
 		case "service_completed_successfully":

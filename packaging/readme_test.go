@@ -75,7 +75,8 @@ func TestMakeClusterAdvice(t *testing.T) {
 	c.showsConsole(p.output())
 	var counts []string
 	for _, line := range lines {
-		if out := c.typed(line); strings.Contains(line, "wc -l") {
+		out := c.typed(line)
+		if strings.Contains(line, "wc -l") {
 			counts = append(counts, out)
 		}
 	}

@@ -52,7 +52,8 @@ func (b *backlog) answer(c *Call, now func() time.Duration) {
 		c.charged += cap(c.out.buf) + rangeBytes*cap(c.out.files) + c.out.held
 	}
 	before := b.responses.Charged()
-	if b.responses.Add(c.charged); before == 0 && b.responses.Charged() > 0 {
+	b.responses.Add(c.charged)
+	if before == 0 && b.responses.Charged() > 0 {
 		b.since = now()
 	}
 }

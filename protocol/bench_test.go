@@ -105,7 +105,8 @@ func load(b *testing.B, addr string, frame []byte, inFlight int, left *atomic.In
 				b.Error(err)
 				return
 			}
-			if flying--; r.Buffered() == 0 {
+			flying--
+			if r.Buffered() == 0 {
 				break
 			}
 		}

@@ -138,7 +138,8 @@ func (r *FetchRequest) decodeTag(tag uint32, f decoder, version int16) bool {
 		id := f.string(true)
 		r.ClusterID, r.HasClusterID = string(id), id != nil
 	case tag == 1:
-		if id, epoch := f.int32(), f.int64(); version >= 15 {
+		id, epoch := f.int32(), f.int64()
+		if version >= 15 {
 			r.ReplicaID, r.ReplicaEpoch = id, epoch
 		}
 		f.skipTags()

@@ -124,7 +124,8 @@ func (r *replies) flush() error {
 		charged, now, err := r.write(batch, bytes)
 		r.mu.Lock()
 		r.mu.writing = false
-		if b := &r.mu.backlog; !r.mu.ended {
+		b := &r.mu.backlog
+		if !r.mu.ended {
 			if b.responses.Charged() > 0 {
 				signal(r.room)
 			}
@@ -154,7 +155,8 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 		return nil, 0
 	}
 	batch, r.mu.head = r.mu.head, last.next
-	if last.next = nil; r.mu.head == nil {
+	last.next = nil
+	if r.mu.head == nil {
 		r.mu.tail = nil
 	}
 	r.mu.count -= n

@@ -146,7 +146,8 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 			}
 			return nil, 0, c.ctx.Err()
 		case step.Failure != nil:
-			if s.fail(step.Principal, step.Failure); step.Reply != nil {
+			s.fail(step.Principal, step.Failure)
+			if step.Reply != nil {
 				return step.Reply, 0, nil
 			}
 		case !step.Done:

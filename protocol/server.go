@@ -133,7 +133,8 @@ func NewServer(o ServerOptions) (*Server, error) {
 	s.mu.conns = map[*conn]struct{}{}
 	s.mu.perIP = map[netip.Addr]int{}
 	s.bigBodies = make(chan struct{}, 1)
-	if s.memory = o.Memory.Clients; o.Internal {
+	s.memory = o.Memory.Clients
+	if o.Internal {
 		s.memory = o.Memory.Brokers
 	}
 	s.buffers = newBuffers(s.memory.Requests, o.Poison)

@@ -204,7 +204,8 @@ func TestInternerIsBounded(t *testing.T) {
 		t.Errorf("%d names", len(in.names))
 	}
 	long := make([]byte, maxInternedBytes+1)
-	if in.intern(long); len(in.names) > maxInterned || in.names[string(long)] != "" {
+	in.intern(long)
+	if len(in.names) > maxInterned || in.names[string(long)] != "" {
 		t.Error("a long name is kept")
 	}
 }

@@ -61,7 +61,8 @@ func (s *scale) walk(shape string, weight int) {
 	for i := 0; i < len(shape) && !s.bad; i++ {
 		switch kind := shape[i]; kind {
 		case 's':
-			if name := s.string(s.flexible); !named {
+			name := s.string(s.flexible)
+			if !named {
 				named, weight = true, weight+len(name)/nameStep
 			}
 		case 'b':

@@ -47,7 +47,8 @@ func TestShapesAreThoseOfKmsg(t *testing.T) {
 			for _, req := range []kmsg.Request{empty, full} {
 				req.SetVersion(int16(version))
 				s := scale{decoder{b: req.AppendTo(nil)}, req.IsFlexible()}
-				if s.walk(shape, 1); s.err() != nil || len(s.b) > 0 {
+				s.walk(shape, 1)
+				if s.err() != nil || len(s.b) > 0 {
 					t.Errorf("%s v%d is no %s: %v, %d bytes left", f.Name, version, shape, s.err(), len(s.b))
 				}
 			}

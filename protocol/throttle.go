@@ -80,7 +80,8 @@ func (c *conn) waitWhileMuted() error {
 			return err
 		}
 		c.usage.throttled.Add(max(0, until-int64(c.srv.now())))
-		if tick.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now()); c.ctx.Err() != nil {
+		tick.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now())
+		if c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}
 		c.activity.framed(c.srv.now()) // throttled time is not idle time

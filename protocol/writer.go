@@ -154,7 +154,8 @@ func (o *collector) file(f FileRange) {
 		o.copyPieces(r, n)
 		return
 	}
-	if o.flushAhead(); o.err != nil {
+	o.flushAhead()
+	if o.err != nil {
 		return
 	}
 	sent, err := f.WriteTo(o.nc)
@@ -180,7 +181,8 @@ func (o *collector) copyPieces(r io.ReaderAt, n int) {
 
 func (o *collector) copyFile(f FileRange, n int) {
 	if len(o.out)+n > cap(o.out) {
-		if o.flush(); o.err != nil {
+		o.flush()
+		if o.err != nil {
 			return
 		}
 	}

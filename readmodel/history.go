@@ -54,7 +54,8 @@ func points(self int32, before, v *View) map[history.Key]int64 {
 		if before != nil && rates.BytesIn.Known() {
 			rates = v.ratesSince(before, t.Name)
 		}
-		if total = total.plus(rates); v.Owner(t.Name) == self {
+		total = total.plus(rates)
+		if v.Owner(t.Name) == self {
 			put(t.Name, false, rates)
 		}
 	}

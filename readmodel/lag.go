@@ -200,13 +200,15 @@ func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 		}
 		p.reach(Count(log.Start), Count(log.HighWatermark))
 		p.Lag = max(0, p.Lag-g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}])
-		if next.offset = max(next.offset, Count(log.Start)); p.Lag == 0 {
+		next.offset = max(next.offset, Count(log.Start))
+		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else {
 			s.look(next, p)
 		}
 		if log.Stable < log.HighWatermark {
-			if s.anyOpen = true; int64(next.offset) == log.Stable-1 { // perhaps only a marker lies between
+			s.anyOpen = true
+			if int64(next.offset) == log.Stable-1 { // perhaps only a marker lies between
 				next.offset++
 				s.look(next, &Position{End: p.End, Lag: 1})
 			}
@@ -228,7 +230,8 @@ func (p *Position) reach(start, end Count) {
 	if p.Committed.Known() {
 		start = p.Committed
 	}
-	if p.End = end; start.Known() {
+	p.End = end
+	if start.Known() {
 		p.Lag = max(0, end-start)
 	}
 }

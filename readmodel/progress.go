@@ -83,11 +83,13 @@ func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
 		if before, ok := t.stills[partition]; ok && before.offset == now.offset {
 			now.since = min(now.since, before.since)
 		}
-		if o.waiting[partition] = now; nowMs-now.since >= private.StuckAfterMs {
+		o.waiting[partition] = now
+		if nowMs-now.since >= private.StuckAfterMs {
 			stand(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
 		}
 	}
-	if t.stills = o.waiting; o.Unmeasured == 0 {
+	t.stills = o.waiting
+	if o.Unmeasured == 0 {
 		t.compare(o, time.UnixMilli(nowMs))
 	}
 }
@@ -112,7 +114,8 @@ func (t *track) compare(o *observation, now time.Time) {
 
 // stand counts a partition, and keeps the one that has stood for longest.
 func stand(all *private.Standing, one private.Standing) {
-	if one.Partitions = all.Partitions + 1; all.Partitions == 0 || one.SinceMs < all.SinceMs {
+	one.Partitions = all.Partitions + 1
+	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
 		*all = one
 	}
 	all.Partitions = one.Partitions

@@ -111,7 +111,8 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	loading = r.o.Groups.Each(read) != nil
 	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
 	for len(batch) > 0 {
-		if more := r.measure(ctx, im, batch, r.timestamps); len(used) == 0 {
+		more := r.measure(ctx, im, batch, r.timestamps)
+		if len(used) == 0 {
 			used = more
 		} else {
 			maps.Copy(used, more)

@@ -179,7 +179,8 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 	}
 	v := &life{r: r, ends: map[byte]int64{}}
 	end := func() {
-		if r.f.Crash(); power {
+		r.f.Crash()
+		if power {
 			r.disk.PowerCut()
 		} else {
 			r.disk.KillProcess()

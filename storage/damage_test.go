@@ -202,7 +202,8 @@ func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
 func TestDisputedEpochIsRepaired(t *testing.T) {
 	for _, clean := range []bool{false, true} {
 		r := newRig(t, 1)
-		if d, _ := r.written(); clean {
+		d, _ := r.written()
+		if clean {
 			r.close(d)
 		}
 		r.kill()

@@ -38,7 +38,8 @@ func (dir *directory) measureSpace() {
 	dir.watch.budget.Store(room)
 	dir.updateBallast(free, room)
 	full := room < 0
-	if dir.watch.full.Store(full); full != dir.loggedFull {
+	dir.watch.full.Store(full)
+	if full != dir.loggedFull {
 		dir.loggedFull = full
 		dir.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
 	}

@@ -99,7 +99,8 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 		paused.Store(int64(time.Minute))
 		after(8 * time.Second)
 		r.must(l.Unwritable())
-		if after(8 * time.Second); l.Unwritable() == nil {
+		after(8 * time.Second)
+		if l.Unwritable() == nil {
 			t.Error("a disk that still hangs is not stalled")
 		}
 	})
@@ -242,12 +243,14 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 				s.Release()
 			}
 		}
-		if read(2 * recheckAfter); len(found) > 0 {
+		read(2 * recheckAfter)
+		if len(found) > 0 {
 			t.Fatalf("damage in a sound log: %v", found)
 		}
 		r.xor(segmentPath(23), c.pos, 1)
 		now = now.Add(recheckInterval)
-		if read(c.reads); len(found) != 1 || found[0].From != 23 || l.Damaged() == nil {
+		read(c.reads)
+		if len(found) != 1 || found[0].From != 23 || l.Damaged() == nil {
 			t.Errorf("%s: %+v", name, found)
 		}
 	}

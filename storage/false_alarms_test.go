@@ -65,7 +65,8 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 				})
 				r.f.CrashAt(n, vfs.Changes()...)
 				for _, to := range []*directory{d.dirs[1], d.dirs[0]} {
-					if err := d.mover.moveOne(t.Context(), moveJob{orders, to}); !r.f.Crashed() {
+					err := d.mover.moveOne(t.Context(), moveJob{orders, to})
+					if !r.f.Crashed() {
 						r.must(err)
 					}
 				}
@@ -135,7 +136,8 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 	}
 	r.cut()
 	state, err := dirstate.Read(r.disk, "/d")
-	if r.must(err); len(state.Missing()) > 0 || len(state.Listed) != len(all)-20 {
+	r.must(err)
+	if len(state.Missing()) > 0 || len(state.Listed) != len(all)-20 {
 		t.Errorf("%d listed, missing %v", len(state.Listed), state.Missing())
 	}
 }

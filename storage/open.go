@@ -114,7 +114,8 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	}
 	if s.pendingSuffix != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
 		s, j.err = d.setAside(s, cmp.Or(s.pendingSuffix, files.SuffixStray))
-		if j.slot = s; j.err != nil {
+		j.slot = s
+		if j.err != nil {
 			return
 		}
 	}
@@ -132,7 +133,8 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	switch {
 	case s.dir == nil:
 		j.made = true
-		if j.err = d.create(j, many); j.together {
+		j.err = d.create(j, many)
+		if j.together {
 			o := d.logOptions(s, j.r.Config)
 			o.Empty = true
 			j.log, j.err = commitlog.Open(o)

@@ -82,7 +82,8 @@ func TestCrashAtEveryOperationWhileManyLogsAreMade(t *testing.T) {
 			d := r.start()
 			r.f.CrashAt(n, vfs.Changes()...)
 			_, _ = r.openThree(d, small(), true)
-			if crashed = r.f.Crashed(); seed == 0 {
+			crashed = r.f.Crashed()
+			if seed == 0 {
 				r.kill()
 			} else {
 				r.cut()
@@ -152,7 +153,8 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 			r.fill(l, int(c.records))
 			f, err := r.f.OpenFile(files.SegmentPath(l.Dir(), 0, files.SuffixLog), 2, 0)
 			r.must(err)
-			if r.f.FailNth(1, eio, vfs.Sync); f.Sync() == nil {
+			r.f.FailNth(1, eio, vfs.Sync)
+			if f.Sync() == nil {
 				t.Fatal("the sync has not failed")
 			}
 		}
@@ -189,7 +191,8 @@ func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
 			crashed = r.f.Crashed()
 			r.cut()
 			for i, l := range r.three(r.start(), small(), false) {
-				if r.ends(l, 0, max(5, l.End())); served[i] != nil {
+				r.ends(l, 0, max(5, l.End()))
+				if served[i] != nil {
 					r.ends(l, 0, served[i].End())
 				}
 			}
@@ -242,7 +245,8 @@ func TestRecoveryThatGivesUpLeavesNoFileOpen(t *testing.T) {
 	r.kill()
 	d := r.start()
 	r.three(d, c, false)
-	if r.close(d); d.cache.Open() != 0 {
+	r.close(d)
+	if d.cache.Open() != 0 {
 		t.Errorf("%d files are open", d.cache.Open())
 	}
 }
@@ -309,7 +313,8 @@ func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
 			})
 			done := make(chan error)
 			go func() { _, err := r.openThree(d, c, false); done <- err }()
-			if synctest.Wait(); reading.Load() != want {
+			synctest.Wait()
+			if reading.Load() != want {
 				t.Errorf("%d logs of %d bytes are read at a time, want %d", reading.Load(), size, want)
 			}
 			r.must(<-done)
@@ -338,7 +343,8 @@ func TestIndexOfASmallLogIsWrittenAtTheStop(t *testing.T) {
 		if ops := fmt.Sprint(r.f.Ops()); strings.Contains(ops, ".index") {
 			t.Errorf("the index files are used: %s", ops)
 		}
-		if r.close(d); stale == 0 || r.size(index) != 0 {
+		r.close(d)
+		if stale == 0 || r.size(index) != 0 {
 			t.Errorf("the index had %d bytes, and has %d after the stop", stale, r.size(index))
 		}
 	}

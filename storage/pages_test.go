@@ -66,7 +66,8 @@ func TestFastLogGivesWayInThePageWindow(t *testing.T) {
 			t.Fatalf("evicted %d and %d bytes; want 28 MiB of the fast log", evicted, counter.clicks.Load())
 		}
 		d.SetLimits(DirsLimits{FlushInterval: time.Second})
-		if write(16); counter.orders.Load() != evicted {
+		write(16)
+		if counter.orders.Load() != evicted {
 			t.Error("pages were evicted without a window")
 		}
 	})
@@ -86,7 +87,8 @@ func TestMovedLogHasOneWindow(t *testing.T) {
 			r.must(d.Move(orders, to))
 			after(time.Second)
 		}
-		if stop(); len(d.pages.windows) != 1 {
+		stop()
+		if len(d.pages.windows) != 1 {
 			t.Errorf("%d windows", len(d.pages.windows))
 		}
 	})

@@ -149,7 +149,8 @@ func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 		})
 		stream(t, l, 60_000, time.Second)
 		before := r.f.Count(vfs.Reserve)
-		if stream(t, l, 60_000, 4*time.Second); r.f.Count(vfs.Reserve) == before {
+		stream(t, l, 60_000, 4*time.Second)
+		if r.f.Count(vfs.Reserve) == before {
 			t.Error("nothing was reserved between the syncs")
 		}
 	})

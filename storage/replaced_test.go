@@ -45,10 +45,12 @@ func TestReplacedLogStaysUntilItIsReleased(t *testing.T) {
 				t.Fatalf("replaced: %v, %d strays", got, strays())
 			}
 			d.ReleaseReplaced(orders, keep)
-			if after(time.Minute); (strays() == 1) != keep || len(d.Replaced()) > 0 {
+			after(time.Minute)
+			if (strays() == 1) != keep || len(d.Replaced()) > 0 {
 				t.Errorf("keep is %v, and %d strays are left", keep, strays())
 			}
-			if after(time.Hour); strays() > 0 {
+			after(time.Hour)
+			if strays() > 0 {
 				t.Error("the stray has not expired")
 			}
 			stop()

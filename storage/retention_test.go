@@ -28,13 +28,15 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 			if full {
 				r.disk.SetCapacity(used())
 				_ = fill(l, 1)
-				if after(5 * time.Second); !errors.As(l.Unwritable(), new(*files.FullError)) {
+				after(5 * time.Second)
+				if !errors.As(l.Unwritable(), new(*files.FullError)) {
 					t.Errorf("on a full disk: %v", l.Unwritable())
 				}
 				wait = time.Second
 			}
 			r.must(l.AdvanceStart(81))
-			if after(wait); l.Size() != 0 || used() > 1500 || l.Unwritable() != nil {
+			after(wait)
+			if l.Size() != 0 || used() > 1500 || l.Unwritable() != nil {
 				t.Errorf("full %v: log of %d bytes, %d on disk, %v", full, l.Size(), used(), l.Unwritable())
 			}
 			stop()

@@ -174,7 +174,8 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 // (KAFKA-10101), so the directory is offline then.
 func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 	st.addAbsent(dir, last)
-	if dir.disk, err = dir.fs.OpenDisk(dir.path); dir.offline() != nil {
+	dir.disk, err = dir.fs.OpenDisk(dir.path)
+	if dir.offline() != nil {
 		return err
 	} else if err != nil {
 		st.o.Logger.Debug("logs are synced one by one", "dir", dir.path, "err", err)

@@ -27,10 +27,12 @@ func TestSyncOvertakesAnotherLogsBacklog(t *testing.T) {
 		mustAppend(t, behind, fixture.Spec{Size: 2 * syncStepBytes}) // three steps
 		after(step / 2)
 		mustAppend(t, other, fixture.Spec{Size: syncStepBytes / 2})
-		if after(r.o.FlushInterval/2 + 2*step); behind.SyncedEnd() != 0 || other.SyncedEnd() != 1 {
+		after(r.o.FlushInterval/2 + 2*step)
+		if behind.SyncedEnd() != 0 || other.SyncedEnd() != 1 {
 			t.Errorf("after two steps the logs are synced up to %d and %d, want 0 and 1", behind.SyncedEnd(), other.SyncedEnd())
 		}
-		if after(2 * step); behind.SyncedEnd() != 1 {
+		after(2 * step)
+		if behind.SyncedEnd() != 1 {
 			t.Error("the backlog is not synced after four steps")
 		}
 	})

@@ -185,7 +185,8 @@ func TestBatchAfterWhollyLostTransactionsFollowsAMarker(t *testing.T) {
 	if _, write, err := s.view().Before(0); write || err != nil {
 		t.Errorf("once more: write %v, %v", write, err)
 	}
-	if s.write(); s.lost() != "" || !s.view().Continues(0) {
+	s.write()
+	if s.lost() != "" || !s.view().Continues(0) {
 		t.Errorf("the new transaction is taken for a lost %s", s.lost())
 	}
 }

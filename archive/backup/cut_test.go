@@ -144,7 +144,8 @@ func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
 			r.write(data, false)
 			b := r.brokers[3]
 			r.onStep(func(_ context.Context, to metadata.BrokerID, step int32) error {
-				if purge := func() { b.purgeTo.Store(1) }; to == 3 && step == stepUpload {
+				purge := func() { b.purgeTo.Store(1) }
+				if to == 3 && step == stepUpload {
 					if !b.Postpone(r.partition(data), purge) {
 						purge()
 					}

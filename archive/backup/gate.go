@@ -70,7 +70,8 @@ func (g *Gate) leave() {
 func (g *Gate) hold(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()
-	if g.mu.opened = opened; g.mu.passing == 0 {
+	g.mu.opened = opened
+	if g.mu.passing == 0 {
 		close(drained)
 	} else {
 		g.mu.drained = drained
@@ -79,7 +80,8 @@ func (g *Gate) hold(ctx context.Context) error {
 	context.AfterFunc(ctx, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if close(opened); g.mu.opened == opened { // the next hold may have begun
+		close(opened)
+		if g.mu.opened == opened { // the next hold may have begun
 			g.mu.opened = nil
 		}
 	})

@@ -24,7 +24,8 @@ func TestGateHoldsOnlyTheEndsOfTransactionsAndAlwaysOpens(t *testing.T) {
 		}
 		want := func(n int32, when string) {
 			t.Helper()
-			if synctest.Wait(); proposed.Load() != n {
+			synctest.Wait()
+			if proposed.Load() != n {
 				t.Fatalf("%d commands were proposed %s, want %d", proposed.Load(), when, n)
 			}
 		}

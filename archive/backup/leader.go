@@ -165,7 +165,8 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 		c.startUpload()
 		select {
 		case <-c.done:
-			if a.Uploaded, a.Reports = true, c.reports; c.reports == nil {
+			a.Uploaded, a.Reports = true, c.reports
+			if c.reports == nil {
 				return errNoCut
 			}
 		case <-time.After(pollTime):
@@ -242,7 +243,8 @@ func (c *leaderCut) read(image func() *metadata.Image, step int32) {
 	for k := range metadata.LedgerOf(image()).All() {
 		for _, p := range k.Partitions {
 			for i, d := range p.Decisions {
-				if id := metadata.PartitionID(p.At); i == 0 || d.ProducerID != p.Decisions[i-1].ProducerID {
+				id := metadata.PartitionID(p.At)
+				if i == 0 || d.ProducerID != p.Decisions[i-1].ProducerID {
 					kept[id] = append(kept[id], txn.Log{ID: k.ID, At: p.At, ProducerID: d.ProducerID})
 				}
 			}

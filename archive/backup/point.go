@@ -110,7 +110,8 @@ func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedB
 		return err
 	}
 	t.fail(notes)
-	if a.Point = new(points.Describe(point.PointHead)); point.Partial {
+	a.Point = new(points.Describe(point.PointHead))
+	if point.Partial {
 		a.Point.Lagging = notes
 	}
 	if t.exposes(point.Image) {

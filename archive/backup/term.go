@@ -115,7 +115,8 @@ func (t *term) backUp(ctx context.Context) {
 				continue
 			}
 			wait, err := t.tend(ctx)
-			if look.Reset(wait); err == nil || ctx.Err() != nil {
+			look.Reset(wait)
+			if err == nil || ctx.Err() != nil {
 				retry.at, retry.pause = time.Time{}, 0
 				continue
 			}
@@ -202,7 +203,8 @@ func (t *term) noteLocked(h archive.PointHead) {
 	if h.Interim || h.Cluster != t.o.Quorum.Image().ClusterID() {
 		return
 	}
-	if t.mu.last = h; !h.Partial {
+	t.mu.last = h
+	if !h.Partial {
 		t.mu.good = h
 	}
 }

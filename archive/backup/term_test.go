@@ -23,7 +23,8 @@ func (r *rig) set(name, value string) {
 
 func (r *rig) wantBackups(after time.Duration, want int) {
 	r.t.Helper()
-	if time.Sleep(after); len(r.backups()) != want {
+	time.Sleep(after)
+	if len(r.backups()) != want {
 		r.t.Fatalf("the store has %d backups, want %d", len(r.backups()), want)
 	}
 }
@@ -61,7 +62,8 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		}
 		_, err = r.controller().Delete(r.t.Context(), private.DeleteBackupRequest{Point: s.LastGood})
 		r.must(err)
-		if r.wantBackups(time.Second, 1); r.controller().Status().LastGood != kept.Point.Name {
+		r.wantBackups(time.Second, 1)
+		if r.controller().Status().LastGood != kept.Point.Name {
 			t.Errorf("after the deletion, the status is %+v", r.controller().Status())
 		}
 	}, "karst.store.sweep.interval.ms", "1000")
@@ -81,7 +83,8 @@ func TestBackupsGoOnAfterAnOutage(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		}
-		if r.wantBackups(0, 2); r.controller().Status().Failed != nil {
+		r.wantBackups(0, 2)
+		if r.controller().Status().Failed != nil {
 			t.Errorf("the status is %+v", r.controller().Status())
 		}
 	}, "karst.backup.interval.ms", "60000")

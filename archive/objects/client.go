@@ -168,7 +168,8 @@ func (c *Client) Delete(ctx context.Context, names ...string) error {
 		if !isName(name) {
 			return fmt.Errorf("delete %q: %w", name, errName)
 		}
-		if stored = append(stored, name); sealable(name) {
+		stored = append(stored, name)
+		if sealable(name) {
 			stored = append(stored, sealedName(name))
 		}
 	}

@@ -132,7 +132,8 @@ func TestStuckUploadsDelayNoReaderAndEndWithTheirContext(t *testing.T) {
 			t.Errorf("%d uploads are in flight", n)
 		}
 		cancel()
-		if uploads.Wait(); time.Since(began) != 0 {
+		uploads.Wait()
+		if time.Since(began) != 0 {
 			t.Errorf("that took %v", time.Since(began))
 		}
 	})

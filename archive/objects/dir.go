@@ -187,10 +187,12 @@ func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.R
 	opened := make(chan error, 1)
 	d.start(ctx, func() error {
 		f, size, err := d.openFile(d.file(name))
-		if n = max(0, size-offset); length >= 0 {
+		n = max(0, size-offset)
+		if length >= 0 {
 			n = min(n, length)
 		}
-		if opened <- err; err != nil {
+		opened <- err
+		if err != nil {
 			return nil
 		}
 		_ = w.CloseWithError(d.copy(w, io.NewSectionReader(f, offset, n)))

@@ -181,7 +181,8 @@ func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
 	var first [headerBytes]byte
 	for position := want.offset / chunkBytes; ; position, skip = position+1, 0 {
 		chunk := buffer[:min(size, sealedChunk)]
-		if size -= int64(len(chunk)); len(chunk) < sealBytes+skip {
+		size -= int64(len(chunk))
+		if len(chunk) < sealBytes+skip {
 			return errShort(end)
 		}
 		if _, err := io.ReadFull(r, chunk); err != nil {

@@ -137,7 +137,8 @@ func (c *Cursor) Next(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.buffer, c.blocks = batches, c.blocks[len(blocks):]; len(c.blocks) == 0 {
+	c.buffer, c.blocks = batches, c.blocks[len(blocks):]
+	if len(c.blocks) == 0 {
 		c.pieces = c.pieces[1:]
 	}
 	return From(batches, c.from)

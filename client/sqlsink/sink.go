@@ -128,12 +128,12 @@ func New(o Options) (*Sink, error) {
 // Run reads and stores until ctx ends, which is not an error. It fails if Handle or the database do,
 // or if the brokers refuse the sink for good, for example for a missing right.
 func (s *Sink) Run(ctx context.Context) error {
-	if err := s.store.create(ctx, s.o.DB); ctx.Err() != nil {
+	err := s.store.create(ctx, s.o.DB)
+	if ctx.Err() != nil {
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("sqlsink: create %s: %w", s.o.Table, err)
 	}
-	var err error
 	if s.cl, err = kgo.NewClient(s.opts...); err != nil {
 		return fmt.Errorf("sqlsink: %w", err)
 	}

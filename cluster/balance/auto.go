@@ -146,7 +146,8 @@ func (s *step) look() {
 			return
 		}
 		measures, _ := s.Measure(true)
-		if s.plan(measures, planner.Repair); len(s.queue)+len(s.running) > 0 {
+		s.plan(measures, planner.Repair)
+		if len(s.queue)+len(s.running) > 0 {
 			return
 		}
 		s.Paused = cmp.Or(s.firstIn(starting), "its replicas have no other broker with room in a fitting rack, "+
@@ -157,15 +158,18 @@ func (s *step) look() {
 	}
 	cause, goal := s.newcomer(), planner.Even
 	if cause == "" {
-		if cause, goal = s.fullDisk(), planner.Relieve; cause == "" {
+		cause, goal = s.fullDisk(), planner.Relieve
+		if cause == "" {
 			return
 		}
 	}
-	if s.Cause, s.Paused = cause, s.unwell(); s.Paused != "" {
+	s.Cause, s.Paused = cause, s.unwell()
+	if s.Paused != "" {
 		return
 	}
 	measures, trouble := s.Measure(true)
-	if s.Paused = trouble; trouble != "" {
+	s.Paused = trouble
+	if trouble != "" {
 		return
 	}
 	if _, full := s.fullIn(measures); goal == planner.Relieve && !full { // space was freed meanwhile
@@ -280,7 +284,8 @@ func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
 // plan fills the queue.
 func (s *step) plan(measures controller.Measures, goal planner.Goal) planner.Plan {
 	plan, _ := planner.Make(s.request(measures, goal)) // with KeepRacks, and no Factor, everything fits
-	if s.goal, s.queue = goal, plan.Moves; len(plan.Moves) > 0 {
+	s.goal, s.queue = goal, plan.Moves
+	if len(plan.Moves) > 0 {
 		s.Planned = &plan.Summary
 	}
 	return plan

@@ -235,7 +235,8 @@ func (w *world) want(replicas ...int) {
 func (w *world) wantPause(reason string) {
 	w.t.Helper()
 	copied := len(w.copied)
-	if w.pass(60); len(w.copied) > copied || !strings.Contains(w.auto.Paused, reason) {
+	w.pass(60)
+	if len(w.copied) > copied || !strings.Contains(w.auto.Paused, reason) {
 		w.t.Fatalf("copies %v with the status %+v, want a pause: %s", w.copied[copied:], w.auto.Status, reason)
 	}
 }
@@ -406,7 +407,8 @@ func TestBalancerIsSafeAndComesToRestAfterAnyFaults(t *testing.T) {
 		w := newWorld(t, []string{"-----", "abcabc", "abcab"}[seed%3])
 		for range 40 {
 			id := metadata.BrokerID(1 + random.IntN(len(w.racks)))
-			switch _, dead := w.died[id]; random.IntN(5) {
+			_, dead := w.died[id]
+			switch random.IntN(5) {
 			case 0:
 				if !dead {
 					w.kill(id)
@@ -424,7 +426,8 @@ func TestBalancerIsSafeAndComesToRestAfterAnyFaults(t *testing.T) {
 		w.start(slices.Sorted(maps.Keys(w.racks))...)
 		w.pass(90)
 		rested := w.im.Checksum()
-		if w.pass(30); w.im.Checksum() != rested || w.auto.Status != (Status{}) {
+		w.pass(30)
+		if w.im.Checksum() != rested || w.auto.Status != (Status{}) {
 			t.Errorf("seed %d: not at rest: %+v", seed, w.auto.Status)
 		}
 		w.each(func(topic *metadata.Topic, i int32, p *metadata.Partition) {

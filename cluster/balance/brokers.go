@@ -38,7 +38,8 @@ func (s *step) observe() {
 		if old, ok := s.since[b.ID]; ok && old.incarnation == now.incarnation && old.able == now.able {
 			now = old
 		}
-		switch since[b.ID] = now; {
+		since[b.ID] = now
+		switch {
 		case b.Fenced && s.dead >= 0 && s.DeadFor(b.ID) >= s.dead:
 			s.brokers[b.ID] = lost
 		case b.Fenced:

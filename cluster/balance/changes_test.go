@@ -73,7 +73,8 @@ func TestARunningMoveThatProducersOutrunSaysSo(t *testing.T) {
 	w.pass(1)
 	w.wantPause("written faster than")
 	w.traffic = 0
-	if w.pass(1); w.auto.Paused != "" {
+	w.pass(1)
+	if w.auto.Paused != "" {
 		t.Errorf("%+v", w.auto.Status)
 	}
 }
@@ -84,7 +85,8 @@ func TestANewControllerSaysThatItWaitsForTheBrokers(t *testing.T) {
 	w.set("karst.balance.dead.ms", "0")
 	w.kill(2)
 	w.auto = &Auto{}
-	if w.pass(1); !strings.Contains(w.auto.Paused, "has not been seen up") {
+	w.pass(1)
+	if !strings.Contains(w.auto.Paused, "has not been seen up") {
 		t.Errorf("%+v", w.auto.Status)
 	}
 }

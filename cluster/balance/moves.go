@@ -55,7 +55,8 @@ func (s *step) tendRunning() {
 		if !ok || !paces[of].Auto || !paces[of].Governs(m.Partition) {
 			continue
 		}
-		if s.running = append(s.running, m); headroom == nil {
+		s.running = append(s.running, m)
+		if headroom == nil {
 			measures, _ = s.Measure(false)
 			headroom = s.headroom(measures)
 		}
@@ -190,7 +191,8 @@ func (s *step) begin() {
 				reason = cmp.Or(reason, fmt.Sprintf("the disk of broker %d has no room, or has not been measured", id))
 			}
 		}
-		if obstacle = cmp.Or(obstacle, reason); reason != "" {
+		obstacle = cmp.Or(obstacle, reason)
+		if reason != "" {
 			continue
 		}
 		changes = s.appendChange(changes, controller.MoveTo(planned.Topic, planned.Index, planned.To))
@@ -198,7 +200,8 @@ func (s *step) begin() {
 			take(m, id)
 		}
 	}
-	if s.Paused = ""; len(s.running)+len(changes) == 0 {
+	s.Paused = ""
+	if len(s.running)+len(changes) == 0 {
 		// What is left cannot begin. It must not keep a later cause from being seen.
 		s.Paused, s.queue, s.sharing, s.next = obstacle, nil, false, s.Now.Add(s.interval)
 	}

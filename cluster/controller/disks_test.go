@@ -38,7 +38,8 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 	if len(v.PreferredLeaders(1, settled)) != 1 {
 		t.Fatal("the preferred replica does not get its leadership")
 	}
-	if v.Unwritable = []metadata.BrokerID{2}; len(v.PreferredLeaders(1, settled)) != 0 {
+	v.Unwritable = []metadata.BrokerID{2}
+	if len(v.PreferredLeaders(1, settled)) != 0 {
 		t.Error("the preferred replica gets a leadership although it cannot write")
 	}
 }

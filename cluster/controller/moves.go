@@ -41,7 +41,8 @@ func (m TopicMeasures) Size(partition int) int64 {
 func Places(v View, m Measures) (all []planner.Broker) {
 	for _, b := range v.Image.Brokers() {
 		place := planner.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
-		if place.Away = b.Fenced || b.Draining; v.eligible(b.ID) {
+		place.Away = b.Fenced || b.Draining
+		if v.eligible(b.ID) {
 			place.Role = planner.Open
 		}
 		all = append(all, place)

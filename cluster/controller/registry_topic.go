@@ -56,7 +56,8 @@ func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.Cr
 		{Name: cleanupPolicy, Value: new("compact")},
 		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
 	}}, d)
-	if c.Configs = withMark(c.Configs); factor >= safeFactor {
+	c.Configs = withMark(c.Configs)
+	if factor >= safeFactor {
 		c.Configs = v.withSafeMinimum(c.Configs)
 	}
 	return c, err

@@ -25,7 +25,8 @@ func (f *failures) note(addr string, reasons []string) {
 	if f.byAddr == nil || len(f.byAddr) >= maxFailures {
 		f.byAddr = map[string]string{}
 	}
-	if f.byAddr[addr] = strings.Join(reasons, ", "); len(reasons) == 0 {
+	f.byAddr[addr] = strings.Join(reasons, ", ")
+	if len(reasons) == 0 {
 		delete(f.byAddr, addr)
 	}
 }

@@ -155,7 +155,8 @@ func (l *Link) Keep(ids []metadata.BrokerID) {
 	want := map[metadata.BrokerID]bool{}
 	var begin []metadata.BrokerID
 	for _, id := range ids {
-		if want[id] = true; l.mu.kept[id] == nil {
+		want[id] = true
+		if l.mu.kept[id] == nil {
 			l.mu.kept[id] = make(chan struct{})
 			begin = append(begin, id)
 		}

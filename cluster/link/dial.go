@@ -27,7 +27,8 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 		err = errors.Join(&IdentityError{Want: Hello{Broker: to}, Have: peer, Reason: fmt.Sprintf(
 			"broker %d answers at %s, where broker %d was", peer.Broker, addr, to)}, c.Close())
 	}
-	if l.noteDial(addr, err); err != nil {
+	l.noteDial(addr, err)
+	if err != nil {
 		return nil, l.dialError(to, addr, err)
 	}
 	l.established(to, peer.Incarnation, peer.Level)
@@ -37,7 +38,8 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 // DialAddr opens a stream to addr and returns the peer's identity.
 func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	c, peer, err := l.connect(ctx, addr, kind)
-	if l.noteDial(addr, err); err != nil {
+	l.noteDial(addr, err)
+	if err != nil {
 		return nil, peer, l.dialError(metadata.NoBroker, addr, err)
 	}
 	return c, peer, nil

@@ -242,7 +242,8 @@ func (l *Link) greet(nc net.Conn, seat *lobby.Seat) {
 		_ = nc.Close() // the peer has been told, if it could be
 		return
 	}
-	if seat.LoggedIn(); c == net.Conn(seated) {
+	seat.LoggedIn()
+	if c == net.Conn(seated) {
 		c = nc // sendfile needs the socket itself
 	}
 	l.metrics.accepted.WithLabelValues(string(kind)).Inc()

@@ -228,7 +228,8 @@ func TestAnyCommitsLeadToOneImage(t *testing.T) {
 		for i := range rapid.IntRange(1, 30).Draw(rt, "commands") {
 			var d Delta
 			r.im, d, _ = r.im.Apply(r.im.Index()+1, r.genCommand(rt, int64(10+i)))
-			if merged.Add(d); r.im.Checksum() != sumOfAll(r.im) {
+			merged.Add(d)
+			if r.im.Checksum() != sumOfAll(r.im) {
 				rt.Fatal("the running sum is wrong")
 			}
 			if rapid.IntRange(0, 9).Draw(rt, "cut") == 0 {

@@ -157,7 +157,8 @@ func TestReadOnlyFencesProducersAndEndsAtOnce(t *testing.T) {
 	if p := r.partition(id); p.LeaderEpoch != 1 || p.Copying == nil || p.Copying.Foreign() {
 		t.Fatalf("read-only: %+v", p)
 	}
-	if r.do(CopyChange{TopicID: id, Step: EndCopy}); r.partition(id).Copying != nil {
+	r.do(CopyChange{TopicID: id, Step: EndCopy})
+	if r.partition(id).Copying != nil {
 		t.Error("it is still read-only")
 	}
 }

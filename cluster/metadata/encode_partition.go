@@ -134,7 +134,8 @@ func splitChange(b []byte) (topicID []byte, numbers [3]int32, state []byte) {
 			v, size = protowire.ConsumeVarint(b[tag:])
 			numbers[field-fieldPartition] = int32(v)
 		default:
-			if size = protowire.ConsumeFieldValue(field, kind, b[tag:]); state == nil {
+			size = protowire.ConsumeFieldValue(field, kind, b[tag:])
+			if state == nil {
 				state = b
 			}
 		}

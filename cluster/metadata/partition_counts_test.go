@@ -24,7 +24,8 @@ func TestPartitionsAreCountedByCondition(t *testing.T) {
 	} {
 		var got PartitionCounts
 		got.Add(&c.p, 2)
-		if c.want.Partitions = 1; got != c.want {
+		c.want.Partitions = 1
+		if got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}

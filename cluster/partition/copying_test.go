@@ -26,11 +26,13 @@ func TestCopyWaitsForItsInSyncFollowers(t *testing.T) {
 		t.Error("it copies while an in-sync follower may have other batches at its end")
 	}
 	x := Fetch{Member: copyMember(2), End: 30, Counted: 30, Synced: 29, Session: Contact{Received: now}}
-	if l.Fetched(x, now); !l.TakesCopies(now) || l.MayClearCopy(30, 30) {
+	l.Fetched(x, now)
+	if !l.TakesCopies(now) || l.MayClearCopy(30, 30) {
 		t.Errorf("takes copies: %v; may end before the sync: %v", l.TakesCopies(now), l.MayClearCopy(30, 30))
 	}
 	x.Synced = 30
-	if l.Fetched(x, now); !l.MayClearCopy(30, 30) || l.MayClearCopy(30, 29) {
+	l.Fetched(x, now)
+	if !l.MayClearCopy(30, 30) || l.MayClearCopy(30, 29) {
 		t.Error("the end does not follow the syncs")
 	}
 }

@@ -98,7 +98,8 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		if err != nil {
 			d.Fatalf(t, "%s: %v", line, err)
 		}
-		if s.now = s.now.Add(span); verb == "pause" {
+		s.now = s.now.Add(span)
+		if verb == "pause" {
 			s.evidence.Resumed = s.now
 		}
 	case "tick":
@@ -203,7 +204,8 @@ func (s *leaderScript) moved(hw int64, advanced bool) {
 	if advanced != (hw != s.hw) {
 		fmt.Fprintf(&s.out, "advanced=%v but hw went from %d to %d\n", advanced, s.hw, hw)
 	}
-	if s.hw = hw; advanced {
+	s.hw = hw
+	if advanced {
 		fmt.Fprintf(&s.out, "hw=%d\n", hw)
 	}
 }

@@ -52,7 +52,8 @@ func (s *state) even(m *measure, efforts []effort, budget int) {
 	t := trader{state: s, m: m, budget: budget, means: s.means(m), meanBytes: s.means(&s.bytes)}
 	for i := 0; i < len(efforts); i++ {
 		before := s.steps
-		if t.round(efforts[i]); s.steps > before {
+		t.round(efforts[i])
+		if s.steps > before {
 			i, t.held = -1, nil
 		}
 	}
@@ -146,7 +147,8 @@ func (t *trader) offers(from, to int) (parts []*part) {
 		t.held, t.unpinned = make([][]*part, len(t.brokers)), make([][]*part, len(t.brokers))
 		for _, p := range t.m.sorted {
 			for _, b := range p.on {
-				if t.held[b] = append(t.held[b], p); !p.pinned {
+				t.held[b] = append(t.held[b], p)
+				if !p.pinned {
 					t.unpinned[b] = append(t.unpinned[b], p)
 				}
 			}

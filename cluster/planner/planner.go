@@ -205,7 +205,8 @@ func (s *state) plan() (plan Plan) {
 		}
 		m := Move{Topic: p.Topic, Index: p.Index, From: p.Replicas, To: make([]int32, len(p.on))}
 		for at, b := range p.on {
-			if m.To[at] = s.brokers[b].ID; p.isOrigin(b) || len(p.origin) == 0 {
+			m.To[at] = s.brokers[b].ID
+			if p.isOrigin(b) || len(p.origin) == 0 {
 				continue
 			}
 			m.Bytes, plan.Replicas = m.Bytes+p.size, plan.Replicas+1

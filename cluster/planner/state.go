@@ -125,7 +125,8 @@ func (s *state) groupTopics() {
 		estimate := meanSize(t.parts, usual)
 		for j := range t.parts {
 			p := &t.parts[j]
-			if p.topic, p.size = t, p.Bytes; p.size < 0 {
+			p.topic, p.size = t, p.Bytes
+			if p.size < 0 {
 				p.size = estimate
 			}
 		}
@@ -162,7 +163,8 @@ func (s *state) measureRoom() {
 	limit := min(max(ceiling, used/max(capacity, 1)+margin), 1)
 	for i := range s.brokers {
 		b := &s.brokers[i]
-		if b.room = math.MaxInt64 / 2; b.Capacity > 0 {
+		b.room = math.MaxInt64 / 2
+		if b.Capacity > 0 {
 			b.room = int64(limit*float64(b.Capacity)) - b.Used
 			b.full = i < s.open && b.headroom() < 0
 		}

@@ -61,7 +61,8 @@ func (q *Quorum) Stats() Stats {
 		State: node.State().String(), Term: node.CurrentTerm(), CommitIndex: node.CommitIndex(),
 		AppliedIndex: node.AppliedIndex(), LastIndex: node.LastIndex(), LastContact: -1,
 	}
-	if at := node.LastContact(); node.State() == raft.Leader {
+	at := node.LastContact()
+	if node.State() == raft.Leader {
 		s.LastContact = 0
 	} else if !at.IsZero() {
 		s.LastContact = time.Since(at)

@@ -92,7 +92,8 @@ func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) er
 	err := q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
 	})
-	if node := q.node.Load(); err == nil && server != string(q.serverID) {
+	if err == nil && server != string(q.serverID) {
+		node := q.node.Load()
 		_ = within(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil }) // it may be gone
 	}
 	return err

@@ -263,7 +263,8 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 		*a = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, to, part, a)
 		t.idle.answered(id, part, a, err)
-		if q = rest; err != nil || !a.Success || rest == nil {
+		q = rest
+		if err != nil || !a.Success || rest == nil {
 			return err
 		}
 	}

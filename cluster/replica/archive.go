@@ -127,7 +127,8 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 		return nil
 	}
 	w := &catchUp{p: p, epoch: m.LeaderEpoch, unclaimed: unclaimed, generation: claim.Generation}
-	if p.awaits.Store(w); unclaimed {
+	p.awaits.Store(w)
+	if unclaimed {
 		return w
 	}
 	report := s.logger.Warn

@@ -41,7 +41,8 @@ type fakeArchive struct {
 var errAway = errors.New("the store is away")
 
 func (a *fakeArchive) request(ctx context.Context) error {
-	if a.requests.Add(1); !a.away.Load() {
+	a.requests.Add(1)
+	if !a.away.Load() {
 		return nil
 	}
 	select {
@@ -54,7 +55,8 @@ func (a *fakeArchive) request(ctx context.Context) error {
 func (a *fakeArchive) State(ctx context.Context, _ metadata.PartitionID, _ metadata.Pointer) (s RemoteState, _ error) {
 	ps := producer.NewState(10)
 	for _, b := range a.batches {
-		if ps.Apply(b, 0); b.LeaderEpoch() > files.EpochAt(s.Epochs, b.BaseOffset()) {
+		ps.Apply(b, 0)
+		if b.LeaderEpoch() > files.EpochAt(s.Epochs, b.BaseOffset()) {
 			s.Epochs = append(s.Epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
 		}
 	}

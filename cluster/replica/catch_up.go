@@ -311,7 +311,8 @@ func (c *catchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) err
 func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 	ends := make([]partition.EpochEnd, len(starts))
 	for i, e := range starts {
-		if ends[i] = (partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end}); i > 0 {
+		ends[i] = (partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end})
+		if i > 0 {
 			ends[i-1].End = e.Start
 		}
 	}

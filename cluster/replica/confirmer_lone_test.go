@@ -13,11 +13,13 @@ func TestLoneLeadersAreVisitedOnlyInDoubt(t *testing.T) {
 	s.topic("t", 2, nil)
 	p, clockReadings := s.get("t", 1), 0
 	s.env.mono = func() time.Time { clockReadings++; return time.Now() }
-	if s.tickLeaders(0, 1); clockReadings > 0 {
+	s.tickLeaders(0, 1)
+	if clockReadings > 0 {
 		t.Error("an idle leader without followers was visited")
 	}
 	p.doubted.Store(true)
-	if s.tickLeaders(0, 1); p.doubted.Load() {
+	s.tickLeaders(0, 1)
+	if p.doubted.Load() {
 		t.Error("a doubt that is over was not settled")
 	}
 }

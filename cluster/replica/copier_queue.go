@@ -69,7 +69,8 @@ func (q *copyQueue) run(ctx context.Context, log *sparseLog) {
 		case <-again:
 			pause = min(2*pause, maxCopyPause)
 		}
-		if again = nil; q.round(ctx, log) {
+		again = nil
+		if q.round(ctx, log) {
 			again = time.After(pause)
 		}
 	}

@@ -185,7 +185,8 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 	if err := s.state(0).Blocked; !is[*CopyBacklogError](err) {
 		t.Errorf("with a backlog: %v", err)
 	}
-	if fetch(1); s.state(0).Blocked != nil {
+	fetch(1)
+	if s.state(0).Blocked != nil {
 		t.Errorf("after the follower's fetch: %v", s.state(0).Blocked)
 	}
 	s.apply(metadata.SetConfigs{
@@ -208,7 +209,8 @@ func TestTopicThatReturnsUnderItsIDIsEmpty(t *testing.T) {
 		for _, c := range []metadata.Command{metadata.DeleteTopic{ID: s.id}, s.create(1, []metadata.BrokerID{1})} {
 			next, _, _ = next.Apply(next.Index()+1, c) // the state below shows a refusal
 		}
-		if delta := metadata.Diff(s.im, next); down {
+		delta := metadata.Diff(s.im, next)
+		if down {
 			s.im = next
 			s.restart()
 		} else if err := s.Apply(t.Context(), next, delta); err != nil {

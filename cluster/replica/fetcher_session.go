@@ -304,7 +304,8 @@ func (f *frameReader) next() ([]byte, error) {
 	if err := f.need(4 + n); err != nil {
 		return nil, err
 	}
-	if f.small++; n > keptFrameBuffer {
+	f.small++
+	if n > keptFrameBuffer {
 		f.small = 0
 	}
 	p := f.buf[f.r+4 : f.r+4+n]

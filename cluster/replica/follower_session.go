@@ -170,7 +170,8 @@ func (f *FollowerSession) Close() {
 	f.mu.cursors, f.mu.wake, f.mu.ended = nil, nil, true
 	f.mu.ready, f.mu.urgent = cursorList{}, 0
 	f.mu.Unlock()
-	if all := &f.set.sessions; len(cursors) >= largeSession {
+	all := &f.set.sessions
+	if len(cursors) >= largeSession {
 		all.mu.Lock()
 		all.mu.closed = append(all.mu.closed, cursors)
 		all.mu.Unlock()
@@ -322,7 +323,8 @@ func (c *cursor) pauseLocked(pause time.Duration) {
 	time.AfterFunc(pause, func() {
 		c.p.mu.Lock()
 		defer c.p.mu.Unlock()
-		if c.paused = false; c.kept && c.p.mu.lead != nil {
+		c.paused = false
+		if c.kept && c.p.mu.lead != nil {
 			c.offerLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
 		}
 	})

@@ -149,13 +149,15 @@ func TestLateRequestOfAnEndedSessionConfirmsNothing(t *testing.T) {
 		feed.Fetch(FollowerFetch{TopicID: id, Partition: i, LastEpoch: -1, MaxBytes: 1000})
 	}
 	lead, first := s.get("t", 0).mu.lead, s.env.mono().Add(time.Second)
-	if feed.Touch(first); !lead.ConfirmedSince(first) {
+	feed.Touch(first)
+	if !lead.ConfirmedSince(first) {
 		t.Fatal("a request of an open session confirms nothing")
 	}
 	feed.Close()
 	feed.Forget(id, 0)
 	late := first.Add(time.Second)
-	if feed.Touch(late); lead.ConfirmedSince(late) {
+	feed.Touch(late)
+	if lead.ConfirmedSince(late) {
 		t.Error("a request that leaves the partition has confirmed its leader")
 	}
 }

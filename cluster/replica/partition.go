@@ -242,7 +242,8 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		p.dropCursorsLocked(cmpErr(next.err, next.notLeader()))
 	}
 	p.mu.peers = peers
-	if next.epochStart = old.epochStart; moved && next.leads && next.err == nil {
+	next.epochStart = old.epochStart
+	if moved && next.leads && next.err == nil {
 		next.epochStart = p.log.End()
 	}
 	p.role.Store(next)

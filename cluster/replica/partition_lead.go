@@ -163,7 +163,8 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
-	if f.Synced = q.syncedEnd; p.Settings().Log.Fsync {
+	f.Synced = q.syncedEnd
+	if p.Settings().Log.Fsync {
 		f.Counted = q.syncedEnd
 	}
 	var effects partition.Effects

@@ -233,7 +233,8 @@ func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.Epoch
 	if err != nil || e.Epoch == int32(q.FetchedEpoch) && e.End >= q.From {
 		return nil, err
 	}
-	if hw := p.log.HighWatermark(); r.leads {
+	hw := p.log.HighWatermark()
+	if r.leads {
 		err = p.confirmEpoch(r, q.FetchedEpoch, q.Asked)
 	} else if q.From > hw { // it may be this follower that is behind
 		err = &HighWatermarkBehindError{HighWatermark: hw, EpochStart: q.From}

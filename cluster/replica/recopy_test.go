@@ -67,7 +67,8 @@ func TestReplacedLogOutlivesImagesFromBeforeItsReplacement(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, want := range []int{1, 0} {
-		if s.topic(fmt.Sprint("other", i), 1, nil); len(s.dirs.Replaced()) != want {
+		s.topic(fmt.Sprint("other", i), 1, nil)
+		if len(s.dirs.Replaced()) != want {
 			t.Errorf("after %d more images: %v", i+1, s.dirs.Replaced())
 		}
 	}

@@ -40,7 +40,8 @@ func (s *Set) resign(ctx context.Context) {
 		}
 		s.recopyOutdated(ctx)
 		f := s.findFailures()
-		if rest = s.Image().PartitionCount(); f.some || len(f.blocked) > 0 {
+		rest = s.Image().PartitionCount()
+		if f.some || len(f.blocked) > 0 {
 			rest = 0
 		}
 		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)

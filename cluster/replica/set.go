@@ -217,7 +217,8 @@ func (s *Set) watch(ctx context.Context) {
 		if s.Image().PartitionCount() > largeSession {
 			turns = min(max(1, int(s.env.maxLag/4/usual)), 3)
 		}
-		if pause = usual; s.tickLeaders(round, turns) {
+		pause = usual
+		if s.tickLeaders(round, turns) {
 			pause = min(usual, renewInterval)
 		}
 	}

@@ -26,7 +26,8 @@ func TestThrottleGivesItsRate(t *testing.T) {
 		t.Errorf("%d bytes in ten seconds at 1,000 bytes a second", sent)
 	}
 	b.SetRate(math.MaxInt64)
-	if b.Take(1<<40, now); throttlePause(b, 0, now) != 0 {
+	b.Take(1<<40, now)
+	if throttlePause(b, 0, now) != 0 {
 		t.Error("slowed without a limit")
 	}
 	b.SetRate(0)

@@ -38,7 +38,8 @@ func unknownCommands(tree []*cli.Command, x text) (errs []error) {
 				break
 			}
 			bare := strings.TrimRight(w, `.,:"\}`)
-			if words = append(words, bare); bare != w && !isCode {
+			words = append(words, bare)
+			if bare != w && !isCode {
 				break // the clause ends
 			}
 		}
@@ -244,7 +245,8 @@ func TestLinksResolve(t *testing.T) {
 		}
 		for _, m := range links.FindAllStringSubmatch(x.words, -1) {
 			file, anchor, _ := strings.Cut(m[1], "#")
-			if file = path.Join(dir, file); m[1][0] == '#' {
+			file = path.Join(dir, file)
+			if m[1][0] == '#' {
 				file = x.file
 			}
 			if _, err := fs.Stat(repository, file); err != nil || anchor != "" && !anchors[file+"#"+anchor] {

@@ -45,7 +45,8 @@ func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 			t.Errorf("a pipe got %q", raw)
 		}
 		s, out, _ := testkit.Session("", nil)
-		if s.OutTTY = true; s.Exit(run(t.Context(), s, w.argv("consume "+topic))) != 0 || out.String() != x.JSON+"\n" {
+		s.OutTTY = true
+		if s.Exit(run(t.Context(), s, w.argv("consume "+topic))) != 0 || out.String() != x.JSON+"\n" {
 			t.Errorf("a terminal got %q", out)
 		}
 		for _, flags := range []string{
@@ -103,7 +104,8 @@ func TestAKeyIsReadFromItsPartition(t *testing.T) {
 		var notes []string
 		for p, limit := range []string{"", " -n 1", " --tail 5", "", " -n 1", " --tail 5"} {
 			stdout, stderr, _ := execute(t, "", w.argv(fmt.Sprintf("consume %s --key lost-%d%s", topic, p, limit))...)
-			if notes = append(notes, stderr); stdout != "found\n" {
+			notes = append(notes, stderr)
+			if stdout != "found\n" {
 				t.Errorf("%s: lost-%d: %q, %s", topic, p, stdout, stderr)
 			}
 		}

@@ -54,7 +54,8 @@ func TestSchemaCommands(t *testing.T) {
 		w.check(err)
 		defer func() { _ = resp.Body.Close() }()
 		var body json.RawMessage
-		if w.check(json.NewDecoder(resp.Body).Decode(&body)); !strings.Contains(string(body), want) {
+		w.check(json.NewDecoder(resp.Body).Decode(&body))
+		if !strings.Contains(string(body), want) {
 			t.Errorf("GET %s: %s, want %s", path, body, want)
 		}
 	}

@@ -123,7 +123,8 @@ func (w witness) hasQuotas(want ...string) {
 
 func (w witness) same(got, want []string) {
 	w.Helper()
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		w.Errorf("the cluster has %q, want %q", got, want)
 	}
 }
@@ -283,7 +284,8 @@ func TestTokenCommands(t *testing.T) {
 	job.says("topic list -o name", 0, "^a\n$")
 	before := w.says("token list -o wide", 0, id+" +User:job +User:CN=app +User:CN=app", "!"+regexp.QuoteMeta(password))
 	expires := strings.TrimSpace(w.says("token renew --for 2h -o go={{.expires}} "+id, 0))
-	if w.says("token list", 0, expires); strings.Contains(before, expires) {
+	w.says("token list", 0, expires)
+	if strings.Contains(before, expires) {
 		t.Errorf("the renewal left the expiry at %s", expires)
 	}
 	w.says("kafka-delegation-tokens --describe", 0, "Total number of tokens : 1\nTOKENID", regexp.QuoteMeta(id+" "+password))

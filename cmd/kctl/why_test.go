@@ -354,7 +354,8 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 		var held private.Standing
 		s.until("the group stands at the transaction", func() bool {
 			lags, err := private.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], private.LagsRequest{Progress: true})
-			if s.check(err); len(lags.Progress) == 1 {
+			s.check(err)
+			if len(lags.Progress) == 1 {
 				held = lags.Progress[0].Topics[0].Held
 			}
 			return held.Partitions == 1

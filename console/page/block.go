@@ -100,7 +100,8 @@ func commonLines(a, b []string) [][]int32 {
 	for i := len(a) - 1; i >= 0; i-- {
 		n[i] = make([]int32, len(b)+1)
 		for j := len(b) - 1; j >= 0; j-- {
-			if n[i][j] = max(n[i+1][j], n[i][j+1]); a[i] == b[j] {
+			n[i][j] = max(n[i+1][j], n[i][j+1])
+			if a[i] == b[j] {
 				n[i][j] = n[i+1][j+1] + 1
 			}
 		}

@@ -66,7 +66,8 @@ func actionsOf(p *Page) (a actions) {
 	}
 	var dangers []sendable
 	for i, f := range p.Forms {
-		switch s := p.sendable(f, "do-"+keyOf(f.Title)); {
+		s := p.sendable(f, "do-"+keyOf(f.Title))
+		switch {
 		case f.Open:
 			a.Open = append(a.Open, s)
 		case i == main:

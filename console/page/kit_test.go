@@ -16,7 +16,8 @@ func written(t *testing.T, query string, fill func(*Page)) string {
 	t.Helper()
 	p, w := &Page{URL: &url.URL{Path: "/", RawQuery: query}, Status: 200}, httptest.NewRecorder()
 	fill(p)
-	if p.Write(w); w.Code != 200 {
+	p.Write(w)
+	if w.Code != 200 {
 		t.Fatal(w.Body)
 	}
 	return w.Body.String()
@@ -73,7 +74,8 @@ func TestADangerIsNeverTheMainButton(t *testing.T) {
 	if a := actionsOf(p); a.Main.Title != "Add" || a.Menu[0].Title != "Clone" || a.Menu[1].Title != "Delete" {
 		t.Errorf("%+v", a)
 	}
-	if p.Forms = p.Forms[:1]; actionsOf(p).Main != nil {
+	p.Forms = p.Forms[:1]
+	if actionsOf(p).Main != nil {
 		t.Error("Delete is the main button")
 	}
 }

@@ -109,7 +109,8 @@ func (p *Page) Tile(label string, value any) { p.Tiles = append(p.Tiles, Tile{la
 func (p *Page) With(pairs ...string) string {
 	q := p.Without()
 	for i := 0; i < len(pairs); i += 2 {
-		if q.Del(pairs[i]); pairs[i+1] != "" {
+		q.Del(pairs[i])
+		if pairs[i+1] != "" {
 			q.Set(pairs[i], pairs[i+1])
 		}
 	}

@@ -73,7 +73,8 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 		}
 		t.Heads = append(t.Heads, h)
 	}
-	if t.Rows, t.Total = rows, len(rows); p.Format() != "" {
+	t.Rows, t.Total = rows, len(rows)
+	if p.Format() != "" {
 		return t
 	}
 	n, _ := strconv.Atoi(q.Get(t.ID + ".page"))

@@ -152,7 +152,8 @@ func cellOf(value any) (c cell) {
 		return cell{Kind: "num", Text: "–", Unknown: true}
 	case Link:
 		c = cellOf(v.Value)
-		if c.Href = v.Href; strings.TrimSpace(c.Text) == "" {
+		c.Href = v.Href
+		if strings.TrimSpace(c.Text) == "" {
 			c.Text = strconv.Quote(c.Text)
 		}
 	case Toned:
@@ -229,7 +230,8 @@ func simpleCell(value any) cell {
 		c := cell{Kind: "num", Text: withUnit(value, v)}
 		switch value.(type) {
 		case Percent:
-			if c.Bar = barLength(v, 100); v >= nearlyFull {
+			c.Bar = barLength(v, 100)
+			if v >= nearlyFull {
 				c.BarTone = Bad
 			}
 		case Progress:

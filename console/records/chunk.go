@@ -92,7 +92,8 @@ func (s *sieve) take(b batch.Batch, state State) error {
 			s.Next = r.Offset
 			return nil
 		}
-		if s.Next = r.Offset + 1; s.wants(r) {
+		s.Next = r.Offset + 1
+		if s.wants(r) {
 			s.keep(b, r, state)
 		}
 	}
@@ -106,7 +107,8 @@ func (s *sieve) take(b batch.Batch, state State) error {
 // batch that it cannot exclude, the rest of the response is not tried: its keys may have a schema.
 func (s *sieve) excludesAll(b batch.Batch) bool {
 	excludes, p := s.Excludes, b.Payload()
-	if s.Excludes = nil; excludes == nil {
+	s.Excludes = nil
+	if excludes == nil {
 		return false
 	}
 	if b.Codec() != batch.None {
@@ -162,7 +164,8 @@ func (s *sieve) wants(r *batch.Record) bool {
 	k := &s.scratch
 	k.Key, k.Value, k.Headers = r.Key, r.Value, slices.Grow(k.Headers[:0], len(r.Headers))[:len(r.Headers)]
 	for i, h := range r.Headers {
-		if k.Headers[i].Value = h.Value; k.Headers[i].Key != string(h.Key) { // most records repeat the names
+		k.Headers[i].Value = h.Value
+		if k.Headers[i].Key != string(h.Key) { // most records repeat the names
 			k.Headers[i].Key = string(h.Key)
 		}
 	}

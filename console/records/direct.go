@@ -54,7 +54,8 @@ func (d *Direct) fetch(ctx context.Context, from metadata.BrokerID, req *kmsg.Fe
 		d.conns[from] = conn
 		return resp, nil
 	}
-	if drop(); ctx.Err() != nil {
+	drop()
+	if ctx.Err() != nil {
 		err = ctx.Err()
 	}
 	return nil, fmt.Errorf("broker %d does not answer: %w", from, err)

@@ -31,7 +31,8 @@ func TestDirectKeepsItsConnectionAndRecordsOutliveItsBuffer(t *testing.T) {
 		near, far := net.Pipe()
 		go func() { // ends with the pipe; the third request gets no answer
 			for i, size := 0, uint32(0); binary.Read(far, binary.BigEndian, &size) == nil; i++ {
-				if _, _ = io.CopyN(io.Discard, far, int64(size)); i < len(frames) {
+				_, _ = io.CopyN(io.Discard, far, int64(size))
+				if i < len(frames) {
 					_, _ = far.Write(frames[i])
 				} else {
 					cancel()

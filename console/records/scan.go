@@ -102,7 +102,8 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	}
 	rest = Cursor{}
 	for _, p := range all {
-		if s.keep(p, 0); p.unread.From < p.unread.To {
+		s.keep(p, 0)
+		if p.unread.From < p.unread.To {
 			rest[p.index] = p.unread
 		}
 	}

@@ -163,7 +163,8 @@ func (s Style) fillText(c *content, text []byte, typed bool) {
 		c.Text, _ = t.runs(text)
 		c.Kind, c.Line = "text", line(text, false, s.Mark)
 	}
-	if c.Clipped = t.clipped; len(text) <= s.room().bytes {
+	c.Clipped = t.clipped
+	if len(text) <= s.room().bytes {
 		c.Copy = string(recordops.AppendString(nil, text))
 	}
 }

@@ -37,7 +37,8 @@ func line(text []byte, isJSON bool, mark *regexp.Regexp) (runs []run) {
 		colour(text, from, classes)
 	}
 	head := bytes.ReplaceAll(text[from:to], []byte("\r"), []byte(" "))
-	if runs = append(runs, split(head, classes, mark)...); to < len(text) {
+	runs = append(runs, split(head, classes, mark)...)
+	if to < len(text) {
 		runs = append(runs, run{Text: "…"})
 	}
 	return runs
@@ -136,7 +137,8 @@ const (
 
 // node also reports whether anything in it is marked, because such a node starts open.
 func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
-	if t.nodes--; name != nil {
+	t.nodes--
+	if name != nil {
 		n.Name, marked = t.runs(recordops.Unquoted(name))
 	}
 	if n.Class = classOf(doc[0]); n.Class != "" || len(doc) == 2 || depth == maxDepth {
@@ -150,7 +152,8 @@ func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
 	n.Brackets = []string{string(doc[0]), string(doc[len(doc)-1])}
 	count, inside := 0, false
 	for name, value := range recordops.Members(doc) {
-		if count++; t.nodes > 0 && t.bytes > 0 {
+		count++
+		if t.nodes > 0 && t.bytes > 0 {
 			child, found := t.node(name, value, depth+1)
 			n.Children, inside = append(n.Children, child), inside || found
 		}
@@ -164,7 +167,8 @@ func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
 
 func (t *tree) runs(text []byte) (runs []run, marked bool) {
 	to := runeStart(text, max(t.bytes, lineBytes))
-	if runs = split(text[:to], nil, t.mark); to < len(text) {
+	runs = split(text[:to], nil, t.mark)
+	if to < len(text) {
 		runs, t.clipped = append(runs, run{Text: "…"}), true
 	}
 	t.bytes -= to

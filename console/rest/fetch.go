@@ -317,7 +317,8 @@ func (f *fetcher) advance(got *kmsg.FetchResponseTopicPartition) error {
 		return gone("partition %d has lost its records from offset %d on, and the cursor is at %d",
 			got.Partition, got.DivergingEpoch.EndOffset, at.offset)
 	}
-	if f.ends[got.Partition] = got.HighWatermark; f.committed {
+	f.ends[got.Partition] = got.HighWatermark
+	if f.committed {
 		f.ends[got.Partition] = got.LastStableOffset
 	}
 	return f.out.render(f.c.ctx, f.topic.Name, got, &at)

@@ -45,7 +45,8 @@ func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]
 		failure := kerr.ErrorForCode(resp.ErrorCode)
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				if failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil)); p.Offset >= 0 {
+				failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil))
+				if p.Offset >= 0 {
 					places[p.Partition] = place{p.Offset, -1}
 				}
 			}

@@ -56,7 +56,8 @@ func (p *idle[K, V]) expire() {
 	p.remove(func(e idleEntry[K, V]) bool { return time.Since(e.since) >= idleTime })
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.timer = nil; len(p.entries) > 0 {
+	p.timer = nil
+	if len(p.entries) > 0 {
 		p.timer = time.AfterFunc(max(time.Second, idleTime-time.Since(p.entries[0].since)), p.expire)
 	}
 }

@@ -123,7 +123,8 @@ func (c *call) broken(l *link, err error) error {
 	if err == nil {
 		return nil
 	}
-	if l.drop(); l.unhook() && !errors.Is(err, net.ErrClosed) {
+	l.drop()
+	if l.unhook() && !errors.Is(err, net.ErrClosed) {
 		c.s.links.remove(func(e idleEntry[linkKey, *link]) bool { return e.key.broker == l.key.broker })
 	}
 	return unreachable{fmt.Errorf("broker %d does not answer: %w", l.key.broker, err)}

@@ -69,7 +69,8 @@ func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
 		}
 		work.Release()
 		turn, err := pools.Pages.Wait(ctx, smallPageBytes)
-		if turn.Release(); err != nil {
+		turn.Release()
+		if err != nil {
 			return turn, err
 		}
 	}

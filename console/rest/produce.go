@@ -75,7 +75,8 @@ func writeBody(c *call, t *metadata.Topic, parse func(*write, []byte) error, ans
 		if err = parse(w, text); err == nil {
 			err = w.send()
 		}
-		if w.close(); err != nil {
+		w.close()
+		if err != nil {
 			return err
 		}
 		return answer(w)

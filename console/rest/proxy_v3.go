@@ -118,7 +118,8 @@ func produceV3(c *call) (err error) {
 		} else {
 			lines = s.write(object, maxGroup)
 		}
-		if s.body.claim.Release(); !c.answered {
+		s.body.claim.Release()
+		if !c.answered {
 			c.begin(http.StatusOK)
 		}
 		if err := c.send(lines); err != nil || lasting != nil {
@@ -226,7 +227,8 @@ func (s *streamV3) add(w *write, object []byte) (result *resultV3, err error) {
 		"key": &key, "value": &value, "partition_id": &r.Partition, "timestamp": &r.Timestamp,
 		"headers": (*proxyHeaders)(&r.Headers),
 	}
-	if err = readMembers(object, func(name string) any { return targets[name] }); !utf8.Valid(object) {
+	err = readMembers(object, func(name string) any { return targets[name] })
+	if !utf8.Valid(object) {
 		err = textfile.ErrNotUTF8
 	}
 	if err != nil {

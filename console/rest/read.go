@@ -76,7 +76,8 @@ func read(c *call) error {
 
 func readOptions(f *fetcher) (wait time.Duration, err error) {
 	q, out := f.c.query, &f.out
-	if out.events, out.left = wantsEvents(f.c.r), defaultMax; out.events {
+	out.events, out.left = wantsEvents(f.c.r), defaultMax
+	if out.events {
 		out.left = math.MaxInt
 	}
 	if out.events && (q.Has("max") || q.Has("wait")) {
@@ -123,7 +124,8 @@ func locate(f *fetcher) error {
 		start = "start"
 	case group != "":
 		// As with a cursor, the group has read nothing of a partition that was added after its commit.
-		if err = committedPlaces(c, group, t, f.at.places); len(f.at.places) > 0 {
+		err = committedPlaces(c, group, t, f.at.places)
+		if len(f.at.places) > 0 {
 			start = cmp.Or(c.query.Get("start"), "start")
 		}
 	}
@@ -205,7 +207,8 @@ func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.To
 	return f.c.retry(func() error {
 		found, err := listOffsets(f.c, f.topic, partitions, max(0, at.UnixMilli()), f.committed)
 		for _, g := range logs {
-			if into[g.TopicPartition] = g.End; found[g.Partition] >= 0 {
+			into[g.TopicPartition] = g.End
+			if found[g.Partition] >= 0 {
 				into[g.TopicPartition] = min(found[g.Partition], g.End)
 			}
 		}

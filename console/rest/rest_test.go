@@ -67,7 +67,8 @@ func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
 		script(func(int) (int16, bool) { return 0, true })
 		r.expect("POST "+recordsPath, "v", 200, "offset")
 		time.Sleep(idleTime + time.Second)
-		if synctest.Wait(); r.open != 0 || r.service.links.timer != nil {
+		synctest.Wait()
+		if r.open != 0 || r.service.links.timer != nil {
 			t.Errorf("an idle API has %d connections, or a timer", r.open)
 		}
 	})
@@ -91,7 +92,8 @@ func TestLostRecordsAndMissingLeadersAreReported(t *testing.T) {
 		r.fetch = func(_ kmsg.FetchRequestTopicPartition, p *kmsg.FetchResponseTopicPartition) {
 			fetches, p.ErrorCode = fetches+1, kerr.NotLeaderForPartition.Code
 		}
-		if r.expect(next, "", 503, "NOT_LEADER"); fetches > 100 {
+		r.expect(next, "", 503, "NOT_LEADER")
+		if fetches > 100 {
 			t.Errorf("%d fetches", fetches)
 		}
 		r.locked(func() {
@@ -174,7 +176,8 @@ func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
 		}
 		for _, c := range []net.Conn{large, hardlyBegun} {
 			resp := r.response(c)
-			if text, _ := io.ReadAll(resp.Body); resp.StatusCode != 408 {
+			text, _ := io.ReadAll(resp.Body)
+			if resp.StatusCode != 408 {
 				t.Errorf("%s %s", resp.Status, text)
 			}
 		}
@@ -195,7 +198,8 @@ func TestShutdownEndsEveryRequestWithinTwoSeconds(t *testing.T) {
 		}()
 		r.expect("POST "+recordsPath, "v", 504, "may still be written")
 		r.expect("GET /v1/topics", "", 503, "stopping")
-		if r.service.calls.Wait(); time.Since(begun) > 3*time.Second {
+		r.service.calls.Wait()
+		if time.Since(begun) > 3*time.Second {
 			t.Errorf("the requests have ended after %v", time.Since(begun))
 		}
 	})

@@ -136,7 +136,8 @@ func (r *rig) answer(req kmsg.Request) kmsg.Response {
 		}
 	case *kmsg.ProduceRequest:
 		p, answered := kmsg.NewProduceResponseTopicPartition(), false
-		if r.locked(func() { p.ErrorCode, answered = r.produce(q.Topics[0].Partitions[0].Records) }); !answered {
+		r.locked(func() { p.ErrorCode, answered = r.produce(q.Topics[0].Partitions[0].Records) })
+		if !answered {
 			return nil
 		}
 		resp.(*kmsg.ProduceResponse).Topics = []kmsg.ProduceResponseTopic{
@@ -144,7 +145,8 @@ func (r *rig) answer(req kmsg.Request) kmsg.Response {
 		}
 	case *kmsg.FetchRequest:
 		p := kmsg.NewFetchResponseTopicPartition()
-		if r.locked(func() { r.fetch(q.Topics[0].Partitions[0], &p) }); p.ErrorCode == 0 && p.RecordBatches == nil {
+		r.locked(func() { r.fetch(q.Topics[0].Partitions[0], &p) })
+		if p.ErrorCode == 0 && p.RecordBatches == nil {
 			time.Sleep(time.Duration(q.MaxWaitMillis) * time.Millisecond)
 		}
 		resp.(*kmsg.FetchResponse).Topics = []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{p}}}
@@ -191,7 +193,8 @@ func (r *rig) expect(call, body string, status int, words string, headers ...str
 	go func() { _, _ = io.WriteString(c, body) }() // a refusal need not read it
 	resp := r.response(c)
 	text, err := io.ReadAll(resp.Body)
-	if r.must(err); resp.StatusCode != status || !strings.Contains(string(text), words) {
+	r.must(err)
+	if resp.StatusCode != status || !strings.Contains(string(text), words) {
 		r.t.Fatalf("%s: %s %.300s, want %d with %s", call, resp.Status, text, status, words)
 	}
 	return string(text), time.Since(begun)

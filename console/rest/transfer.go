@@ -131,7 +131,8 @@ func (c *call) withBody(use func([]byte) error) error {
 		text.Grow(max(0, int(c.r.ContentLength)-text.Len()) + bytes.MinRead)
 		_, err = text.ReadFrom(b)
 	}
-	if tooLarge := b.finish(); err == nil || errors.Is(err, io.EOF) {
+	tooLarge := b.finish()
+	if err == nil || errors.Is(err, io.EOF) {
 		err = tooLarge
 	}
 	if err != nil {

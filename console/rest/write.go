@@ -334,7 +334,8 @@ func (w *write) answer(status int, head, tail string, entry func([]byte, slot) [
 		}
 		text = text[:0]
 	}
-	if text = append(text, tail+"\n"...); w.c.answered {
+	text = append(text, tail+"\n"...)
+	if w.c.answered {
 		return w.c.send(text)
 	}
 	return w.c.reply(status, text)

@@ -33,7 +33,8 @@ func localizeAmong(all []*partition) (improved bool) {
 		for i < len(all) && !worthSwapping(p, all[i]) {
 			i++
 		}
-		if scanned[key] = i; i < len(all) {
+		scanned[key] = i
+		if i < len(all) {
 			p.owner, all[i].owner, improved = all[i].owner, from, true
 		}
 	}

@@ -88,7 +88,8 @@ func giveRanges(all []*partition, members []*member) {
 		spans, all = append(spans, span), all[len(span):]
 		had := map[*member]int{}
 		for _, p := range span {
-			if had[p.previous]++; p.previous != nil {
+			had[p.previous]++
+			if p.previous != nil {
 				claims = append(claims, claim{p.previous, span, had[p.previous]})
 			}
 		}

@@ -154,7 +154,8 @@ func (r *Reader) Tags(each func(tag uint64, data []byte)) {
 			r.Fail("tagged field beyond the end")
 			return
 		}
-		if data := r.take(int(size)); r.Err == nil && each != nil {
+		data := r.take(int(size))
+		if r.Err == nil && each != nil {
 			each(tag, data)
 		}
 	}

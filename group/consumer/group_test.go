@@ -19,7 +19,8 @@ func start(t testing.TB, settings ...string) (*rig, uuid.UUID) {
 	static := map[string]string{"group.consumer.assignment.interval.ms": "0"}
 	for _, s := range settings {
 		name, value, _ := strings.Cut(s, "=")
-		if static[name] = value; value == "" {
+		static[name] = value
+		if value == "" {
 			delete(static, name)
 		}
 	}
@@ -31,7 +32,8 @@ func (r *rig) ask(q group.Request, want error) (answer group.Answer) {
 	r.t.Helper()
 	got := errors.New("no answer")
 	r.send(q, func(a group.Answer, err error) { answer, got = a, err })
-	if r.drain(); !errors.Is(got, want) {
+	r.drain()
+	if !errors.Is(got, want) {
 		r.t.Fatalf("%T: got %v, want %v", q, got, want)
 	}
 	return answer
@@ -45,7 +47,8 @@ func joining(id string, topics ...string) *Heartbeat {
 func (r *rig) beat(h *Heartbeat) *HeartbeatAnswer {
 	r.t.Helper()
 	a := r.ask(r.request(h), nil).(*HeartbeatAnswer)
-	if h.Epoch = a.Epoch; a.Assignment != nil {
+	h.Epoch = a.Epoch
+	if a.Assignment != nil {
 		h.Owned = a.Assignment
 	}
 	return a

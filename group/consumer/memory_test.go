@@ -20,7 +20,8 @@ func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
 	id := r.grow("orders", 10)
 	ask := func(q group.Request) (answer group.Answer) {
 		r.send(q, func(a group.Answer, err error) {
-			if answer = a; err != nil {
+			answer = a
+			if err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -54,13 +55,15 @@ func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
 			for p := range int32(10) {
 				commit.Offsets = append(commit.Offsets, group.CommitOffset{Topic: "orders", TopicID: id, Partition: p})
 			}
-			if ask(commit); r.g.State() != group.Stable || len(r.g.Offsets()) != 10 {
+			ask(commit)
+			if r.g.State() != group.Stable || len(r.g.Offsets()) != 10 {
 				t.Fatalf("%s: the group is %v with %d offsets", name, r.g.State(), len(r.g.Offsets()))
 			}
 			all[i] = r.g
 		}
 		each := (liveHeap() - before) / groups
-		if t.Logf("%s: %d bytes", name, each); each > limit {
+		t.Logf("%s: %d bytes", name, each)
+		if each > limit {
 			t.Errorf("%s: a group takes more than %d bytes", name, limit)
 		}
 		runtime.KeepAlive(all)

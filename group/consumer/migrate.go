@@ -57,7 +57,8 @@ func (g *Group) convert(old *group.Metadata, protocols map[string][]group.Protoc
 		})
 		// A cooperative member may still read what it owned when it last joined.
 		assigned = assigned.Union(sub.owned)
-		if m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned); len(m.Revoking) > 0 {
+		m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned)
+		if len(m.Revoking) > 0 {
 			m.Progress = roster.Unrevoked
 		}
 		members = append(members, m)

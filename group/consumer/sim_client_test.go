@@ -154,7 +154,8 @@ func (c *client) call(q group.Request, ok func(group.Answer)) {
 		case errors.Is(err, group.ErrRebalanceInProgress):
 			c.dirty = true
 		default:
-			if c.lose(); c.protocol != incremental && !errors.Is(err, group.ErrIllegalGeneration) {
+			c.lose()
+			if c.protocol != incremental && !errors.Is(err, group.ErrIllegalGeneration) {
 				c.id = ""
 			}
 		}

@@ -355,11 +355,13 @@ func TestClockJumpExpiresNoOffsets(t *testing.T) {
 	r.ask("g", commit(5))
 	s := (*r.shards.Load())[0]
 	r.jump.Store(3 * time.Hour.Milliseconds())
-	if s.expire(); r.offset("g") != 5 {
+	s.expire()
+	if r.offset("g") != 5 {
 		t.Fatal("expired by the jump")
 	}
 	r.wall.Add(time.Hour.Milliseconds())
-	if s.expire(); r.offset("g") != -1 {
+	s.expire()
+	if r.offset("g") != -1 {
 		t.Error("not expired in its time")
 	}
 }
@@ -372,7 +374,8 @@ func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
 		t.Fatal(a.err)
 	}
 	r.wall.Add(2 * time.Hour.Milliseconds())
-	if (*r.shards.Load())[0].expire(); r.offset("g") != 5 {
+	(*r.shards.Load())[0].expire()
+	if r.offset("g") != 5 {
 		t.Error("expired under an open transaction")
 	}
 }

@@ -163,7 +163,8 @@ func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
 		if assigned.Has(u.Key, u.Partition) || revoking.Has(u.Key, u.Partition) {
 			continue
 		}
-		if m.Since.Delete(u); r.holders == nil {
+		m.Since.Delete(u)
+		if r.holders == nil {
 			continue
 		}
 		if r.holders[u] = slices.DeleteFunc(r.holders[u], func(h *Member[K, D]) bool { return h == m }); len(r.holders[u]) == 0 {

@@ -119,7 +119,8 @@ func (r *rig) run(d group.Decision) []group.Reply {
 	for _, record := range d.Records {
 		r.g.Apply(record)
 	}
-	if r.log = append(r.log, d.Records...); d.Write != 0 {
+	r.log = append(r.log, d.Records...)
+	if d.Write != 0 {
 		d.Replies = append(d.Replies, r.run(r.g.Committed(r.now, d.Write))...)
 	}
 	if d.Job != nil {
@@ -149,7 +150,8 @@ func (r *rig) decide(c Caller, owned Partitions) group.Decision {
 			return err
 		}
 		m.RebalanceTimeout = rebalanceTimeout
-		if r.Save(s, m); added {
+		r.Save(s, m)
+		if added {
 			r.Bump(s)
 		}
 		return r.Retarget(s, m, r.interval, roundRobin, func(s *group.Step) error {

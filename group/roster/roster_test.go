@@ -83,7 +83,8 @@ func TestSilentMemberIsRemoved(t *testing.T) {
 	r.wantGroup(group.Empty, 0)
 	emptied := r.now.Wall
 	r.pass(time.Second)
-	if r.failOver(); r.EmptySince() != emptied {
+	r.failOver()
+	if r.EmptySince() != emptied {
 		t.Errorf("empty since %d, want %d", r.EmptySince(), emptied)
 	}
 }
@@ -194,7 +195,8 @@ func TestSetsAgreeWithMaps(t *testing.T) {
 			}
 		}
 		for _, ps := range a {
-			if size += len(ps); len(ps) == 0 || !slices.IsSorted(ps) {
+			size += len(ps)
+			if len(ps) == 0 || !slices.IsSorted(ps) {
 				t.Fatalf("a list of %v is empty or not sorted", a)
 			}
 		}

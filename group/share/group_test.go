@@ -57,7 +57,8 @@ func (r *rig) run(d group.Decision) []group.Reply {
 	for _, record := range d.Records {
 		r.g.Apply(record)
 	}
-	if r.log = append(r.log, d.Records...); d.Write != 0 {
+	r.log = append(r.log, d.Records...)
+	if d.Write != 0 {
 		d.Replies = append(d.Replies, r.run(r.g.Committed(r.now, d.Write))...)
 	}
 	if d.Job != nil {
@@ -113,7 +114,8 @@ func (c *client) beat(r *rig, syncLimit int) {
 		c.epoch, c.assigned = 0, nil
 		return
 	}
-	if c.epoch = a.Epoch; a.Assignment != nil {
+	c.epoch = a.Epoch
+	if a.Assignment != nil {
 		c.assigned = a.Assignment
 	}
 	for _, p := range c.assigned[r.topic] {
@@ -181,7 +183,8 @@ func TestSimulationOfMembers(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 1))
 		r, clients := newRig(t, conf, 1+rng.Int32N(4)), []*client{{id: "a"}, {id: "b"}, {id: "c"}}[:1+rng.IntN(3)]
 		for range 30 {
-			switch c, limit := clients[rng.IntN(len(clients))], rng.IntN(8); rng.IntN(16) {
+			c, limit := clients[rng.IntN(len(clients))], rng.IntN(8)
+			switch rng.IntN(16) {
 			case 0:
 				r.failOver()
 			case 1:
@@ -213,7 +216,8 @@ func TestSimulationOfMembers(t *testing.T) {
 		}
 		read := roster.Partitions{}
 		for _, c := range clients {
-			if read.Add(r.topic, c.assigned[r.topic]...); len(c.assigned) != 1 {
+			read.Add(r.topic, c.assigned[r.topic]...)
+			if len(c.assigned) != 1 {
 				t.Fatalf("seed %d: member %s has %v", seed, c.id, c.assigned)
 			}
 		}

@@ -212,7 +212,8 @@ func decodeLedger(value []byte) ledger {
 	for _, set := range []roster.Partitions{l.initializing, l.initialized, nil} {
 		for range r.Count(len(uuid.UUID{})) {
 			id := r.UUID()
-			if l.names[id] = r.String(); set != nil {
+			l.names[id] = r.String()
+			if set != nil {
 				set.Add(id, r.Int32s()...)
 			} else {
 				l.deleting[id] = true

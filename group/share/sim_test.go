@@ -76,7 +76,8 @@ func (w *world) end() int64 {
 
 func (w *world) produce() {
 	b := Batch{First: w.end() + w.Int64N(9)/8*3} // some follow a gap
-	if b.Last = b.First + w.Int64N(8); w.IntN(8) == 0 {
+	b.Last = b.First + w.Int64N(8)
+	if w.IntN(8) == 0 {
 		b.Last, b.Status = b.First, Archived
 	}
 	if b.Last < int64(len(w.fates)) {
@@ -91,7 +92,8 @@ func (w *world) elect() {
 }
 
 func (w *world) reset() {
-	if w.now += time.Millisecond; w.IntN(2) == 0 {
+	w.now += time.Millisecond
+	if w.IntN(2) == 0 {
 		w.require(w.store(Op{Kind: OpDelete}) == nil, "the deletion failed", 0)
 	}
 	w.require(w.store(Op{Kind: OpInitialize, State: State{Start: NoStart}}) == nil, "the reset failed", 0)
@@ -150,7 +152,8 @@ func (w *world) fetch(l *simLeader, member string) {
 		if _, open := l.Next(at); !open || a.Full() {
 			break
 		}
-		if l.Skip(at, b.First-1); b.Status == Archived {
+		l.Skip(at, b.First-1)
+		if b.Status == Archived {
 			l.Skip(b.First, b.Last)
 		} else {
 			l.Acquire(w.now, a, b.First, b.Last)
@@ -162,7 +165,8 @@ func (w *world) fetch(l *simLeader, member string) {
 	for _, o := range offsets(a.Batches...) {
 		w.require(l.locks[o].until <= w.now, "acquired while it is locked", o)
 		l.locks[o] = lock
-		if l.fates[o].acquired++; l.fates[o].confirmed {
+		l.fates[o].acquired++
+		if l.fates[o].confirmed {
 			finished = o
 		}
 	}
@@ -236,7 +240,8 @@ func (w *world) forward(l *simLeader) {
 	for _, o := range offsets(due...) {
 		f := &l.fates[o]
 		w.require(f.rejected || f.acquired >= w.conf.DeliveryLimit, "given up too early", o)
-		if f.lettered = true; !f.rejected {
+		f.lettered = true
+		if !f.rejected {
 			w.seen["exhausted"]++
 		}
 	}

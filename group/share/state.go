@@ -97,7 +97,8 @@ type State struct {
 func (s State) Truncated(end int64) State {
 	var kept []Batch
 	for _, b := range s.Batches {
-		if b.Last = min(b.Last, end-1); b.Len() > 0 {
+		b.Last = min(b.Last, end-1)
+		if b.Len() > 0 {
 			kept = append(kept, b)
 		}
 	}

@@ -76,7 +76,8 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 	}
 	for range v.Count(20) {
 		b := Batch{First: v.Int64(), Last: v.Int64(), Status: Status(v.Int8()), Deliveries: v.Int16()}
-		if v.Tags(nil); b.malformed() {
+		v.Tags(nil)
+		if b.malformed() {
 			return r, ErrInvalidState
 		}
 		s.Batches = append(s.Batches, b)

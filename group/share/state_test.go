@@ -43,7 +43,8 @@ func TestStateRecordsOfKafka(t *testing.T) {
 		if !bytes.Equal(r.EncodeKey(), raw[0]) || !r.Update && !bytes.Equal(r.EncodeValue(), raw[1]) {
 			t.Errorf("record %d is encoded as %x %x", i, r.EncodeKey(), r.EncodeValue())
 		}
-		if r.Replay(states); i < len(want) {
+		r.Replay(states)
+		if i < len(want) {
 			same(t, fmt.Sprint(states[r.Key].Start, states[r.Key].Batches), want[i])
 		}
 	}

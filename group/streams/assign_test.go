@@ -10,7 +10,8 @@ import (
 func reassign(counts map[string]int32, clients []Client, previous []claims, standbys int) []claims {
 	members := make([]*candidate, len(clients))
 	for i, c := range clients {
-		if members[i] = (&candidate{Client: c}); i < len(previous) {
+		members[i] = (&candidate{Client: c})
+		if i < len(previous) {
 			members[i].previous = previous[i]
 		}
 	}

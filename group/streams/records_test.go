@@ -41,7 +41,8 @@ func TestRecordsAreKafkas(t *testing.T) {
 		}
 		var got []byte
 		reader, m := codec.ReadValue(r.Value), &member{}
-		switch seen[r.Type] = true; r.Type {
+		seen[r.Type] = true
+		switch r.Type {
 		case typeGroup:
 			got = encodeGroup(decodeGroup(reader))
 		case typeTopology:

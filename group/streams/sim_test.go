@@ -89,7 +89,8 @@ func (s *sim) step(i int) {
 		s.restart(i)
 	case dice < 8:
 		h := beat(t.id, -1, nil)
-		if h.InstanceID = t.instance; t.instance != "" {
+		h.InstanceID = t.instance
+		if t.instance != "" {
 			h.Epoch = -2
 		}
 		s.restart(i)
@@ -159,7 +160,8 @@ func (s *sim) heartbeat(t *thread) {
 }
 
 func (s *sim) accept(t *thread, a *Answer) {
-	if t.epoch = a.Epoch; a.Assignment != nil {
+	t.epoch = a.Epoch
+	if a.Assignment != nil {
 		t.told = a.Assignment.claims()
 		t.report = t.report || len(t.told.Minus(t.owned)) > 0
 		t.owned = t.owned.Minus(nil)

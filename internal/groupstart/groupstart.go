@@ -100,7 +100,8 @@ func Commit(ctx context.Context, cl *kgo.Client, offsets Offsets) (failed error)
 		return nil
 	}
 	cl.CommitOffsetsSync(ctx, offsets, func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		if failed = err; err != nil {
+		failed = err
+		if err != nil {
 			return
 		}
 		for _, t := range resp.Topics {

@@ -39,7 +39,8 @@ func (c *Conn) handle() {
 func (c *Conn) Write(b []byte) (int, error) {
 	c.Seat.Wait()
 	n, err := c.Conn.Write(b)
-	if c.Seat.Answered(); c.handling.Load() {
+	c.Seat.Answered()
+	if c.handling.Load() {
 		c.Seat.Work()
 	}
 	return n, err

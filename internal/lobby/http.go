@@ -117,7 +117,8 @@ func (s *Seat) endRequest(stays bool) {
 	defer m.Unlock()
 	switch {
 	case s.exempt:
-		if s.exempt = false; stays {
+		s.exempt = false
+		if stays {
 			s.sitLocked()
 		}
 	case s.admitted:

@@ -36,7 +36,8 @@ func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
 			time.Sleep(2 * time.Second)
 		}
 		if r.URL.Path == "/tail" {
-			if Admit(r.Context()); r.URL.RawQuery == "exempt" {
+			Admit(r.Context())
+			if r.URL.RawQuery == "exempt" {
 				Exempt(r.Context())
 			}
 			select {

@@ -96,7 +96,8 @@ func TestSlowHonestClientsThatComeAtOnceAllLogIn(t *testing.T) {
 				}
 				p.seat.Work()
 				time.Sleep(2 * time.Second) // the broker is slow
-				if p.seat.LoggedIn(); p.closed.Load() {
+				p.seat.LoggedIn()
+				if p.closed.Load() {
 					t.Errorf("client %d was closed", i)
 				}
 			})
@@ -111,7 +112,8 @@ func TestCrowdOnOnePortDoesNotDelayAnother(t *testing.T) {
 		for range 20 {
 			silent(t, l, "http", "192.0.2.1").seat.Work()
 		}
-		if silent(t, l, "cluster", "192.0.2.1"); time.Since(start) > 0 {
+		silent(t, l, "cluster", "192.0.2.1")
+		if time.Since(start) > 0 {
 			t.Errorf("it waited %v", time.Since(start))
 		}
 	})

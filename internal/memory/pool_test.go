@@ -91,11 +91,13 @@ func TestWorkIsLimitedToTheCores(t *testing.T) {
 func TestAccountChargesOnlyWhatIsNotFree(t *testing.T) {
 	a := Account{Pool: NewPool("", 100), Free: 10}
 	for _, step := range []struct{ add, want int }{{10, 0}, {200, 200}, {-205, 0}, {6, 1}} {
-		if a.Add(step.add); a.Pool.Used() != int64(step.want) {
+		a.Add(step.add)
+		if a.Pool.Used() != int64(step.want) {
 			t.Errorf("after %+d: %d used, want %d", step.add, a.Pool.Used(), step.want)
 		}
 	}
-	if a.Clear(); a.Pool.Used() != 0 {
+	a.Clear()
+	if a.Pool.Used() != 0 {
 		t.Errorf("%d used after Clear", a.Pool.Used())
 	}
 }

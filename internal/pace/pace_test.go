@@ -46,7 +46,8 @@ func TestCallersShareTheRate(t *testing.T) {
 		for range 4 {
 			wg.Go(func() { timeOf(t, p, 100, 100, 100, 0) })
 		}
-		if wg.Wait(); time.Since(began).Round(time.Millisecond) != 12*time.Second {
+		wg.Wait()
+		if time.Since(began).Round(time.Millisecond) != 12*time.Second {
 			t.Errorf("1200 units took %v", time.Since(began))
 		}
 	})

@@ -121,7 +121,8 @@ func (r Resolver) variable(provider, path, name string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", option, err)
 		}
-		if allowed.Longest(); name == "" || allowed.FindString(name) != name {
+		allowed.Longest()
+		if name == "" || allowed.FindString(name) != name {
 			return "", fmt.Errorf("the variable's name does not match %s", option)
 		}
 	}

@@ -85,7 +85,8 @@ func (t *jsonTree) node() *yaml.Node {
 	case string:
 		n.Tag = "!!str"
 	case json.Delim:
-		if n.Kind = yaml.MappingNode; n.Value == "[" {
+		n.Kind = yaml.MappingNode
+		if n.Value == "[" {
 			n.Kind = yaml.SequenceNode
 		}
 		for t.decoder.More() {

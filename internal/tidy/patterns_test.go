@@ -21,7 +21,8 @@ func TestPatternsOfPackagesAreLazyAndValid(t *testing.T) {
 				if !ok {
 					continue
 				}
-				switch at := s.fset.Position(call.Pos()); types.ExprString(call.Fun) {
+				at := s.fset.Position(call.Pos())
+				switch types.ExprString(call.Fun) {
 				case "regexp.MustCompile":
 					t.Errorf("%s: use pattern.Lazy", at)
 				case "pattern.Lazy":

@@ -347,7 +347,8 @@ func (f *memFile) Close() error {
 	if f.closed.Swap(true) {
 		return pathError("close", f.name, fs.ErrClosed)
 	}
-	if freed := f.node.open(-1); f.life == f.m.life.Load() {
+	freed := f.node.open(-1)
+	if f.life == f.m.life.Load() {
 		f.m.take(-freed)
 	}
 	return nil

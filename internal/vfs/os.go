@@ -70,7 +70,8 @@ func (osFS) SyncDir(name string) error {
 		return err
 	}
 	err = d.Sync()
-	if cerr := d.Close(); err == nil {
+	cerr := d.Close()
+	if err == nil {
 		err = cerr
 	}
 	return err

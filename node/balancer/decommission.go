@@ -21,7 +21,8 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 		return private.Progress{Failure: broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})}
 	}
 	if q.Throttle != 0 {
-		if a.Failure = b.checkThrottle(q.Throttle); a.Err() != nil {
+		a.Failure = b.checkThrottle(q.Throttle)
+		if a.Err() != nil {
 			return a
 		}
 	}

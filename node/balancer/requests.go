@@ -45,7 +45,8 @@ func (b *Balancer) checkThrottle(rate int64) private.Failure {
 }
 
 func (b *Balancer) startMoves(ctx context.Context, q private.MovesRequest) (a private.StartedMoves) {
-	if a.Failure = b.checkThrottle(q.Throttle); a.Err() != nil {
+	a.Failure = b.checkThrottle(q.Throttle)
+	if a.Err() != nil {
 		return a
 	}
 	moves := make([]controller.Reassignment, len(q.Moves))

@@ -42,7 +42,8 @@ func Read(fsys vfs.FS, dir string) (*State, error) {
 		if m == nil {
 			continue
 		}
-		if path := filepath.Join(dir, e.Name()); m[2] == ".log" {
+		path := filepath.Join(dir, e.Name())
+		if m[2] == ".log" {
 			segments = append(segments, path)
 		} else if r.next, err = strconv.ParseInt(m[1], 10, 64); err != nil {
 			return nil, err

@@ -221,7 +221,8 @@ func (ls *Listeners) CheckPassword(ctx context.Context, user, password string) b
 	for _, l := range ls.byName {
 		users := l.current.Load().users
 		if _, listed := users[user]; listed {
-			if static = true; ls.accounts.CheckPassword(ctx, users, user, password) {
+			static = true
+			if ls.accounts.CheckPassword(ctx, users, user, password) {
 				return true
 			}
 		}

@@ -44,7 +44,8 @@ func TestRecordsOfEverySizeCrossTLS(t *testing.T) {
 		fetches := cl.PollFetches(t.Context())
 		b.expect("fetch", fetches.Err(), nil)
 		for _, r := range fetches.Records() {
-			if got++; !bytes.Equal(r.Value, sent[r.Offset]) {
+			got++
+			if !bytes.Equal(r.Value, sent[r.Offset]) {
 				t.Errorf("record %d differs", r.Offset)
 			}
 		}

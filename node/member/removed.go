@@ -39,7 +39,8 @@ func (m *Member) Barrier(ctx context.Context) error {
 		}
 	}()
 	err := q.Barrier(ctx)
-	if cancel(); <-removed {
+	cancel()
+	if <-removed {
 		return &quorum.RemovedError{Server: q.ServerID()}
 	}
 	return err

@@ -150,7 +150,8 @@ func (k *kafka) topic(name string, replicas ...[]int32) {
 	}
 	for i, brokers := range replicas {
 		k.meta(record(3, int32(i), id, brokers, brokers, []int32{}, []int32{}, brokers[0], int32(0), int32(0), noTags))
-		if log := fmt.Sprintf("%s-%d", name, i); brokers[0] == 1 {
+		log := fmt.Sprintf("%s-%d", name, i)
+		if brokers[0] == 1 {
 			k.must(os.MkdirAll(k.path(log), 0o755))
 			k.write(filepath.Join(log, firstFile), "")
 			k.must(files.WritePartitionMetadata(vfs.OS(), k.path(log), files.PartitionMetadata{TopicID: id}))

@@ -85,7 +85,8 @@ func TestTransactionsEndAsKafkaWouldEndThem(t *testing.T) {
 		// Kafka's coordinator epoch is far above Karst's.
 		k.appendBatch(c.id+"-0", batch.EndTxnMarker(batch.Marker{ProducerID: int64(i), CoordinatorEpoch: 40}))
 		k.produce(c.id+"-0", inTxn(int64(i)), "txn")
-		if k.epoch = 0; c.state.Prepared() {
+		k.epoch = 0
+		if c.state.Prepared() {
 			k.epoch = 1 // the decision has raised it
 		}
 		k.txn(c.id, int64(i), c.state, c.id, c.started)
@@ -136,7 +137,8 @@ func (k *kafka) liveTxnIDs() string {
 	for b, rest, err := batch.Next(all); err == nil; b, rest, err = batch.Next(rest) {
 		for k.must(records.Reset(b)); records.Next(); {
 			id := string(records.Record().Key[4:])
-			if live[id] = true; records.Record().Value == nil {
+			live[id] = true
+			if records.Record().Value == nil {
 				delete(live, id)
 			}
 		}

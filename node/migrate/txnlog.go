@@ -95,7 +95,8 @@ func applyTxnRecord(byID map[string]kafkaTxn, key, value []byte) error {
 	if err != nil {
 		return fmt.Errorf("transactional id %q: %w", id, err)
 	}
-	if t.ID = id; t.State != txnDead {
+	t.ID = id
+	if t.State != txnDead {
 		byID[id] = t
 	}
 	return nil

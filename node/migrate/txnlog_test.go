@@ -37,7 +37,8 @@ func FuzzTxnRecord(f *testing.F) {
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, value []byte) {
 		txn, err := decodeTxn(value)
-		if txn.ID = "a"; err != nil || txn.State == txnDead {
+		txn.ID = "a"
+		if err != nil || txn.State == txnDead {
 			return
 		}
 		if _, _, err := metadata.Empty().Apply(1, txn.next(metadata.Empty(), 0)); err != nil {

@@ -110,7 +110,8 @@ func (l *loader) secretsDirectory() {
 		if l.getenv(v.variable) == "" {
 			continue
 		}
-		if file := path.Join("/etc/kafka/secrets", l.getenv(v.variable)); strings.HasSuffix(v.option, ".location") {
+		file := path.Join("/etc/kafka/secrets", l.getenv(v.variable))
+		if strings.HasSuffix(v.option, ".location") {
 			l.derive(v.option, file, v.variable)
 		} else {
 			l.deriveFromFile(v.option, file, v.variable)

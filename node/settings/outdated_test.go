@@ -38,7 +38,8 @@ func TestMisreadValuesStopOnlyTheStartThatFounds(t *testing.T) {
 			"embedded":   {embedded: true},
 		} {
 			t.Run(v.message+"/"+name, func(t *testing.T) {
-				if c.file = v.file; c.refused == nil {
+				c.file = v.file
+				if c.refused == nil {
 					c.warned, c.want = []string{v.message}, v.kept
 				}
 				o := withJAAS(t, c, v.jaas)

@@ -34,7 +34,8 @@ func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Pro
 		case err != nil:
 			return last, fault.About("the outcome of the restore is unknown", err)
 		case a.Restore != nil && a.Restore.ID == id:
-			if last, seen = *a.Restore, time.Now(); last.State != private.RestoreRunning {
+			last, seen = *a.Restore, time.Now()
+			if last.State != private.RestoreRunning {
 				return last, outcome(last)
 			}
 			progress(RestoreProgress(last, c.Now()))

@@ -77,12 +77,14 @@ func (c *Client) reserveOf(ctx context.Context, id int32) (reserve config.Reserv
 func fits(topics []private.RestoredTopic, rooms []room) error {
 	var onEach, inAll, free int64
 	for _, t := range topics {
-		if inAll += t.CopyBytes * int64(min(t.Replicas, len(rooms))); t.Replicas >= len(rooms) {
+		inAll += t.CopyBytes * int64(min(t.Replicas, len(rooms)))
+		if t.Replicas >= len(rooms) {
 			onEach += t.CopyBytes
 		}
 	}
 	for _, r := range rooms {
-		if free += r.bytes; onEach > r.bytes {
+		free += r.bytes
+		if onEach > r.bytes {
 			return tooLarge(onEach, r.bytes, fmt.Sprint("on broker ", r.broker))
 		}
 	}

@@ -64,7 +64,8 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 		groups[i].Partitions = wholeTopics(groups[i].Partitions, counts)
 		for j := range groups[i].Partitions {
 			p := &groups[i].Partitions[j]
-			if p.measure(logs); p.Lag != nil && *p.Lag > 0 {
+			p.measure(logs)
+			if p.Lag != nil && *p.Lag > 0 {
 				oldest[p.next()] = time.Time{}
 			}
 		}
@@ -88,7 +89,8 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 	fetched := c.Admin.FetchManyOffsets(ctx, names...)
 	for i := range groups {
 		g := &groups[i]
-		if f := fetched[g.ID]; g.Kind != Share {
+		f := fetched[g.ID]
+		if g.Kind != Share {
 			g.Partitions, err = partitionsOf(g, f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
 		} else {
 			g.Partitions, err = sharePartitions(ctx, c, g)

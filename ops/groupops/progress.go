@@ -66,7 +66,8 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 		case p.Committed == nil && p.exists:
 			t.Lag, t.Uncommitted = t.Lag+*p.Lag, t.Uncommitted+*p.Lag
 		default:
-			if t.Lag += *p.Lag; p.TimeLag != nil {
+			t.Lag += *p.Lag
+			if p.TimeLag != nil {
 				t.TimeLagMs = max(t.TimeLagMs, int64(*p.TimeLag*1000))
 			}
 		}

@@ -52,7 +52,8 @@ func (m OffsetMove) within(g ops.PartitionLog) OffsetMove {
 
 // Succeed sets the status, or "unchanged" if the move changes nothing.
 func (m *OffsetMove) Succeed(status string) {
-	if m.Status = status; !m.restored && m.From != nil && *m.From == m.To {
+	m.Status = status
+	if !m.restored && m.From != nil && *m.From == m.To {
 		m.Status = "unchanged"
 	}
 }

@@ -72,7 +72,8 @@ func TestStoreInGoodOrderHasNoFindings(t *testing.T) {
 		},
 	} {
 		s := sound()
-		if cause(s); len(texts(s, "")) > 0 {
+		cause(s)
+		if len(texts(s, "")) > 0 {
 			t.Errorf("%s: %q", name, texts(s, ""))
 		}
 	}
@@ -109,7 +110,8 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 		},
 	} {
 		s := sound()
-		if c.cause(s); s.Archive.Summary(s.Taken) != "store s3://b/p: "+c.want {
+		c.cause(s)
+		if s.Archive.Summary(s.Taken) != "store s3://b/p: "+c.want {
 			t.Errorf("%s: %s", c.name, s.Archive.Summary(s.Taken))
 		}
 		for _, topic := range s.Archive.Topics() { // it is the only one

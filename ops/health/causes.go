@@ -73,7 +73,8 @@ func underCauses(found []Finding) []Finding {
 		return true
 	})
 	for _, f := range found {
-		if out = append(out, f); f.ID == brokerDown {
+		out = append(out, f)
+		if f.ID == brokerDown {
 			out = append(out, below[f.brokers[0]]...)
 		}
 	}

@@ -19,7 +19,8 @@ import (
 func commandOn(format, name string, more ...any) string {
 	verb, rest, _ := strings.Cut(format, "%s")
 	rest = fmt.Sprintf(rest, more...)
-	switch word := humanize.ShellWord(name); {
+	word := humanize.ShellWord(name)
+	switch {
 	case !strings.HasPrefix(name, "-"):
 		return verb + word + rest
 	case strings.HasPrefix(rest, " -"):

@@ -496,7 +496,8 @@ func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) priv
 	p.Hidden = len(p.Topics) < len(whole)
 	p.Rebalances = slices.Clone(p.Rebalances)
 	for i, r := range p.Rebalances {
-		if p.Rebalances[i].Reason = ""; missedPoll(r) { // clients name topics in other reasons
+		p.Rebalances[i].Reason = ""
+		if missedPoll(r) { // clients name topics in other reasons
 			p.Rebalances[i].Reason = pollTimeout
 		}
 	}
@@ -534,7 +535,8 @@ func groupsInTrouble(s *Snapshot) (out []Finding) {
 		}
 		out = append(out, f)
 	}
-	if Sort(out); len(out) > maxGroupFindings {
+	Sort(out)
+	if len(out) > maxGroupFindings {
 		out = append(out[:maxGroupFindings], Finding{
 			Severity: out[maxGroupFindings].Severity, Subject: theCluster, Fix: "`kctl group list -o wide` shows all",
 			Evidence: "trouble in " + humanize.Count(len(out)-maxGroupFindings, "more group"),

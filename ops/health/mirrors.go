@@ -42,7 +42,8 @@ func eachMirror(rule func(*Snapshot, private.Mirror) []Finding) func(*Snapshot) 
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.MirrorStatus {
 			for _, f := range rule(s, m) {
-				if f.Mirror, f.Subject = m.Name, "mirror "+m.Name; f.Topic != "" {
+				f.Mirror, f.Subject = m.Name, "mirror "+m.Name
+				if f.Topic != "" {
 					f.Subject += ", " + f.Topic
 				}
 				out = append(out, f)
@@ -69,7 +70,8 @@ func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Sna
 func troubled(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
 		if p.Error != "" && (p.State == private.Failed) == failed {
-			if ids = append(ids, p.Partition); first == "" {
+			ids = append(ids, p.Partition)
+			if first == "" {
 				first = p.Error
 			}
 		}

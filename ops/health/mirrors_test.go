@@ -75,7 +75,8 @@ var mirrorFaults = []example{
 func TestAFaultOfAMirrorMakesOneFinding(t *testing.T) {
 	for _, c := range mirrorFaults {
 		s := sound()
-		if c.cause(s); len(texts(s, "")) != 1 {
+		c.cause(s)
+		if len(texts(s, "")) != 1 {
 			t.Errorf("%s: %q", c.id, texts(s, ""))
 		}
 	}
@@ -100,7 +101,8 @@ func TestASoundMirrorHasNoFinding(t *testing.T) {
 		},
 	} {
 		s := sound()
-		if cause(s); len(texts(s, "")) > 0 {
+		cause(s)
+		if len(texts(s, "")) > 0 {
 			t.Errorf("%s: %q", name, texts(s, ""))
 		}
 	}

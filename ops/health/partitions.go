@@ -175,7 +175,8 @@ func underMinISR(s *Snapshot) []Finding {
 			if p.Leader >= 0 || t.MinISR == 0 && len(p.ISR) > 0 { // 0: the setting is hidden
 				continue
 			}
-			if doubtful--; len(p.ISR) < metadata.MinISR(t.MinISR, len(p.Replicas)) {
+			doubtful--
+			if len(p.ISR) < metadata.MinISR(t.MinISR, len(p.Replicas)) {
 				others--
 			}
 		}

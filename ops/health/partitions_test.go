@@ -20,7 +20,8 @@ func TestFindingsGiveTheBrokersCountsAndSayWhenTheyAreOld(t *testing.T) {
 	s.Controller = -1
 	says("under-replicated", "as last known, 25 of 30")
 	says("leaderless", "the present number is unknown")
-	if s.Partitions.UnderReplicated = 1; len(texts(s, "under-replicated")) > 0 {
+	s.Partitions.UnderReplicated = 1
+	if len(texts(s, "under-replicated")) > 0 {
 		t.Error("a leaderless partition has two findings")
 	}
 }

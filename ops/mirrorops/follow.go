@@ -84,7 +84,8 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 		progress(m)
 		return watch.look(m, c.Now())
 	})
-	if e.Open = watch.open; watch.failed && !watch.failover { // it would wait in vain
+	e.Open = watch.open
+	if watch.failed && !watch.failover { // it would wait in vain
 		q.Action = private.MirrorCancel
 		_, cancelErr := c.Change(ctx, q)
 		return e, fault.All(err, cancelErr)

@@ -76,7 +76,10 @@ func pending(t private.MirrorTopic, now time.Time) (notes []Note) {
 	for _, p := range t.Pending {
 		if p.Setting != "" {
 			add(fmt.Sprintf("the source's %s=%s applies here", p.Setting, p.Value), p.DueAtMs)
-		} else if trimmed[p.Partition] = true; first == 0 || p.DueAtMs < first {
+			continue
+		}
+		trimmed[p.Partition] = true
+		if first == 0 || p.DueAtMs < first {
 			first = p.DueAtMs
 		}
 	}

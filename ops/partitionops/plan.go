@@ -41,7 +41,8 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	r.Goal = planner.Even
 	listed := map[int32]bool{}
 	for _, b := range r.Brokers {
-		if listed[b.ID] = true; b.Role != planner.Open {
+		listed[b.ID] = true
+		if b.Role != planner.Open {
 			c.Warn("broker %d is down or draining: it keeps its replicas, and gets none", b.ID)
 		}
 	}
@@ -119,7 +120,8 @@ func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool)
 			to, moves = moves[0].To, moves[1:]
 		}
 		if chosen(i) {
-			if plan.Moves = AppendMove(plan.Moves, row, to); row.Moving() {
+			plan.Moves = AppendMove(plan.Moves, row, to)
+			if row.Moving() {
 				plan.Running++
 			}
 		}

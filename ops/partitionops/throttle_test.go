@@ -32,7 +32,8 @@ func TestReplicaThatAMoveAddsIsNoReasonForAnAlert(t *testing.T) {
 	if p.UnderReplicated() {
 		t.Error("under-replicated with all its old replicas in sync")
 	}
-	if p.ISR = p.ISR[:1]; !p.UnderReplicated() {
+	p.ISR = p.ISR[:1]
+	if !p.UnderReplicated() {
 		t.Error("not under-replicated without an old replica")
 	}
 }

@@ -128,7 +128,8 @@ func (f *Field) Shown() []byte {
 // find returns the values at a path. Text that is no JSON is a string, and has no fields.
 func (f *Field) find(steps []string) [][]byte {
 	if !f.checked {
-		if f.doc, f.checked = f.JSON, true; f.doc == nil {
+		f.doc, f.checked = f.JSON, true
+		if f.doc == nil {
 			f.doc = Document(f.Shown())
 		}
 	}
@@ -269,7 +270,8 @@ func (t *target) decode(f schema.Frame, inHeader bool) (doc []byte, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("schema id %d: %w", t.id, err)
 	}
-	if t.inHeader = inHeader; t.schema.Type() == schema.Protobuf {
+	t.inHeader = inHeader
+	if t.schema.Type() == schema.Protobuf {
 		t.message = t.schema.RecordName(payload.Message)
 	}
 	return doc, nil
@@ -289,13 +291,15 @@ func appendField(b []byte, p part, f *Field) []byte {
 		return append(append(append(append(b, `,"`...), p.name...), suffix...), `":`...)
 	}
 	if f.JSON == nil {
-		if b = AppendBytes(name(""), f.Raw); f.Err != nil {
+		b = AppendBytes(name(""), f.Raw)
+		if f.Err != nil {
 			b = AppendString(name("_error"), bytes.ToValidUTF8([]byte(f.Err.Error()), nil))
 		}
 		return b
 	}
 	b = append(name(""), f.JSON...)
-	if b = strconv.AppendInt(name("_schema_id"), int64(f.by.id), 10); f.by.message != "" {
+	b = strconv.AppendInt(name("_schema_id"), int64(f.by.id), 10)
+	if f.by.message != "" {
 		b = AppendString(name("_message"), []byte(f.by.message))
 	}
 	return b

@@ -68,7 +68,8 @@ func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t
 		}
 		t.id, t.schema = parsed.Version.ID, parsed.Schema
 	}
-	if t.message = message; err == nil && message != "" && t.schema.Type() != schema.Protobuf {
+	t.message = message
+	if err == nil && message != "" && t.schema.Type() != schema.Protobuf {
 		return t, fault.Invalidf("only Protobuf has messages, and schema id %d is %s", t.id, t.schema.Type())
 	}
 	return t, err

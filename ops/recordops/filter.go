@@ -38,7 +38,8 @@ func (f *Filter) Match(r *View) bool {
 		return true
 	}
 	if err := r.err(); err != nil {
-		if f.Undecoded++; f.Cause == nil {
+		f.Undecoded++
+		if f.Cause == nil {
 			f.Cause = err
 		}
 	}

@@ -103,7 +103,8 @@ func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err err
 		return s, nil
 	}
 	latest, err := c.Version(ctx, d.Subject, state.Latest, false)
-	if s.Type = latest.Type; Code(err) == state.CodeNoSubject {
+	s.Type = latest.Type
+	if Code(err) == state.CodeNoSubject {
 		err = &fault.Error{
 			Kind: fault.Invalid, Text: "the text does not show which type of schema it is",
 			Advice: "add --type avro, --type protobuf or --type json",

@@ -54,7 +54,8 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 		if err != nil {
 			return d, err
 		}
-		if d.Subject, d.Versions = v.Subject, append(d.Versions, v); slices.Contains(live, n) == permanent {
+		d.Subject, d.Versions = v.Subject, append(d.Versions, v)
+		if slices.Contains(live, n) == permanent {
 			return d, outOfOrder(v, permanent)
 		}
 	}
@@ -157,7 +158,8 @@ func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err 
 		s.Policy = schema.Strict
 	}
 	_, err = c.Config(ctx, subject, false)
-	if s.Own = err == nil; Code(err) == state.CodeNoConfig || Code(err) == state.CodeNoSubject {
+	s.Own = err == nil
+	if Code(err) == state.CodeNoConfig || Code(err) == state.CodeNoSubject {
 		err = nil
 	}
 	return s, err

@@ -92,7 +92,8 @@ func (c *checker) walk(s *stream, count int32) error {
 		return c.walkWhole(s, count)
 	}
 	for c.index < count {
-		if s.buf = c.skim(s.buf, count); c.index == count {
+		s.buf = c.skim(s.buf, count)
+		if c.index == count {
 			break
 		}
 		h, n, bad := parseAnyHead(s.buf)

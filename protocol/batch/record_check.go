@@ -73,7 +73,8 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 	ofKey, ofValue := c.content.Needs()
 	c.key, c.value = passedPart{ofKey, NeedsAll}, passedPart{ofValue, NeedsAll} // which no record has
 	for c.index < count {
-		if s.buf = c.skim(s.buf, count); c.index == count {
+		s.buf = c.skim(s.buf, count)
+		if c.index == count {
 			break
 		}
 		body, err := c.takeRecord(s)
@@ -84,7 +85,8 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 		r.byte() // attributes, none defined
 		h := head{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
 		key, value := r.field(), r.field()
-		if h.nullKey, headers = key == nil, r.headers(headers[:0]); r.bad != "" {
+		h.nullKey, headers = key == nil, r.headers(headers[:0])
+		if r.bad != "" {
 			return c.malformed(r.bad)
 		}
 		if err := c.content.Check(key, value, headers); err != nil {
@@ -94,7 +96,8 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 			c.index++
 			continue
 		}
-		if c.record(h); len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
+		c.record(h)
+		if len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
 			c.key.prefix, c.value.prefix = prefixOf(key)&ofKey, prefixOf(value)&ofValue
 		}
 	}
@@ -117,7 +120,8 @@ func (c *checker) refuseContent(err error) error {
 	if errors.Is(err, ErrUndecided) {
 		return err
 	}
-	if c.wrong++; len(c.errs) < maxRecordErrors {
+	c.wrong++
+	if len(c.errs) < maxRecordErrors {
 		c.errs = append(c.errs, RecordError{Index: int(c.index), Message: err.Error()})
 	}
 	return nil
@@ -133,7 +137,8 @@ func (c *cursor) headers(to []Header) []Header {
 	}
 	for ; count > 0 && c.bad == ""; count-- {
 		h := Header{Key: c.field(), Value: c.field()}
-		if to = append(to, h); h.Key == nil {
+		to = append(to, h)
+		if h.Key == nil {
 			c.fail(badHeader)
 		}
 	}

@@ -19,7 +19,8 @@ func upgradeAll(t *testing.T, set []byte, from int64) (all []Batch, got []Record
 		if err != nil {
 			t.Fatal(err)
 		}
-		if set = rest; b == nil {
+		set = rest
+		if b == nil {
 			continue
 		}
 		if err := b.Check(); err != nil {

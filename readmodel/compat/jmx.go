@@ -134,7 +134,8 @@ func (s *scrape) jmxController() {
 	}
 	s.known(prefix+"activecontrollercount", oneIf(int32(leader) == s.ID))
 	s.meter("kafka_controller_controllerstats_uncleanleaderelections", s.sum("karst_cluster_unclean_elections_total"))
-	if live := len(s.liveBrokers()); int32(leader) == s.ID {
+	live := len(s.liveBrokers())
+	if int32(leader) == s.ID {
 		s.known(prefix+"activebrokercount", count(live))
 		s.known(prefix+"fencedbrokercount", count(len(v.Brokers)-live))
 		s.known(prefix+"globaltopiccount", count(len(v.Topics)))

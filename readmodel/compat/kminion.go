@@ -14,7 +14,8 @@ func (s *scrape) kminion() {
 	v, live := s.view, s.liveBrokers()
 	complete := v.GroupsComplete
 	for _, b := range live {
-		if complete = complete && b.Node != nil; s.exports(b.ID) {
+		complete = complete && b.Node != nil
+		if s.exports(b.ID) {
 			host, port := s.address(b.ID)
 			labels := []string{"broker_id", fmt.Sprint(b.ID), "address", host, "port", port, "rack_id", b.Rack}
 			s.gauge("kminion_kafka_broker_info", 1, append(labels, "is_controller", fmt.Sprint(b.ID == v.Controller))...)

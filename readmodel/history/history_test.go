@@ -10,7 +10,8 @@ func TestKeepsADayAcrossGapsAndClockSteps(t *testing.T) {
 	s, k, want, random := New(16<<10), Key{Name: "g"}, map[int32]int64{}, rand.New(rand.NewPCG(1, 2))
 	minute := int32(1000)
 	for range 5 * Minutes {
-		if minute++; random.IntN(50) == 0 {
+		minute++
+		if random.IntN(50) == 0 {
 			minute += random.Int32N(9) - 4
 			for i := range int32(9) {
 				delete(want, minute+i)
@@ -25,7 +26,8 @@ func TestKeepsADayAcrossGapsAndClockSteps(t *testing.T) {
 			t.Fatalf("minute %d: got %d, want %d (recorded: %t)", m, got, value, ok)
 		}
 	}
-	if s.Record(minute+Minutes, nil); s.Bytes() != 0 {
+	s.Record(minute+Minutes, nil)
+	if s.Bytes() != 0 {
 		t.Errorf("a series that ended a day ago holds %d bytes", s.Bytes())
 	}
 }
@@ -38,7 +40,8 @@ func TestIdleSeriesAreDroppedFirst(t *testing.T) {
 		for i := range minute {
 			values[Key{Name: fmt.Sprint(i)}] = 7
 		}
-		if s.Record(minute, values); s.Bytes() > limit || len(s.series) > limit/seriesBytes {
+		s.Record(minute, values)
+		if s.Bytes() > limit || len(s.series) > limit/seriesBytes {
 			t.Fatalf("%d series hold %d bytes", len(s.series), s.Bytes())
 		}
 	}

@@ -268,7 +268,8 @@ func (e *encoder) field(f *field, v *jsontree.Value) fault {
 	outer := e.mode
 	e.mode = useDefault
 	bad := e.value(f.typ, f.fallback)
-	if e.mode = outer; bad != nil && outer == userValue {
+	e.mode = outer
+	if bad != nil && outer == userValue {
 		return jsontree.Faultf("it is missing, and its default cannot be used: %v", bad.Err())
 	}
 	return bad

@@ -88,7 +88,8 @@ func (p *printer) named(n *node, space string) {
 	p.out = jsontree.AppendMembers(p.out, n.props, p.style)
 	aliases := make([]string, len(n.aliases))
 	for i, alias := range n.aliases {
-		if aliases[i] = alias.short; alias.space != n.name.space {
+		aliases[i] = alias.short
+		if alias.space != n.name.space {
 			aliases[i] = alias.space + "." + alias.short
 		}
 	}

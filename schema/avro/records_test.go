@@ -210,7 +210,8 @@ func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
 	encodings, maps := map[string]bool{}, twmb.MustParse(quoted(texts))
 	for i := 0; len(encodings) < 2; i++ {
 		b, err := maps.Encode(map[string]any{"a": "", "b": ""})
-		if encodings[string(b)] = true; err != nil || i == 10_000 {
+		encodings[string(b)] = true
+		if err != nil || i == 10_000 {
 			t.Fatalf("it writes one map in one way: %v", err)
 		}
 	}

@@ -115,7 +115,8 @@ func TestRecordedVerdicts(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("%d verdicts", verdicts); verdicts == 0 {
+	t.Logf("%d verdicts", verdicts)
+	if verdicts == 0 {
 		t.Fatal("the files hold no verdicts")
 	}
 }

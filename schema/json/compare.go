@@ -128,7 +128,8 @@ func (m *matching) place(i int, tried []bool) bool {
 		if tried[j] || !m.fits(i, j) {
 			continue
 		}
-		if tried[j] = true; m.partner[j] == 0 || m.place(m.partner[j]-1, tried) {
+		tried[j] = true
+		if m.partner[j] == 0 || m.place(m.partner[j]-1, tried) {
 			m.partner[j] = i + 1
 			return true
 		}

@@ -177,7 +177,8 @@ func (c *comparison) dependents(r, w *objectRules) (found refusals) {
 	}
 	schemas, requires := map[string][]*node{}, map[[2]string]bool{}
 	for _, d := range w.dependents {
-		if c.Spend(1 + len(d.required)); d.schema != nil {
+		c.Spend(1 + len(d.required))
+		if d.schema != nil {
 			schemas[d.name] = append(schemas[d.name], d.schema) // two keywords may give one each
 		}
 		for _, name := range d.required {

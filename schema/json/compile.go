@@ -126,7 +126,8 @@ func (c *compiler) strings(v *jsontree.Value) []string {
 
 func (c *compiler) fill(n *node, v *jsontree.Value) {
 	if v.Kind != jsontree.Object {
-		if n.never = v.Text == "false"; v.Kind != jsontree.Bool {
+		n.never = v.Text == "false"
+		if v.Kind != jsontree.Bool {
 			c.fail("a schema must be an object or a boolean, not %s", v.Brief())
 		}
 		return
@@ -134,7 +135,8 @@ func (c *compiler) fill(n *node, v *jsontree.Value) {
 	n.hasDefault = v.Get("default") != nil
 	d := n.resource.draft
 	if ref := v.Get("$ref"); ref != nil {
-		if n.ref = c.ref(ref, n.resource); d <= 7 {
+		n.ref = c.ref(ref, n.resource)
+		if d <= 7 {
 			return // before 2019, the other keywords beside $ref do not count
 		}
 	}
@@ -203,7 +205,8 @@ func (c *compiler) keyword(n *node, k, v *jsontree.Value) {
 	case "const":
 		n.constant = newValues([]jsontree.Value{*k})
 	case "multipleOf":
-		if n.multipleOf = k; c.is(k, jsontree.Number) && k.Decimal().Sign <= 0 {
+		n.multipleOf = k
+		if c.is(k, jsontree.Number) && k.Decimal().Sign <= 0 {
 			c.fail(`"multipleOf" must be greater than 0`)
 		}
 	case "pattern":
@@ -237,7 +240,8 @@ func (c *compiler) keyword(n *node, k, v *jsontree.Value) {
 }
 
 func (c *compiler) types(n *node, k *jsontree.Value) {
-	if n.types = []string{k.Text}; k.Kind != jsontree.String {
+	n.types = []string{k.Text}
+	if k.Kind != jsontree.String {
 		n.types = c.strings(k)
 	}
 	slices.Sort(n.types)

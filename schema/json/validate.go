@@ -67,7 +67,8 @@ func (m marks) set(i int) {
 
 // check validates v, and adds to seen if v is valid.
 func (w *validator) check(n *node, v *jsontree.Value, seen marks) fault {
-	if w.steps -= 1 + len(v.Items)/4 + len(v.Text)/64; w.depth > maxCallDepth {
+	w.steps -= 1 + len(v.Items)/4 + len(v.Text)/64
+	if w.depth > maxCallDepth {
 		w.steps = -1
 	}
 	switch {
@@ -168,7 +169,8 @@ func (w *validator) plain(n *node, v *jsontree.Value) fault {
 		}
 	}
 	if m := n.multipleOf; m != nil && v.Kind == jsontree.Number {
-		if w.steps -= len(m.Text); !v.Decimal().IsMultipleOf(m.Decimal()) {
+		w.steps -= len(m.Text)
+		if !v.Decimal().IsMultipleOf(m.Decimal()) {
 			return jsontree.Faultf("%s is no multiple of %s", v.Brief(), m.Brief())
 		}
 	}
@@ -228,7 +230,8 @@ func (w *validator) ref(n *node, v *jsontree.Value, seen marks) fault {
 	}
 	f, ok := w.known[visit{target, v}]
 	if !ok {
-		if f = w.check(target, v, nil); w.known == nil {
+		f = w.check(target, v, nil)
+		if w.known == nil {
 			w.known = map[visit]fault{}
 		}
 		if len(w.known) == maxKnown {
@@ -277,7 +280,8 @@ func (w *validator) branches(list []*node, v *jsontree.Value, seen marks, oneIsE
 	var deepest fault
 	for _, branch := range list {
 		if f := w.try(branch, v, seen); f == nil {
-			if passed++; oneIsEnough || w.steps < 0 {
+			passed++
+			if oneIsEnough || w.steps < 0 {
 				break
 			}
 		} else if d := f.Depth(); d > depth || d == depth && branch.admits(v) {
@@ -341,7 +345,8 @@ func (w *validator) contains(n *node, v *jsontree.Value, seen marks) fault {
 		if b.of != jsontree.Null {
 			continue
 		}
-		if needsOne = needsOne && b.sign > 0; !b.allows(decimal(count)) {
+		needsOne = needsOne && b.sign > 0
+		if !b.allows(decimal(count)) {
 			return jsontree.Faultf(`%d items match "contains", which breaks the %s of %s`, count, b.keyword, b.text)
 		}
 	}

@@ -75,7 +75,8 @@ func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, dep
 
 // anys checks the content of each Any in m, which protojson would unpack without any limit.
 func (w *walker) anys(m protoreflect.Message, depth int) error {
-	if fields := m.Descriptor().Fields(); m.Descriptor().FullName() == anyName {
+	fields := m.Descriptor().Fields()
+	if m.Descriptor().FullName() == anyName {
 		url, content := m.Get(fields.ByNumber(1)).String(), m.Get(fields.ByNumber(2)).Bytes()
 		t, err := w.types.FindMessageByURL(url)
 		if err != nil {

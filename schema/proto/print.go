@@ -144,7 +144,8 @@ func (p *printer) members(name string, m *messageProto) {
 		isGroup[i] = true
 	}
 	for i, nested := range m.NestedType {
-		if printUpTo(i); !isGroup[i] {
+		printUpTo(i)
+		if !isGroup[i] {
 			p.message("message "+nested.GetName(), name, nested)
 		}
 	}

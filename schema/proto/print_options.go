@@ -82,7 +82,8 @@ func (p *printer) options(options proto.Message) (list []string) {
 func (p *printer) assignments(prefix string, m protoreflect.Message) (list []string) {
 	for _, f := range populated(m) {
 		name := prefix + p.optionName(f)
-		switch v := m.Get(f); {
+		v := m.Get(f)
+		switch {
 		case name == "uninterpreted_option":
 		case name == "features" || prefix != "" && f.Message() != nil && !f.IsList() && !f.IsMap():
 			list = append(list, p.assignments(name+".", v.Message())...)

@@ -66,7 +66,8 @@ func TestRecordsOfProtoc(t *testing.T) {
 			t.Errorf("%s: %v", r.file, err)
 		}
 		got := roundTrip(t, s, "", r.json).Bytes
-		if slices.Sort(got); !bytes.Equal(got, slices.Sorted(slices.Values(p.Bytes))) { // fields have no order
+		slices.Sort(got)
+		if !bytes.Equal(got, slices.Sorted(slices.Values(p.Bytes))) { // fields have no order
 			t.Errorf("%s: the JSON gives other bytes", r.file)
 		}
 	}

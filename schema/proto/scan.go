@@ -35,7 +35,8 @@ func prepare(text string) (string, error) {
 			return "", schema.ErrTooDeep
 		}
 		out.WriteString(token)
-		if column += len(token); token == "\n" {
+		column += len(token)
+		if token == "\n" {
 			column = 0
 		} else if column > maxLine && strings.Contains(";,{}", token) {
 			out.WriteByte('\n')

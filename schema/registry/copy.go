@@ -95,7 +95,8 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 		return nil, err
 	}
 	c.leader.o.Failures.Report(c.work(), nil)
-	if c.done = round; strict {
+	c.done = round
+	if strict {
 		c.doneStrict = round
 	}
 	return c.shown.Load(), nil
@@ -136,7 +137,8 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 			c.restart(t.ID)
 			return fmt.Errorf("its topic cannot be read: %w", err)
 		}
-		if c.at = page.GetTo(); !page.GetMore() {
+		c.at = page.GetTo()
+		if !page.GetMore() {
 			c.shown.Store(&snapshot{
 				state: c.building, topic: t.ID, owned: page.GetOwned(), end: c.at.GetNext(), epoch: c.epoch,
 			})
@@ -161,7 +163,8 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 		if err != nil {
 			return err
 		}
-		if batches = rest; b.Control() {
+		batches = rest
+		if b.Control() {
 			continue
 		}
 		_ = r.Reset(b) // Err has it too

@@ -62,7 +62,8 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 	if size > smallBodyBytes {
 		ctx, cancel := context.WithTimeout(r.Context(), patience)
 		body, err := s.o.Memory.HTTP.Bodies.Wait(ctx, size)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			routes.Refusal(errNoMemory()).Send(w, r)
 			return
 		}
@@ -132,7 +133,8 @@ type countedBody struct {
 func (b countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.user.bodyBytes += n
-	if b.dog.Moved(n); err != nil {
+	b.dog.Moved(n)
+	if err != nil {
 		b.dog.Stop()
 		b.claim.Shrink(b.user.bodyBytes)
 	}

@@ -118,7 +118,8 @@ func (u *user) send(ctx context.Context, c *state.Change) (result state.Result, 
 	a := u.leader.write(ctx, t, &wire.PbSchemaWrite{
 		Topic: t.ID[:], Change: state.JSON(c), TimeoutMs: time.Until(deadline).Milliseconds(),
 	})
-	switch c.Repeat = c.Repeat || a.GetAppended(); {
+	c.Repeat = c.Repeat || a.GetAppended()
+	switch {
 	case a.GetFailure() != "":
 		return result, errors.New(a.GetFailure())
 	case a.GetCode() != 0:

@@ -132,7 +132,8 @@ func TestSetAgreesWithAList(t *testing.T) {
 				pick(r, Topic, Group), pick(r, names...), pick(r, Literal, Prefixed), pick(r, "User:a", "User:b", Everyone),
 				pick(r, "*", "10.0.0.7", "10.0.0.8"), pick(r, All, Read, Write), pick(r, Allow, Allow, Deny),
 			}
-			if s = s.With(b); !slices.Contains(list, b) {
+			s = s.With(b)
+			if !slices.Contains(list, b) {
 				list = append(list, b)
 			}
 		}

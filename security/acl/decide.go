@@ -80,7 +80,8 @@ func (p *Policy) AllowsAny(s *Set, q Request) bool {
 		if allowed || rs.match(&q) == nil {
 			return
 		}
-		if q.Name = rs[0].Name; rs[0].Pattern == Prefixed {
+		q.Name = rs[0].Name
+		if rs[0].Pattern == Prefixed {
 			q.Name += unused
 		}
 		allowed = p.Decide(s, q).Allowed

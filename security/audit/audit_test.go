@@ -80,7 +80,8 @@ func TestStalledAndFailingDiskDoesNotBlock(t *testing.T) {
 			t.Errorf("%d events lost during the stall", l.Lost())
 		}
 		_ = disk.Close()
-		if synctest.Wait(); l.Lost() < 2*maxOthers {
+		synctest.Wait()
+		if l.Lost() < 2*maxOthers {
 			t.Errorf("%d events lost after the failure", l.Lost())
 		}
 	})

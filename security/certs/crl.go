@@ -92,7 +92,8 @@ func parseLists(text string, trusted []*x509.Certificate) (lists []revocationLis
 		encoded = nil
 		unmarked := []byte(strings.TrimPrefix(text, "\ufeff"))
 		for block, rest := pem.Decode(unmarked); block != nil; block, rest = pem.Decode(rest) {
-			if begun--; block.Type == "X509 CRL" {
+			begun--
+			if block.Type == "X509 CRL" {
 				encoded = append(encoded, block.Bytes)
 			}
 		}

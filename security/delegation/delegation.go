@@ -51,7 +51,8 @@ func (i Issuer) HMAC(id string) []byte { return scram.TokenHMAC(i.SecretKey, id)
 func (i Issuer) Create(all iter.Seq[Token], t Token, now, lifetime int64) (Token, error) {
 	size := 0
 	for _, p := range Principals(t) {
-		if size += len(p); !strings.HasPrefix(p, "User:") {
+		size += len(p)
+		if !strings.HasPrefix(p, "User:") {
 			return t, ErrPrincipalType
 		}
 	}

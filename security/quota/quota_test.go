@@ -22,7 +22,8 @@ var (
 func parts(text string) (out []Part) {
 	for word := range strings.FieldsSeq(text) {
 		kind, name, named := strings.Cut(word, "=")
-		if out = append(out, Part{Type: kind}); named {
+		out = append(out, Part{Type: kind})
+		if named {
 			out[len(out)-1].Name = &name
 		}
 	}
@@ -168,7 +169,8 @@ func TestInventedClientIDsUseBoundedMemory(t *testing.T) {
 	if n := len(l.meters[Produce].buckets); n > maxBuckets+1 || charge(start, -1) == 0 {
 		t.Errorf("%d buckets, or further clients are not limited", n)
 	}
-	if charge(start.Add(2*time.Minute), 0); len(l.meters[Produce].buckets) != 1 {
+	charge(start.Add(2*time.Minute), 0)
+	if len(l.meters[Produce].buckets) != 1 {
 		t.Error("drained buckets are kept")
 	}
 	if n := testing.AllocsPerRun(100, func() { charge(start, 0) }); n > 0 {

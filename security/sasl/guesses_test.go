@@ -119,7 +119,8 @@ func TestGuessersHaveOnePlaceInTheQueueOfDerivations(t *testing.T) {
 		synctest.Wait()
 		start := time.Now()
 		derive(fromAddress(t, 2), "admin")
-		if derive(here, "alice"); time.Since(start) > 4*derivation {
+		derive(here, "alice")
+		if time.Since(start) > 4*derivation {
 			t.Errorf("two honest logins took %v", time.Since(start))
 		}
 	})

@@ -87,7 +87,8 @@ func (k *KeySet) Run(ctx context.Context) {
 
 func (k *KeySet) refresh(ctx context.Context) {
 	err := k.load(ctx)
-	if source := k.o.File + k.o.URL; err != nil && !k.failed && ctx.Err() == nil {
+	source := k.o.File + k.o.URL
+	if err != nil && !k.failed && ctx.Err() == nil {
 		k.log.Error("cannot load the OAUTHBEARER key set; retrying", "source", source, "keys_in_use", len(*k.keys.Load()), "err", err)
 	} else if err == nil && k.failed {
 		k.log.Info("OAUTHBEARER key set loaded", "source", source)

@@ -67,7 +67,8 @@ func TestSCRAMFollowsRFC7677(t *testing.T) {
 		t.Error("a replay succeeded")
 	}
 	login := begin(rfcNonce)
-	if clear(s.users); login.final(rfcFinal).Done {
+	clear(s.users)
+	if login.final(rfcFinal).Done {
 		t.Error("a user who was deleted during the login got in")
 	}
 }

@@ -129,10 +129,12 @@ func (s *scramLogin) final(message string) protocol.Step {
 		Principal: s.principal, Done: true, ViaToken: s.viaToken,
 	}
 	// The client decides how much time passes between its messages, so the account is read again.
-	if store := s.accounts.store; s.viaToken {
+	store := s.accounts.store
+	if s.viaToken {
 		token, ok := store.Token(s.name)
 		done.TokenID = s.name
-		if done.Expires = token.Expires; !ok || !token.Expires.After(s.accounts.now()) {
+		done.Expires = token.Expires
+		if !ok || !token.Expires.After(s.accounts.now()) {
 			return s.fail("the delegation token has expired")
 		}
 	} else if stored, _ := store.Credential(s.name, m); !hmac.Equal(stored.StoredKey, s.credential.StoredKey) {

@@ -170,7 +170,8 @@ func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
 	mustAppend(t, l, fixture.Spec{})
 	m := NewMove(l, disk, moved)
 	err := m.Complete(t.Context(), Options{FS: disk, Dir: moved}, func() error { return disk.SyncDir("/logs") })
-	if m.Close(); err != nil {
+	m.Close()
+	if err != nil {
 		t.Fatal(err)
 	}
 	disk.PowerCut()
@@ -291,7 +292,8 @@ func atEveryOperation(t *testing.T, prepare, step func(*history, *Log) error, ch
 			if done = step(h, l) == nil && !faulty.Crashed(); !done && !faulty.Crashed() {
 				t.Fatalf("operation %d: the step fails by itself", n)
 			}
-			if mem.KillProcess(); power {
+			mem.KillProcess()
+			if power {
 				mem.PowerCut()
 			}
 			l, err := tryOpen(mem, h.on, func(o *Options) { o.SameBoot = !power })

@@ -64,7 +64,8 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 	}
 	if m == nil || !m.hold() {
 		round := all.round.Load() + 1
-		if m = nil; slot.asked.Swap(round) == round || n >= mapAtOnceBytes {
+		m = nil
+		if slot.asked.Swap(round) == round || n >= mapAtOnceBytes {
 			m = all.create(file, end)
 		}
 	}

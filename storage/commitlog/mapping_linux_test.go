@@ -81,7 +81,8 @@ func TestMappedBytesLastUntilTheirSliceEnds(t *testing.T) {
 		},
 		"emptying": func(_ *testing.T, l *Log) error { return l.TruncateFully(fixture.AnyEpoch, 0) },
 		"compaction": func(t *testing.T, l *Log) error {
-			if cleanLogAt(t, l, fixture.T0); l.Size() > 5000 {
+			cleanLogAt(t, l, fixture.T0)
+			if l.Size() > 5000 {
 				t.Errorf("%d bytes are left", l.Size())
 			}
 			return nil
@@ -238,14 +239,16 @@ func TestReadersShareMappingsThatEnd(t *testing.T) {
 				if b := s.Mapped(); b != nil && !bytes.Equal(guardedCopy(b), want) {
 					t.Error("wrong bytes")
 				}
-				if s.Release(); i%7 == 0 {
+				s.Release()
+				if i%7 == 0 {
 					whole.file.mapped.end()
 				}
 			}
 		})
 	}
 	readers.Wait()
-	if whole.file.mapped.end(); l.dir().cache.maps.open.Load() != 0 {
+	whole.file.mapped.end()
+	if l.dir().cache.maps.open.Load() != 0 {
 		t.Errorf("%d mappings are left", l.dir().cache.maps.open.Load())
 	}
 }

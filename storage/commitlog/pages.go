@@ -51,7 +51,8 @@ func endPlace(segs []*segment) place {
 
 // in returns the position of p in s: 0 if p lies before s, and its size if p lies after it.
 func (p place) in(s *segment) int64 {
-	switch size := s.size.Load(); {
+	size := s.size.Load()
+	switch {
 	case p.base < s.base:
 		return 0
 	case p.base > s.base:

@@ -34,7 +34,8 @@ func TestReplayGetsWhatItIsAllowed(t *testing.T) {
 		if err != nil || s.Len() != c.got || c.limit.Wanted != c.wanted {
 			t.Errorf("%s: %d of %d bytes, %v; want %d of %d", name, s.Len(), c.limit.Wanted, err, c.got, c.wanted)
 		}
-		if s.Release(); r.l.dir().cache.used.Load() != 0 {
+		s.Release()
+		if r.l.dir().cache.used.Load() != 0 {
 			t.Errorf("%s: the file is still held", name)
 		}
 	}

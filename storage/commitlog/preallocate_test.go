@@ -107,7 +107,8 @@ func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
 			if !faulty.Crashed() {
 				t.Fatalf("seed %d, life %d: %v", seed, life, err)
 			}
-			if mem.KillProcess(); r.IntN(2) == 0 {
+			mem.KillProcess()
+			if r.IntN(2) == 0 {
 				mem.PowerCut()
 				sameBoot = false
 			}

@@ -74,7 +74,8 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 		return nil
 	}
 	// The topic may once have been compacted, and nothing records that.
-	if r.lastSegmentGap = next; r.o.Clean || r.mayHaveGaps() {
+	r.lastSegmentGap = next
+	if r.o.Clean || r.mayHaveGaps() {
 		return nil
 	}
 	return r.doubt("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)

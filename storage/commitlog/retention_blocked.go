@@ -58,7 +58,8 @@ func (r *retention) blockage(segs []*segment, now time.Time) (h *Blockage, err e
 	}
 	for i, s := range segs {
 		last, size := i+1 == len(segs), s.size.Load()
-		if excess -= size; size == 0 || last && c.RetentionAge < 0 {
+		excess -= size
+		if size == 0 || last && c.RetentionAge < 0 {
 			break
 		}
 		over := excess >= 0 && !last

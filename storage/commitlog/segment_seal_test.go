@@ -156,7 +156,8 @@ func TestCompactedSegmentIsNotWalked(t *testing.T) {
 		t.Fatal(err)
 	}
 	written := l.segments.all()[0]
-	if cleanLogAt(t, l, fixture.T0); l.segments.all()[0] == written {
+	cleanLogAt(t, l, fixture.T0)
+	if l.segments.all()[0] == written {
 		t.Fatal("the segment was not replaced")
 	}
 	if reads, _, _ := firstUse(t, disk, cleanly(mustClose(t, l))); reads > fewReads {

@@ -115,7 +115,8 @@ func (s *Slice) copyTo(w io.Writer, sent int64) (int64, error) {
 			return sent, err
 		}
 		n, err := w.Write(p)
-		if sent += int64(n); err != nil {
+		sent += int64(n)
+		if err != nil {
 			return sent, err
 		}
 	}

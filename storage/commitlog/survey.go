@@ -87,7 +87,8 @@ func (s *Survey) limit(i int) int64 {
 	if i+1 < len(s.Bases) {
 		return s.Bases[i+1]
 	}
-	if end, _ := s.recordedEnd(); s.binding() {
+	end, _ := s.recordedEnd()
+	if s.binding() {
 		return end
 	}
 	return 0

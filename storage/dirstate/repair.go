@@ -21,7 +21,8 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 // EndRepair writes the marker of a clean shutdown again for the other logs: it may be the only evidence of their damage.
 func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
-	if delete(logs, files.PartitionOf(dir)); len(logs) == 0 {
+	delete(logs, files.PartitionOf(dir))
+	if len(logs) == 0 {
 		return nil
 	}
 	return writeStopRecord(fsys, s.path, s.Start, logs)

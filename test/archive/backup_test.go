@@ -56,10 +56,12 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 	cut, _ := b.Cut(id)
 	open, epochs := map[int64][]backedUpRecord{}, map[int64]int16{}
 	b.eachBatch(cut, func(next batch.Batch) {
-		switch producer := next.ProducerID(); {
+		producer := next.ProducerID()
+		switch {
 		case next.Control() && next.RecordCount() > 0:
 			kind, _, err := batch.ParseControl(next)
-			if b.must(err); kind == batch.ControlCommit {
+			b.must(err)
+			if kind == batch.ControlCommit {
 				records = append(records, open[producer]...)
 			}
 			delete(open, producer)
@@ -84,7 +86,8 @@ func (b backup) eachBatch(cut archive.Cut, each func(batch.Batch)) {
 	}
 	ctx, p := b.ctx(), stored.Partition{Store: b.store, ID: cut.PartitionID}
 	c, err := p.Catalog(ctx, cut.Pointer.Catalog)
-	if b.must(err); c.End != cut.End {
+	b.must(err)
+	if c.End != cut.End {
 		b.t.Fatalf("the catalog ends at %d, and the cut is at %d", c.End, cut.End)
 	}
 	for cursor := p.Open(c, cut.Start); ; {
@@ -123,7 +126,8 @@ func (s *site) verifyBackup(name string) {
 	s.t.Helper()
 	for q := (private.VerifyRequest{Point: name, Deep: true}); ; {
 		a, err := askController(s, private.VerifyBackup, q)
-		if s.must(err); len(a.Problems) > 0 {
+		s.must(err)
+		if len(a.Problems) > 0 {
 			s.t.Fatalf("backup %s: %v", name, a.Problems)
 		}
 		if q.Next = a.Next; q.Next == "" {

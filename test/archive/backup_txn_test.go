@@ -168,7 +168,8 @@ func (b backup) checkCopies(group string) {
 		}
 	}
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		b.t.Fatalf("group %s has copied %d records, and its offsets say %d", group, len(got), len(want))
 	}
 }
@@ -227,7 +228,8 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 			b.checkCopies(w.name)
 		}
 		for x := range b.Image.Txns() {
-			if versions[x.Version] = true; x.State.Prepared() {
+			versions[x.Version] = true
+			if x.State.Prepared() {
 				decided++
 			}
 		}

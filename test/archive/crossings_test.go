@@ -216,7 +216,8 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	c := s.newClient(kgo.ProducerBatchMaxBytes(4_000_000))
 	for i := range 3 {
 		r := &kgo.Record{Topic: "t", Value: bytes.Repeat([]byte{byte(i)}, recordBytes)}
-		if s.must(c.ProduceSync(s.ctx(), r).FirstErr()); i == 0 {
+		s.must(c.ProduceSync(s.ctx(), r).FirstErr())
+		if i == 0 {
 			readSite{site: s}.keepFrom("t", 1)
 		}
 	}
@@ -225,7 +226,8 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 		return unless(s.metricOf(0, "karst_storage_scrubbed_bytes_total", "") > 2*recordBytes, "nothing is scrubbed")
 	})
 	logs, err := private.DescribeLogs.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
-	if s.must(err); len(logs.Logs) > 0 {
+	s.must(err)
+	if len(logs.Logs) > 0 {
 		t.Errorf("the scrubber has found %+v", logs.Logs)
 	}
 	s.restore(private.RestoreRequest{Topic: "t", As: "u"})

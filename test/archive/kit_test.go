@@ -276,7 +276,8 @@ func (s *site) records(topic string, partition int32, n int) (got []*kgo.Record)
 	c := s.newClient(kgo.ConsumePartitions(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	defer c.Close()
 	for ctx := s.ctx(); len(got) < n; {
-		if got = append(got, c.PollRecords(ctx, n-len(got)).Records()...); ctx.Err() != nil {
+		got = append(got, c.PollRecords(ctx, n-len(got)).Records()...)
+		if ctx.Err() != nil {
 			s.t.Fatalf("%s-%d has %d records, want %d", topic, partition, len(got), n)
 		}
 	}

@@ -123,7 +123,8 @@ func (s readSite) poll(c *kgo.Client, n int) (got []*kgo.Record) {
 	s.t.Helper()
 	for ctx := s.ctx(); len(got) < n; {
 		fetches := c.PollRecords(ctx, n-len(got))
-		if got = append(got, fetches.Records()...); fetches.Err() != nil {
+		got = append(got, fetches.Records()...)
+		if fetches.Err() != nil {
 			s.t.Fatalf("after %d of %d records: %v", len(got), n, fetches.Err())
 		}
 	}

@@ -198,7 +198,8 @@ func (s readSite) shareGroupWithDeadLetters(topic string) {
 		s.must(fetches.Err())
 		for _, r := range fetches.Records() {
 			s.equal(string(r.Value), valueAt(r.Offset))
-			if seen[r.Offset] = true; r.Offset == 1 {
+			seen[r.Offset] = true
+			if r.Offset == 1 {
 				s.checkFilled("filler", 0, 0, 300) // it takes the cache
 				r.Ack(kgo.AckReject)
 			}

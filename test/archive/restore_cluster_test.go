@@ -124,7 +124,8 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	}
 	s.wantNote(plan.Notes, "scratch is not in the backup")
 	listed, err := points.List(s.ctx(), s.store)
-	if s.must(err); listed[len(listed)-1].Generation != 2 {
+	s.must(err)
+	if listed[len(listed)-1].Generation != 2 {
 		t.Errorf("the new generation has no point: %+v", listed)
 	}
 
@@ -210,7 +211,8 @@ func TestRestoreOfAnOldPoint(t *testing.T) {
 	}
 	s.eventually(func() error {
 		groups, err := s.admin.ListGroups(s.ctx())
-		if delete(groups, "g"); len(groups) > 0 {
+		delete(groups, "g")
+		if len(groups) > 0 {
 			return fmt.Errorf("the groups %v have not expired", groups.Groups())
 		}
 		return err

@@ -62,12 +62,14 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 		for _, i := range s.running() {
 			ctx, cancel := context.WithTimeout(context.Background(), patience)
 			a, err = m.Call(ctx, s.client.SeedBrokers()[i], q)
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				continue
 			}
 			f := a.Refusal()
 			failover := f.Code == kerr.NotController.Code || f.Code == kerr.RequestTimedOut.Code // as for kctl
-			if err = f.Err(); !failover && !strings.Contains(f.Reason, "cluster level") {
+			err = f.Err()
+			if !failover && !strings.Contains(f.Reason, "cluster level") {
 				return nil
 			}
 		}

@@ -56,7 +56,8 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.completePoint()
 
 	plan, err := s.startRestore(private.RestoreRequest{Topic: "orders", DryRun: true})
-	if s.must(err); plan.Point.Name != point.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
+	s.must(err)
+	if plan.Point.Name != point.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
 		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", point.Name, plan)
 	}
 	s.restore(private.RestoreRequest{Topic: "orders"})
@@ -296,7 +297,8 @@ func restoreCompacted(s *site) {
 	table, reader := map[string]string{}, s.newClient(kgo.ConsumePartitions(from))
 	for ctx := s.ctx(); table["end"] == ""; s.must(ctx.Err()) {
 		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-			if table[string(r.Key)] = string(r.Value); r.Value == nil {
+			table[string(r.Key)] = string(r.Value)
+			if r.Value == nil {
 				delete(table, string(r.Key))
 			}
 		})
@@ -379,7 +381,8 @@ func restoreFailsByName(s *site) {
 
 	s.must(s.store.Put(s.ctx(), piece, objects.Bytes(flipped)))
 	cancelled, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: fails()})
-	if s.must(err); !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
+	s.must(err)
+	if !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
 		s.t.Errorf("the cancelled restore has deleted %v", cancelled.Topics)
 	}
 	s.eventually(func() error {

@@ -102,7 +102,8 @@ func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 		} else {
 			answers, err = c.s.admin.AlterTopicConfigs(c.s.ctx(), change, c.topic)
 		}
-		if c.s.must(err); !strings.Contains(answers[0].ErrMessage, c.want) {
+		c.s.must(err)
+		if !strings.Contains(answers[0].ErrMessage, c.want) {
 			t.Errorf("%s: %+v; want %s", c.setting, answers[0], c.want)
 		}
 	}
@@ -139,7 +140,8 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	s.alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
 	s.eventually(func() error {
 		a, err := private.ListBackups.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
-		if s.must(err); len(a.Points) < 2 {
+		s.must(err)
+		if len(a.Points) < 2 {
 			return fmt.Errorf("the backups are %+v", a)
 		}
 		p := a.Points[len(a.Points)-1] // its retention counts from the end of its uploads
@@ -176,7 +178,8 @@ func (s *site) takeOverAll() error {
 	s.t.Helper()
 	q := private.RestoreRequest{ID: "layouts", TakeOver: true}
 	a, err := private.StartRestore.Call(s.ctx(), s.client.SeedBrokers()[0], q)
-	if s.must(err); a.Code != 0 {
+	s.must(err)
+	if a.Code != 0 {
 		return errors.New(a.Reason)
 	}
 	s.eventually(func() error {
@@ -193,13 +196,15 @@ func (s *site) verifyAll() (problems string) {
 	s.t.Helper()
 	for q := (private.VerifyRequest{Deep: true}); ; {
 		a, err := private.VerifyBackup.Call(s.ctx(), s.client.SeedBrokers()[0], q)
-		if s.must(err); a.Code != 0 {
+		s.must(err)
+		if a.Code != 0 {
 			return a.Reason
 		}
 		for _, p := range a.Problems {
 			problems += p.Text
 		}
-		if q.Point, q.Next = a.Point.Name, a.Next; a.Next == "" {
+		q.Point, q.Next = a.Point.Name, a.Next
+		if a.Next == "" {
 			return problems
 		}
 	}
@@ -257,10 +262,12 @@ func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 			}
 		}
 	}
-	if flip(); !strings.Contains(s.verifyAll(), ".piece: "+objects.ErrDamaged.Error()) {
+	flip()
+	if !strings.Contains(s.verifyAll(), ".piece: "+objects.ErrDamaged.Error()) {
 		t.Errorf("with flipped bytes, verify says: %s", s.verifyAll())
 	}
-	if flip(); s.verifyAll() != "" {
+	flip()
+	if s.verifyAll() != "" {
 		t.Errorf("verify says: %s", s.verifyAll())
 	}
 	s.must(s.takeOverAll())

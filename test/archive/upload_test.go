@@ -41,7 +41,8 @@ func (s *site) awaitNoGarbage(bytes int64) {
 				want, sum = append(want, archive.PieceKey(key.Partition, p.Name)), sum+p.Bytes
 			}
 		}
-		if slices.Sort(want); !slices.Equal(names, want) || sum != bytes {
+		slices.Sort(want)
+		if !slices.Equal(names, want) || sum != bytes {
 			return fmt.Errorf("the store has %v; its first catalog needs %v with %d bytes of %d", names, want, sum, bytes)
 		}
 		return nil

@@ -160,7 +160,8 @@ func (f *fleet) settle() {
 	f.await("an even assignment with progress", func() bool {
 		owned, share := map[*fleetMember]int{}, len(before)/len(f.members)
 		for i, p := range f.snapshot() {
-			if owned[p.owner]++; p.owner == nil || p.committed <= before[i].committed {
+			owned[p.owner]++
+			if p.owner == nil || p.committed <= before[i].committed {
 				return false
 			}
 		}
@@ -184,7 +185,8 @@ func (f *fleet) finish() {
 		ends, err := kadm.NewClient(f.client).ListEndOffsets(f.t.Context(), topic)
 		total = 0
 		for i, p := range f.snapshot() {
-			if total += p.next; err != nil || ends[topic][int32(i)].Offset != p.next {
+			total += p.next
+			if err != nil || ends[topic][int32(i)].Offset != p.next {
 				return false
 			}
 		}

@@ -96,7 +96,8 @@ func (r *registrars) read(ctx context.Context, b *proc.Broker) {
 			}
 			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond) // asks again during a fault
 			status, answer := callRegistry(short, cl, "GET", uri, nil)
-			if cancel(); status != 0 && status < 500 && string(answer) != v.Text {
+			cancel()
+			if status != 0 && status < 500 && string(answer) != v.Text {
 				r.t.Errorf("GET %s at %s: %s, and %s was acknowledged", uri, b.Addr, answer, v.Text)
 			}
 		}

@@ -164,7 +164,8 @@ func TestShareGroupUnderFaults(t *testing.T) {
 	readers.Wait()
 	repeated := 0
 	for job, counts := range j.deliveries {
-		if slices.Sort(counts); slices.Max(counts) > deliveryLimit || len(slices.Compact(slices.Clone(counts))) < len(counts) {
+		slices.Sort(counts)
+		if slices.Max(counts) > deliveryLimit || len(slices.Compact(slices.Clone(counts))) < len(counts) {
 			t.Errorf("job %s was delivered with the counts %v", job, counts)
 		}
 		if len(counts) > 1 && !poisoned(job) {

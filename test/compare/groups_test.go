@@ -82,7 +82,8 @@ func (m members) start(first, n int) {
 		running.Go(func() {
 			for i := from; i < n && !m.t.Failed(); i += together {
 				commit := kmsg.NewPtrOffsetCommitRequest()
-				if commit.Group = fmt.Sprint("application-", first+i); m.classic {
+				commit.Group = fmt.Sprint("application-", first+i)
+				if m.classic {
 					commit.MemberID, commit.Generation = m.joinClassic(commit.Group)
 				} else {
 					commit.MemberID, commit.Generation = m.joinConsumer(commit.Group)
@@ -91,7 +92,8 @@ func (m members) start(first, n int) {
 			}
 		})
 	}
-	if running.Wait(); m.t.Failed() {
+	running.Wait()
+	if m.t.Failed() {
 		m.t.FailNow()
 	}
 }
@@ -140,7 +142,8 @@ func (m members) joinConsumer(group string) (id string, epoch int32) {
 		SubscribedTopicNames: []string{"orders"}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
 	}
 	joined := m.ask(beat).(*kmsg.ConsumerGroupHeartbeatResponse)
-	if m.succeeds(joined.ErrorCode); joined.Assignment == nil || len(joined.Assignment.Topics) != 1 {
+	m.succeeds(joined.ErrorCode)
+	if joined.Assignment == nil || len(joined.Assignment.Topics) != 1 {
 		m.t.Errorf("%s got the assignment %v", group, joined.Assignment)
 	}
 	beat.MemberEpoch = joined.MemberEpoch

@@ -158,7 +158,8 @@ func (s *httpServer) round(c httpCall, into *httpSamples) {
 			}
 		})
 	}
-	if clients.Wait(); s.t.Failed() {
+	clients.Wait()
+	if s.t.Failed() {
 		s.t.FailNow()
 	}
 	n := float64(records.Load())
@@ -211,7 +212,8 @@ func TestHTTPProduce(t *testing.T) {
 	ours, theirs := make([]httpSamples, len(calls)), make([]httpSamples, len(calls))
 	for range httpRounds {
 		for i, c := range calls {
-			if k.round(c, &ours[i]); proxy != nil && i > 0 {
+			k.round(c, &ours[i])
+			if proxy != nil && i > 0 {
 				proxy.round(c, &theirs[i])
 			}
 		}

@@ -88,7 +88,8 @@ func fill(t testing.TB, c *kgo.Client, topic string, partitions int32, size int6
 			}
 		})
 	}
-	if running.Wait(); t.Failed() {
+	running.Wait()
+	if t.Failed() {
 		t.FailNow()
 	}
 	return senders * each * int64(partitions) * perBatch
@@ -135,7 +136,8 @@ func lag(t testing.TB, from, to, topic string, span time.Duration) (p50, p99 tim
 		must(t, ctx.Err())
 		now := time.Since(began)
 		fetches.EachRecord(func(r *kgo.Record) {
-			if received++; time.Duration(binary.BigEndian.Uint64(r.Value)) > warmUp {
+			received++
+			if time.Duration(binary.BigEndian.Uint64(r.Value)) > warmUp {
 				lags = append(lags, now-time.Duration(binary.BigEndian.Uint64(r.Value)))
 			}
 		})

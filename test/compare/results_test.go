@@ -56,7 +56,8 @@ func (r result) lead(other []float64) []float64 {
 
 func (r result) judge() figure {
 	f := figure{ours: median(r.ours), unit: r.unit}
-	switch ratio := median(perRound(r.ours, r.kafka)); {
+	ratio := median(perRound(r.ours, r.kafka))
+	switch {
 	case r.goal > 0 && r.cost:
 		f.aim(goalText("≤", r.goal, ""), ratio <= r.goal)
 	case r.goal > 0:

@@ -88,7 +88,8 @@ func produceSteadily(t *testing.T, c *kgo.Client, topic string, span time.Durati
 		answers.Add(1)
 		c.Produce(t.Context(), &kgo.Record{Topic: topic, Value: value}, func(_ *kgo.Record, err error) {
 			defer answers.Done()
-			if latencies[i] = time.Since(sent); err != nil {
+			latencies[i] = time.Since(sent)
+			if err != nil {
 				t.Error(err)
 			}
 		})

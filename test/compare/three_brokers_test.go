@@ -223,7 +223,8 @@ func (f *fleet) readBack(reader *kgo.Client, topics []string) {
 	defer cancel()
 	for missing > 0 {
 		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-			if missing--; string(r.Value) != strconv.FormatInt(r.Offset, 10) {
+			missing--
+			if string(r.Value) != strconv.FormatInt(r.Offset, 10) {
 				f.t.Fatalf("%s-%d has record %s at offset %d", r.Topic, r.Partition, r.Value, r.Offset)
 			}
 		})

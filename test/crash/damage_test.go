@@ -29,7 +29,8 @@ func kctl(t *testing.T, status int, stdin string, args ...string) (stdout, stder
 	var out, said strings.Builder
 	cmd := exec.CommandContext(ctx, proc.Binary(t), args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &said
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != status {
+	err := cmd.Run()
+	if cmd.ProcessState.ExitCode() != status {
 		t.Fatalf("kctl %v: %v, want status %d\n%s", args, err, status, &said)
 	}
 	return out.String(), said.String()
@@ -155,7 +156,8 @@ func goBackAndForward(t *testing.T, released string) {
 		b.SetBinary([]string{released, proc.Binary(t)}[turn%2])
 		b.Start()
 		fillTopic(t, b, fmt.Sprint("t", turn))
-		if name := fmt.Sprint("t", turn-1); turn >= 1 {
+		if turn >= 1 {
+			name := fmt.Sprint("t", turn-1)
 			demandRecords(t, b, name, records)
 			kctl(t, 0, "", "topic", "trim", name, "--before-offset", "2", "--yes", "-b", b.Addr)
 			b.Await("deletion of a segment", func() bool {
@@ -163,7 +165,8 @@ func goBackAndForward(t *testing.T, released string) {
 				return err != nil
 			})
 		}
-		if name := fmt.Sprint("t", turn-2); turn >= 2 {
+		if turn >= 2 {
+			name := fmt.Sprint("t", turn-2)
 			demandRecords(t, b, name, records-2)
 			kctl(t, 0, "", "topic", "delete", name, "--yes", "-b", b.Addr)
 		}

@@ -35,7 +35,8 @@ func (c recordsConsole) browse(args ...string) {
 	script := filepath.Join(tool(c.t, "NODE_CLIENTS"), "console_records.js")
 	args = append([]string{script, tool(c.t, "CHROMIUM"), c.addr, c.url}, args...)
 	out, err := exec.CommandContext(ctx, "node", args...).CombinedOutput()
-	if c.t.Logf("%s", out); err != nil {
+	c.t.Logf("%s", out)
+	if err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -63,7 +64,8 @@ func TestRecordsInChromium(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		_ = resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
 			return errors.New(resp.Status)
 		}
 		return nil

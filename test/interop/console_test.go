@@ -83,7 +83,8 @@ func TestConsoleCommandsWorkAsPrinted(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		_ = resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
 			return errors.New(resp.Status)
 		}
 		return nil

@@ -49,7 +49,8 @@ func post(url, lines string) error {
 		return err
 	}
 	defer resp.Body.Close()
-	if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
+	text, _ := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %.300s", resp.Status, text)
 	}
 	return nil

@@ -24,7 +24,8 @@ func TestMigrationFromKafkaAndBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := &migration{realKafka: newRealKafka(t, release), want: map[string]string{}}
 			for _, step := range []func(){m.useKafka, m.importIt, m.goOn, m.cleanUp, m.goBack, m.importAgain} {
-				if step(); t.Failed() {
+				step()
+				if t.Failed() {
 					return
 				}
 			}

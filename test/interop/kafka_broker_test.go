@@ -117,7 +117,8 @@ func (k *realKafka) launch(args ...string) (stop func()) {
 	k.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		if text, _ := os.ReadFile(log.Name()); k.t.Failed() {
+		text, _ := os.ReadFile(log.Name())
+		if k.t.Failed() {
 			k.t.Logf("log of %s:\n%s", args[0], tail(string(text)))
 		}
 		log.Close()

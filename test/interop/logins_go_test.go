@@ -44,7 +44,8 @@ func loginOutcome(err, authentication, authorization error) string {
 
 func franzClient(a attempt) *kgo.Client {
 	opts := []kgo.Opt{kgo.SeedBrokers(a.addr), kgo.DialTLSConfig(a.tlsConfig())}
-	switch user := (scram.Auth{User: a.user, Pass: a.secret, IsToken: a.method == byDelegationToken}); a.method {
+	user := (scram.Auth{User: a.user, Pass: a.secret, IsToken: a.method == byDelegationToken})
+	switch a.method {
 	case "PLAIN":
 		opts = append(opts, kgo.SASL(plain.Auth{User: a.user, Pass: a.secret}.AsMechanism()))
 	case "SCRAM-SHA-256", byDelegationToken:

@@ -32,7 +32,8 @@ func TestMirrorFromKafkaAndBack(t *testing.T) {
 			for _, step := range []func(){
 				m.useKafka, m.startMirror, m.changeSource, m.tryTooEarly, m.cutOver, m.goOn, m.goBack,
 			} {
-				if step(); t.Failed() {
+				step()
+				if t.Failed() {
 					return
 				}
 			}

@@ -50,7 +50,8 @@ func sourceTopics(release string) (all []sourceTopic) {
 		add("shop."+codec, writerKind{codec: codec})
 		add("shop.append-time-"+codec, writerKind{codec: codec}, appendTime)
 		add("table."+codec, writerKind{codec: codec})
-		if old := (writerKind{codec: codec, old: true}); codec != "zstd" {
+		old := (writerKind{codec: codec, old: true})
+		if codec != "zstd" {
 			add("shop.format0-"+codec, old, format0)
 			add("shop.format1-"+codec, old, format1)
 			add("shop.format1-append-time-"+codec, old, format1, appendTime)
@@ -195,7 +196,8 @@ func (w *writers) write(ctx context.Context, cl *kgo.Client, kind writerKind, ro
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, r := range records {
-		if id := (partitionID{r.Topic, r.Partition}); commit {
+		id := (partitionID{r.Topic, r.Partition})
+		if commit {
 			w.mu.committed[id] = append(w.mu.committed[id], quoted(r.Value))
 		}
 	}

@@ -35,7 +35,8 @@ func (s *site) positionOf(group, topic string) (o kadm.Offset) {
 	s.eventually(func() error {
 		all, err := s.admin.FetchOffsets(ctx, group)
 		found, ok := all.Lookup(topic, 0)
-		if o = found.Offset; !ok {
+		o = found.Offset
+		if !ok {
 			o.At = -1
 		}
 		return cmp.Or(err, found.Err)

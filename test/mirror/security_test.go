@@ -221,7 +221,8 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	}
 	refused := func(answer any, f private.Failure, want string) {
 		t.Helper()
-		if show(answer); !strings.Contains(f.Reason, want) {
+		show(answer)
+		if !strings.Contains(f.Reason, want) {
 			t.Fatalf("got %q, want a refusal with %q", f.Reason, want)
 		}
 	}

@@ -92,7 +92,8 @@ func locate(root, file string, change []string) ([]edit, error) {
 		if i == 0 || change[i-1][0] == ' ' {
 			edits = append(edits, edit{file: file, start: at, end: at})
 		}
-		if e := &edits[len(edits)-1]; line[0] == '-' {
+		e := &edits[len(edits)-1]
+		if line[0] == '-' {
 			at++
 			e.end = at
 		} else {

@@ -167,7 +167,8 @@ func (s *site) boot(machines ...*machine) {
 		m.stop, m.ended = stop, make(chan struct{})
 		go func() {
 			defer close(m.ended)
-			if err := n.Run(ctx); ctx.Err() == nil {
+			err := n.Run(ctx)
+			if ctx.Err() == nil {
 				s.Errorf("broker %d ended: %v", i+1, err)
 			}
 		}()
@@ -319,7 +320,8 @@ func (s *site) produce(topic string, values ...string) {
 func (s *site) poll(cl *kgo.Client, last string) (records []*kgo.Record) {
 	s.Helper()
 	for ctx := s.patience(); len(records) == 0 || string(records[len(records)-1].Value) != last; {
-		if records = append(records, cl.PollFetches(ctx).Records()...); ctx.Err() != nil {
+		records = append(records, cl.PollFetches(ctx).Records()...)
+		if ctx.Err() != nil {
 			s.Fatalf("%q did not arrive after %v", last, values(records))
 		}
 	}

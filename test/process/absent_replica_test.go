@@ -160,7 +160,8 @@ func (a *absence) tables() map[string]string {
 			return err == nil && stable[topic][0].Offset == end
 		})
 		for _, r := range read(a.T, a.c.Broker(1).Addr, topic, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) {
-			if key := fmt.Sprintf("%s %q", topic, r.Key); r.Value == nil {
+			key := fmt.Sprintf("%s %q", topic, r.Key)
+			if r.Value == nil {
 				delete(all, key)
 			} else if !r.Attrs.IsControl() && !strings.Contains(key, "filler") {
 				all[key] = string(r.Value)

@@ -108,7 +108,8 @@ func (l *transfers) produce(ctx context.Context, protocol int) {
 func (l *transfers) count(worker, committed string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.steps[worker]++; committed != "" {
+	l.steps[worker]++
+	if committed != "" {
 		l.committed = append(l.committed, committed)
 	}
 }

@@ -261,7 +261,8 @@ func (b bank) judge(p bankPoint) {
 	debits, credits := b.amounts("ann", "debits"), b.amounts("root", "credits")
 	sum := 0
 	for id, amount := range debits {
-		if sum += amount; credits[id] != -amount || strings.HasPrefix(id, "aborted") {
+		sum += amount
+		if credits[id] != -amount || strings.HasPrefix(id, "aborted") {
 			b.t.Errorf("%s: transfer %s has the debit %d and the credit %d", p.name, id, amount, credits[id])
 		}
 	}

@@ -56,7 +56,8 @@ func TestThousandStalledStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		if text, _ := io.ReadAll(resp.Body); resp.StatusCode != status {
+		text, _ := io.ReadAll(resp.Body)
+		if resp.StatusCode != status {
 			t.Fatalf("%s %s: %s %.200s", method, uri, resp.Status, text)
 		}
 	}

@@ -47,7 +47,8 @@ func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
 		if !doctorNames(t, b, "plain") || doctorNames(t, b, "own") {
 			t.Error("doctor does not name exactly the imported topics")
 		}
-		if keepForever(t, b, "plain"); doctorNames(t, b, "plain") {
+		keepForever(t, b, "plain")
+		if doctorNames(t, b, "plain") {
 			t.Error("doctor names a topic whose policy was set")
 		}
 		b.Stop()

@@ -123,7 +123,8 @@ func (l *ledger) write(records []*kgo.Record, commit bool) error {
 }
 
 func applyRow(table map[string]string, r *kgo.Record) {
-	if table[string(r.Key)] = string(r.Value); r.Value == nil {
+	table[string(r.Key)] = string(r.Value)
+	if r.Value == nil {
 		delete(table, string(r.Key))
 	}
 }

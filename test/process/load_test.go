@@ -204,7 +204,8 @@ func TestNothingIsLeftOfClientsThatHaveGone(t *testing.T) {
 			t.Fatalf("%d goroutines with 200 connections: they were not there at the same time", n)
 		}
 		for _, c := range open {
-			if tcp := c.(*net.TCPConn); round == 1 {
+			tcp := c.(*net.TCPConn)
+			if round == 1 {
 				_ = tcp.SetLinger(0) // a reset
 			}
 			c.Close()

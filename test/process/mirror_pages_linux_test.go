@@ -25,7 +25,8 @@ func (s *site) followMirrorPage(page, until string, before func(block string)) {
 	text, _, _ := strings.Cut(string(b), "\n## "+until+"\n")
 	blocks := regexp.MustCompile("(?s)(```sh|```properties|<!-- staging:)[^\n]*\n(.*?)(?:```|-->)")
 	for _, m := range blocks.FindAllStringSubmatch(text, -1) {
-		if before(m[2]); m[1] == "```properties" {
+		before(m[2])
+		if m[1] == "```properties" {
 			s.check(os.WriteFile(filepath.Join(s.dir, "source.properties"), []byte(m[2]), 0o600))
 		} else {
 			s.sh(m[2])

@@ -190,7 +190,8 @@ func (s mirrorSite) committed(topic string, partition int32) (records []*kgo.Rec
 	})
 	for ctx, next := within(s.t), int64(0); next < end; {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-			if next = r.Offset + 1; !r.Attrs.IsControl() {
+			next = r.Offset + 1
+			if !r.Attrs.IsControl() {
 				records = append(records, r)
 			}
 		})

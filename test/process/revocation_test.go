@@ -108,7 +108,8 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	began := time.Now()
 	c.demand("done", 0, "user", "revoke", "ann")
 	took := time.Since(began)
-	if t.Logf("kctl user revoke took %v", took); *timeRevocation && took > 2*time.Second {
+	t.Logf("kctl user revoke took %v", took)
+	if *timeRevocation && took > 2*time.Second {
 		t.Error("that is more than 2 s")
 	}
 	for i, served := range sessions {

@@ -43,7 +43,8 @@ func TestTransactionsOfOneEpochDuringAnUpgrade(t *testing.T) {
 		if err := cl.EndTransaction(within(t), kgo.TransactionEndTry(commit)); err != nil {
 			t.Fatal(err)
 		}
-		if next += 2; commit {
+		next += 2
+		if commit {
 			committed = append(committed, next-2, next-1)
 		}
 	}

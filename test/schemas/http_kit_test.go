@@ -251,7 +251,8 @@ var openAPI = sync.OnceValue(func() map[*regexp.Regexp]map[string]*jsonschema.Re
 					r = doc.Components.Responses[strings.TrimPrefix(r.Ref, "#/components/responses/")]
 				}
 				root := jsonschema.Schema{Defs: doc.Components.Schemas}
-				if root.AllOf = append(root.AllOf, r.Content["application/json"].Schema); err == nil {
+				root.AllOf = append(root.AllOf, r.Content["application/json"].Schema)
+				if err == nil {
 					statuses[status], err = root.Resolve(nil)
 				}
 			}

@@ -202,7 +202,8 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 				t.Errorf("%s by a listed origin: %+v", call, a)
 			}
 		}
-		if proxied := p.sending("X-Forwarded-For", "192.0.2.1"); p.setting == "" {
+		proxied := p.sending("X-Forwarded-For", "192.0.2.1")
+		if p.setting == "" {
 			proxied.expect(read, "", 200)
 		} else {
 			proxied.expect(read, "", 403, p.setting)

@@ -186,7 +186,8 @@ func (s *site) alter(topic string, pairs ...string) error {
 	var changes []kadm.AlterConfig
 	for _, pair := range pairs {
 		name, value, set := strings.Cut(pair, "=")
-		if changes = append(changes, kadm.AlterConfig{Name: name, Value: &value}); !set {
+		changes = append(changes, kadm.AlterConfig{Name: name, Value: &value})
+		if !set {
 			changes[len(changes)-1].Op = kadm.DeleteConfig
 		}
 	}

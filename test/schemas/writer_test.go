@@ -105,7 +105,8 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 			})
 		})
 	}
-	if writers.Wait(); len(texts) != 30 {
+	writers.Wait()
+	if len(texts) != 30 {
 		t.Fatalf("30 schemas have %d ids", len(texts))
 	}
 	s.wantSchemas(texts)
@@ -328,7 +329,8 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 	r, highest := rand.New(rand.NewPCG(seed, 0)), int32(0)
 	for step := range 120 {
 		subject := fmt.Sprint("/subjects/s", r.IntN(6))
-		switch version := fmt.Sprint(subject, "/versions/", 1+r.IntN(3)); r.IntN(8) {
+		version := fmt.Sprint(subject, "/versions/", 1+r.IntN(3))
+		switch r.IntN(8) {
 		case 0:
 			s.call("DELETE", version, "")
 		case 1:

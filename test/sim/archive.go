@@ -124,7 +124,8 @@ func (r archiver) restartAfter(c *archive.Catalog, start int64) error {
 
 // changed learns what a log holds after a change with that error.
 func (r archiver) changed(err error) error {
-	if r.checked = 0; err != nil && !isRefusal(err) {
+	r.checked = 0
+	if err != nil && !isRefusal(err) {
 		r.n.w.fail("%s: catching up with the archive: %v", r, err)
 	} else if err := r.readBack(); err != nil {
 		r.n.w.fail("%v", err)
@@ -200,7 +201,8 @@ func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 	ends := make([]partition.EpochEnd, len(starts))
 	for i, e := range starts {
-		if ends[i] = (partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end}); i > 0 {
+		ends[i] = (partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end})
+		if i > 0 {
 			ends[i-1].End = e.Start
 		}
 	}

@@ -48,7 +48,8 @@ func (s *store) checkCommit(before, after *metadata.Image, id metadata.Partition
 	t, known := s.w.truthOf(p), &archive.Catalog{}
 	s.w.logf("    %s-%d: archived from %d to %d, epoch %d", p.name, p.index, pointer.Start, pointer.End, pointer.LastEpoch)
 	s.Uploads++
-	if t.archived, t.firm = pointer.End, max(t.firm, pointer.End); !pointer.Exists() {
+	t.archived, t.firm = pointer.End, max(t.firm, pointer.End)
+	if !pointer.Exists() {
 		return
 	}
 	if old := metadata.ArchivesOf(before).Pointer(id.Topic, id.Partition); old.Exists() {
@@ -77,7 +78,8 @@ func (s *store) compare(p part, c, known *archive.Catalog) error {
 		if i > 0 && piece.Start < next || piece.Start > next && !compacted {
 			return fmt.Errorf("a piece begins at %d, after %d", piece.Start, next)
 		}
-		if next = piece.End; slices.Contains(known.Pieces, piece) {
+		next = piece.End
+		if slices.Contains(known.Pieces, piece) {
 			continue
 		}
 		batches, _, err := s.piece(p.id(), piece)

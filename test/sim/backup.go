@@ -97,7 +97,10 @@ func (b *backups) cut(tries int) {
 			b.barrier(func(after *metadata.Image) {
 				if after != nil && archive.Undisturbed(before, after) {
 					b.archiveCut(after, positions)
-				} else if b.writing = false; after != nil && tries > 1 {
+					return
+				}
+				b.writing = false
+				if after != nil && tries > 1 {
 					b.cut(tries - 1)
 				}
 			})
@@ -151,7 +154,8 @@ func (n txnShell) uploadTo(p part, report archive.Report, reply func(archive.Rep
 			min(r.log.HighWatermark(), r.log.SyncedEnd()) >= report.End
 	}, func() {
 		archiver{r}.startUpload(report.End, func(err error) {
-			if report.Pointer = r.pointer; err != nil && err != errIdle {
+			report.Pointer = r.pointer
+			if err != nil && err != errIdle {
 				report.Failure = err.Error()
 			}
 			reply(report)
@@ -278,7 +282,8 @@ func (x *sweeper) writeInterim() {
 	}
 	x.writing = true
 	x.barrier(func(im *metadata.Image) {
-		if x.writing = im != nil; im == nil {
+		x.writing = im != nil
+		if im == nil {
 			x.done(false)
 			return
 		}

@@ -233,7 +233,8 @@ func (w copyRun) produceLocally(p part, id int64) {
 		waiting = r.leader
 		o := batch.BuilderOptions{HasProducer: true, ProducerID: id}
 		r.append(build(o, []check.Write{{Value: value}}, r.log.Config().Compact), -1, func(offset int64, err error) {
-			if waiting = nil; err != nil {
+			waiting = nil
+			if err != nil {
 				w.logf("%s refuses producer %d: %v", r, id, err)
 				return
 			}

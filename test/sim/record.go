@@ -49,7 +49,8 @@ func build(o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch
 	b := batch.NewBuilder(o)
 	for _, w := range writes {
 		r := batch.Record{Timestamp: epoch0.UnixMilli(), Value: check.Payload(w.Value)}
-		if key, tombstone := keyOf(w.Value); keyed {
+		key, tombstone := keyOf(w.Value)
+		if keyed {
 			r.Key = []byte(key)
 			if tombstone {
 				r.Value, r.Headers = nil, []batch.Header{{Key: []byte("value"), Value: r.Value}}
@@ -116,7 +117,8 @@ func eachRecord(b batch.Batch, do func(offset int64, x rec) error) error {
 func (r *replica) readBack() error {
 	r.base, r.recs = r.log.Start(), nil
 	local := r.log.LocalStart()
-	if committed := r.n.w.truthOf(r.part).recs; r.base < local { // the archive has them; see checkStarts
+	committed := r.n.w.truthOf(r.part).recs
+	if r.base < local { // the archive has them; see checkStarts
 		if local > int64(len(committed)) {
 			return fmt.Errorf("%s has deleted up to %d, the committed log ends at %d", r, local, len(committed))
 		}

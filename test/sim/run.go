@@ -42,7 +42,8 @@ func Run(o Options, say io.Writer) Result {
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
 		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
 	}
-	if r.Recoveries = int64(lossesIn(w)); w.store != nil {
+	r.Recoveries = int64(lossesIn(w))
+	if w.store != nil {
 		r.ArchiveCounts = w.store.ArchiveCounts
 	}
 	return r
@@ -91,7 +92,8 @@ func (w *World) begin() {
 	w.watchResynced()
 	w.watchStaleLeaders()
 	w.await(10*time.Second, "registered brokers", func() bool { return len(w.newest().Brokers()) == len(w.nodes) })
-	if n := w.nodes[0]; w.o.Source != nil {
+	if w.o.Source != nil {
+		n := w.nodes[0]
 		w.command(metadata.AllocateProducerIDs{Broker: n.id, Incarnation: n.incarnation, Count: sourceProducers})
 		w.await(10*time.Second, "producer ids", func() bool { return w.newest().NextProducerID() > 0 })
 	}
@@ -269,7 +271,8 @@ func (w *World) settleDown() {
 	})
 	w.await(60*time.Second, "replicas that have caught up", func() bool { return w.inSync() && w.caughtUp() })
 	for end := w.now + 10*time.Second; w.failure == nil && (w.openTransaction() != nil || !w.inSync() || !w.caughtUp()); {
-		if w.run(w.now + 100*time.Millisecond); w.now > end {
+		w.run(w.now + 100*time.Millisecond)
+		if w.now > end {
 			w.fail("no progress: %v", w.openTransaction())
 		}
 	}

@@ -138,7 +138,8 @@ func (s *source) compact() {
 // trim deletes records, also some that were not copied yet. Keys of a compacted topic would stay in
 // the copy, as they should.
 func (s *source) trim() {
-	if start, end := s.log.Start(), s.log.End(); !s.log.Config().Compact {
+	start, end := s.log.Start(), s.log.End()
+	if !s.log.Config().Compact {
 		s.must(s.log.AdvanceStart(max(start, end-s.w.rng.Int64N(20))))
 	}
 }
@@ -174,7 +175,8 @@ func (s *source) check(q mirror.Request) mirror.CheckResponse {
 		return r
 	}
 	e := s.log.EndOf(q.Epoch)
-	if r.Epoch, r.EpochEnd = e.Epoch, e.End; e.Epoch < 0 { // older than all its records
+	r.Epoch, r.EpochEnd = e.Epoch, e.End
+	if e.Epoch < 0 { // older than all its records
 		r.Epoch, r.EpochEnd = q.Epoch, r.Start
 	}
 	return r
@@ -190,7 +192,8 @@ func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
 		limit = math.MaxInt32
 	}
 	p, err := s.reader.read(q.From, r.End, limit)
-	if s.must(err); s.w.o.Source.Recut {
+	s.must(err)
+	if s.w.o.Source.Recut {
 		p = s.recut(p)
 	}
 	r.Records = p

@@ -85,7 +85,8 @@ func (s *store) request(n *node, effect func() error, done func(error)) {
 		s.pending++
 		w.after(delay, func() {
 			s.pending--
-			if err := effect(); delay < storeTimeout {
+			err := effect()
+			if delay < storeTimeout {
 				result = err
 			}
 		})

@@ -159,7 +159,8 @@ func (u *upload) begin(previous *archive.Catalog) {
 	if u.plan.Whole {
 		u.resume, _ = r.log.Compactor().Pause() // no pass outlasts an event
 	}
-	if u.previous = previous; u.plan.Anew {
+	u.previous = previous
+	if u.plan.Anew {
 		u.previous = &archive.Catalog{}
 	} else if r.log.Compactor().Reach() <= u.plan.From {
 		u.producers, _, _ = producer.DecodeSnapshot(previous.Producers, math.MaxInt)
@@ -201,7 +202,8 @@ func (u *upload) draft(from, before int64, producers *producer.State) (p archive
 		}
 		return builder.Add(b)
 	})
-	if read.Release(); err != nil || object == nil {
+	read.Release()
+	if err != nil || object == nil {
 		return p, nil, err
 	}
 	aborted, err := u.log.AbortedTxns(from, end)
@@ -239,7 +241,8 @@ func (u *upload) setProducers(c *archive.Catalog) (err error) {
 	}
 	ps.KeepOnly(u.log.Producers())
 	ps.Txns.Replicated(c.End)
-	if c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided(); c.Stable < 0 {
+	c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided()
+	if c.Stable < 0 {
 		c.Stable = c.End
 	}
 	return nil

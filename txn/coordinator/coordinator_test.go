@@ -229,7 +229,8 @@ func TestFullLogTellsProducersToComeAgain(t *testing.T) {
 			before := l.txn("x-0")
 			s.change(func() { s.mu.full = &quorum.BusyError{Waiting: 1} })
 			err := step.ask()
-			if wantError(t, step.what, err, txn.ErrBusy); errors.Is(err, ErrNotAvailable) {
+			wantError(t, step.what, err, txn.ErrBusy)
+			if errors.Is(err, ErrNotAvailable) {
 				t.Errorf("%s: it is no reason to look for another coordinator: %v", step.what, err)
 			}
 			if l.txn("x-0") != before {
@@ -313,10 +314,12 @@ func TestClockJumpExpiresNoTransactionalID(t *testing.T) {
 			t.Fatal(err)
 		}
 		jump.Store(int64(3 * time.Hour))
-		if time.Sleep(10 * time.Second); l.txn("x-0") == nil {
+		time.Sleep(10 * time.Second)
+		if l.txn("x-0") == nil {
 			t.Fatal("expired by the jump")
 		}
-		if time.Sleep(time.Minute); l.txn("x-0") != nil {
+		time.Sleep(time.Minute)
+		if l.txn("x-0") != nil {
 			t.Error("not expired in its time")
 		}
 	})

@@ -103,7 +103,8 @@ func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
 			time.Sleep(earlyWait / 2)
 			c.marker.advance()
 		}
-		if synctest.Wait(); len(answer) == 0 {
+		synctest.Wait()
+		if len(answer) == 0 {
 			t.Fatal("the request is still parked")
 		}
 		if errs := <-answer; !errors.Is(errs[0], ErrNotAvailable) {

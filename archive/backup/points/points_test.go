@@ -321,7 +321,8 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	r.im = old
 	r.apply(metadata.ReleaseClaim{})
 	plan, err := PlanClaim(t.Context(), r.store, r.im)
-	if want.Committed = (metadata.Stamp{}); err != nil || plan.Next.Generation != 2 || len(plan.Adopt) != 1 ||
+	want.Committed = (metadata.Stamp{})
+	if err != nil || plan.Next.Generation != 2 || len(plan.Adopt) != 1 ||
 		plan.Adopt[0].Pointer != want {
 		t.Errorf("planned %+v, %v, want only %+v", plan, err, want)
 	}

@@ -178,7 +178,8 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 	}
 	var rest []span
 	for i, piece := range c.Pieces {
-		if first.objects++; problems[i] != nil {
+		first.objects++
+		if problems[i] != nil {
 			first.problems = append(first.problems, problems[i])
 		} else if v.deep {
 			first.bytes -= piece.Bytes

@@ -117,7 +117,8 @@ func (a *attempt) gather(ctx context.Context, r *metadata.Restore, im *metadata.
 		if partition.Leader != metadata.NoBroker {
 			problem = report.GetProblem()
 		}
-		if name := r.Topics[at.Topic].Name; problem != "" && len(p.problems) < maxProblems {
+		name := r.Topics[at.Topic].Name
+		if problem != "" && len(p.problems) < maxProblems {
 			text := fmt.Sprintf("%s-%d: %s", name, at.Partition, problem)
 			p.problems = append(p.problems, private.Note{Topic: name, Text: text})
 		}
@@ -232,7 +233,8 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 		for _, text := range notes {
 			plan.AddNote(r, topics[0].Name, text)
 		}
-		if r.Phase = metadata.RestoreOpening; r.Whole {
+		r.Phase = metadata.RestoreOpening
+		if r.Whole {
 			r.GroupsMillis = a.o.Wall().UnixMilli()
 		}
 		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.EndCopy})

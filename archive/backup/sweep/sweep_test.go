@@ -108,7 +108,8 @@ func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
 	before := w.names()
-	if w.must(w.sweep()); !slices.Equal(w.names(), before) {
+	w.must(w.sweep())
+	if !slices.Equal(w.names(), before) {
 		t.Errorf("the store has %v", w.names())
 	}
 }
@@ -126,7 +127,8 @@ func TestLastInterimPointOfAGenerationLasts(t *testing.T) {
 		stays bool
 	}{{retention - 1, true}, {1, false}} {
 		w.now += c.later
-		if w.must(w.sweep()); (w.objects[archive.PointKey(last.Name)] != nil) != c.stays {
+		w.must(w.sweep())
+		if (w.objects[archive.PointKey(last.Name)] != nil) != c.stays {
 			t.Errorf("%d ms before its expiry, the store has %v", last.ExpiresMillis-w.now, w.names())
 		}
 	}
@@ -177,7 +179,8 @@ func TestLaterPointWithOlderPointersStaysWhole(t *testing.T) {
 	id, _ := w.anyPartition()
 	earlier.Cuts = []archive.Cut{{PartitionID: id, Pointer: w.pointer(id)}}
 	w.land(earlier)
-	if w.must(w.sweep()); len(w.removed) == 0 {
+	w.must(w.sweep())
+	if len(w.removed) == 0 {
 		t.Error("the sweep deleted nothing")
 	}
 	w.checkPoint(later)

@@ -131,7 +131,8 @@ func (w *world) elect() {
 	w.term++
 	c, term := w.cluster, w.term
 	image := func(context.Context) (*metadata.Image, error) {
-		if w.interfere(); c.term != term {
+		w.interfere()
+		if c.term != term {
 			return nil, errors.New("deposed")
 		}
 		return c.im, nil
@@ -181,7 +182,8 @@ func (w *world) event() {
 	w.busy = true
 	defer func() { w.busy = false }()
 	w.now++
-	if w.lateSince++; len(w.late) == 0 {
+	w.lateSince++
+	if len(w.late) == 0 {
 		w.lateSince = 0
 	} else if w.lateSince >= interval-1 {
 		w.landLate()
@@ -343,7 +345,8 @@ func (w *world) continueUpload() {
 		return
 	}
 	w.uploads = slices.Delete(w.uploads, i, i+1)
-	if e := u.commit.Entries[0]; u.of == w.cluster && !u.givenUp && w.apply(u.commit) == nil {
+	e := u.commit.Entries[0]
+	if u.of == w.cluster && !u.givenUp && w.apply(u.commit) == nil {
 		w.checkWhole("a new pointer", e.PartitionID, e.Pointer)
 	}
 }
@@ -358,7 +361,8 @@ func (w *world) newPoint() *archive.Point {
 // beginCut begins a point, or lets a leader report to the one under way.
 func (w *world) beginCut() {
 	if w.cut == nil {
-		if w.cut = w.newPoint(); w.chance(12) {
+		w.cut = w.newPoint()
+		if w.chance(12) {
 			w.cut.ExpiresMillis = 0
 		}
 		w.cut.Partial = w.chance(3)
@@ -380,7 +384,8 @@ func (w *world) report(p *archive.Point) {
 func (w *world) finishCut() {
 	if p := w.cut; p != nil {
 		w.report(p)
-		if w.cut = nil; !w.faults || !w.chance(6) {
+		w.cut = nil
+		if !w.faults || !w.chance(6) {
 			w.write(p)
 			return
 		}
@@ -408,7 +413,8 @@ func (w *world) landDeposed() {
 		return
 	}
 	p := w.deposed[0]
-	if w.deposed = w.deposed[1:]; p.Name.Generation == metadata.StampOf(w.im).Generation {
+	w.deposed = w.deposed[1:]
+	if p.Name.Generation == metadata.StampOf(w.im).Generation {
 		w.report(p)
 	}
 	w.land(p)
@@ -459,7 +465,8 @@ func (w *world) landDelete() {
 
 // damage makes a point or a catalog unreadable for a while.
 func (w *world) damage() {
-	if clear(w.unreadable); w.chance(2) {
+	clear(w.unreadable)
+	if w.chance(2) {
 		return
 	}
 	err := []error{errAway, objects.ErrDamaged, objects.ErrWrongKey}[w.rand.IntN(3)]

@@ -78,7 +78,8 @@ func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 		n := effect()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.bytes[r.Op] += n; fault.Lose {
+		f.bytes[r.Op] += n
+		if fault.Lose {
 			return ErrLost
 		}
 		return nil

@@ -50,7 +50,8 @@ func (m *Memory) Raw(name string) []byte {
 func (m *Memory) SetRaw(name string, content []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.objects[name] = content; content == nil {
+	m.objects[name] = content
+	if content == nil {
 		delete(m.objects, name)
 	}
 }
@@ -74,7 +75,8 @@ func (b backend) Open(ctx context.Context, name string, offset, length int64) (i
 		b.m.mu.Lock()
 		defer b.m.mu.Unlock()
 		content = b.m.objects[name]
-		if content = content[min(offset, int64(len(content))):]; length >= 0 {
+		content = content[min(offset, int64(len(content))):]
+		if length >= 0 {
 			content = content[:min(length, int64(len(content)))]
 		}
 		return int64(len(content))

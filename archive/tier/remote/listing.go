@@ -134,7 +134,8 @@ func (r *Reader) startListingLocked(key listingKey, how listingLoad) *listing {
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if l.err = err; err != nil {
+		l.err = err
+		if err != nil {
 			l.drop()
 		} else {
 			r.listings.shelve(&l.entry, size, 0)

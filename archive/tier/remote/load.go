@@ -85,7 +85,8 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	time.AfterFunc(delay, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if s.err = err; !s.dropped {
+		s.err = err
+		if !s.dropped {
 			r.blocks.shelve(&s.entry, 0, returnTime)
 		}
 	})
@@ -106,7 +107,8 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		return got, err
 	}
 	start, end := blocks[0].Start, blocks[len(blocks)-1].End
-	if got.through = c.End; end <= c.Stable {
+	got.through = c.End
+	if end <= c.Stable {
 		got.through = math.MaxInt64
 	} else if c.End < s.localStart {
 		return got, errHole(c.End, s.localStart)

@@ -161,7 +161,8 @@ func TestAReaderThatNeverWaitsMakesProgressWhileThePointerChanges(t *testing.T) 
 		p.faults.SetFault(objectstest.Fault{Delay: 2 * time.Second}, objects.Get)
 		for from, polls := int64(0), 0; from < 6; polls++ {
 			res, err := p.Read(p.log(), p.request(from, 1<<20))
-			if from = max(from, res.End); err != nil || polls > 100 {
+			from = max(from, res.End)
+			if err != nil || polls > 100 {
 				t.Fatalf("at offset %d after %d polls: %v", from, polls, err)
 			}
 			time.Sleep(time.Second)

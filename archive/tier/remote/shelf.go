@@ -87,7 +87,8 @@ func (h *shelf) take(e *entry, n int64) (wait time.Duration) {
 			return wait
 		}
 		old := at.Value.(*entry)
-		if at = at.Next(); old.keepUntil.After(now) {
+		at = at.Next()
+		if old.keepUntil.After(now) {
 			wait = min(wait, old.keepUntil.Sub(now))
 		} else {
 			old.drop()
@@ -128,14 +129,16 @@ func (h *shelf) keep(e *entry, until time.Time) {
 	if until.After(e.keepLimit) {
 		until = e.keepLimit
 	}
-	if e.keepUntil = until; until.IsZero() {
+	e.keepUntil = until
+	if until.IsZero() {
 		e.keepLimit = until
 	}
 	h.wake()
 }
 
 func (h *shelf) touch(e *entry) {
-	if e.used = time.Now(); e.place != nil {
+	e.used = time.Now()
+	if e.place != nil {
 		h.loaded.MoveToBack(e.place)
 	}
 }
@@ -145,7 +148,8 @@ func (h *shelf) remove(e *entry) bool {
 	if e.dropped {
 		return false
 	}
-	if e.dropped = true; e.place != nil {
+	e.dropped = true
+	if e.place != nil {
 		h.loaded.Remove(e.place)
 	}
 	h.resize(e, 0)

@@ -50,7 +50,8 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 		}
 		j := job{u: u, id: t.PartitionID, epoch: t.Epoch, cut: t.End}
 		err = j.run(ctx)
-		if u.end(ctx, v, &j, err); err != nil && !errors.Is(err, errRefused) || err == nil && !j.committed {
+		u.end(ctx, v, &j, err)
+		if err != nil && !errors.Is(err, errRefused) || err == nil && !j.committed {
 			return err
 		}
 	}

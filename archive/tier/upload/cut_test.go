@@ -41,7 +41,8 @@ func TestNoUploadPassesACut(t *testing.T) {
 			t.Error("a cut below the archive's end is reported as reached")
 		}
 		stale := archive.Target{PartitionID: p.id, Epoch: p.epoch(), End: cut}
-		if r.elect(); r.UploadTo(t.Context(), []archive.Target{stale})[0] == nil {
+		r.elect()
+		if r.UploadTo(t.Context(), []archive.Target{stale})[0] == nil {
 			t.Error("a cut of an earlier leader is reported as reached")
 		}
 		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
@@ -63,7 +64,8 @@ func (p *part) table() map[string]string {
 	for b, rest, err := batch.Next(p.archived()); err == nil; b, rest, err = batch.Next(rest) {
 		for p.must(reader.Reset(b)); reader.Next(); {
 			r := reader.Record()
-			if table[string(r.Key)] = string(r.Value); r.Value == nil {
+			table[string(r.Key)] = string(r.Value)
+			if r.Value == nil {
 				delete(table, string(r.Key))
 			}
 		}
@@ -75,7 +77,8 @@ func (p *part) table() map[string]string {
 func (p *part) update(table map[string]string, random *rand.Rand, n int) {
 	for range n {
 		key, value := fmt.Sprint(random.IntN(30)), fmt.Appendf(nil, "%0900d", p.log().End())
-		if table[key] = string(value); random.IntN(3) == 0 {
+		table[key] = string(value)
+		if random.IntN(3) == 0 {
 			value = nil
 			delete(table, key)
 		}
@@ -109,7 +112,8 @@ func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
 			cut, want := p.log().End(), maps.Clone(table)
 			p.update(table, random, 10)
 			r.must(p.cut(cut))
-			if resume(); !maps.Equal(p.table(), want) {
+			resume()
+			if !maps.Equal(p.table(), want) {
 				t.Fatalf("cut %d has %d keys or other values, want %d", round, len(p.table()), len(want))
 			}
 			shrunk = shrunk || p.pointer().Bytes < before
@@ -153,7 +157,8 @@ func TestFailedWholeUploadCommitsNoPartAndLeaksNothing(t *testing.T) {
 		})
 		p := r.part(0)
 		p.write(40)
-		if pass(0); p.pointer().Exists() || len(r.store.Names()) != 2 || len(p.strays()) > 0 {
+		pass(0)
+		if p.pointer().Exists() || len(r.store.Names()) != 2 || len(p.strays()) > 0 {
 			t.Errorf("the pointer is %+v, and the store has %v", p.pointer(), r.store.Names())
 		}
 		pass(interval)
@@ -197,7 +202,8 @@ func TestFullDiskFreesCompactionFromAFailingBackup(t *testing.T) {
 			t.Fatalf("the full disk still has %d bytes, and the pointer is %+v", p.log().Size(), p.pointer())
 		}
 		r.store.SetFaults(nil)
-		if pass(2 * time.Minute); !maps.Equal(p.table(), table) {
+		pass(2 * time.Minute)
+		if !maps.Equal(p.table(), table) {
 			t.Error("the new archive has another table")
 		}
 	})
@@ -227,7 +233,8 @@ func TestFullDiskIsFreedByUploads(t *testing.T) {
 		p := r.part(0)
 		p.write(500)
 		r.fillDisk(p.log().Size())
-		if pass(time.Minute); p.log().Unwritable() == nil || p.log().LocalStart() != 0 {
+		pass(time.Minute)
+		if p.log().Unwritable() == nil || p.log().LocalStart() != 0 {
 			t.Fatalf("the disk is not full: %+v", p.state())
 		}
 		r.store.SetFaults(nil)

@@ -88,12 +88,14 @@ func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
 		})
 		p = r.part(0)
 		p.written = written
-		if pass(interval); p.pointer().End != 34 || p.log().Start() != 0 {
+		pass(interval)
+		if p.pointer().End != 34 || p.log().Start() != 0 {
 			t.Errorf("readers cannot get from the archive to the log: %+v", p.state())
 		}
 		r.alter("remote.log.copy.disable=false", keepsNone)
 		pass(2 * interval)
-		if p.checkArchived(); p.log().LocalStart() != 37 {
+		p.checkArchived()
+		if p.log().LocalStart() != 37 {
 			t.Errorf("local retention does not go on: %+v", p.state())
 		}
 	})

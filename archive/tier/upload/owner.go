@@ -119,7 +119,8 @@ func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 		return nil
 	}
 	exists, err := stored.ReadNewest(ctx, o.Store, im)
-	if o.hasKey.Store(exists && err == nil); err == nil || lost(err) { // a loss concerns only its partition
+	o.hasKey.Store(exists && err == nil)
+	if err == nil || lost(err) { // a loss concerns only its partition
 		return nil
 	}
 	return fmt.Errorf("cannot read what the cluster has written last: %w", err)

@@ -181,7 +181,8 @@ func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 	}
 	ps.KeepOnly(known)
 	ps.Txns.Replicated(c.End)
-	if c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided(); c.Stable < 0 {
+	c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided()
+	if c.Stable < 0 {
 		c.Stable = c.End
 	}
 	return nil

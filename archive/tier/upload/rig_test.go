@@ -83,7 +83,8 @@ func (r *rig) start() {
 		BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
 		Static: map[string]string{"karst.flush.interval.ms": "0"}, // only uploads ask for a sync
 	})
-	if r.elect(); r.starts == 1 {
+	r.elect()
+	if r.starts == 1 {
 		r.claim(1)
 	}
 	r.Uploader = New(Options{

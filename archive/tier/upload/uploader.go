@@ -167,7 +167,8 @@ func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 	g.Go(func() {
 		defer u.jobs.give()
 		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
-		if u.end(ctx, v, &j, j.run(ctx)); j.committed && !j.complete {
+		u.end(ctx, v, &j, j.run(ctx))
+		if j.committed && !j.complete {
 			select {
 			case u.wake <- struct{}{}:
 			default:
@@ -180,7 +181,8 @@ func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 // closed at its end.
 func (u *Uploader) begin(v *view) (running <-chan struct{}) {
 	u.track(v, func(t *track) {
-		if running = t.job; t.job == nil {
+		running = t.job
+		if t.job == nil {
 			t.job = make(chan struct{})
 		}
 	})

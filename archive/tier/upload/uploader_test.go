@@ -56,13 +56,15 @@ func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 				case n < 6:
 					time.Sleep(time.Duration(random.IntN(10_000)) * time.Millisecond)
 				case n < 10 && isOpen:
-					if last := p.endTxn(id, n%2 == 0); n%2 == 1 {
+					last := p.endTxn(id, n%2 == 0)
+					if n%2 == 1 {
 						aborted = append(aborted, files.AbortedTxn{ProducerID: id, First: first, Last: last})
 					}
 					delete(open, id)
 				default:
 					o := batch.BuilderOptions{ProducerID: id, BaseSequence: sequences[id], Transactional: true}
-					if p.append(o, "k", make([]byte, random.IntN(2000))); !isOpen {
+					p.append(o, "k", make([]byte, random.IntN(2000)))
+					if !isOpen {
 						open[id] = end
 					}
 					sequences[id]++
@@ -125,7 +127,8 @@ func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
 		withRig(t, func(t *testing.T, r *rig) {
 			r.create(1, tiered, keepsNone)
 			r.intercept(func(propose func() error) error {
-				if r.intercept(nil); applied {
+				r.intercept(nil)
+				if applied {
 					r.must(propose())
 				}
 				return &quorum.UnknownOutcomeError{}
@@ -207,7 +210,8 @@ func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
 		pass(interval)
 		r.intercept(nil)
 		close(release)
-		if pass(interval); p.log().Start() != 0 || p.log().LocalStart() != 16 {
+		pass(interval)
+		if p.log().Start() != 0 || p.log().LocalStart() != 16 {
 			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
 	})
@@ -306,7 +310,8 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 			r.store.SetRaw(archive.OwnerKey, owner) // nothing is to be uploaded now
 			pass(time.Minute)
 			r.alter(keepsNone)
-			if pass(time.Minute); p.log().LocalStart() != local || p.pointer().End != 48 {
+			pass(time.Minute)
+			if p.log().LocalStart() != local || p.pointer().End != 48 {
 				t.Errorf("the periodic check has not stopped the deletion: %+v", p.state())
 			}
 		})
@@ -328,7 +333,8 @@ func TestClaimsTakeEffectAtOnce(t *testing.T) {
 		}
 
 		r.claim(2)
-		if time.Sleep(time.Second); r.o.Owner.Halted() != nil {
+		time.Sleep(time.Second)
+		if r.o.Owner.Halted() != nil {
 			t.Errorf("a second after a new claim: %v", r.o.Owner.Halted())
 		}
 		r.elect() // without a reader of the store, the leader of the recovered cluster has waited
@@ -413,13 +419,15 @@ func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
 		_, err := p.DeleteRecords(20)
 		r.must(err)
 		pass(2 * interval)
-		if p.checkArchived(); p.pointer().Start != 20 { // inside the first piece, which stays
+		p.checkArchived()
+		if p.pointer().Start != 20 { // inside the first piece, which stays
 			t.Errorf("after DeleteRecords the pointer is %+v", p.pointer())
 		}
 
 		r.alter("retention.ms=1000")
 		pass(2 * interval)
-		if p.written = nil; p.log().Start() != 66 || p.log().Size() != 0 {
+		p.written = nil
+		if p.log().Start() != 66 || p.log().Size() != 0 {
 			t.Errorf("after retention.ms the log starts at %d and has %d bytes", p.log().Start(), p.log().Size())
 		}
 		p.checkArchived()
@@ -459,14 +467,16 @@ func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
 			Copy: metadata.Copy{Phase: metadata.CopyRunning, Owner: "a restore", Hold: true},
 		}}})
 		pass(time.Minute)
-		if p.checkArchived(); p.log().Start() != 0 || p.log().LocalStart() != 0 {
+		p.checkArchived()
+		if p.log().Start() != 0 || p.log().LocalStart() != 0 {
 			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
 		r.change(metadata.AlterCopies{Changes: []metadata.CopyChange{{
 			TopicID: topicID, Step: metadata.UpdateCopy,
 			Copy: metadata.Copy{Phase: metadata.CopyRunning, Owner: "a mirror"},
 		}}})
-		if pass(interval); p.pointer().Start != 5 {
+		pass(interval)
+		if p.pointer().Start != 5 {
 			t.Errorf("a copy without a hold has the pointer %+v", p.pointer())
 		}
 	})
@@ -489,7 +499,8 @@ func TestBackupBeginsAnewWithoutItsCatalogOrItsRecords(t *testing.T) {
 		r.must(err)
 		p.write(16)
 		pass(0)
-		if p.checkArchived(); p.pointer().Start != 33 || p.catalog().Stable != 32 {
+		p.checkArchived()
+		if p.pointer().Start != 33 || p.catalog().Stable != 32 {
 			t.Errorf("the catalog is %+v", p.catalog())
 		}
 	})
@@ -537,7 +548,8 @@ func TestTieredPartitionKeepsAPointerWhoseCatalogIsMissing(t *testing.T) {
 		before := p.pointer()
 		r.store.SetRaw(archive.CatalogKey(p.id, before.Catalog), nil)
 		p.write(16)
-		if pass(time.Minute); p.pointer() != before || !strings.Contains(p.state().Error, ".catalog") {
+		pass(time.Minute)
+		if p.pointer() != before || !strings.Contains(p.state().Error, ".catalog") {
 			t.Errorf("the status is %+v", p.state())
 		}
 	})
@@ -566,7 +578,8 @@ func TestUploadsKeepToTheRate(t *testing.T) {
 		r.SetRate(pieceBytes / 10)
 		p := r.part(0)
 		p.write(16 * 10)
-		if pass(40 * time.Second); r.store.Requests(objects.Put) < 4 || r.store.Requests(objects.Put) > 5 {
+		pass(40 * time.Second)
+		if r.store.Requests(objects.Put) < 4 || r.store.Requests(objects.Put) > 5 {
 			t.Errorf("%d pieces in 45 s, at one in 10 s", r.store.Requests(objects.Put))
 		}
 		r.SetRate(1 << 30)

@@ -134,7 +134,8 @@ func (u *Uploader) measure(v *view) error {
 		}
 	}
 	t = u.track(v, func(t *track) {
-		if t.spans, t.waitingSince = spans, cmp.Or(t.waitingSince, time.Now()); spans == nil {
+		t.spans, t.waitingSince = spans, cmp.Or(t.waitingSince, time.Now())
+		if spans == nil {
 			t.waitingSince = time.Time{}
 		}
 	})

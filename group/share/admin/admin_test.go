@@ -93,7 +93,8 @@ func (r *rig) starts(topic string) string {
 	for p := range int32(2) {
 		key := share.Key{Group: "g", TopicPartition: share.TopicPartition{Topic: topics[topic], Partition: p}}
 		result := r.store.Do(r.t.Context(), share.Op{Kind: share.OpSummary, Key: key})[0]
-		if r.is(result.Err, nil); result.State != nil {
+		r.is(result.Err, nil)
+		if result.State != nil {
 			starts = append(starts, result.State.Start)
 		}
 	}
@@ -116,7 +117,8 @@ func TestStatesFollowResetsAndDeletions(t *testing.T) {
 		r.wantStarts("[2 -1]", "[6 -1]")
 
 		found, err := r.DeleteOffsets(t.Context(), "g", []string{"jobs", "other"})
-		if r.is(err, nil); len(found) != 1 || found["jobs"] != topics["jobs"] {
+		r.is(err, nil)
+		if len(found) != 1 || found["jobs"] != topics["jobs"] {
 			t.Errorf("deleted the offsets of %v", found)
 		}
 		r.wantStarts("[]", "[6 -1]")

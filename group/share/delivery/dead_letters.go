@@ -115,7 +115,8 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 	err = replica.Scan(ctx, q.part, q.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
 		var here []share.Batch
 		for _, d := range due {
-			if d.First, d.Last = max(d.First, b.BaseOffset()), min(d.Last, b.LastOffset()); d.Len() > 0 {
+			d.First, d.Last = max(d.First, b.BaseOffset()), min(d.Last, b.LastOffset())
+			if d.Len() > 0 {
 				here = append(here, d)
 			}
 		}

@@ -73,7 +73,8 @@ func (s *Service) enter(x *exchange) error {
 			return err
 		}
 	}
-	if conn := x.Conn; x.Epoch == OpenSession { // a member that opens its session again keeps its locks
+	conn := x.Conn
+	if x.Epoch == OpenSession { // a member that opens its session again keeps its locks
 		ss.unhook()
 		ss.conn, ss.unhook = conn, context.AfterFunc(conn, func() { s.disconnected(ss, conn) })
 		s.sessions[key] = ss

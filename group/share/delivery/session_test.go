@@ -102,7 +102,8 @@ func TestEachPartitionTakesItsTurnAtTheFront(t *testing.T) {
 func TestNewFetchEndsTheWaitOfTheLastOne(t *testing.T) {
 	withSessions(t, func(t *testing.T, s *sessions) {
 		first := s.send("a", OpenSession, &Fetch{}, nil)
-		if s.send("a", 1, nil, nil); first.waiting.Err() != nil {
+		s.send("a", 1, nil, nil)
+		if first.waiting.Err() != nil {
 			t.Fatal("an acknowledgement ended the wait")
 		}
 		if second := s.send("a", 2, &Fetch{}, nil); first.waiting.Err() == nil || second.waiting.Err() != nil {

@@ -110,7 +110,8 @@ func TestShareGroupSettings(t *testing.T) {
 			cl := r.client(kgo.TransactionalID(level))
 			for i := range 3 { // aborted, committed, open
 				r.want(cl.BeginTransaction(), nil)
-				if r.produce(cl, "x"); i < 2 {
+				r.produce(cl, "x")
+				if i < 2 {
 					r.want(cl.EndTransaction(r.Context(), i == 1), nil)
 				}
 			}

@@ -120,7 +120,8 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, er
 	for key, state := range changed {
 		records = append(records, share.StateRecord{Key: key, State: state})
 	}
-	if err = sh.append(records); founding {
+	err = sh.append(records)
+	if founding {
 		sh.founded = sh.end
 	}
 	return results, sh.end, sh.founded, err

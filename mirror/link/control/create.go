@@ -174,7 +174,8 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 		plan.Topics, names = append(plan.Topics, planned), append(names, t.Name)
 	}
 	extras, err := s.o.Extras.Survey(ctx, source.client, m.Settings, names)
-	if plan.MirrorExtras = extras; err != nil {
+	plan.MirrorExtras = extras
+	if err != nil {
 		text := "groups, ACLs and quotas were not counted: " + err.Error()
 		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: text})
 	}

@@ -201,7 +201,8 @@ func explained(refused []private.MirrorNote) (notes []private.MirrorNote) {
 func (p *poller) polled(err error) {
 	p.mu.Lock()
 	failed := p.mu.sourceError != ""
-	if p.mu.sourceError = errorText(err); err == nil {
+	p.mu.sourceError = errorText(err)
+	if err == nil {
 		p.mu.polledAt = time.Now()
 	}
 	p.mu.Unlock()

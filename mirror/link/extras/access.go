@@ -88,13 +88,15 @@ func (c *Copier) record(change metadata.AlterSecurity, err error) {
 		switch r := r.(type) {
 		case metadata.ACL:
 			e.Request, e.ResourceType, e.Resource = "CreateAcls", r.Type.String(), r.Name
-			if e.Detail = acl.Binding(r).String(); deleted {
+			e.Detail = acl.Binding(r).String()
+			if deleted {
 				e.Request = "DeleteAcls"
 			}
 		case metadata.Quota:
 			e.Request, e.ResourceType, e.Resource = "AlterClientQuotas", acl.Cluster.String(), acl.ClusterName
 			who := quota.Describe(quota.Parts(r.Entity))
-			if e.Detail = fmt.Sprintf("%s: set %s=%.15g", who, r.Key, r.Value); deleted {
+			e.Detail = fmt.Sprintf("%s: set %s=%.15g", who, r.Key, r.Value)
+			if deleted {
 				e.Detail = who + ": remove " + r.Key
 			}
 		}

@@ -118,7 +118,8 @@ func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
 	}
 	for tp, o := range g.offsets {
 		old, ok := kept.offsets[tp]
-		if moved = moved || !ok || old.Position != o.Position; ok {
+		moved = moved || !ok || old.Position != o.Position
+		if ok {
 			g.offsets[tp] = old.Next(o.Position)
 		}
 	}

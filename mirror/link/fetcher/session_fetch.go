@@ -44,7 +44,8 @@ func (r *remoteSession) restart() {
 // advance follows a response. The source answers with id 0 while it has no room for a session.
 func (r *remoteSession) advance(id int32) {
 	clear(r.forget)
-	if r.id, r.epoch = id, r.epoch%math.MaxInt32+1; id == 0 {
+	r.id, r.epoch = id, r.epoch%math.MaxInt32+1
+	if id == 0 {
 		r.epoch = 0
 	}
 }
@@ -216,7 +217,8 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	if onlyOld := len(r.Records) > 0 && len(step.Batches) == 0; !onlyOld || !behind {
 		e.succeeded()
 	}
-	if _, was := s.starved[e]; len(r.Records) > 0 || !behind || !log.state.Compacted {
+	_, was := s.starved[e]
+	if len(r.Records) > 0 || !behind || !log.state.Compacted {
 		delete(s.starved, e)
 	} else if !was {
 		s.starved[e] = now

@@ -54,7 +54,8 @@ func (j Job) describeGroups(ctx context.Context) ([]groupops.ConsumerGroup, erro
 		}
 		for _, t := range m.Topics {
 			for _, p := range t.Partitions {
-				if epochs = append(epochs, p.LeaderEpoch); p.Leader < 0 {
+				epochs = append(epochs, p.LeaderEpoch)
+				if p.Leader < 0 {
 					return nil, kerr.CoordinatorNotAvailable
 				}
 			}
@@ -151,7 +152,8 @@ func (j Job) translate(ctx context.Context, r *Row, groups []group) (map[int64]i
 		}
 	}
 	to, exact, err := r.way.Translate(ctx, offsets)
-	if r.Groups = len(offsets); err == nil && !exact {
+	r.Groups = len(offsets)
+	if err == nil && !exact {
 		j.Local.Warn("%s: the replicas are compacted differently, so its groups may read some records again", r)
 	}
 	return to, err

@@ -256,7 +256,8 @@ func (p *Partition) markAndAppend(ctx context.Context, m private.BackMark, recor
 		if err != nil {
 			return 0, err
 		}
-		if p.Mark = stored; stored != m {
+		p.Mark = stored
+		if stored != m {
 			return 0, errOvertaken
 		}
 	}
@@ -323,7 +324,8 @@ func count(ctx context.Context, log rawlog.Log, from, end int64, visit func(int6
 		if !r.Committed() {
 			return
 		}
-		if n++; visit != nil {
+		n++
+		if visit != nil {
 			visit(r.Offset)
 		}
 	})

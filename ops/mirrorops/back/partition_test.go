@@ -123,7 +123,8 @@ func (w *world) killAfter(t *testing.T, steps int, log *rawlogtest.Log) bool {
 	t.Helper()
 	w.steps = steps
 	_, err := w.run(t, log)
-	if w.steps = -1; err != nil && !errors.Is(err, errKilled) {
+	w.steps = -1
+	if err != nil && !errors.Is(err, errKilled) {
 		t.Fatal(err)
 	}
 	return err != nil
@@ -134,7 +135,8 @@ func (w *world) script(t *testing.T) string {
 	var words []string
 	all := rawlogtest.Log{Batches: w.Batches}
 	err := rawlog.NewCursor(&all, 0, w.End).Each(t.Context(), func(r *rawlog.Record) {
-		if words = append(words, string(r.Key)); r.Value != nil {
+		words = append(words, string(r.Key))
+		if r.Value != nil {
 			words[len(words)-1] += "=" + string(r.Value)
 		}
 	})

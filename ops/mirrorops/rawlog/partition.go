@@ -85,7 +85,8 @@ func passing(err error) bool {
 
 // Demand makes later calls wait for a leader of at least this epoch.
 func (p *Partition) Demand(epoch int32) {
-	if p.minEpoch = epoch; p.Epoch < epoch {
+	p.minEpoch = epoch
+	if p.Epoch < epoch {
 		p.leader = -1
 	}
 }

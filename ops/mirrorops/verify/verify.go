@@ -150,7 +150,8 @@ func (c *Check) compare(ctx context.Context) error {
 	r, keys := &c.result, newKeys(c.maxKeys)
 	var early, lastEarly int64 // records that the copy has deleted too early, and the last of them
 	start, err := c.walk(ctx, func(s step) {
-		switch one := s.either(); {
+		one := s.either()
+		switch {
 		case s.source != nil && s.copy != nil:
 			c.compareRecords(s.source, s.copy)
 		case s.trimmed:

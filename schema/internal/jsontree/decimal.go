@@ -54,7 +54,8 @@ func (d Decimal) Scaled(scale, maxDigits int) (*big.Int, bool) {
 	if d.Sign == 0 {
 		return new(big.Int), true
 	}
-	if d.Exponent += int64(scale); !d.IsInteger() || d.magnitude() > int64(maxDigits) {
+	d.Exponent += int64(scale)
+	if !d.IsInteger() || d.magnitude() > int64(maxDigits) {
 		return nil, false
 	}
 	n, ok := new(big.Int).SetString(d.Digits+strings.Repeat("0", int(d.Exponent)), 10)

@@ -207,14 +207,16 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input string) {
 		r := newRegistry(t)
 		for line := range strings.SplitSeq(input, "\n") {
-			if key, value, _ := strings.Cut(line, "="); strings.HasPrefix(line, "{") {
+			key, value, _ := strings.Cut(line, "=")
+			if strings.HasPrefix(line, "{") {
 				r.foreign(key, value)
 			} else if a := r.call(line); a.Status >= 500 {
 				t.Fatalf("%s: %s", line, a.Body)
 			}
 		}
 		want := r.everything()
-		if r.compact(0); r.everything() != want {
+		r.compact(0)
+		if r.everything() != want {
 			t.Fatalf("after a restart:\n%s\nbefore:\n%s", r.everything(), want)
 		}
 	})

@@ -89,7 +89,8 @@ func TestEveryRouteChecksItsRight(t *testing.T) {
 				t.Errorf("%s wrote without its right", line)
 			}
 			r.grant(row.need)
-			if r.want(line, "…"); row.without != "" && string(r.call(line).Body) == row.without {
+			r.want(line, "…")
+			if row.without != "" && string(r.call(line).Body) == row.without {
 				t.Errorf("%s lists nothing", line)
 			}
 		}

@@ -85,7 +85,8 @@ func (v View) Authorize(c Change) (Change, Need, error) {
 	case c.Kind.deletes():
 		var d Decision
 		d, err = v.State.decide(c)
-		if c.Expected = d.Result; err == nil && c.Kind == DeleteVersion {
+		c.Expected = d.Result
+		if err == nil && c.Kind == DeleteVersion {
 			c.Version = d.Result.Versions[0]
 		}
 	}

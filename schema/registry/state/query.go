@@ -271,7 +271,8 @@ func (s *State) Find(subject string, f schema.Frame) (resolved string, version i
 	resolved = s.resolve(subject)
 	for _, e := range slices.Backward(s.versions(resolved, true)) {
 		if f.ByGUID && e.guid == f.GUID || !f.ByGUID && e.id == f.ID {
-			if version, deleted = e.version, e.deleted.Load(); !deleted {
+			version, deleted = e.version, e.deleted.Load()
+			if !deleted {
 				break
 			}
 		}

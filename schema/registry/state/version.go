@@ -93,7 +93,8 @@ func (s Schema) guid() [16]byte {
 
 // attachedBytes is the size of the references, the metadata and the rules.
 func (s Schema) attachedBytes() int {
-	if s.Type, s.Text = "", ""; s.References == nil && s.Metadata == nil && s.RuleSet == nil {
+	s.Type, s.Text = "", ""
+	if s.References == nil && s.Metadata == nil && s.RuleSet == nil {
 		return 0
 	}
 	return len(JSON(s))

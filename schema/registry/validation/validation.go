@@ -78,7 +78,8 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 		key:   side{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
 		value: side{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
 	}
-	if c.state, c.due = r.Current(); c.payload {
+	c.state, c.due = r.Current()
+	if c.payload {
 		c.claimed = payloadBytes
 	}
 	return c
@@ -95,7 +96,8 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 	if c.caughtUp || c.failure != nil {
 		return false
 	}
-	if err := c.registry.CatchUp(ctx, !c.due); !c.due { // a failed refresh leaves the older copy
+	err := c.registry.CatchUp(ctx, !c.due)
+	if !c.due { // a failed refresh leaves the older copy
 		c.caughtUp, c.failure = err == nil, err
 	}
 	c.state, _ = c.registry.Current()
@@ -209,7 +211,8 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 func (c *Check) find(s *side, f schema.Frame) (err error) {
 	s.known, s.parsed = false, nil
 	var v state.Version
-	switch view := (state.View{State: c.state}); {
+	view := (state.View{State: c.state})
+	switch {
 	case c.state == nil:
 		return c.miss("the registry is not loaded")
 	case s.Strategy == config.TopicNameStrategy:

@@ -25,7 +25,8 @@ type lagging struct {
 func (l *lagging) Current() (*state.State, bool) { return l.copy, l.due }
 
 func (l *lagging) CatchUp(context.Context, bool) error {
-	if l.catchUps++; l.down == nil {
+	l.catchUps++
+	if l.down == nil {
 		l.copy = l.leader
 	}
 	return l.down
@@ -47,7 +48,8 @@ func registry(t *testing.T) (s *state.State, guid []byte) {
 		if err != nil || refusal != nil {
 			t.Fatal(err, refusal)
 		}
-		if s.Apply(d.Records...); guid == nil {
+		s.Apply(d.Records...)
+		if guid == nil {
 			guid, _ = hex.DecodeString("01" + strings.ReplaceAll(d.Result.Version.GUID, "-", ""))
 		}
 	}

@@ -180,7 +180,8 @@ func TestOnlyDecidedTransactionsAreCommitted(t *testing.T) {
 		x, _ := point.Image.Txn(outcome)
 		point.Image = apply(t, point.Image,
 			metadata.AddToTxn{ID: outcome, Revision: x.Revision, Partitions: []metadata.TxnPartition{{Topic: ordersID}}})
-		if x, _ = point.Image.Txn(outcome); outcome != "ongoing" {
+		x, _ = point.Image.Txn(outcome)
+		if outcome != "ongoing" {
 			point.Image = apply(t, point.Image,
 				metadata.PrepareTxn{ID: outcome, Revision: x.Revision, Commit: outcome != "abort"})
 		}

@@ -123,7 +123,8 @@ func (s Source) Part(topic uuid.UUID, partition int32) Part {
 		p.Later.Start = p.Later.Pointer.Start
 	}
 	p.Broken = p.Later.Start > p.Cut.End
-	if p.Later.Start = p.Cut.End; p.Broken || p.Later.End < p.Cut.End {
+	p.Later.Start = p.Cut.End
+	if p.Broken || p.Later.End < p.Cut.End {
 		p.Later.End = p.Cut.End
 	}
 	return p

@@ -121,7 +121,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	request, answer := r.Clone(r.Context()), httptest.NewRecorder()
 	request.Body = io.NopCloser(bytes.NewReader(body))
 	err = s.Do(r.Context(), describe(r), func() int64 {
-		if s.s3.ServeHTTP(answer, request); answer.Code >= http.StatusMultipleChoices {
+		s.s3.ServeHTTP(answer, request)
+		if answer.Code >= http.StatusMultipleChoices {
 			return 0
 		}
 		return int64(len(body) + answer.Body.Len())

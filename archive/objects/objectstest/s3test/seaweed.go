@@ -77,7 +77,8 @@ func startSeaweed(t testing.TB, program string) (addr string) {
 	}
 	t.Cleanup(func() {
 		_, _, _ = cmd.Process.Kill(), cmd.Wait(), log.Close()
-		if text, _ := os.ReadFile(log.Name()); t.Failed() {
+		text, _ := os.ReadFile(log.Name())
+		if t.Failed() {
 			t.Logf("log of SeaweedFS:\n%s", text[max(0, len(text)-2000):])
 		}
 	})

@@ -19,7 +19,8 @@ func TestTheBarCountsBytesWhereTheyAreKnown(t *testing.T) {
 	}{{0, false, " 25%"}, {500, true, " 50%"}, {0, true, " 99%"}} {
 		now = now.Add(time.Minute)
 		out.Reset()
-		if bar.Show(1, 4, func() (int64, bool) { return c.left, c.known }); !strings.Contains(out.String(), c.want) {
+		bar.Show(1, 4, func() (int64, bool) { return c.left, c.known })
+		if !strings.Contains(out.String(), c.want) {
 			t.Errorf("%+v: %s", c, out.String())
 		}
 	}

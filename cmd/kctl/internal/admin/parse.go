@@ -95,7 +95,8 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 		{"partitions", func(n int) { t.NumPartitions = int32(n) }, 1 << 24},
 		{"replication-factor", func(n int) { t.ReplicationFactor = int16(n) }, 1<<15 - 1},
 	} {
-		if n := c.Int(f.name); c.IsSet(f.name) {
+		n := c.Int(f.name)
+		if c.IsSet(f.name) {
 			if n < 1 || n > f.most {
 				return t, exit.Usagef("--%s is at least 1", f.name)
 			}

@@ -57,7 +57,8 @@ func connected[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T,
 func checkLine(c *cli.Context) error {
 	least, most := 0, 0
 	if usage := c.Command.ArgsUsage; usage != "" {
-		if most = 1; usage[0] != '[' {
+		most = 1
+		if usage[0] != '[' {
 			least = 1
 		}
 	}

@@ -192,7 +192,8 @@ func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r 
 	ended, err := follow(s, c, cluster, r.ID)
 	news := slices.DeleteFunc(ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
 	sayNotes(s, news)
-	if r.Notes = append(r.Notes, news...); err != nil {
+	r.Notes = append(r.Notes, news...)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.Context, cluster.Timeout)

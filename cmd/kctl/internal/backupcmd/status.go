@@ -112,7 +112,8 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 		return &status, &exit.Error{Status: exit.NotFound, Text: "no controller reports a restore to wait for"}
 	case c.Bool("wait"):
 		ended, err := follow(s, c, cluster, r.ID)
-		if sayNotes(s, ended.Notes); err != nil {
+		sayNotes(s, ended.Notes)
+		if err != nil {
 			return nil, err
 		}
 		if status, err = cluster.Status(c.Context); err != nil {

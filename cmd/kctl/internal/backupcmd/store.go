@@ -131,7 +131,8 @@ func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []ch
 		}
 		for _, step := range k.Steps {
 			r := checked{k.Broker, k.Store, step}
-			if rows = append(rows, r); r.result() != "ok" {
+			rows = append(rows, r)
+			if r.result() != "ok" {
 				failed = append(failed, k.Broker)
 			}
 			if step.Permission != "" && !slices.Contains(missing, step.Permission) {

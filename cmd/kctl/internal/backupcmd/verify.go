@@ -66,10 +66,12 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 			err = nil
 			continue
 		}
-		if sayNotes(s, r.Problems); err != nil {
+		sayNotes(s, r.Problems)
+		if err != nil {
 			return rows, err
 		}
-		if rows = append(rows, r); len(r.Problems) > 0 {
+		rows = append(rows, r)
+		if len(r.Problems) > 0 {
 			damaged++
 		}
 	}

@@ -38,7 +38,8 @@ func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (lea
 	led := 0
 	for _, b := range cluster.Brokers {
 		own := slices.DeleteFunc(slices.Clone(spans), func(s recordio.Span) bool { return s.Log.Leader != b.NodeID })
-		if led += len(own); len(own) > 0 && len(cluster.Topics) == 1 {
+		led += len(own)
+		if len(own) > 0 && len(cluster.Topics) == 1 {
 			addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 			leaders = append(leaders, leader{addr, topic, cluster.Topics[0].TopicID, own})
 		}
@@ -74,7 +75,8 @@ func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire)
 	w := &wire{conn: conn, timeout: l.Timeout, formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID(id))}
 	var offered kmsg.ApiVersionsResponse
 	err = w.ask(&kmsg.ApiVersionsRequest{}, &offered)
-	if w.versions = offered.ApiKeys; err == nil && len(logins) > 0 {
+	w.versions = offered.ApiKeys
+	if err == nil && len(logins) > 0 {
 		err = w.logIn(ctx, addr, logins[0])
 	}
 	if err == nil {

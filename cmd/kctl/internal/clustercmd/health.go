@@ -55,7 +55,8 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 		var reasons, shown []health.Finding
 		if err == nil {
 			reasons = healthReasons(sn, c.Int("brokers"))
-			if shown = reasons; !c.Bool("wait") {
+			shown = reasons
+			if !c.Bool("wait") {
 				shown = withOtherFindings(ctx, l, sn, reasons)
 			}
 		}
@@ -140,7 +141,8 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 			lines = append(lines, []string{indent + f.ID, text, f.Fix})
 			continue
 		}
-		if fmt.Fprintln(w, ui.Wrap(indent+f.ID+"  ", text, width)); f.Advice() != "" {
+		fmt.Fprintln(w, ui.Wrap(indent+f.ID+"  ", text, width))
+		if f.Advice() != "" {
 			fmt.Fprintln(w, ui.WrapFix(indent+"  FIX  ", f.Advice(), width))
 		}
 	}

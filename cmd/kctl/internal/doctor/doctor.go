@@ -129,7 +129,8 @@ func Command(s *ui.Session) *cli.Command {
 			}
 			found, err := runDoctor(s, c)
 			for i, f := range found {
-				if fmt.Fprint(s.Out, paragraph(f, ui.ReportWidth(s))); i+1 == len(found) || !found[i+1].Below() {
+				fmt.Fprint(s.Out, paragraph(f, ui.ReportWidth(s)))
+				if i+1 == len(found) || !found[i+1].Below() {
 					fmt.Fprintln(s.Out)
 				}
 			}

@@ -66,7 +66,8 @@ func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set ma
 	}
 	q := ops.Quota{Entity: e, Values: map[string]float64{}}
 	for _, key := range unset {
-		if q.Values[key] = 0; have[key] == 0 {
+		q.Values[key] = 0
+		if have[key] == 0 {
 			return toolError("Invalid config(s): %s", key)
 		}
 	}

@@ -27,7 +27,8 @@ func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	}}
 	for _, p := range g.Partitions {
 		if p.Committed == nil { // scripts parse this table, so it stays as Kafka's: no lag without an offset
-			if p.Lag = nil; p.Member == nil {
+			p.Lag = nil
+			if p.Member == nil {
 				continue
 			}
 		}

@@ -84,7 +84,8 @@ func (d *javaDump) file(path string) error {
 		if e.Batch != nil && e.Pos+int64(e.Batch.Size()) > d.maxBytes {
 			return errDumpedEnough
 		}
-		if entries++; damage == nil {
+		entries++
+		if damage == nil {
 			damage = e.Bad
 		}
 		if checkOnly {

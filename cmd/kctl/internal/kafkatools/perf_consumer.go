@@ -72,7 +72,8 @@ func runConsumerPerf(a *aliasCall) error {
 		return err
 	}
 	defer l.Close()
-	if head := "start.time, end.time"; !a.has("hide-header") {
+	head := "start.time, end.time"
+	if !a.has("hide-header") {
 		if a.has("show-detailed-stats") {
 			head = "time, threadId"
 		}

@@ -62,7 +62,8 @@ func runLatency(a *aliasCall) error {
 		if err := roundTrip(a.ctx, l, payload(i), i == 0); err != nil {
 			return err
 		}
-		if stats.add(sent, time.Now(), 0); i%1000 == 0 {
+		stats.add(sent, time.Now(), 0)
+		if i%1000 == 0 {
 			a.print("%d\t%f", i, 1000*stats.last.Sub(sent).Seconds())
 		}
 	}

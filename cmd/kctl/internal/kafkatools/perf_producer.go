@@ -219,12 +219,14 @@ func (p *producerPerf) send(cl *kgo.Client) error {
 			check(pacer.Wait(ctx, 0))
 			sent, steady := time.Now(), next >= p.warmup
 			cl.Produce(ctx, kgo.SliceRecord(p.payload(next)), func(r *kgo.Record, err error) {
-				if check(err); ctx.Err() == nil {
+				check(err)
+				if ctx.Err() == nil {
 					p.acknowledged(sent, len(r.Value), steady)
 				}
 			})
 		}
-		if check(cl.Flush(ctx)); inTxn && ctx.Err() == nil {
+		check(cl.Flush(ctx))
+		if inTxn && ctx.Err() == nil {
 			check(cl.EndTransaction(ctx, kgo.TryCommit))
 		}
 	}
@@ -238,7 +240,8 @@ func (p *producerPerf) acknowledged(sent time.Time, size int, steady bool) {
 		p.steady.add(sent, now, size)
 	}
 	w := &p.window
-	if w.add(sent, now, size); now.Sub(w.first) >= p.report {
+	w.add(sent, now, size)
+	if now.Sub(w.first) >= p.report {
 		records, mb := w.rates()
 		p.print("%d records sent, %.1f records/sec (%.2f MB/sec), %.1f ms avg latency, %.1f ms max latency.",
 			w.latency.Count(), records, mb, w.meanMillis(), w.millis(1))

@@ -77,7 +77,8 @@ func showLogDirIDs(a *aliasCall, b *config.Broker) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = toolError("%s is not formatted.", dir)
 		}
-		if problems = append(problems, err); err == nil {
+		problems = append(problems, err)
+		if err == nil {
 			a.print("Found log directory:\n  %s\n\nFound metadata: {cluster.id=%s, directory.id=%s, node.id=%d, version=%d}\n", dir, m.ClusterID,
 				m.DirectoryID, m.NodeID, m.Version)
 		}

@@ -47,7 +47,8 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 		if g.Topology == nil {
 			return toolError("group %s is no longer a streams group", g.ID)
 		}
-		if topics[g.ID] = a.values["input-topic"]; a.has("all-input-topics") {
+		topics[g.ID] = a.values["input-topic"]
+		if a.has("all-input-topics") {
 			topics[g.ID] = g.Topology.Sources
 		}
 		internal = append(internal, slices.DeleteFunc(g.Topology.Internal, func(name string) bool {

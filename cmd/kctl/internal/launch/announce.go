@@ -54,10 +54,12 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 		}
 	}
 	if a, open := n.HTTPAddr().(*net.TCPAddr); open {
-		if b.http = a.String(); a.IP.IsUnspecified() {
+		b.http = a.String()
+		if a.IP.IsUnspecified() {
 			b.http = "localhost:" + strconv.Itoa(a.Port)
 		}
-		if b.httpURL = "http://" + b.http; c.HTTPS() {
+		b.httpURL = "http://" + b.http
+		if c.HTTPS() {
 			b.httpURL = "https://" + net.JoinHostPort(certifiedHost(c, c.HTTPAddr, a), strconv.Itoa(a.Port))
 		}
 	}
@@ -151,7 +153,8 @@ func (b banner) writeJSON(w io.Writer) {
 func typedName(argv0 string, executable func() (string, error)) string {
 	if strings.HasPrefix(filepath.Base(argv0), "kafka-") {
 		path, err := executable()
-		if argv0 = path; err != nil {
+		argv0 = path
+		if err != nil {
 			return "kctl"
 		}
 	}

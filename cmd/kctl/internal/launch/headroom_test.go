@@ -22,7 +22,8 @@ func TestHeadroomIsGivenOnceAndTakenBack(t *testing.T) {
 		if got := percent(); got != c.during || len(ends) != 1 {
 			t.Fatalf("GOGC=%d becomes %d, %d times", c.usual, got, len(ends))
 		}
-		if ends[0](); percent() != c.usual {
+		ends[0]()
+		if percent() != c.usual {
 			t.Errorf("GOGC=%d ends as %d", c.usual, percent())
 		}
 	}

@@ -64,7 +64,8 @@ func resolveRootsLinks(path string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if rest = target + "/" + rest; filepath.IsAbs(target) {
+		rest = target + "/" + rest
+		if filepath.IsAbs(target) {
 			resolved = "/"
 		}
 	}

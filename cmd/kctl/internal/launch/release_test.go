@@ -34,7 +34,8 @@ func TestMemoryIsReleasedOnceAfterEachGrowth(t *testing.T) {
 		})
 	}
 	cancel()
-	if <-ended; repeated.Load() {
+	<-ended
+	if repeated.Load() {
 		t.Error("released without growth")
 	}
 	runtime.KeepAlive(kept)

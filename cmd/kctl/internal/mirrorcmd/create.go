@@ -157,7 +157,8 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 	p := &plan{name: name, source: settings[dial.Bootstrap], status: cmdline.Status(dry)}
 	p.MirrorPlan, err = m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
 	if err != nil {
-		if p.status = "failed"; len(p.Topics) == 0 {
+		p.status = "failed"
+		if len(p.Topics) == 0 {
 			p = nil
 		}
 		return p, err

@@ -274,7 +274,8 @@ func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 		if err := errors.Join(err, s.Flush()); err != nil {
 			return err
 		}
-		if last = now; !tick.Sleep(c.Context.Done(), watchInterval) {
+		last = now
+		if !tick.Sleep(c.Context.Done(), watchInterval) {
 			return c.Context.Err()
 		}
 	}

@@ -96,7 +96,8 @@ func sumUp(s *ui.Session, name string, rows []verify.Row) error {
 		records += r.Records
 		verdicts[r.Verdict]++
 	}
-	switch advice := "`kctl mirror status " + name + "` shows lag and failures"; {
+	advice := "`kctl mirror status " + name + "` shows lag and failures"
+	switch {
 	case verdicts[verify.Different] > 0:
 		return &exit.Error{
 			Status: exit.Unhealthy, Advice: advice,

@@ -141,11 +141,13 @@ func checkOffsetHeadings(t *textfile.Table, warn textfile.Warn) error {
 
 func offsetOfRow(columns []string, row textfile.Row) (groupops.SavedOffset, error) {
 	o := groupops.SavedOffset{LeaderEpoch: -1, Line: row.Line}
-	if n := len(row.Cells); columns == nil {
+	n := len(row.Cells)
+	if columns == nil {
 		if n < 3 || n > len(savedColumns) {
 			return o, errors.New(wantOffsets)
 		}
-		if columns = savedColumns; n == 3 {
+		columns = savedColumns
+		if n == 3 {
 			columns = savedColumns[1:]
 		}
 	}

@@ -20,7 +20,8 @@ func Report[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *c
 			return PrintSchema(p, columns)
 		}
 		result, failure := find(s, c)
-		switch p.Single = true; {
+		p.Single = true
+		switch {
 		case result == nil:
 		case p.IsTable() && text != nil:
 			err = text(s, p, *result)

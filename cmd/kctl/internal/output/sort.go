@@ -38,7 +38,8 @@ func sortColumn[T any](cols []Column[T], word string) (Column[T], error) {
 		if c.Key == name || heading == name {
 			return c, nil
 		}
-		if keys = append(keys, c.Key); strings.HasPrefix(c.Key, name) || strings.HasPrefix(heading, name) {
+		keys = append(keys, c.Key)
+		if strings.HasPrefix(c.Key, name) || strings.HasPrefix(heading, name) {
 			begun = append(begun, c)
 		}
 	}
@@ -99,7 +100,8 @@ func order(values []any, reverse bool) []int {
 		if a.kind == number {
 			c = b.number.Cmp(a.number)
 		}
-		if c = cmp.Or(c, a.index-b.index); reverse {
+		c = cmp.Or(c, a.index-b.index)
+		if reverse {
 			return -c
 		}
 		return c

@@ -96,7 +96,8 @@ func asCall(arg parse.Node) parse.Node {
 	if !slices.Contains(numberMethods, name) {
 		return arg
 	}
-	if *names = (*names)[:last]; last == 0 {
+	*names = (*names)[:last]
+	if last == 0 {
 		arg = rest
 	}
 	quoted := &parse.StringNode{Quoted: `"` + name + `"`, Text: name}

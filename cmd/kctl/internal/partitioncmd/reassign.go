@@ -248,7 +248,8 @@ func (m *mover) carryOut(ctx context.Context, plan partitionops.Plan, wait bool)
 		return nil
 	case !m.c.Bool("yes"):
 		partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
-		if m.dryRun = &plan; m.c.Bool("detailed-exitcode") {
+		m.dryRun = &plan
+		if m.c.Bool("detailed-exitcode") {
 			return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}
 		}
 		return nil
@@ -303,7 +304,8 @@ func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.Rep
 	err := partitionops.WaitForMoves(ctx, l.Ops(), moves, func(left int) {
 		bar.Show(len(moves)-left, len(moves), func() (int64, bool) { return partitionops.BytesLeft(ctx, l.Ops(), moves) })
 	})
-	if bar.End(); errors.Is(err, context.Canceled) {
+	bar.End()
+	if errors.Is(err, context.Canceled) {
 		l.Session.Say("the moves go on; `kctl partition reassign --status` lists them")
 	}
 	return err

@@ -46,10 +46,12 @@ func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 	if ch.filter.Where, err = recordops.ParseConditions(c.String("where")); err != nil {
 		return ch, exit.About("--where", err)
 	}
-	if ch.filter.Text = recordops.NewText(c.String("text")); c.IsSet("key") {
+	ch.filter.Text = recordops.NewText(c.String("text"))
+	if c.IsSet("key") {
 		ch.filter.Key, ch.placing = recordops.NewKey(c.String("key")), !c.IsSet("partitions")
 	}
-	if ch.decode = (terminal || c.IsSet("registry")) && c.String("output") != "hex"; c.IsSet("decode") {
+	ch.decode = (terminal || c.IsSet("registry")) && c.String("output") != "hex"
+	if c.IsSet("decode") {
 		ch.decode = c.Bool("decode")
 	}
 	if ch.decode && c.String("output") == "hex" {

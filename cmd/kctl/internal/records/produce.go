@@ -190,7 +190,8 @@ func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 	if q.schemas, err = schemaChoice(c); err != nil {
 		return q, err
 	}
-	if q.defaults = new(kgo.Record); c.IsSet("key") {
+	q.defaults = new(kgo.Record)
+	if c.IsSet("key") {
 		q.defaults.Key = []byte(c.String("key"))
 	}
 	if q.fill, err = recordFiller(c, q.defaults, s.Now(), s.Warn); err != nil {

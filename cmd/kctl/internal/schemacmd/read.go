@@ -84,7 +84,8 @@ func (r registry) versions(ctx context.Context, subject string, deleted bool) (r
 	for _, n := range all {
 		status := "live"
 		if !slices.Contains(live, n) {
-			if status = "deleted"; !deleted {
+			status = "deleted"
+			if !deleted {
 				continue
 			}
 		}

@@ -107,7 +107,8 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 		if now.Settings, err = r.Settings(ctx, subject); err != nil || !sets && (!reset || !now.Own) {
 			return now, err
 		}
-		switch now.status = cmdline.Status(c.Bool("dry-run")); {
+		now.status = cmdline.Status(c.Bool("dry-run"))
+		switch {
 		case c.Bool("dry-run") && reset:
 			s.Say("these settings would be removed")
 			return now, r.CheckWritable(ctx, subject)
@@ -163,7 +164,8 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 		if err != nil || mode == "" && (!c.Bool("reset") || !now.Own) {
 			return now, err
 		}
-		switch now.status = cmdline.Status(c.Bool("dry-run")); {
+		now.status = cmdline.Status(c.Bool("dry-run"))
+		switch {
 		case c.Bool("dry-run") && mode == "":
 			s.Say("this mode would be removed")
 			err = r.CheckOwned(ctx)

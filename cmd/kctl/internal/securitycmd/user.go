@@ -204,7 +204,8 @@ func storePassword(s *ui.Session, c *cli.Context, u userRow, store func(userRow,
 	if u.credentials, err = wantedCredentials(c, u.credentials); err != nil {
 		return nil, err
 	}
-	if u.status = "planned"; c.Bool("dry-run") {
+	u.status = "planned"
+	if c.Bool("dry-run") {
 		return []userRow{u}, nil
 	}
 	password, err := newPassword(s, c)
@@ -243,7 +244,8 @@ func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if u.credentials == nil {
 			return nil, notFound(c, "user", "there is no user "+u.name)
 		}
-		if u.status = "planned"; c.Bool("dry-run") {
+		u.status = "planned"
+		if c.Bool("dry-run") {
 			return []userRow{u}, nil
 		}
 		if err := s.Confirm(c, []string{"user " + u.name + " will no longer be able to log in"}, u.name); err != nil {

@@ -119,7 +119,8 @@ func refuseTrim(t kmsg.MetadataResponseTopic, policy string) error {
 func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[ops.TopicPartition]int64) {
 	var whole, partial int64
 	for _, r := range rows {
-		switch size := sizes[ops.TopicPartition{Topic: r.topic, Partition: r.partition}]; {
+		size := sizes[ops.TopicPartition{Topic: r.topic, Partition: r.partition}]
+		switch {
 		case r.newStart == r.start:
 		case r.newStart >= r.end:
 			whole += size

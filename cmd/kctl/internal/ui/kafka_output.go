@@ -75,7 +75,8 @@ func jsonLines(text []byte) string {
 	var found []string
 	n := 0
 	for line := range bytes.Lines(text) {
-		if n++; bytes.HasPrefix(line, []byte("{")) && len(found) < 2 {
+		n++
+		if bytes.HasPrefix(line, []byte("{")) && len(found) < 2 {
 			found = append(found, fmt.Sprint("line ", n))
 		}
 	}
