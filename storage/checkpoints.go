@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -119,9 +120,9 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 
 // writeRoot replaces a file in the root of a directory. On a full disk it deletes the ballast for it.
 func (dir *directory) writeRoot(name string, b []byte) error {
-	err := files.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	err := vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	if files.IsDiskFull(err) && dir.dropBallast() {
-		err = files.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
+		err = vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -57,7 +58,7 @@ func (dir *directory) writeTopicID(r OpenRequest, together bool) error {
 	path := filepath.Join(dir.path, r.TopicPartition.String(), files.PartitionMetadataFile)
 	content := files.PartitionMetadata{TopicID: r.TopicID}.Encode()
 	if !together {
-		return files.Replace(dir.fs, path, content) // the first segment makes the name durable
+		return vfs.Replace(dir.fs, path, content) // the first segment makes the name durable
 	}
 	err := files.WriteUnsynced(dir.fs, path, content)
 	if err != nil {

@@ -36,7 +36,7 @@ func (r *rig) must(errs ...error) {
 func (r *rig) edit(path string, change func([]byte) []byte) {
 	r.t.Helper()
 	p, err := files.ReadIfExists(r.disk, path)
-	r.must(err, files.WriteSynced(r.disk, path, change(p)))
+	r.must(err, vfs.WriteSynced(r.disk, path, change(p)))
 }
 
 func (r *rig) shorten(path string, by int) {
@@ -330,7 +330,7 @@ func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
 			r.must(s.Write(r.disk, "/d"))
 		},
 		"Kafka": func(r *rig, _ dirstate.StartRecord) {
-			r.must(files.WriteAtomic(r.disk, "/d/"+files.HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
+			r.must(vfs.WriteAtomic(r.disk, "/d/"+files.HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -167,7 +167,7 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 	r.fill(r.log(d, orders, 1), 10)
 	r.kill()
 	for name, text := range old {
-		if err := files.WriteAtomic(r.disk, "/d/"+name, []byte(text)); err != nil {
+		if err := vfs.WriteAtomic(r.disk, "/d/"+name, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -180,10 +180,10 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *rig) error{
 		func(r *rig) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
 		func(r *rig) error {
-			return files.WriteAtomic(r.disk, "/d/"+dirstate.KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
+			return vfs.WriteAtomic(r.disk, "/d/"+dirstate.KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
 		},
 		func(r *rig) error {
-			return files.WriteAtomic(r.disk, "/d/"+files.RecoveryPointFile, []byte("0\n1\norders 0 11\n"))
+			return vfs.WriteAtomic(r.disk, "/d/"+files.RecoveryPointFile, []byte("0\n1\norders 0 11\n"))
 		},
 	} {
 		r := newRig(t, 1)
@@ -329,7 +329,7 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 	if _, err := r.tryStart(); !errors.As(err, &empty) {
 		t.Errorf("only the empty one: %v", err)
 	}
-	if err := files.WriteAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
+	if err := vfs.WriteAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
 		t.Fatal(err)
 	}
 	r.close(r.start())
@@ -352,7 +352,7 @@ func TestCopiedDirectoryIsOffline(t *testing.T) {
 	r := newRig(t, 1, "/a")
 	r.close(r.start())
 	if err := errors.Join(r.disk.MkdirAll("/b", 0o755),
-		files.WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
+		vfs.WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
 		t.Fatal(err)
 	}
 	r.o.Paths = []string{"/a", "/b"}

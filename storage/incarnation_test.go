@@ -8,7 +8,6 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
-	"github.com/karstlog/karst/storage/files"
 )
 
 func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
@@ -92,7 +91,7 @@ func TestRunsBeforeALostDirectoryAreNotKnown(t *testing.T) {
 		}, []string{"/a", "/elsewhere"}, false},
 		"removed": {func(*testing.T, *vfs.Mem) {}, []string{"/a"}, true},
 		"replaced": {func(t *testing.T, disk *vfs.Mem) {
-			if err := errors.Join(disk.RemoveAll("/b"), disk.MkdirAll("/b", 0o755), files.WriteAtomic(disk, "/b/"+newFile, nil)); err != nil {
+			if err := errors.Join(disk.RemoveAll("/b"), disk.MkdirAll("/b", 0o755), vfs.WriteAtomic(disk, "/b/"+newFile, nil)); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"/a", "/b"}, true},

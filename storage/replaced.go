@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -82,7 +83,7 @@ func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 // is an ordinary stray after the next start.
 func (e *env) keepReplaced(s *slot, path string) {
 	note := fmt.Appendf(nil, "%s %d\n", s.tp, s.replacedAt)
-	if err := files.WriteAtomic(s.dir.fs, filepath.Join(path, replacedFile), note); err != nil {
+	if err := vfs.WriteAtomic(s.dir.fs, filepath.Join(path, replacedFile), note); err != nil {
 		e.o.Logger.Warn("cannot record why a log was set aside", "dir", path, "err", err)
 	}
 	e.replaced.add(s.tp, replacedLog{s.dir, path, s.replacedAt})

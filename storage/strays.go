@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -99,7 +100,7 @@ func (dir *directory) strayAge(path string) time.Duration {
 	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
 		return now.Sub(time.UnixMilli(ms))
 	}
-	if err := files.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
+	if err := vfs.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
 		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", path, "err", err)
 	}
 	return 0

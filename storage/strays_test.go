@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
-	"github.com/karstlog/karst/storage/files"
 )
 
 func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
@@ -28,7 +28,7 @@ func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 		if last, err := d.StrayEnd(s); last.End != 10 || err != nil {
 			t.Errorf("it ends at %+v, %v", last, err)
 		}
-		r.must(files.WriteAtomic(r.disk, filepath.Join(s.Path, dirstate.KeepFile), nil))
+		r.must(vfs.WriteAtomic(r.disk, filepath.Join(s.Path, dirstate.KeepFile), nil))
 		if d.DeleteStray(s, "test") == nil {
 			t.Error("it was deleted although it is kept")
 		}

@@ -141,7 +141,7 @@ func (d *Dir) prepare() error {
 		return err
 	}
 	for dir := d.root; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		_ = d.syncDir(filepath.Dir(dir)) // one that cannot be opened was not made here
+		_ = vfs.SyncDirIfPossible(d.fs, filepath.Dir(dir)) // one that cannot be opened was not made here
 	}
 	entries, err := d.fs.ReadDir(tmp)
 	for _, e := range entries {
@@ -164,19 +164,11 @@ func (d *Dir) publish(tmp, name string) error {
 	}
 	for dir := name; dir != "."; {
 		dir = path.Dir(dir)
-		if err := d.syncDir(d.file(dir)); err != nil {
+		if err := vfs.SyncDirIfPossible(d.fs, d.file(dir)); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func (d *Dir) syncDir(dir string) error {
-	err := d.fs.SyncDir(dir)
-	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
-		err = nil // SMB and some FUSE file systems rename durably, and cannot sync a directory
-	}
-	return err
 }
 
 // Open implements Backend.

@@ -186,20 +186,8 @@ func Save(files vfs.FS, dir string, r Record) error {
 	if err := files.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	path := filepath.Join(dir, recordName)
-	f, err := files.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
-	if err != nil {
+	if err := vfs.WriteAtomic(files, filepath.Join(dir, recordName), b); err != nil {
 		return err
 	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if err := files.Rename(path+".tmp", path); err != nil {
-		return err
-	}
-	return errors.Join(files.SyncDir(dir), files.SyncDir(filepath.Dir(dir)))
+	return files.SyncDir(filepath.Dir(dir)) // dir itself may be new
 }

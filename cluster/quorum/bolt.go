@@ -13,6 +13,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	bberrors "go.etcd.io/bbolt/errors"
+
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // openBolt opens the log's file. It first compacts a file of at least large bytes that is mostly free.
@@ -35,7 +37,7 @@ func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltSt
 	if err := compact(path); err != nil {
 		logger.Warn("the metadata log cannot be compacted and stays as it is", "path", path, "err", err)
 		_ = os.Remove(path + compactSuffix) // opening needs the room; removeUnfinished reports a failure
-	} else if err := syncDir(filepath.Dir(path)); err != nil {
+	} else if err := vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(path)); err != nil {
 		return nil, err
 	}
 	return openBoltStore(path)

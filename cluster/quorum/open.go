@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 const (
@@ -254,38 +254,13 @@ func (q *Quorum) newServerID() error {
 		return err
 	}
 	q.serverID = serverID(q.o.LocalID, dir)
-	if err := writeFile(filepath.Join(q.o.Dir, serverIDName), string(q.serverID)+"\n"); err != nil {
+	if err := vfs.Replace(vfs.OS(), filepath.Join(q.o.Dir, serverIDName), []byte(q.serverID+"\n")); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(q.o.Dir)) // Dir itself may be new
-}
-
-// writeFile replaces a file atomically and durably. It syncs the directory, so other new entries there become durable too.
-func writeFile(path, content string) error {
-	tmp := path + ".tmp"
-	f, err := os.Create(tmp)
-	if err != nil {
+	if err := vfs.SyncDirIfPossible(vfs.OS(), q.o.Dir); err != nil {
 		return err
 	}
-	_, err = f.WriteString(content)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	if err = d.Sync(); errors.Is(err, syscall.EINVAL) { // the file system cannot sync directories
-		err = nil
-	}
-	return errors.Join(err, d.Close())
+	return vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(q.o.Dir)) // Dir itself may be new
 }
 
 // restored is a snapshot; its index is 0 when there is none.

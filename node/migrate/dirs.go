@@ -125,7 +125,7 @@ func BeginCopy(fsys vfs.FS, dir string) (done func() error, err error) {
 			return err
 		}
 		return errors.Join(fsys.Remove(path), fsys.SyncDir(dir))
-	}, files.WriteAtomic(fsys, path, nil)
+	}, vfs.WriteAtomic(fsys, path, nil)
 }
 
 // Imports reports whether a copy of the directories needs the log of a partition.

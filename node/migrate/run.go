@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
-	"github.com/karstlog/karst/storage/files"
 )
 
 const recordsPerCommand = 100
@@ -66,7 +66,7 @@ func (p *Plan) prepareDirs() error {
 		}
 	}
 	for _, stray := range p.o.strays() {
-		if err := files.WriteAtomic(p.o.FS, filepath.Join(stray, dirstate.KeepFile), nil); err != nil {
+		if err := vfs.WriteAtomic(p.o.FS, filepath.Join(stray, dirstate.KeepFile), nil); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"path/filepath"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -44,7 +45,7 @@ func (o Options) saveState(s state) error {
 	if string(b) == "{}" && !s.found { // it only saves work, and a new broker's start need not wait for a sync
 		return files.WriteUnsynced(o.FS, o.statePath(), b)
 	}
-	return files.WriteAtomic(o.FS, o.statePath(), b)
+	return vfs.WriteAtomic(o.FS, o.statePath(), b)
 }
 
 // Done reports whether a broker has finished a start with this data directory, so that no import is due.

@@ -74,7 +74,7 @@ func Add(dir string, users ...User) error {
 	if err != nil {
 		return err
 	}
-	return write(dir, append(text, '\n'))
+	return vfs.WriteUserFile(filepath.Join(dir, FileName), append(text, '\n'), 0o600, 0o755)
 }
 
 func merge(all []User, u User) []User {
@@ -89,26 +89,6 @@ func merge(all []User, u User) []User {
 		into.Credentials = append(others, c)
 	}
 	return all
-}
-
-// write replaces the file atomically. os.CreateTemp gives it mode 0600.
-func write(dir string, text []byte) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(dir, FileName+".*.tmp")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), filepath.Join(dir, FileName)); err != nil {
-		return err
-	}
-	return vfs.OS().SyncDir(dir)
 }
 
 // Read returns the users of the file in dir, or none if there is no file.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -114,7 +115,7 @@ func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
 	history := (&epochList{starts: a.Epochs}).truncateEnd(a.End).truncateStart(a.Start)
 	for _, step := range []func() error{
 		dir.dropAllSnapshots,
-		func() error { return files.WriteAtomic(dir.fs, dir.snapshotPath(a.End), a.Producers) },
+		func() error { return vfs.WriteAtomic(dir.fs, dir.snapshotPath(a.End), a.Producers) },
 		func() error { return files.WriteSealedEpochs(dir.fs, dir.archivedEpochsPath(), history.starts) },
 		func() error { return t.gaps.deleted.set(dir.fs, dir.path, a.Start) },
 		func() error { return t.gaps.archived.raise(dir.fs, dir.path, a.End) },

@@ -151,11 +151,11 @@ func (w *outputWriter) complete(o *outputSegment, written time.Time) error {
 	s.hasAborted.Store(len(o.aborted) > 0)
 	s.created = written.UnixMilli()
 	err := errors.Join(
-		files.WriteSynced(fsys, s.stem+files.SuffixIndex+files.SuffixCleaned, files.EncodeOffsets(nil, o.x.offsets.view())),
-		files.WriteSynced(fsys, s.stem+files.SuffixTime+files.SuffixCleaned, files.EncodeTimes(nil, o.x.times.view())),
+		vfs.WriteSynced(fsys, s.stem+files.SuffixIndex+files.SuffixCleaned, files.EncodeOffsets(nil, o.x.offsets.view())),
+		vfs.WriteSynced(fsys, s.stem+files.SuffixTime+files.SuffixCleaned, files.EncodeTimes(nil, o.x.times.view())),
 	)
 	if len(o.aborted) > 0 {
-		err = errors.Join(err, files.WriteSynced(fsys, s.stem+files.SuffixTxn+files.SuffixCleaned, files.EncodeTxns(nil, o.aborted)))
+		err = errors.Join(err, vfs.WriteSynced(fsys, s.stem+files.SuffixTxn+files.SuffixCleaned, files.EncodeTxns(nil, o.aborted)))
 	}
 	if written.UnixMilli() > 0 {
 		err = errors.Join(err, fsys.SetModTime(s.path+files.SuffixCleaned, written))

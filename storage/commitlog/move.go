@@ -134,7 +134,7 @@ func (m *Move) copyAborted(s *segment) error {
 	if s.file.retired() {
 		return errRetired
 	}
-	return files.WriteSynced(m.to, m.path(s, files.SuffixTxn), p)
+	return vfs.WriteSynced(m.to, m.path(s, files.SuffixTxn), p)
 }
 
 func (m *Move) path(s *segment, suffix string) string {
@@ -237,7 +237,7 @@ func (m *Move) copyHistory() error {
 	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {
 		p, err := files.ReadIfExists(from.fs, path)
 		if err == nil && p != nil {
-			err = files.WriteSynced(m.to, filepath.Join(m.tmp, filepath.Base(path)), p)
+			err = vfs.WriteSynced(m.to, filepath.Join(m.tmp, filepath.Base(path)), p)
 		}
 		if err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -162,7 +163,7 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 func (r *retention) writeSnapshot(segs []*segment, base int64) error {
 	snapshot, err := r.secureSnapshot(segs, base)
 	if snapshot != nil {
-		err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
+		err = vfs.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
 	}
 	return err
 }
@@ -188,7 +189,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	record := func() error {
 		err := r.gaps.deleted.raise(r.fs(), r.path(), base)
 		if err == nil && snapshot != nil {
-			err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
+			err = vfs.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
 		}
 		return err
 	}

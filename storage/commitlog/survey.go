@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
@@ -266,5 +267,5 @@ func (s *Survey) ensureSnapshot(first int64) error {
 	if intact, err := snapshotIntact(s.o.FS, path); intact || err != nil {
 		return err
 	}
-	return files.WriteAtomic(s.o.FS, path, producer.EncodeSnapshot(producer.NewState(1)))
+	return vfs.WriteAtomic(s.o.FS, path, producer.EncodeSnapshot(producer.NewState(1)))
 }

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"slices"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -110,7 +111,7 @@ func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	case bytes.Equal(old, p):
 		s.abortedSync.Store(true)
 	default:
-		err = files.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxn, p)
+		err = vfs.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxn, p)
 	}
 	s.hasAborted.Store(len(entries) > 0)
 	return err

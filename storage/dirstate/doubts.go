@@ -54,7 +54,7 @@ func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	}
 	reasons = append(slices.Clip(reasons), reason)
 	x.reasons.Store(&reasons)
-	err := files.WriteSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
+	err := vfs.WriteSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
 	return errors.Join(files.IgnoreDiskFull(err), fsys.SyncDir(dir))
 }
 

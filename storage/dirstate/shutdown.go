@@ -152,7 +152,7 @@ func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
 
 // WriteShutdownMarkers declares the run's end clean. It is the last thing that is written.
 func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
-	if err := files.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
+	if err := vfs.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
 		return err
 	}
 	return writeStopRecord(fsys, dir, run, logs)
@@ -164,5 +164,5 @@ func writeStopRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[files.T
 		return err
 	}
 	r := stopRecord{incarnation: run.Incarnation, boot: run.Boot, roots: roots, logs: logs}
-	return files.WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
+	return vfs.WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
 }

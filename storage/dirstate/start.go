@@ -108,7 +108,7 @@ func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
 
 // Write replaces the record in dir durably.
 func (r *StartRecord) Write(fsys vfs.FS, dir string) error {
-	return files.WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
+	return vfs.WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
 }
 
 // SameBoot reports whether the machine has not rebooted since the previous run.

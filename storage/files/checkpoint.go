@@ -51,7 +51,7 @@ func WriteCheckpoint(fs vfs.FS, path string, offsets map[TopicPartition]int64) e
 	for _, tp := range slices.SortedFunc(maps.Keys(offsets), TopicPartition.Compare) {
 		entries = append(entries, CheckpointEntry{tp, offsets[tp]})
 	}
-	return WriteAtomic(fs, path, EncodeCheckpoint(entries))
+	return vfs.WriteAtomic(fs, path, EncodeCheckpoint(entries))
 }
 
 // CheckpointEntry is one line of an offset checkpoint.
@@ -151,7 +151,7 @@ func ReadEpochFile(fs vfs.FS, path string) ([]EpochStart, error) {
 
 // WriteEpochFile replaces the file atomically and durably.
 func WriteEpochFile(fs vfs.FS, path string, es []EpochStart) error {
-	return WriteAtomic(fs, path, EncodeEpochs(nil, es))
+	return vfs.WriteAtomic(fs, path, EncodeEpochs(nil, es))
 }
 
 // ArchivedEpochsFile has the leader epochs of the records that only the archive has, in a
@@ -162,7 +162,7 @@ const ArchivedEpochsFile = "karst.archived-epochs"
 func WriteSealedEpochs(fs vfs.FS, path string, es []EpochStart) error {
 	b := EncodeEpochs(make([]byte, 4), es)
 	binary.BigEndian.PutUint32(b, Checksum(b[4:]))
-	return WriteAtomic(fs, path, b)
+	return vfs.WriteAtomic(fs, path, b)
 }
 
 // ReadSealedEpochs reads an ArchivedEpochsFile. Damage is a *CorruptError.

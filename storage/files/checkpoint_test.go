@@ -130,7 +130,7 @@ func TestDamageIsTyped(t *testing.T) {
 	if _, err := ReadCheckpoint(m, "/c"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	if err := WriteAtomic(m, "/c", []byte("0\n1\nhalf a li")); err != nil {
+	if err := vfs.WriteAtomic(m, "/c", []byte("0\n1\nhalf a li")); err != nil {
 		t.Fatal(err)
 	}
 	var damage *CorruptError
@@ -148,12 +148,12 @@ func TestAtomicWriteAtEveryCrash(t *testing.T) {
 	for n := 1; ; n++ {
 		for seed := range uint64(20) {
 			m := vfs.NewMem(seed)
-			if err := WriteAtomic(m, "/c", []byte("old")); err != nil {
+			if err := vfs.WriteAtomic(m, "/c", []byte("old")); err != nil {
 				t.Fatal(err)
 			}
 			f := vfs.NewFaulty(m)
 			f.CrashAt(n, vfs.Changes()...)
-			err := WriteAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
+			err := vfs.WriteAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
 			m.PowerCut()
 			got := fixture.ReadFile(t, m, "/c")
 			if got != "old" && len(got) != 15000 || err == nil && got == "old" {

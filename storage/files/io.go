@@ -2,7 +2,6 @@ package files
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -58,42 +57,6 @@ func ReadIfExists(fsys vfs.FS, name string) ([]byte, error) {
 		err = nil
 	}
 	return p, errors.Join(err, f.Close())
-}
-
-// WriteAtomic replaces path with b: written beside it, synced, renamed, directory synced. After a crash the file has
-// either its old or its new content; after a nil error, the new one.
-func WriteAtomic(fs vfs.FS, path string, b []byte) error {
-	if err := Replace(fs, path, b); err != nil {
-		return err
-	}
-	return fs.SyncDir(filepath.Dir(path))
-}
-
-// Replace is WriteAtomic without the directory's sync: after a crash the file has its old or its new content, or is
-// missing as it was before.
-func Replace(fs vfs.FS, path string, b []byte) error {
-	tmp := path + ".tmp"
-	if err := WriteSynced(fs, tmp, b); err != nil {
-		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
-	}
-	return fs.Rename(tmp, path)
-}
-
-// WriteSynced writes and syncs a file. It is not atomic and does not sync the directory.
-func WriteSynced(fs vfs.FS, path string, b []byte) error {
-	f, err := fs.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	cerr := f.Close()
-	if err == nil {
-		err = cerr
-	}
-	return err
 }
 
 // WriteUnsynced makes a file with content p, not synced.

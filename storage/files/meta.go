@@ -44,7 +44,7 @@ func ReadPartitionMetadata(fs vfs.FS, dir string) (PartitionMetadata, error) {
 
 // WritePartitionMetadata replaces dir's partition.metadata atomically and durably.
 func WritePartitionMetadata(fs vfs.FS, dir string, m PartitionMetadata) error {
-	return WriteAtomic(fs, filepath.Join(dir, PartitionMetadataFile), m.Encode())
+	return vfs.WriteAtomic(fs, filepath.Join(dir, PartitionMetadataFile), m.Encode())
 }
 
 // Encode gives Kafka's 43 bytes; there is no final newline.
@@ -101,7 +101,7 @@ func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
 
 // WriteMetaProperties replaces the meta.properties of a log directory atomically and durably. now goes into the comment.
 func WriteMetaProperties(fs vfs.FS, dir string, m MetaProperties, now time.Time) error {
-	return WriteAtomic(fs, filepath.Join(dir, MetaPropertiesFile), m.encode(now))
+	return vfs.WriteAtomic(fs, filepath.Join(dir, MetaPropertiesFile), m.encode(now))
 }
 
 // encode writes what java.util.Properties would, in Kafka's order; ids need no escapes, a chosen cluster id might.

@@ -72,7 +72,7 @@ func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
 		"other node": func(m *vfs.Mem) error {
 			return files.WriteMetaProperties(m, "/l", meta(fixture.KafkaCluster, 2), fixture.T0)
 		},
-		"damaged": func(m *vfs.Mem) error { return files.WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
+		"damaged": func(m *vfs.Mem) error { return vfs.WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
 		"two ids": func(m *vfs.Mem) error {
 			return errors.Join(m.MkdirAll("/l/plain-1", 0o755), files.WritePartitionMetadata(m, "/l/plain-1", files.PartitionMetadata{TopicID: uuid.UUID{7}}))
 		},

@@ -81,7 +81,7 @@ func (r *repair) ensureSegment() error {
 		}
 	}
 	r.bases = []int64{r.survey.Found[0].To}
-	return files.WriteAtomic(r.fs, files.SegmentPath(r.dir, r.bases[0], files.SuffixLog), nil)
+	return vfs.WriteAtomic(r.fs, files.SegmentPath(r.dir, r.bases[0], files.SuffixLog), nil)
 }
 
 func (r *repair) rewriteAll() error {

@@ -35,7 +35,7 @@ func Contents(t testing.TB, fs vfs.FS, name string) []byte {
 // Put replaces a file, synced.
 func Put(t testing.TB, fs vfs.FS, name string, p []byte) {
 	t.Helper()
-	if err := files.WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
+	if err := vfs.WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // Profiles is a file of named clusters: .kctl.yaml of a project, else config.yaml of the user.
@@ -93,14 +94,7 @@ func (p *Profiles) Write() error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(p.Path), 0o700); err != nil {
-		return err
-	}
-	next := p.Path + ".new"
-	if err := os.WriteFile(next, b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(next, p.Path)
+	return vfs.WriteUserFile(p.Path, b, 0o600, 0o700)
 }
 
 // chosenProfile tries --profile, KCTL_PROFILE, the project's current profile and the user's. If none is set, the result is empty.

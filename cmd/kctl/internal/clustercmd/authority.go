@@ -12,11 +12,11 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 const (
@@ -42,7 +42,7 @@ func openAuthority(base, name string, now time.Time) (*authority, error) {
 			}
 		}
 		if data, err = newAuthority(name, now); err == nil {
-			err = replaceFile(base+".key", data, 0o600)
+			err = vfs.WriteUserFile(base+".key", data, 0o600, 0o755)
 		}
 	}
 	if err == nil {
@@ -51,7 +51,7 @@ func openAuthority(base, name string, now time.Time) (*authority, error) {
 	if err != nil {
 		return nil, exit.About(base+".key", err)
 	}
-	return a, replaceFile(base+".pem", a.certificate(), 0o644)
+	return a, vfs.WriteUserFile(base+".pem", a.certificate(), 0o644, 0o755)
 }
 
 // newAuthority returns the key and certificate of a new authority as PEM.
@@ -104,24 +104,7 @@ func (a *authority) issue(path, name string, hosts []string, lifetime time.Durat
 	if err != nil {
 		return err
 	}
-	return replaceFile(path, data, 0o600)
-}
-
-// replaceFile writes a file atomically and creates its directory.
-func replaceFile(path string, data []byte, mode fs.FileMode) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return vfs.WriteUserFile(path, data, 0o600, 0o755)
 }
 
 // keepFile returns the content of a file, which it creates with data if it is missing.
@@ -129,5 +112,5 @@ func keepFile(path string, data []byte) ([]byte, error) {
 	if old, err := os.ReadFile(path); !errors.Is(err, fs.ErrNotExist) {
 		return old, err
 	}
-	return data, replaceFile(path, data, 0o600)
+	return data, vfs.WriteUserFile(path, data, 0o600, 0o755)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // brokerSettings is the server.properties of a broker; DIR stands for its directory.
@@ -168,7 +169,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 			return is, err
 		}
 	}
-	return is, replaceFile(filepath.Join(dir, "cluster-ca.pem"), is.trusted, 0o644)
+	return is, vfs.WriteUserFile(filepath.Join(dir, "cluster-ca.pem"), is.trusted, 0o644, 0o755)
 }
 
 func (is issuer) writeBroker(dir, installDir string, hosts []string, lifetime time.Duration) error {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -69,10 +70,13 @@ func (s secret) due() string {
 func (s secret) take(now time.Time) (err error) {
 	switch s.due() {
 	case "use":
-		if err := replaceFile(s.path+".old", s.current, 0o600); err != nil {
+		if err := vfs.WriteUserFile(s.path+".old", s.current, 0o600, 0o755); err != nil {
 			return err
 		}
-		return os.Rename(s.path+".next", s.path)
+		if err := os.Rename(s.path+".next", s.path); err != nil {
+			return err
+		}
+		return vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(s.path))
 	case "drop":
 		return os.Remove(s.path + ".old")
 	}
@@ -82,7 +86,7 @@ func (s secret) take(now time.Time) (err error) {
 			return err
 		}
 	}
-	return replaceFile(s.path+".next", fresh, 0o600)
+	return vfs.WriteUserFile(s.path+".next", fresh, 0o600, 0o755)
 }
 
 func newGossipKey() []byte {
@@ -126,9 +130,9 @@ func (s secret) publish(now time.Time) (dirs []string, err error) {
 	for _, name := range found {
 		dir := filepath.Join(root, filepath.Dir(name))
 		if s.isCA() {
-			err = errors.Join(replaceFile(filepath.Join(dir, "cluster-ca.pem"), file, 0o644), s.reissue(dir, now))
+			err = errors.Join(vfs.WriteUserFile(filepath.Join(dir, "cluster-ca.pem"), file, 0o644, 0o755), s.reissue(dir, now))
 		} else {
-			err = replaceFile(filepath.Join(dir, gossipKey), file, 0o600)
+			err = vfs.WriteUserFile(filepath.Join(dir, gossipKey), file, 0o600, 0o755)
 		}
 		if err != nil {
 			return dirs, err
@@ -136,7 +140,7 @@ func (s secret) publish(now time.Time) (dirs []string, err error) {
 		dirs = append(dirs, dir)
 	}
 	if s.isCA() {
-		err = replaceFile(filepath.Join(root, "cluster-ca.pem"), file, 0o644)
+		err = vfs.WriteUserFile(filepath.Join(root, "cluster-ca.pem"), file, 0o644, 0o755)
 	}
 	return dirs, err
 }

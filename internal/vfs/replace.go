@@ -1,0 +1,90 @@
+package vfs
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"syscall"
+)
+
+// WriteAtomic replaces the file path with b. It writes and syncs a file beside it, renames that, and
+// syncs the directory. After a crash the file has either its old or its new content; after a nil
+// error, the new one. The caller must be the only writer of path.
+func WriteAtomic(fsys FS, path string, b []byte) error {
+	if err := Replace(fsys, path, b); err != nil {
+		return err
+	}
+	return fsys.SyncDir(filepath.Dir(path))
+}
+
+// Replace is WriteAtomic for a caller that syncs the directory itself. Until then, a crash may
+// bring the old state back.
+func Replace(fsys FS, path string, b []byte) error {
+	return replace(fsys, path+".tmp", path, b, 0o644)
+}
+
+// WriteSynced writes and syncs a file. It is not atomic and does not sync the directory.
+func WriteSynced(fsys FS, path string, b []byte) error { return writeSynced(fsys, path, b, 0o644) }
+
+// WriteUserFile is WriteAtomic for a file of the real disk that a command writes, such as a key or
+// a profile. The file has exactly the mode perm, and never a wider one. Several commands may write
+// at once, so each has a temporary file of its own. The directory is made if it is missing; for a
+// file that only its owner may read, pass a dirPerm that says the same.
+func WriteUserFile(path string, b []byte, perm, dirPerm fs.FileMode) error {
+	return writeUserFile(OS(), path, b, perm, dirPerm)
+}
+
+func writeUserFile(fsys FS, path string, b []byte, perm, dirPerm fs.FileMode) error {
+	dir, tmp := filepath.Dir(path), path+"."+rand.Text()+".tmp"
+	_, missing := fsys.Stat(dir)
+	if err := os.MkdirAll(dir, dirPerm); err != nil {
+		return err
+	}
+	if err := replace(fsys, tmp, path, b, perm); err != nil {
+		_ = fsys.Remove(tmp) // it may not exist
+		return err
+	}
+	if err := os.Chmod(path, perm); err != nil { // the umask and FS have narrowed it
+		return err
+	}
+	if missing != nil {
+		if err := SyncDirIfPossible(fsys, filepath.Dir(dir)); err != nil {
+			return err
+		}
+	}
+	return SyncDirIfPossible(fsys, dir)
+}
+
+// SyncDirIfPossible is SyncDir that accepts a file system without it. Windows, SMB and some FUSE
+// file systems cannot sync a directory.
+func SyncDirIfPossible(fsys FS, dir string) error {
+	err := fsys.SyncDir(dir)
+	if runtime.GOOS == "windows" || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}
+
+func replace(fsys FS, tmp, path string, b []byte, perm fs.FileMode) error {
+	if err := writeSynced(fsys, tmp, b, perm); err != nil {
+		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
+	}
+	return fsys.Rename(tmp, path)
+}
+
+func writeSynced(fsys FS, path string, b []byte, perm fs.FileMode) error {
+	f, err := fsys.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, perm)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(b, 0)
+	if err == nil {
+		err = f.Sync()
+	}
+	return cmp.Or(err, f.Close())
+}
