@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
-	"sync/atomic"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -62,14 +62,14 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 		seen[r.TopicPartition] = true
 	}
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
-	inParallel(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
+	tasks.Each(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
 	d.syncNames(jobs)
 	gates := d.recoveryGates()
 	d.syncDisks(ctx, jobs, gates)
 	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		inParallel(workers, len(jobs), func(i int) {
+		tasks.Each(workers, len(jobs), func(i int) {
 			d.finish(ctx, &jobs[i], gates)
 			done <- i
 		})
@@ -82,20 +82,6 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	d.recordOpened(jobs)
 	d.syncOpened(jobs)
 	return ctx.Err()
-}
-
-// inParallel calls f with 0 to n-1 on that many goroutines and returns when all calls have.
-func inParallel(workers, n int, f func(i int)) {
-	var wg sync.WaitGroup
-	var taken atomic.Int64
-	for range min(workers, n) {
-		wg.Go(func() {
-			for i := int(taken.Add(1)); i <= n; i = int(taken.Add(1)) {
-				f(i - 1)
-			}
-		})
-	}
-	wg.Wait()
 }
 
 // prepare claims the slot and ensures that the partition's directory and partition.metadata exist. New ones are not

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"slices"
+
+	"github.com/karstlog/karst/internal/tasks"
 )
 
 // syncDisks syncs the file system once for many new or crashed logs, which saves several syncs per
@@ -22,13 +24,13 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, gates gates) {
 			of[j.slot.dir] = append(of[j.slot.dir], j)
 		}
 	}
-	inParallel(len(d.dirs), len(d.dirs), func(i int) {
+	tasks.Each(len(d.dirs), len(d.dirs), func(i int) {
 		dir, jobs := d.dirs[i], of[d.dirs[i]]
 		made := slices.ContainsFunc(jobs, func(j *openJob) bool { return j.together })
 		if !made && len(jobs) < dir.sharedSyncThreshold() {
 			return
 		}
-		inParallel(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], gates) })
+		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], gates) })
 		err := dir.disk.Sync()
 		if err != nil {
 			err = dir.offline()

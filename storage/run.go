@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -42,7 +43,7 @@ func (d *Dirs) Close() error {
 	d.table.mu.closed = true
 	d.table.mu.Unlock()
 	errs := make([]error, len(d.dirs))
-	inParallel(len(d.dirs), len(d.dirs), func(i int) {
+	tasks.Each(len(d.dirs), len(d.dirs), func(i int) {
 		errs[i] = d.dirs[i].closeWithTimeout()
 		d.dirs[i].markFailed()
 	})
@@ -75,7 +76,7 @@ func (dir *directory) close() error {
 	slots, logs := dir.table.openIn(dir)
 	dir.syncs.syncAllOf(slots)
 	errs := make([]error, len(slots))
-	inParallel(dir.o.SyncWorkers, len(slots), func(i int) {
+	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		if logs[i] != nil {
 			errs[i] = logs[i].Close()
 		}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -84,7 +85,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if len(found) >= st.o.ManyLogs {
 		growing.Go(func() { vfs.ExpectDescriptors(min(len(found), st.o.MaxOpenFiles)) })
 	}
-	inParallel(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].describe(last) })
+	tasks.Each(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].describe(last) })
 	for i, s := range found {
 		if errs[i] != nil {
 			return nil, errs[i]

@@ -11,9 +11,10 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/internal/tasks"
 )
 
 const patches = "test/mutants/patches"
@@ -62,9 +63,10 @@ func hunt(mutants []mutant) error {
 		if err != nil {
 			return err
 		}
-		inParallel(byPackage(group), func(checks []check) {
+		packages := byPackage(group)
+		tasks.Each(2*runtime.GOMAXPROCS(0), len(packages), func(i int) { // many tests wait
 			passes := map[tests]bool{}
-			for _, c := range checks {
+			for _, c := range packages[i] {
 				began := time.Now()
 				if by, err := b.catch(c, passes); err != nil {
 					fmt.Printf("%s: %s %s: %v\n", c.mutant, c.pkg, c.pattern, err)
@@ -100,18 +102,4 @@ func byPackage(mutants []mutant) [][]check {
 		}
 	}
 	return slices.SortedFunc(maps.Values(groups), func(a, b []check) int { return len(b) - len(a) })
-}
-
-// inParallel calls f for each group, two calls for each core at a time: many tests wait.
-func inParallel(groups [][]check, f func([]check)) {
-	var running sync.WaitGroup
-	turns := make(chan struct{}, 2*runtime.GOMAXPROCS(0))
-	for _, g := range groups {
-		turns <- struct{}{}
-		running.Go(func() {
-			defer func() { <-turns }()
-			f(g)
-		})
-	}
-	running.Wait()
 }

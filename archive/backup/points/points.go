@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -105,32 +105,7 @@ func unlessLost(err error) error {
 }
 
 // Each calls do for 0 to n-1, several at a time. It stops at the first error.
-func Each(n int, do func(i int) error) error {
-	var (
-		mu     sync.Mutex
-		next   int
-		failed error
-		wg     sync.WaitGroup
-	)
-	take := func(err error) (int, bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		if failed == nil {
-			failed = err
-		}
-		next++
-		return next - 1, failed == nil && next <= n
-	}
-	for range min(n, parallel) {
-		wg.Go(func() {
-			for i, ok := take(nil); ok; {
-				i, ok = take(do(i))
-			}
-		})
-	}
-	wg.Wait()
-	return failed
-}
+func Each(n int, do func(i int) error) error { return tasks.UntilError(parallel, n, do) }
 
 // List returns the points of a store, oldest first, and then those that cannot be read.
 func List(ctx context.Context, store objects.Store) ([]private.Point, error) {

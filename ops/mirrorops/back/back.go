@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/failpoint"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -92,7 +93,7 @@ func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 		return nil, nil, err
 	}
 	topics, errs := make([]rawlog.Topic, len(j.Topics)), make([]error, len(j.Topics))
-	rawlog.InParallel(workers, len(topics), func(i int) {
+	tasks.Each(workers, len(topics), func(i int) {
 		if topics[i], errs[i] = j.Open(ctx, j.Topics[i]); errs[i] == nil {
 			errs[i] = j.checkTopic(topics[i], len(state.Topics[i].Partitions))
 		}
@@ -257,7 +258,7 @@ func (r *Row) send(ctx context.Context, producerID int64) error {
 
 // each runs a step for all partitions. One that fails holds up no other.
 func each(rows []Row, do func(i int) error) error {
-	rawlog.InParallel(workers, len(rows), func(i int) { rows[i].Err = do(i) })
+	tasks.Each(workers, len(rows), func(i int) { rows[i].Err = do(i) })
 	return fault.Each(rows, func(r Row) error { return fault.About(r.String(), r.Err) })
 }
 

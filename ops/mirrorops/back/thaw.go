@@ -3,6 +3,7 @@ package back
 import (
 	"context"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -17,7 +18,7 @@ func (j Job) thaw(ctx context.Context, topics []rawlog.Topic) error {
 		return fault.About("lift the freeze", err)
 	}
 	errs := make([]error, len(topics))
-	rawlog.InParallel(workers, len(topics), func(i int) {
+	tasks.Each(workers, len(topics), func(i int) {
 		t := topics[i]
 		if !t.Frozen {
 			return

@@ -120,21 +120,3 @@ func (t Topic) CopiedTo(ctx context.Context, partition int) (int64, error) {
 	}
 	return end, fault.About("the copy", err)
 }
-
-// InParallel calls do for 0 to n-1 on a number of goroutines, and returns when all have ended.
-func InParallel(workers, n int, do func(i int)) {
-	var running sync.WaitGroup
-	next := make(chan int)
-	for range min(workers, n) {
-		running.Go(func() {
-			for i := range next {
-				do(i)
-			}
-		})
-	}
-	for i := range n {
-		next <- i
-	}
-	close(next)
-	running.Wait()
-}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/mirrorops"
@@ -29,12 +30,12 @@ type Row struct {
 // what the source held at the start.
 func Topics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopic, wait time.Duration) []Row {
 	planned := make([][]Row, len(topics))
-	rawlog.InParallel(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
+	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
 	rows := slices.Concat(planned...)
 	patience, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	oneDone := sides.Counter(len(rows))
-	rawlog.InParallel(workers, len(rows), func(i int) {
+	tasks.Each(workers, len(rows), func(i int) {
 		defer oneDone()
 		if r := &rows[i]; r.check != nil {
 			r.Result = r.check.Run(ctx, patience.Done())
