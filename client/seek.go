@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // place is a partition of a topic.
@@ -24,9 +26,9 @@ func placeOf(r *Record) place { return place{r.Topic, r.Partition} }
 // partition arrives. It is also set again at growing intervals, because a consumer that starts at
 // the end may get no record.
 type pendingSeeks struct {
-	to    map[place]int64
-	due   time.Time     // of the next repetition
-	pause time.Duration // before it; doubles, since each repetition cancels the fetches in flight
+	to      map[place]int64
+	due     time.Time // of the next repetition
+	repeats int       // so far; the pauses double, since each repetition cancels the fetches in flight
 }
 
 const firstSeekPause = 50 * time.Millisecond
@@ -50,7 +52,7 @@ func (c *Consumer) seek(offsets map[place]int64) {
 	c.held = slices.DeleteFunc(c.held, moves)
 	c.mu.Lock()
 	maps.Copy(c.mu.seeks.to, offsets)
-	c.mu.seeks.pause, c.mu.seeks.due = firstSeekPause, time.Now().Add(firstSeekPause)
+	c.mu.seeks.repeats, c.mu.seeks.due = 0, time.Now().Add(firstSeekPause)
 	c.dropForeignSeeksLocked()
 	c.mu.Unlock()
 	c.setOffsets(offsets)
@@ -99,8 +101,8 @@ func (c *Consumer) confirmSeeks(records []*Record) []*Record {
 	}
 	due := len(seeks.to) > 0 && !time.Now().Before(seeks.due)
 	if due {
-		seeks.pause *= 2
-		seeks.due = time.Now().Add(seeks.pause)
+		seeks.repeats++
+		seeks.due = time.Now().Add(tick.Backoff{First: firstSeekPause}.Pause(seeks.repeats))
 	}
 	c.mu.Unlock()
 	if due {

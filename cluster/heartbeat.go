@@ -192,7 +192,8 @@ func (m *Member) others(im *metadata.Image) []metadata.BrokerID {
 
 // stayRegistered registers again for as long as this broker is fenced and does not leave.
 func (m *Member) stayRegistered(ctx context.Context) error {
-	for pause := retryPause; ; pause = min(2*pause, time.Second) {
+	backoff := tick.Backoff{First: retryPause, Max: time.Second}
+	for n := 0; ; n++ {
 		m.mu.Lock()
 		last, leaving := m.mu.registered, m.mu.leaving
 		m.mu.Unlock()
@@ -213,7 +214,7 @@ func (m *Member) stayRegistered(ctx context.Context) error {
 			return nil
 		}
 		m.o.Logger.Debug("not registered", "err", err)
-		if !tick.Sleep(ctx.Done(), pause) {
+		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
 			return nil
 		}
 	}

@@ -40,7 +40,8 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 		return err == nil
 	})
 	parts.start("initial topics", func(ctx context.Context) error {
-		for wait := initialTopicsRetry; len(pending) > 0 && tick.Sleep(ctx.Done(), wait); wait = min(2*wait, 10*initialTopicsRetry) {
+		backoff := tick.Backoff{First: initialTopicsRetry, Max: 10 * initialTopicsRetry}
+		for round := 0; len(pending) > 0 && tick.Sleep(ctx.Done(), backoff.Pause(round)); round++ {
 			pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool { return n.ensureTopic(ctx, t) == nil })
 		}
 		return nil

@@ -3,6 +3,8 @@ package ops
 import (
 	"context"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // Retry repeats a request with exponential backoff.
@@ -18,7 +20,8 @@ func (a Retry) Do(ctx context.Context, f func() error) error {
 	if a.Timeout > 0 {
 		end = time.After(a.Timeout)
 	}
-	for pause := a.Pause; ; pause = min(2*pause, max(a.Pause, a.maxPause)) {
+	backoff := tick.Backoff{First: a.Pause, Max: max(a.Pause, a.maxPause)}
+	for n := 0; ; n++ {
 		err := f()
 		if err == nil || !a.Retriable(err) {
 			return err
@@ -28,7 +31,7 @@ func (a Retry) Do(ctx context.Context, f func() error) error {
 			return err
 		case <-end:
 			return err
-		case <-time.After(pause):
+		case <-time.After(backoff.Pause(n)):
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 	if err != nil {
 		return err
 	}
-	pause := 5 * time.Millisecond
+	backoff, pauses := tick.Backoff{First: 5 * time.Millisecond, Max: 250 * time.Millisecond}, 0
 	for _, id := range brokers {
 		for {
 			ok, err := seen(ctx, id, c.Kafka.Broker(int(id)))
@@ -43,7 +43,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 			if err != nil && !kerr.IsRetriable(err) && !LostBroker(err) && ctx.Err() == nil {
 				return err
 			}
-			if !tick.Sleep(ctx.Done(), pause) {
+			if !tick.Sleep(ctx.Done(), backoff.Pause(pauses)) {
 				if errors.Is(ctx.Err(), context.Canceled) {
 					return ctx.Err()
 				}
@@ -53,7 +53,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 					Advice: "kctl doctor shows whether it is in trouble; otherwise raise --timeout, or give --no-wait",
 				}
 			}
-			pause = min(2*pause, 250*time.Millisecond)
+			pauses++
 		}
 	}
 	return nil

@@ -23,12 +23,12 @@ const stopGrace = 250 * time.Millisecond
 
 // accept takes connections until ctx ends.
 func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) error {
-	var pause time.Duration
+	backoff, failures := tick.Backoff{First: minAcceptPause, Max: maxAcceptPause}, 0
 	for {
 		nc, err := l.Listener.Accept()
 		switch {
 		case err == nil:
-			pause = 0
+			failures = 0
 			if c := s.enter(ctx, l, nc); c != nil {
 				g.Go(c.run)
 			}
@@ -37,12 +37,12 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 		case errors.Is(err, net.ErrClosed):
 			return err
 		default:
-			if pause == 0 {
+			if failures == 0 {
 				s.log.Warn("connections cannot be accepted", "listener", l.Name, "err", err)
 			}
-			pause = min(max(2*pause, minAcceptPause), maxAcceptPause)
 			l.metrics.failed.Inc()
-			tick.Sleep(ctx.Done(), pause)
+			tick.Sleep(ctx.Done(), backoff.Pause(failures))
+			failures++
 		}
 	}
 }

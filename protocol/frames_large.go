@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // A frame that is larger than a chunk gets its whole buffer with one claim. A buffer that grew with
@@ -126,9 +127,10 @@ func (f *frames) awaitLarge(total, got int) (memory.Claim, error) {
 // awaitLargeOrArrival returns without a claim if the missing bytes arrive first.
 func (f *frames) awaitLargeOrArrival(total, missing int) (claim memory.Claim, ok bool, err error) {
 	ticket := f.buffers.Large.Queue(size(total))
-	timer := time.NewTimer(minArrivalPause)
+	backoff := tick.Backoff{First: minArrivalPause, Max: maxArrivalPause}
+	timer := time.NewTimer(backoff.First)
 	defer timer.Stop()
-	for pause := minArrivalPause; ; {
+	for n := 1; ; n++ {
 		select {
 		case <-ticket.Granted():
 			return ticket.Claim(), true, nil
@@ -139,8 +141,7 @@ func (f *frames) awaitLargeOrArrival(total, missing int) (claim memory.Claim, ok
 			ticket.Cancel()
 			return memory.Claim{}, false, f.ctx.Err()
 		}
-		pause = min(2*pause, maxArrivalPause)
-		timer.Reset(pause)
+		timer.Reset(backoff.Pause(n))
 	}
 }
 

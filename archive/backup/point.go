@@ -43,11 +43,12 @@ func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) 
 	if err := t.awaitBacklog(ctx); err != nil {
 		return err
 	}
-	for n, pause := 1, firstPause; ; n, pause = n+1, 4*pause {
+	backoff := tick.Backoff{First: firstPause, Factor: 4}
+	for n := 1; ; n++ {
 		if err := t.attempt(ctx, keep, n == attempts, a); err != nil || a.Point != nil {
 			return err
 		}
-		if !tick.Sleep(ctx.Done(), pause) {
+		if !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
 			return ctx.Err()
 		}
 	}

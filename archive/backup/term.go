@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -99,9 +98,9 @@ func (t *term) backUp(ctx context.Context) {
 	look := time.NewTimer(0)
 	defer look.Stop()
 	var retry struct { // after a failure; a change of the claim may have mended it
-		at    time.Time
-		pause time.Duration
-		claim metadata.Claim
+		at       time.Time
+		failures int
+		claim    metadata.Claim
 	}
 	for {
 		select {
@@ -117,13 +116,14 @@ func (t *term) backUp(ctx context.Context) {
 			wait, err := t.tend(ctx)
 			look.Reset(wait)
 			if err == nil || ctx.Err() != nil {
-				retry.at, retry.pause = time.Time{}, 0
+				retry.at, retry.failures = time.Time{}, 0
 				continue
 			}
 			t.fail([]private.Note{{Text: err.Error()}})
-			retry.pause = min(max(2*retry.pause, lookInterval), maxRetryPause)
 			// Two clusters that step back from one prefix must not meet again.
-			retry.at, retry.claim = time.Now().Add(retry.pause-rand.N(retry.pause/4)), claim
+			backoff := tick.Backoff{First: lookInterval, Max: maxRetryPause, Jitter: true}
+			retry.at, retry.claim = time.Now().Add(backoff.Pause(retry.failures)), claim
+			retry.failures++
 		case <-ctx.Done():
 			return
 		}

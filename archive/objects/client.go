@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // Options configures a Client. The zero value works.
@@ -25,8 +26,8 @@ type Options struct {
 // Requests in flight. Each kind has slots of its own, so that stuck uploads delay no reader.
 const readSlots, uploadSlots, upkeepSlots = 64, 16, 4
 
-// firstPause is the mean pause before the second attempt. Each further one is four times as long.
-const firstPause = 100 * time.Millisecond
+// backoff gives the pauses between the attempts of one request.
+var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Jitter: true}
 
 // Client is the Store over a Backend. It starts nothing in the background.
 type Client struct {
@@ -199,11 +200,11 @@ func (c *Client) do(ctx context.Context, op Op, name string, request func(*attem
 		op != List && !isName(name):
 		return fmt.Errorf("%s %q: %w", op, name, errName)
 	}
-	for n, pause := 1, firstPause; ; n, pause = n+1, 4*pause {
+	for n := 1; ; n++ {
 		if err = c.try(ctx, op, request); err == nil {
 			return nil
 		}
-		if n == c.o.Attempts || isFinal(err) || !sleep(ctx, pause/2+rand.N(pause)) {
+		if n == c.o.Attempts || isFinal(err) || !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
 			return fmt.Errorf("%s %s: %w", op, cmp.Or(name, "the prefix"), err)
 		}
 	}
@@ -213,16 +214,6 @@ func isFinal(err error) bool {
 	final := []error{ErrNotFound, ErrDenied, ErrRefused, ErrDamaged, ErrNoKey, ErrWrongKey}
 	_, ofBody := errors.AsType[bodyError](err)
 	return ofBody || slices.ContainsFunc(final, func(e error) bool { return errors.Is(err, e) })
-}
-
-// sleep reports whether ctx has lasted for d.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 func (c *Client) try(ctx context.Context, op Op, request func(*attempt) error) error {

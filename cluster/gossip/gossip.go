@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -42,7 +43,7 @@ const (
 	// An update about this process goes at once to up to maxPinged members, piggybacked on pings with a backoff.
 	maxPinged = 16
 	firstPing = time.Millisecond
-	lastPing  = 64 * time.Millisecond
+	pings     = 7
 	// maxMembers bounds the memory that unknown hosts can make this process use.
 	maxMembers = 4096
 )
@@ -200,7 +201,8 @@ func (g *Gossip) config(ctx context.Context) (*memberlist.Config, error) {
 // member of its own cluster.
 func (g *Gossip) rejoin(ctx context.Context) error {
 	met := false
-	for pause := rejoinFirst; ; pause = min(2*pause, rejoinInterval) {
+	backoff := tick.Backoff{First: rejoinFirst, Max: rejoinInterval}
+	for n := 0; ; n++ {
 		if g.o.Missing != nil {
 			known := g.Members()
 			met = met || len(known) > 0
@@ -209,9 +211,7 @@ func (g *Gossip) rejoin(ctx context.Context) error {
 				return err
 			}
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
 			return nil
 		}
 	}
@@ -369,14 +369,12 @@ func (g *Gossip) broadcast(queue func() error) error {
 
 // ping pings a member a few times, until sent is closed or a ping fails.
 func (g *Gossip) ping(name string, addr net.Addr, sent <-chan struct{}) {
-	for pause := firstPing; pause <= lastPing; pause *= 2 {
+	for n := range pings {
 		if _, err := g.list.Ping(name, addr); err != nil {
 			return
 		}
-		select {
-		case <-sent:
+		if !tick.Sleep(sent, tick.Backoff{First: firstPing}.Pause(n)) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

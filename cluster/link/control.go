@@ -179,11 +179,11 @@ func (l *Link) Keep(ids []metadata.BrokerID) {
 
 // keep dials a connection again whenever it is gone.
 func (l *Link) keep(c *control, dropped <-chan struct{}) {
-	pause := minRedial
+	backoff, failures := tick.Backoff{First: minRedial, Max: maxRedial}, 0
 	for {
 		p, dialing := c.begin()
 		if p != nil {
-			pause = minRedial
+			failures = 0
 			select {
 			case <-p.done:
 			case <-dropped:
@@ -200,10 +200,10 @@ func (l *Link) keep(c *control, dropped <-chan struct{}) {
 			return
 		}
 		if p, _ := c.current(); p == nil {
-			if !tick.SleepOr(l.stop, dropped, pause) {
+			if !tick.SleepOr(l.stop, dropped, backoff.Pause(failures)) {
 				return
 			}
-			pause = min(2*pause, maxRedial)
+			failures++
 		}
 	}
 }

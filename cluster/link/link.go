@@ -186,21 +186,21 @@ func (l *Link) disown(c net.Conn) {
 
 // accept takes connections until the listener is closed.
 func (l *Link) accept(ctx context.Context) error {
-	var pause time.Duration
+	backoff, failures := tick.Backoff{First: minAcceptPause, Max: maxAcceptPause}, 0
 	for {
 		c, err := l.o.Listener.Accept()
 		switch {
 		case err == nil:
-			pause = 0
+			failures = 0
 			l.admit(ctx, c)
 		case l.ended():
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return err
 		default:
-			pause = min(max(2*pause, minAcceptPause), maxAcceptPause)
 			l.o.Logger.Warn("cluster port cannot accept", "err", err)
-			tick.Sleep(l.stop, pause)
+			tick.Sleep(l.stop, backoff.Pause(failures))
+			failures++
 		}
 	}
 }

@@ -3,13 +3,13 @@ package replica
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -51,7 +51,7 @@ type catchUp struct {
 	generation       uint32 // of the claim at the election
 
 	prepared bool // the leader's log is a prefix of the archive
-	pause    time.Duration
+	failures int
 	failure  atomic.Pointer[error] // of the last attempt
 
 	mu struct { // held while the log is changed
@@ -203,8 +203,9 @@ func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 		c.failure.Store(&err)
 		s.env.confirmer.log.warn("leader cannot catch up with the archive yet", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
-		c.pause = min(max(2*c.pause, minCatchUpPause), maxCatchUpPause)
-		time.AfterFunc(c.pause/2+rand.N(c.pause/2), func() { s.env.catchUps.add(c) })
+		pause := tick.Backoff{First: minCatchUpPause, Max: maxCatchUpPause, Jitter: true}.Pause(c.failures)
+		c.failures++
+		time.AfterFunc(pause, func() { s.env.catchUps.add(c) })
 	}
 }
 

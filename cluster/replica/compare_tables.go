@@ -224,14 +224,15 @@ func progressAfter(ctx context.Context, p *Partition, mine, theirs commitlog.Pro
 
 // ask repeats a request until the leader has read its log.
 func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
-	for pause := minBackoff; ; pause = min(2*pause, time.Second) {
+	backoff := tick.Backoff{First: minBackoff, Max: time.Second}
+	for n := 0; ; n++ {
 		call, cancel := context.WithTimeout(ctx, compareTimeout)
 		a, err := t.o.Ask(call, leader, q)
 		cancel()
 		if err != nil || a.Outcome != TablePending {
 			return a, err
 		}
-		if !tick.Sleep(ctx.Done(), pause) {
+		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
 			return a, ctx.Err()
 		}
 	}

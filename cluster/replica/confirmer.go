@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -122,8 +123,9 @@ func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing)
 
 // poll calls pending with a backoff until it returns false.
 func poll(pending func() bool) {
-	for pause := 250 * time.Microsecond; pending(); pause = min(2*pause, 50*time.Millisecond) {
-		time.Sleep(pause)
+	backoff := tick.Backoff{First: 250 * time.Microsecond, Max: 50 * time.Millisecond}
+	for n := 0; pending(); n++ {
+		time.Sleep(backoff.Pause(n))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -60,18 +61,19 @@ func (q *copyQueue) take() map[*Partition]metadata.LeaderEpoch {
 // run serves the queue until ctx ends.
 func (q *copyQueue) run(ctx context.Context, log *sparseLog) {
 	var again <-chan time.Time
-	for pause := minCopyPause; ; {
+	backoff := tick.Backoff{First: minCopyPause, Max: maxCopyPause}
+	for repeats := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-q.more:
-			pause = minCopyPause
+			repeats = 0
 		case <-again:
-			pause = min(2*pause, maxCopyPause)
+			repeats++
 		}
 		again = nil
 		if q.round(ctx, log) {
-			again = time.After(pause)
+			again = time.After(backoff.Pause(repeats))
 		}
 	}
 }

@@ -43,6 +43,10 @@ func setDefault[T int32 | time.Duration](p *T, value T) {
 // minBackoff is the first pause after an error: the leader is often only a few milliseconds behind in the metadata.
 const minBackoff = 5 * time.Millisecond
 
+func (s FetchSettings) backoff() tick.Backoff {
+	return tick.Backoff{First: minBackoff, Max: s.MaxBackoff}
+}
+
 // fetchers holds one fetcher for each broker that leads a partition which this broker follows.
 type fetchers struct {
 	set      *Set
@@ -98,7 +102,7 @@ type followed struct {
 	listed      bool                   // in dirty
 	lastRequest partition.FetchRequest // the last one sent
 	synced      int64                  // synced end last reported to the leader
-	delay       time.Duration
+	backoffs    int
 	until       time.Time // in delayed until then
 	gone        bool
 }
@@ -244,7 +248,7 @@ func (f *fetcher) idle() bool {
 // refetch includes a partition in the next request.
 func (f *fetcher) refetch(d *followed) {
 	f.mu.Lock()
-	d.delay = 0
+	d.backoffs = 0
 	f.dirtyLocked(d)
 	f.mu.Unlock()
 }
@@ -253,7 +257,7 @@ func (f *fetcher) refetch(d *followed) {
 func (f *fetcher) backOff(d *followed) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.pauseLocked(d, min(max(2*d.delay, minBackoff), f.all.settings.MaxBackoff))
+	f.pauseLocked(d, f.all.settings.backoff().Pause(d.backoffs))
 }
 
 // pause fetches a partition again after a fixed delay.
@@ -261,14 +265,14 @@ func (f *fetcher) pause(d *followed, pause time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pauseLocked(d, pause)
-	d.delay = 0
+	d.backoffs = 0
 }
 
 func (f *fetcher) pauseLocked(d *followed, pause time.Duration) {
 	if d.gone || !d.until.IsZero() {
 		return
 	}
-	d.delay = pause
+	d.backoffs++
 	d.until = time.Now().Add(pause)
 	f.mu.delayed = append(f.mu.delayed, d)
 	notify(f.kick)
@@ -305,7 +309,7 @@ func (f *fetcher) due(now time.Time) (next time.Duration) {
 // run keeps a session with the source while there is something to follow.
 func (f *fetcher) run(ctx context.Context) {
 	log := f.all.set.logger.With("broker", f.source)
-	var pause time.Duration
+	failures := 0
 	for {
 		for f.idle() {
 			select {
@@ -323,15 +327,15 @@ func (f *fetcher) run(ctx context.Context) {
 			continue
 		}
 		if time.Since(began) > time.Second {
-			pause = 0
+			failures = 0
 		}
-		if pause == 0 {
+		if failures == 0 {
 			log.Info("replication from a broker is interrupted", "err", err)
 		} else {
 			log.Debug("replication from a broker is still interrupted", "err", err)
 		}
 		f.all.interrupted.Add(1)
-		pause = min(max(2*pause, minBackoff), f.all.settings.MaxBackoff)
-		tick.Sleep(ctx.Done(), pause)
+		tick.Sleep(ctx.Done(), f.all.settings.backoff().Pause(failures))
+		failures++
 	}
 }

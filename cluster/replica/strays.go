@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -162,17 +163,18 @@ func (j *strayJudge) verdictOn(path string) verdict {
 // run sleeps unless a verdict is open.
 func (j *strayJudge) run(ctx context.Context) {
 	var again <-chan time.Time
-	for pause := minStrayPause; ; {
+	backoff := tick.Backoff{First: minStrayPause, Max: maxStrayPause}
+	for repeats := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-j.more:
-			pause = minStrayPause
+			repeats = 0
 		case <-again:
-			pause = min(2*pause, maxStrayPause)
+			repeats++
 		}
 		if j.judgeAll(ctx) {
-			again = time.After(pause)
+			again = time.After(backoff.Pause(repeats))
 		}
 	}
 }

@@ -132,7 +132,8 @@ func (s *Service) catchUp(ctx context.Context, strict bool) (now *snapshot, err 
 // with the last cause that was not ctx's doing. It is never 404, which clients take for an answer.
 func retry(ctx context.Context, f func() error) error {
 	var cause error
-	for pause := time.Millisecond; ; pause = min(2*pause, maxPause) {
+	backoff := tick.Backoff{First: time.Millisecond, Max: maxPause}
+	for n := 0; ; n++ {
 		err := f()
 		if _, final := errors.AsType[*state.Error](err); final || err == nil {
 			return err
@@ -140,7 +141,7 @@ func retry(ctx context.Context, f func() error) error {
 		if cause == nil || ctx.Err() == nil {
 			cause = err
 		}
-		if ctx.Err() != nil || !tick.Sleep(ctx.Done(), pause) {
+		if ctx.Err() != nil || !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
 			return state.Errorf(state.CodeNoLeader, "The registry is unavailable: %v", cause)
 		}
 	}

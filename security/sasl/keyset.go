@@ -67,14 +67,14 @@ func OpenKeySet(ctx context.Context, o KeySetOptions, log *slog.Logger) (*KeySet
 // Run refreshes the keys until ctx ends.
 func (k *KeySet) Run(ctx context.Context) {
 	const minPause = 10 * time.Millisecond
-	for backoff := k.o.Backoff; ctx.Err() == nil; k.refresh(ctx) {
+	backoff := tick.Backoff{First: max(k.o.Backoff, minPause), Max: max(k.o.MaxBackoff, minPause)}
+	for failures := 0; ctx.Err() == nil; k.refresh(ctx) {
 		if k.failed {
-			backoff = max(min(backoff, k.o.MaxBackoff), minPause)
-			tick.Sleep(ctx.Done(), backoff)
-			backoff *= 2
+			tick.Sleep(ctx.Done(), backoff.Pause(failures))
+			failures++
 			continue
 		}
-		backoff = k.o.Backoff
+		failures = 0
 		due := time.After(k.o.Refresh)
 		tick.Sleep(ctx.Done(), max(min(k.o.Refresh, minFetchInterval), minPause))
 		select {

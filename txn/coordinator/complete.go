@@ -123,7 +123,8 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 // true if markers are still missing. It uses only an image at least as new as this broker's term. A
 // deposed coordinator is fenced by a partition's coordinator epoch or by the revision.
 func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
-	for pause := retryPause; c.leading(ctx) == nil; pause = min(2*pause, maxRetryPause) {
+	backoff := tick.Backoff{First: retryPause, Max: maxRetryPause}
+	for n := 0; c.leading(ctx) == nil; n++ {
 		im := c.o.Quorum.Image()
 		t, ok := im.Txn(w.id)
 		if !ok || t.Revision != w.revision || failpoint.Here(failpoint.BeforeMarkers, w.id) {
@@ -141,7 +142,7 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 		if w.attempts--; w.attempts == 0 || leaderless(im, w.missing) {
 			return true
 		}
-		if !tick.Sleep(ctx.Done(), pause) {
+		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
 			return false
 		}
 	}

@@ -2,11 +2,11 @@ package upload
 
 import (
 	"cmp"
-	"math/rand/v2"
 	"time"
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // track is what the uploader remembers of a partition between scans. None of it needs to survive.
@@ -58,9 +58,9 @@ func (t *track) decided(now time.Time, due bool, err error) {
 func (t *track) ended(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
-		pause := interval << min(t.failures, 4)
+		pause := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Pause(t.failures)
 		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
-		t.failures, t.retryAt = t.failures+1, now.Add(pause/2+rand.N(pause/2+1))
+		t.failures, t.retryAt = t.failures+1, now.Add(pause)
 	case j.complete:
 		t.dueSince = time.Time{}
 		if len(j.pieces) > 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/batch"
@@ -159,7 +160,7 @@ func (p *partition) delay(now time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.follower.Recheck()
-	p.mu.retryAt = now.Add(min(firstPause<<min(p.mu.attempts, 10), longestPause))
+	p.mu.retryAt = now.Add(tick.Backoff{First: firstPause, Max: longestPause}.Pause(p.mu.attempts))
 	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
 	p.report(err)
 }

@@ -1,0 +1,33 @@
+package tick
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"time"
+)
+
+// Backoff says how long to pause between the attempts of something that fails. It has no state: the
+// caller counts the pauses, and counts from 0 again after a success.
+type Backoff struct {
+	First time.Duration
+	// Max bounds every pause, also the first. 0 sets no bound.
+	Max time.Duration
+	// Factor is how many times longer each pause is than the one before. 0 means 2.
+	Factor float64
+	// Jitter shortens each pause by a random part of up to half, so that callers that have failed
+	// together do not try again together.
+	Jitter bool
+}
+
+// Pause returns the pause that follows n earlier ones.
+func (b Backoff) Pause(n int) time.Duration {
+	pause := cmp.Or(b.Max, math.MaxInt64)
+	if grown := float64(b.First) * math.Pow(cmp.Or(b.Factor, 2), float64(min(n, 64))); grown < float64(pause) {
+		pause = time.Duration(grown)
+	}
+	if b.Jitter {
+		pause -= rand.N(pause/2 + 1)
+	}
+	return pause
+}
