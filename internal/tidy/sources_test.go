@@ -68,3 +68,9 @@ func sources(t *testing.T) []source {
 		return s.isTest() || s.isGenerated() || covers("test/interop/...", s.pkg)
 	})
 }
+
+// covers reports whether pattern names pkg; "a/..." names a and the packages below it.
+func covers(pattern, pkg string) bool {
+	parent, tree := strings.CutSuffix(pattern, "/...")
+	return pkg == parent || tree && strings.HasPrefix(pkg, parent+"/")
+}

@@ -12,9 +12,9 @@ import (
 	"syscall"
 )
 
-// WriteAtomic replaces the file path with b. It writes and syncs a file beside it, renames that, and
-// syncs the directory. After a crash the file has either its old or its new content; after a nil
-// error, the new one. The caller must be the only writer of path.
+// WriteAtomic replaces the file path with b. It writes and syncs a file beside it, renames that,
+// and syncs the directory. After a crash the file has either its old or its new content; after a
+// nil error, the new one. The caller must be the only writer of path.
 func WriteAtomic(fsys FS, path string, b []byte) error {
 	if err := Replace(fsys, path, b); err != nil {
 		return err
