@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
-	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -137,48 +135,6 @@ func TestMetricsAreListed(t *testing.T) {
 	}
 	if n < 30 {
 		t.Errorf("only %d metrics are shown", n)
-	}
-}
-
-// TestOtherModulesBuildWithIt builds a module that imports this package and has no replacements of its own but for this
-// tree: what go.mod pins must fit together without help.
-func TestOtherModulesBuildWithIt(t *testing.T) {
-	testkit.Slow(t)
-	tree, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	files := map[string]string{
-		"go.mod": "module example.org/outside\n\ngo 1.26.0\n\nrequire github.com/karstlog/karst v1.2.3\n\nreplace github.com/karstlog/karst => " + tree + "\n",
-		"outside_test.go": `package outside
-
-import (
-	"testing"
-
-	"github.com/karstlog/karst/karsttest"
-)
-
-func TestBroker(t *testing.T) { karsttest.Start(t) }
-`,
-	}
-	sum, err := os.ReadFile(filepath.Join(tree, "go.sum"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	files["go.sum"] = string(sum)
-	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	// The tree is compiled anew under another version, so leave the optimizer out.
-	// TestGoInstall in packaging has the same version and flags, and finds the packages in the cache.
-	cmd := exec.Command("go", "test", "-mod=mod", "-gcflags=github.com/karstlog/karst/...=-N -l -dwarf=false", "./...")
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "GOWORK=off")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
 	}
 }
 

@@ -125,7 +125,31 @@ func TestGoInstall(t *testing.T) {
 	run(t, "go", "mod", "download", "-C", "..")
 	run(t, "env", "GOPROXY=file://"+dir+"/proxy,file://"+run(t, "go", "env", "GOMODCACHE")+"/cache/download",
 		"GOSUMDB=off", "GOMODCACHE="+dir+"/modules", "GOBIN="+dir, "go", "install", "-modcacherw",
-		"-gcflags="+version.Path+"/...=-N -l -dwarf=false", // as in karsttest's TestOtherModulesBuildWithIt
+		"-gcflags="+version.Path+"/...=-N -l -dwarf=false", // as below, so that the build cache is shared
 		version.Path+"/cmd/kctl@v1.2.3")
 	contains(t, run(t, dir+"/kctl", "version"), "v1.2.3")
+}
+
+// TestOtherModulesBuildWithIt builds a module that imports karsttest and replaces nothing but this
+// tree: what go.mod pins must fit together without help.
+func TestOtherModulesBuildWithIt(t *testing.T) {
+	tree, err := filepath.Abs("..")
+	check(t, err)
+	dir := t.TempDir()
+	write(t, dir+"/go.sum", read(t, "../go.sum"))
+	write(t, dir+"/go.mod", "module example.org/outside\n\ngo 1.26.0\n\n"+
+		"require github.com/karstlog/karst v1.2.3\n\nreplace github.com/karstlog/karst => "+tree+"\n")
+	write(t, dir+"/outside_test.go", `package outside
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestBroker(t *testing.T) { karsttest.Start(t) }
+`)
+	// The tree is compiled anew under another version, so leave the optimizer out.
+	run(t, "env", "GOWORK=off", "go", "test", "-C", dir, "-mod=mod",
+		"-gcflags=github.com/karstlog/karst/...=-N -l -dwarf=false", "./...")
 }

@@ -61,6 +61,7 @@ fpath=(. .)
 // addresses and absolute paths are replaced, by those of the test. testdata/examples.txtar has the files they name.
 func TestExamplesOfTheHelpRun(t *testing.T) {
 	testkit.Slow(t)
+	t.Parallel()
 	e := newExamples(t)
 	for _, p := range leafPaths(testTree(), nil) {
 		_, printed, _ := strings.Cut(must(t, "", append(p.names, "--help")...), cmdline.ExamplesHeading+"\n")

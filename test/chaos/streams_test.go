@@ -127,9 +127,9 @@ func (a *streamsApp) refusal() string {
 	return *resp.ErrorMessage
 }
 
-// TestStreamsGroupOutlivesItsCoordinators starts with an upgrade. Each fault then hits the coordinator while a member still
+// TestStreamsGroupOutlivesAnUpgradeAndItsCoordinators starts with an upgrade. Each fault then hits the coordinator while a member still
 // runs tasks that it was told to give up.
-func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
+func TestStreamsGroupOutlivesAnUpgradeAndItsCoordinators(t *testing.T) {
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",
 		"group.streams.assignment.interval.ms=0", "group.streams.session.timeout.ms=600000")
 	c.Broker(3).SetBinary(proc.Released(t))

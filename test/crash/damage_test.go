@@ -148,7 +148,7 @@ func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 }
 
 // The released binary and this one take turns on the same data. Each deletes segments and a topic that the other wrote.
-func TestGoingBackAndForwardIsNoDamage(t *testing.T) { proc.EachRelease(t, goBackAndForward) }
+func TestGoingBackToAReleaseIsNoDamage(t *testing.T) { proc.EachRelease(t, goBackAndForward) }
 
 func goBackAndForward(t *testing.T, released string) {
 	b := proc.New(t, proc.Options{Settings: append(smallSegments, "log.retention.check.interval.ms=50", "log.segment.delete.delay.ms=0")})

@@ -15,7 +15,7 @@ import (
 )
 
 // Apache Kafka 4.4 wrote the directory during TestConsumerProtocolMatchesKafka, and was stopped while members were active.
-func TestImportKeepsConsumerGroups(t *testing.T) {
+func TestImportKeepsConsumerGroupsThatAReleaseRefuses(t *testing.T) {
 	t.Parallel()
 	const name = "w170524" // of the topic, and of the group of the member "probe"
 	logs := unpack(t, "testdata/kafka-4.4-consumer-groups.tgz")

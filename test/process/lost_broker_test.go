@@ -137,7 +137,8 @@ func TestAdviceAboutAnElectionThatWaitsNeedsNoSpareBroker(t *testing.T) {
 }
 
 func TestAdviceAboutPartitionsOnTwoLostBrokers(t *testing.T) {
-	s := losing(t, 5)
+	// With its default of three replicas, the controller would undo the move of the offsets topic.
+	s := losing(t, 5, "offsets.topic.replication.factor=2")
 	s.place("both", "4,5", "min.insync.replicas=2")
 	s.place("stale", "4,1", "min.insync.replicas=1")
 	s.commitAt("both", 1)

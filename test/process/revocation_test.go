@@ -152,7 +152,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	c.demand("root", 0, "user", "list")
 }
 
-func TestDeletionKeepsTheWayBackAndRevocationClosesIt(t *testing.T) {
+func TestOnlyARevocationEndsTheWayBackToARelease(t *testing.T) {
 	t.Parallel()
 	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
 	c := startSecuredCluster(t, current, old)

@@ -55,9 +55,19 @@ func Released(t testing.TB) string {
 }
 
 // ReleasedAt is the path of the kctl that was released with a cluster level. scripts/released.sh
-// builds it.
+// builds it, which takes minutes, so the test is a slow one.
+//
+// Only the newest release judges every change. With NEWEST_RELEASE_ONLY=1 a test of an older one is
+// skipped, and `make test-releases` runs it. That target finds it by its name.
 func ReleasedAt(t testing.TB, level int) string {
 	t.Helper()
+	if name, _, _ := strings.Cut(t.Name(), "/"); !strings.Contains(name, "Release") && !strings.Contains(name, "Upgrade") {
+		t.Fatal("the name of a test that runs a release must contain Release or Upgrade")
+	}
+	testkit.Slow(t)
+	if level < len(releases) && os.Getenv("NEWEST_RELEASE_ONLY") == "1" {
+		t.Skip("slow: `make test-releases` runs it")
+	}
 	path, err := releases[level-1].path()
 	if errors.Is(err, errNoHistory) {
 		testkit.Unable(t, "%v", err)
