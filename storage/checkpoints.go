@@ -33,10 +33,10 @@ type checkpointer struct {
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
 const unknownOffset = math.MaxInt64
 
-// pointAfterBytes is the number of synced bytes after which a directory writes its recovery points ahead of
+// recoveryPointBytes is the number of synced bytes after which a directory writes its recovery points ahead of
 // RecoveryPointInterval. It bounds what a start after a crash must read. When high watermarks are written, a sixteenth is
 // enough.
-const pointAfterBytes = 256 << 20
+const recoveryPointBytes = 256 << 20
 
 // syncProgress counts what was synced in a directory since its recovery points were written.
 type syncProgress struct {
@@ -45,7 +45,7 @@ type syncProgress struct {
 }
 
 func (p *syncProgress) add(n int64) {
-	if p.bytes.Add(n) < pointAfterBytes {
+	if p.bytes.Add(n) < recoveryPointBytes {
 		return
 	}
 	notify(p.wake)
@@ -195,7 +195,7 @@ func (c *checkpointer) run(ctx context.Context) {
 			return
 		case <-watermarks.C:
 			err = errors.Join(c.write(dirstate.HighWatermark), c.write(dirstate.LogStart), c.writeManifest())
-			if c.progress.take(pointAfterBytes / 16) {
+			if c.progress.take(recoveryPointBytes / 16) {
 				err = errors.Join(err, c.write(dirstate.RecoveryPoint))
 			}
 		case <-recoveryPoints.C:
@@ -203,7 +203,7 @@ func (c *checkpointer) run(ctx context.Context) {
 			// The cleaner writes its points after each pass, and does not retry.
 			err = errors.Join(c.purgeAll(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
 		case <-c.progress.wake:
-			if c.progress.take(pointAfterBytes) {
+			if c.progress.take(recoveryPointBytes) {
 				err = c.write(dirstate.RecoveryPoint)
 			}
 		case <-space.C:

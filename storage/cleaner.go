@@ -25,7 +25,7 @@ type CleanerOptions struct {
 	Backoff        time.Duration // log.cleaner.backoff.ms: pause when no log needs cleaning; 0 is 15 s
 }
 
-func (o CleanerOptions) filled() *CleanerOptions {
+func (o CleanerOptions) withDefaults() *CleanerOptions {
 	o.DedupeBytes = cmp.Or(o.DedupeBytes, 128<<20)
 	o.Backoff = cmp.Or(o.Backoff, 15*time.Second)
 	if o.BytesPerSecond <= 0 {
@@ -36,7 +36,7 @@ func (o CleanerOptions) filled() *CleanerOptions {
 
 // SetCleaner replaces the cleaner's options: the rate at once, the others from the next pass on.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
-	d.cleaner.configure(o.filled())
+	d.cleaner.configure(o.withDefaults())
 	notify(d.cleaner.wake)
 }
 
@@ -45,7 +45,7 @@ type cleaner struct {
 	*env
 	options atomic.Pointer[CleanerOptions]
 	wake    chan struct{}
-	pacer   pace.Pacer    // of all passes together
+	limiter pace.Pacer    // of all passes together
 	dirty   atomic.Uint64 // largest dirty ratio at the last check
 
 	mu struct {
@@ -56,7 +56,7 @@ type cleaner struct {
 
 func (c *cleaner) configure(o *CleanerOptions) {
 	c.options.Store(o)
-	c.pacer.SetRate(o.BytesPerSecond)
+	c.limiter.SetRate(o.BytesPerSecond)
 }
 
 // run compacts logs, several at a time, the dirtiest first, until ctx ends.
@@ -105,7 +105,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 			if ctx.Err() != nil {
 				return nil
 			}
-			if !l.Config().Compact || running[l] || dir.offline() != nil || c.waits(l, c.o.Mono()) {
+			if !l.Config().Compact || running[l] || dir.offline() != nil || c.backingOff(l, c.o.Mono()) {
 				continue
 			}
 			need, ratio, err := l.Compactor().Urgency(now)
@@ -129,7 +129,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	began := c.o.Mono()
 	stats, err := l.Compactor().Run(ctx, commitlog.CompactOptions{
 		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
-		Throttle: c.pacer.Wait,
+		Throttle: c.limiter.Wait,
 	})
 	c.metrics.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
@@ -178,8 +178,8 @@ func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {
 	c.mu.notBefore[l] = until
 }
 
-// waits reports whether a failed log is still backing off.
-func (c *cleaner) waits(l *commitlog.Log, now time.Time) bool {
+// backingOff reports whether a failed log is still backing off.
+func (c *cleaner) backingOff(l *commitlog.Log, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	until, ok := c.mu.notBefore[l]

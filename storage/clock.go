@@ -10,7 +10,7 @@ import (
 func (d *Dirs) SteadyNow() time.Time { return d.clock.checkedNow() }
 
 // ClockJump returns the size of a wall clock jump that SteadyNow is ignoring, or 0.
-func (d *Dirs) ClockJump() time.Duration { return d.clock.off() }
+func (d *Dirs) ClockJump() time.Duration { return d.clock.ignoredJump() }
 
 // steadyClock is the wall clock for retention. It ignores a jump of more than an hour for a day and follows the monotonic
 // clock meanwhile. A clock that is set forward by mistake must not delete everything.
@@ -27,8 +27,8 @@ type steadyClock struct {
 }
 
 const (
-	largestStep = time.Hour
-	trustAfter  = 24 * time.Hour
+	maxClockJump = time.Hour
+	trustAfter   = 24 * time.Hour
 )
 
 func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClock {
@@ -54,7 +54,7 @@ func (c *steadyClock) now() time.Time {
 	expected := c.mu.at.Add(mono.Sub(c.mu.monoAt))
 	c.mu.jump = wall.Sub(expected)
 	switch {
-	case c.mu.jump.Abs() <= largestStep:
+	case c.mu.jump.Abs() <= maxClockJump:
 		c.mu.since, c.mu.logged = time.Time{}, false
 	case c.mu.since.IsZero():
 		c.mu.since, wall = mono, expected
@@ -78,8 +78,8 @@ func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
 	return c.mu.jump, fresh
 }
 
-// off returns the ignored jump, or 0.
-func (c *steadyClock) off() time.Duration {
+// ignoredJump returns the ignored jump, or 0.
+func (c *steadyClock) ignoredJump() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.since.IsZero() {

@@ -21,7 +21,7 @@ func (d *Dirs) create(j *openJob, many bool) error {
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
 		return fmt.Errorf("%q is not a valid partition name", r.TopicPartition)
 	}
-	dir, err := d.place(r)
+	dir, err := d.chooseDir(r)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (d *Dirs) create(j *openJob, many bool) error {
 		return stall
 	}
 	if d.unaccounted[r.TopicPartition] && !r.New {
-		if err := dir.doubt(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
+		if err := dir.recordPossibleLoss(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
 			return err
 		}
 	}
@@ -39,11 +39,11 @@ func (d *Dirs) create(j *openJob, many bool) error {
 	if err := dir.makePartitionDir(r); err != nil {
 		return err
 	}
-	together := many && dir.disk != nil
-	if err := dir.writeTopicID(r, together); err != nil {
+	sharesSync := many && dir.disk != nil
+	if err := dir.writeTopicID(r, sharesSync); err != nil {
 		return err
 	}
-	j.together = together
+	j.sharesSync = sharesSync
 	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
 	d.table.assign(s, dir, r.TopicID)
 	return nil
@@ -51,13 +51,13 @@ func (d *Dirs) create(j *openJob, many bool) error {
 
 // writeTopicID writes partition.metadata into a new directory. If a crash loses or tears the file
 // before the log is used, the next open writes it again.
-func (dir *directory) writeTopicID(r OpenRequest, together bool) error {
+func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
 	if r.TopicID.IsZero() {
 		return nil
 	}
 	path := filepath.Join(dir.path, r.TopicPartition.String(), files.PartitionMetadataFile)
 	content := files.PartitionMetadata{TopicID: r.TopicID}.Encode()
-	if !together {
+	if !sharesSync {
 		return vfs.Replace(dir.fs, path, content) // the first segment makes the name durable
 	}
 	err := files.WriteUnsynced(dir.fs, path, content)
@@ -67,8 +67,8 @@ func (dir *directory) writeTopicID(r OpenRequest, together bool) error {
 	return err
 }
 
-// place chooses the directory for a new log: the first writable one with the fewest logs.
-func (d *Dirs) place(r OpenRequest) (*directory, error) {
+// chooseDir chooses the directory for a new log: the first writable one with the fewest logs.
+func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
 	var best *directory
@@ -109,7 +109,7 @@ func (d *Dirs) syncNames(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {
 		j := &jobs[i]
-		if !j.made || j.together || j.err != nil {
+		if !j.created || j.sharesSync || j.err != nil {
 			continue
 		}
 		dir := j.slot.dir
@@ -125,8 +125,8 @@ func (d *Dirs) syncNames(jobs []openJob) {
 // makePartitionDir makes the directory of a new partition. It accepts an existing one only as the rest of an interrupted
 // creation of the same partition, and never empties one.
 func (dir *directory) makePartitionDir(r OpenRequest) error {
-	dir.naming.Lock()
-	defer dir.naming.Unlock()
+	dir.createMu.Lock()
+	defer dir.createMu.Unlock()
 	name := r.TopicPartition.String()
 	path := filepath.Join(dir.path, name)
 	entries, err := dir.fs.ReadDir(path)

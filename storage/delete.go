@@ -33,7 +33,7 @@ func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.r
 
 // removeAt is remove, and makes a stray a replaced log unless replacedAt is 0.
 func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint64) error {
-	s, err := d.table.claim(tp)
+	s, err := d.table.acquire(tp)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 		return true
 	}
 	for _, tp := range dir.reaper.takePostponed() {
-		s, err := d.table.claim(tp)
+		s, err := d.table.acquire(tp)
 		if err != nil {
 			break
 		}

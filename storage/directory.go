@@ -20,21 +20,21 @@ const lockFile = ".lock"
 // directory is one log directory.
 type directory struct {
 	*env
-	path   string // as configured
-	key    string // absolute path, as the start records list it
-	fs     watchedFS
-	watch  *diskWatch
-	lock   io.Closer
-	disk   vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
-	id     uuid.UUID
-	device string      // see vfs.Device
-	gone   atomic.Bool // takeOffline has done its work
+	path           string // as configured
+	key            string // absolute path, as the start records list it
+	fs             watchedFS
+	watch          *diskWatch
+	lock           io.Closer
+	disk           vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
+	id             uuid.UUID
+	device         string      // see vfs.Device
+	offlineHandled atomic.Bool // takeOffline has done its work
 
-	scanned bool // it was readable at start, so its partitions are known
-	clean   bool // the last run ended with a clean shutdown
-	doubts  dirstate.Doubts
-	marking sync.Once            // of markFailed
-	start   dirstate.StartRecord // of this run
+	scanned  bool // it was readable at start, so its partitions are known
+	clean    bool // the last run ended with a clean shutdown
+	doubts   dirstate.Doubts
+	markOnce sync.Once            // of markFailed
+	start    dirstate.StartRecord // of this run
 
 	count           int                     // number of slots; guarded by slotTable.mu
 	slots           atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
@@ -51,7 +51,7 @@ type directory struct {
 	strays       strayList
 	trims        trimQueue
 	hooks        logHooks
-	naming       sync.Mutex // held from the check that a name is free until its directory is made
+	createMu     sync.Mutex // held from the check that a name is free until its directory is made
 }
 
 // logHooks are made once for all logs of a directory; see commitlog.Options.
@@ -87,7 +87,7 @@ func newDirectory(d *Dirs, path string) *directory {
 }
 
 // offline is why the directory is not in service, nil when it is.
-func (dir *directory) offline() error { return dir.watch.refuse() }
+func (dir *directory) offline() error { return dir.watch.offlineError() }
 
 func (dir *directory) unlock() {
 	if dir.disk != nil {

@@ -90,12 +90,12 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
 	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
-	d.mover.pacer = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
+	d.mover.limiter = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
 	d.pages = newPageWindow(&d.env)
 	d.storeLimits(o.DirsLimits)
 	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1)}
-	d.cleaner.pacer = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
-	d.cleaner.configure(o.Cleaner.filled())
+	d.cleaner.limiter = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
+	d.cleaner.configure(o.Cleaner.withDefaults())
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))
 	}
@@ -155,7 +155,7 @@ func (d *Dirs) Describe() []DirInfo {
 			i.Logs = append(i.Logs, LogInfo{TopicPartition: s.tp, TopicID: s.id, Size: size})
 		}
 		d.table.mu.RUnlock()
-		i.Logs = append(i.Logs, d.mover.future(dir)...)
+		i.Logs = append(i.Logs, d.mover.futureLogs(dir)...)
 	}
 	return out
 }
@@ -184,7 +184,7 @@ func (d *Dirs) OnOffline(f func(path string, err error, lost []files.TopicPartit
 // takeOffline stops all I/O in a directory, calls the OnOffline callbacks and abandons its logs. It acts only once.
 func (d *Dirs) takeOffline(dir *directory, err error) {
 	dir.watch.fail(err)
-	if dir.gone.Swap(true) {
+	if dir.offlineHandled.Swap(true) {
 		return
 	}
 	dir.markFailed()

@@ -31,9 +31,9 @@ type diskWatch struct {
 
 	// running holds the start times of the writes and syncs in flight, in ns since base; 0 is a free place. Operations that
 	// find no place are only counted.
-	running [64]atomic.Int64
-	next    atomic.Uint32
-	whole   atomic.Int64 // start time of a sync of the whole file system
+	running     [64]atomic.Int64
+	next        atomic.Uint32
+	fsSyncStart atomic.Int64 // start time of a sync of the whole file system
 
 	unmeasured atomic.Int32                     // running operations that found no place
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
@@ -54,8 +54,8 @@ func (w *diskWatch) fail(err error) {
 	}
 }
 
-// refuse is the error of a directory that is offline.
-func (w *diskWatch) refuse() error {
+// offlineError is the error of a directory that is offline.
+func (w *diskWatch) offlineError() error {
 	if e := w.failed.Load(); e != nil {
 		return e
 	}
@@ -96,7 +96,9 @@ func (w *diskWatch) longest() time.Duration {
 }
 
 // longestOfAll is longest, including a sync of the whole file system.
-func (w *diskWatch) longestOfAll() time.Duration { return max(w.longest(), w.since(w.whole.Load())) }
+func (w *diskWatch) longestOfAll() time.Duration {
+	return max(w.longest(), w.since(w.fsSyncStart.Load()))
+}
 
 // since is how long ago an operation began; 0 for none.
 func (w *diskWatch) since(at int64) time.Duration {
@@ -123,7 +125,7 @@ func (w *diskWatch) failOnDiskFault(err error) error {
 
 // timed runs an operation that may hang.
 func (w *diskWatch) timed(f func() error) error {
-	if err := w.refuse(); err != nil {
+	if err := w.offlineError(); err != nil {
 		return err
 	}
 	i := w.begin()
@@ -187,7 +189,7 @@ func (f watchedFS) Remove(name string) error {
 }
 
 func (f watchedFS) RemoveAll(name string) error {
-	if err := f.w.refuse(); err != nil { // not timed: a large tree may take long
+	if err := f.w.offlineError(); err != nil { // not timed: a large tree may take long
 		return err
 	}
 	return f.w.failOnDiskFault(f.inner.RemoveAll(name))
@@ -209,7 +211,7 @@ func (f watchedFS) SyncDir(name string) error {
 }
 
 func (f watchedFS) OpenDisk(name string) (vfs.Disk, error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return nil, err
 	}
 	disk, err := f.inner.OpenDisk(name)
@@ -225,19 +227,19 @@ type watchedDisk struct {
 	vfs.Disk
 	w  *diskWatch
 	fs watchedFS
-	// turn admits one sync at a time. Linux reports an error to only one of two that overlap.
-	turn chan struct{}
+	// semaphore admits one sync at a time. Linux reports an error to only one of two that overlap.
+	semaphore chan struct{}
 }
 
 func (d watchedDisk) Sync() error {
-	d.turn <- struct{}{}
-	defer func() { <-d.turn }()
-	if err := d.w.refuse(); err != nil {
+	d.semaphore <- struct{}{}
+	defer func() { <-d.semaphore }()
+	if err := d.w.offlineError(); err != nil {
 		return err
 	}
-	d.w.whole.Store(max(1, int64(d.w.mono().Sub(d.w.base))))
+	d.w.fsSyncStart.Store(max(1, int64(d.w.mono().Sub(d.w.base))))
 	err := d.Disk.Sync()
-	d.w.whole.Store(0)
+	d.w.fsSyncStart.Store(0)
 	if err == nil { // syncfs succeeds on a file system that has given up; an fsync does not
 		if err = d.fs.SyncDir(d.w.path); files.IsOutOfDescriptors(err) {
 			err = nil
@@ -252,7 +254,7 @@ func (d watchedDisk) Sync() error {
 func (f watchedFS) Lock(name string) (io.Closer, error) { return f.inner.Lock(name) }
 
 func (f watchedFS) Space(name string) (total, free int64, err error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return 0, 0, err
 	}
 	total, free, err = f.inner.Space(name)
@@ -268,7 +270,7 @@ type watchedFile struct {
 }
 
 func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
 	n, err := f.File.ReadAt(p, off)
@@ -276,7 +278,7 @@ func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
 	i := f.w.begin()
@@ -287,7 +289,7 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 
 // Writev counts only the first buffer. The rest is padding, which counts when it is overwritten.
 func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
 	i := f.w.begin()
@@ -334,7 +336,7 @@ func (f *watchedFile) Truncate(size int64) error {
 }
 
 func (f *watchedFile) Size() (int64, error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
 	n, err := f.File.Size()
@@ -342,7 +344,7 @@ func (f *watchedFile) Size() (int64, error) {
 }
 
 func (f *watchedFile) Map(n int64) (vfs.Mapping, error) {
-	if err := f.w.refuse(); err != nil {
+	if err := f.w.offlineError(); err != nil {
 		return nil, err
 	}
 	m, err := f.File.Map(n)

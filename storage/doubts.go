@@ -9,7 +9,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-func (dir *directory) doubt(reason string) error { return dir.doubts.Add(dir.fs, dir.path, reason) }
+func (dir *directory) recordPossibleLoss(reason string) error {
+	return dir.doubts.Add(dir.fs, dir.path, reason)
+}
 
 // markTimeout bounds the wait for a mark, whose disk may hang.
 const markTimeout = time.Second
@@ -28,7 +30,7 @@ func (dir *directory) markFailed() {
 	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*files.StallError)) {
 		return
 	}
-	dir.marking.Do(func() {
+	dir.markOnce.Do(func() {
 		done := make(chan struct{})
 		go func() { // ends when the disk answers
 			defer close(done)
@@ -54,11 +56,11 @@ func (dir *directory) markedInDataDir() bool {
 	return err == nil
 }
 
-// recordTrust stores what the last run's end means for the logs, before this run overwrites the evidence.
-func (dir *directory) recordTrust(last *dirstate.State) error {
+// recordLastRun stores what the last run's end means for the logs, before this run overwrites the evidence.
+func (dir *directory) recordLastRun(last *dirstate.State) error {
 	err := dir.doubts.Load(dir.fs, dir.path)
 	if err == nil && last.Failed {
-		err = dir.doubt(dir.path + " had an I/O error in the last run")
+		err = dir.recordPossibleLoss(dir.path + " had an I/O error in the last run")
 	}
 	if err != nil {
 		return err
@@ -72,19 +74,19 @@ func (dir *directory) recordTrust(last *dirstate.State) error {
 	return err
 }
 
-// doubtLateRecovery records a doubt if a log may have holes although Start reports a clean shutdown or the same boot.
-func (s *slot) doubtLateRecovery() error {
+// recordLateRecovery records a doubt if a log may have holes although Start reports a clean shutdown or the same boot.
+func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken || len(s.dir.doubts.List()) > 0 {
 		return nil
 	}
-	return s.dir.doubt(s.path() + " may not have been recovered since a power cut or an I/O error")
+	return s.dir.recordPossibleLoss(s.path() + " may not have been recovered since a power cut or an I/O error")
 }
 
-// doubtUnopened records that a log failed to open. A doubt that cannot be stored still counts in this run.
-func (s *slot) doubtUnopened(err error) {
+// recordOpenFailure records that a log failed to open. A doubt that cannot be stored still counts in this run.
+func (s *slot) recordOpenFailure(err error) {
 	if s.stall() != nil {
 		s.dir.doubts.AddInMemory(err.Error())
 		return
 	}
-	_ = s.dir.doubt(err.Error())
+	_ = s.dir.recordPossibleLoss(err.Error())
 }

@@ -9,19 +9,19 @@ import (
 // A directory that is offline, and a log that is damaged, have findings of their own and are not
 // worked on. So the failures of background work end with them.
 
-// openLog lasts while a log is in service, and the part has something to do with it.
-type openLog struct {
+// logOwner lasts while a log is in service, and the part has something to do with it.
+type logOwner struct {
 	l    *commitlog.Log
 	part failing.Part
 }
 
-func (o openLog) Ended() bool {
+func (o logOwner) Ended() bool {
 	return o.l.Err() != nil || o.part == failing.Compaction && !o.l.Config().Compact
 }
 
 func logWork(part failing.Part, l *commitlog.Log) failing.Work {
 	tp := l.TopicPartition()
-	return failing.Work{Part: part, Topic: tp.Topic, Partition: tp.Partition, Owner: openLog{l, part}}
+	return failing.Work{Part: part, Topic: tp.Topic, Partition: tp.Partition, Owner: logOwner{l, part}}
 }
 
 // report records the outcome of background work on a log.

@@ -60,7 +60,7 @@ func (st *startup) identify() error {
 		}
 	}
 	for _, dir := range empty {
-		err := st.adopt(dir, records)
+		err := st.initEmpty(dir, records)
 		if err != nil {
 			dir.watch.fail(err)
 		}
@@ -136,8 +136,8 @@ func (dir *directory) isEmpty() (bool, error) {
 	return true, nil
 }
 
-// adopt initializes an empty directory, unless the node has used its path before.
-func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error {
+// initEmpty initializes an empty directory, unless the node has used its path before.
+func (st *startup) initEmpty(dir *directory, records []*dirstate.StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
 		if r != nil {
@@ -211,7 +211,7 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 		dir.start.Known = nil
 	}
 	dir.start.Broken = old != nil && (len(old.Known) > 0 && old.Broken || !dir.clean && !dir.start.SameBoot())
-	if err := dir.recordTrust(last); err != nil {
+	if err := dir.recordLastRun(last); err != nil {
 		return err
 	}
 	return dir.start.Write(dir.fs, dir.path)

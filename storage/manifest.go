@@ -66,7 +66,7 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 		d.table.mu.RUnlock()
 		for i := range jobs {
 			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && j.slot.stall() == nil && err == nil {
-				due, err = due || !j.made || !large, j.slot.dir.checkpoints.beforeTruncate(j.slot, j.log.End())
+				due, err = due || !j.created || !large, j.slot.dir.checkpoints.beforeTruncate(j.slot, j.log.End())
 			}
 		}
 		if due && err == nil {

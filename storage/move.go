@@ -42,8 +42,8 @@ type mover struct {
 		size    int64  // bytes copied so far
 		cancel  func() // ends the running one
 	}
-	wake  chan struct{}
-	pacer pace.Pacer // see SetMoveRate
+	wake    chan struct{}
+	limiter pace.Pacer // see SetMoveRate
 }
 
 // shortestMovePause lets shorter pauses accumulate.
@@ -51,12 +51,12 @@ const shortestMovePause = 10 * time.Millisecond
 
 // SetMoveRate limits the rate of moves between directories, including a running one. A move never completes if its log
 // grows faster.
-func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.pacer.SetRate(float64(bytesPerSecond)) }
+func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.limiter.SetRate(float64(bytesPerSecond)) }
 
 // throttle returns when n bytes are paid for, so that a move leaves no debt to the next one.
 func (mv *mover) throttle(ctx context.Context, n int64) error {
-	mv.pacer.Take(n, mv.o.Mono())
-	return mv.pacer.Wait(ctx, 0)
+	mv.limiter.Take(n, mv.o.Mono())
+	return mv.limiter.Wait(ctx, 0)
 }
 
 type moveJob struct {
@@ -150,8 +150,8 @@ func (mv *mover) report(lag, size int64) {
 	mv.mu.Unlock()
 }
 
-// future lists the logs that are on their way to a directory.
-func (mv *mover) future(dir *directory) []LogInfo {
+// futureLogs lists the logs that are on their way to a directory.
+func (mv *mover) futureLogs(dir *directory) []LogInfo {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
 	var out []LogInfo
@@ -221,7 +221,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	defer m.Close()
 	err = m.Copy(ctx, commitlog.MoveHooks{
 		Pace:      func(n int64) error { return mv.throttle(ctx, n) },
-		Throttled: mv.pacer.Limits,
+		Throttled: mv.limiter.Limits,
 		Progress:  mv.report,
 	})
 	if err == nil {
@@ -235,7 +235,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 
 // complete puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
 func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
-	s, err := mv.table.claim(j.tp)
+	s, err := mv.table.acquire(j.tp)
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 		mv.table.release(s)
 		return err
 	}
-	err = m.Complete(ctx, mv.logOptions(n, l.Config()), func() error { return mv.exchange(s, n, tmp) })
+	err = m.Complete(ctx, mv.logOptions(n, l.Config()), func() error { return mv.renameDirectories(s, n, tmp) })
 	if err != nil {
 		mv.table.release(s)
 		return err
@@ -269,9 +269,9 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 	return nil
 }
 
-// exchange gives the copy the partition's name and takes it from the old directory, both durably. Until the second step
+// renameDirectories gives the copy the partition's name and takes it from the old directory, both durably. Until the second step
 // is done, both directories have the same records.
-func (mv *mover) exchange(s, n *slot, tmp string) error {
+func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	aside, err := uuid.New(mv.o.Rand)
 	if err != nil {
 		return err

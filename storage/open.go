@@ -35,13 +35,13 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 
 // openJob is one request in progress.
 type openJob struct {
-	r        *OpenRequest
-	slot     *slot // claimed from prepare to the end
-	made     bool
-	together bool           // it was made without a sync
-	durable  bool           // syncDisks has synced the log's files
-	log      *commitlog.Log // if it is set before syncDisks, it must not be used until then
-	err      error
+	r          *OpenRequest
+	slot       *slot // claimed from prepare to the end
+	created    bool
+	sharesSync bool           // it was made without a sync
+	durable    bool           // syncDisks has synced the log's files
+	log        *commitlog.Log // if it is set before syncDisks, it must not be used until then
+	err        error
 }
 
 // OpenAll opens logs in parallel and passes every log or its error to each, on the caller's goroutine. Recovery uses
@@ -64,13 +64,13 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
 	tasks.Each(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
 	d.syncNames(jobs)
-	gates := d.recoveryGates()
-	d.syncDisks(ctx, jobs, gates)
+	limits := d.newRecoveryLimits()
+	d.syncDisks(ctx, jobs, limits)
 	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		tasks.Each(workers, len(jobs), func(i int) {
-			d.finish(ctx, &jobs[i], gates)
+			d.finish(ctx, &jobs[i], limits)
 			done <- i
 		})
 	})
@@ -90,7 +90,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
 	}
-	if j.slot, j.err = d.table.claim(j.r.TopicPartition); j.err != nil {
+	if j.slot, j.err = d.table.acquire(j.r.TopicPartition); j.err != nil {
 		return
 	}
 	s := j.slot
@@ -118,9 +118,9 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	}
 	switch {
 	case s.dir == nil:
-		j.made = true
+		j.created = true
 		j.err = d.create(j, many)
-		if j.together {
+		if j.sharesSync {
 			o := d.logOptions(s, j.r.Config)
 			o.Empty = true
 			j.log, j.err = commitlog.Open(o)
@@ -156,26 +156,26 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// gates bound how many logs are recovered at a time: in each directory, and (nil) in all.
-type gates map[*directory]chan struct{}
+// recoveryLimits bound how many logs are recovered at a time: in each directory, and (nil) in all.
+type recoveryLimits map[*directory]chan struct{}
 
-func (d *Dirs) recoveryGates() gates {
-	gates := gates{nil: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+func (d *Dirs) newRecoveryLimits() recoveryLimits {
+	limits := recoveryLimits{nil: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
 	for _, dir := range d.dirs {
-		gates[dir] = make(chan struct{}, d.o.RecoveryThreads)
+		limits[dir] = make(chan struct{}, d.o.RecoveryThreads)
 	}
-	return gates
+	return limits
 }
 
 // finish opens the log of a prepared job and gives the slot back.
-func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
+func (d *Dirs) finish(ctx context.Context, j *openJob, limits recoveryLimits) {
 	if j.slot == nil {
 		return
 	}
 	defer d.table.release(j.slot)
 	defer func() {
 		if j.err != nil && j.slot.dir != nil && ctx.Err() == nil && !d.confirmed.Load() {
-			j.slot.doubtUnopened(j.err)
+			j.slot.recordOpenFailure(j.err)
 		}
 	}()
 	s := j.slot
@@ -185,7 +185,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
 		j.log = s.log
 		return
 	case j.log == nil:
-		j.log, j.err = d.openLog(j, gates)
+		j.log, j.err = d.openLog(j, limits)
 	}
 	if j.err != nil {
 		if j.log != nil {
@@ -199,10 +199,10 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
 	d.table.mu.Unlock()
 }
 
-// openLog opens or recovers the log of a job.
-func (d *Dirs) openLog(j *openJob, gates gates) (*commitlog.Log, error) {
+// logOwner opens or recovers the log of a job.
+func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error) {
 	s := j.slot
-	if err := s.doubtLateRecovery(); err != nil {
+	if err := s.recordLateRecovery(); err != nil {
 		return nil, err
 	}
 	if h := &s.hint; !h.Clean && !h.Tracked && !j.durable && !s.id.IsZero() {
@@ -212,28 +212,28 @@ func (d *Dirs) openLog(j *openJob, gates gates) (*commitlog.Log, error) {
 		}
 	}
 	o := d.logOptions(s, j.r.Config)
-	o.Named, o.Durable = j.made, j.durable
-	return gates.open(s.dir, o)
+	o.Named, o.Durable = j.created, j.durable
+	return limits.open(s.dir, o)
 }
 
 // open opens a log. One that is recovered waits for its turn, unless it is small and one of many.
-func (g gates) open(dir *directory, o commitlog.Options) (*commitlog.Log, error) {
-	var passed []chan struct{}
+func (g recoveryLimits) open(dir *directory, o commitlog.Options) (*commitlog.Log, error) {
+	var held []chan struct{}
 	defer func() {
-		for _, gate := range passed {
-			<-gate
+		for _, semaphore := range held {
+			<-semaphore
 		}
 	}()
-	pass := func() {
-		passed = []chan struct{}{g[dir], g[nil]}
-		for _, gate := range passed {
-			gate <- struct{}{}
+	acquire := func() {
+		held = []chan struct{}{g[dir], g[nil]}
+		for _, semaphore := range held {
+			semaphore <- struct{}{}
 		}
 	}
 	if o.Durable {
-		o.BeforeLongRecovery = pass
+		o.BeforeLongRecovery = acquire
 	} else if !o.Clean {
-		pass()
+		acquire()
 	}
 	return commitlog.Open(o)
 }
@@ -249,6 +249,6 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
 		Offline:        dir.hooks.offline,
-		OnDoubt:        dir.doubt, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
+		OnDoubt:        dir.recordPossibleLoss, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
 	})
 }

@@ -17,20 +17,20 @@ import (
 // attempt.
 //
 // Like fsync, this sync reports a write-back error that the previous process never saw.
-func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, gates gates) {
+func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLimits) {
 	of := map[*directory][]*openJob{}
 	for i := range jobs {
-		if j := &jobs[i]; j.together || j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
+		if j := &jobs[i]; j.sharesSync || j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
 			of[j.slot.dir] = append(of[j.slot.dir], j)
 		}
 	}
 	tasks.Each(len(d.dirs), len(d.dirs), func(i int) {
 		dir, jobs := d.dirs[i], of[d.dirs[i]]
-		made := slices.ContainsFunc(jobs, func(j *openJob) bool { return j.together })
+		made := slices.ContainsFunc(jobs, func(j *openJob) bool { return j.sharesSync })
 		if !made && len(jobs) < dir.sharedSyncThreshold() {
 			return
 		}
-		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], gates) })
+		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], limits) })
 		err := dir.disk.Sync()
 		if err != nil {
 			err = dir.offline()
@@ -43,13 +43,13 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, gates gates) {
 
 // recoverEarly tries to recover a log before the sync of its file system. That is cheaper, but
 // works only after a kill, and only for a log with few unsynced records.
-func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, gates gates) {
-	if j.together || !j.slot.hint.SameBoot || ctx.Err() != nil {
+func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, limits recoveryLimits) {
+	if j.sharesSync || !j.slot.hint.SameBoot || ctx.Err() != nil {
 		return
 	}
 	o := d.logOptions(j.slot, j.r.Config)
 	o.Durable, o.SyncFollows = true, true
-	j.log, _ = gates.open(j.slot.dir, o) // finish tries again, and reports the error
+	j.log, _ = limits.open(j.slot.dir, o) // finish tries again, and reports the error
 }
 
 // syncOpened requests a sync of the logs whose recovery has deferred one.
@@ -60,7 +60,7 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 			j := &jobs[i]
 			switch {
 			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
-			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushReview:
+			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushRecheck:
 				j.slot.markDirty() // nobody waits for it, and it would slow the start down
 			case j.slot.wantsSync():
 				ask = append(ask, j.slot)

@@ -281,7 +281,7 @@ func TestRecoveryPointsOfManySmallLogsAreRecordedEarly(t *testing.T) {
 		r := crowded(t, 1)
 		d := r.start()
 		defer r.run(d)()
-		d.dirs[0].checkpoints.progress.bytes.Store(pointAfterBytes/16 - 3*leastRead)
+		d.dirs[0].checkpoints.progress.bytes.Store(recoveryPointBytes/16 - 3*minRecoveryRead)
 		for _, l := range r.three(d, small(), true) {
 			r.fill(l, 1)
 		}

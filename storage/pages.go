@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	trimEvery  = 8 << 20  // bytes of appends between two rounds
-	trimPerLog = 64 << 10 // the same for each busy log, if that is more, because a round visits all
-	leastShare = 4 << 20  // of the window, that every log keeps
+	trimEvery      = 8 << 20  // bytes of appends between two rounds
+	trimPerLog     = 64 << 10 // the same for each busy log, if that is more, because a round visits all
+	minWindowShare = 4 << 20  // of the window, that every log keeps
 )
 
 // pageWindow keeps the records of the last minute within DirsLimits.PageWindow bytes of the page
@@ -87,7 +87,7 @@ func (p *pageWindow) round(now time.Time) {
 			delete(p.windows, s)
 		}
 	}
-	share := max(leastShare, fairShare(total, sizes))
+	share := max(minWindowShare, fairShare(total, sizes))
 	for i, w := range windows {
 		if over := sizes[i] - share; over > 0 && budget > 0 {
 			budget -= w.Trim(min(over, budget))

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	noticeBytes   = 256 << 10 // a log is brought to the preallocator's notice each time it has grown by this much
-	reviewPause   = 100 * time.Millisecond
-	rateWindow    = 300 * time.Millisecond // a write rate is an average over about this time
-	busyRate      = 128 << 10              // bytes a second from which a log gets space
-	secondsAhead  = 4                      // of writes, for which space is reserved
-	idleAfter     = 3 * time.Second        // below busyRate, until the space is released
-	releaseAfter  = time.Minute            // the same on a disk that is never quiet
-	quietBytes    = 2 << 20                // a disk is quiet while its running syncs cover less
-	minFreeBudget = 512 << 20              // all space is released this far above the disk's reserve, and taken from twice as far
+	notifyEveryBytes = 256 << 10 // a log is brought to the preallocator's notice each time it has grown by this much
+	adjustInterval   = 100 * time.Millisecond
+	rateWindow       = 300 * time.Millisecond // a write rate is an average over about this time
+	busyRate         = 128 << 10              // bytes a second from which a log gets space
+	secondsAhead     = 4                      // of writes, for which space is reserved
+	idleAfter        = 3 * time.Second        // below busyRate, until the space is released
+	releaseAfter     = time.Minute            // the same on a disk that is never quiet
+	quietBytes       = 2 << 20                // a disk is quiet while its running syncs cover less
+	minFreeBudget    = 512 << 20              // all space is released this far above the disk's reserve, and taken from twice as far
 )
 
 // preallocator gives the busy logs of one directory space ahead of their appends, and takes it back. It does both between
@@ -69,10 +69,10 @@ func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 // grew counts n new bytes of a slot's log. It runs under the append lock.
 func (p *preallocator) grew(s *slot, n int64) {
 	total := s.grown.Add(n)
-	if total%noticeBytes >= n {
+	if total%notifyEveryBytes >= n {
 		return
 	}
-	p.pages.grew(s, max(n, noticeBytes))
+	p.pages.grew(s, max(n, notifyEveryBytes))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.watched[s] == nil {
@@ -84,8 +84,8 @@ func (p *preallocator) grew(s *slot, n int64) {
 	}
 }
 
-// during runs a sync that covers n bytes. The moment after the last sync of a round is the best one for a review.
-func (p *preallocator) during(n int64, sync func() error) error {
+// trackSync runs a sync that covers n bytes. The moment after the last sync of a round is the best one for a review.
+func (p *preallocator) trackSync(n int64, sync func() error) error {
 	p.syncing.Add(n)
 	err := sync()
 	if left := p.syncing.Add(-n); left < quietBytes && left+n >= quietBytes {
@@ -103,20 +103,20 @@ func (p *preallocator) run(ctx context.Context) {
 		case <-p.wake:
 		case <-again:
 		}
-		if p.reviewAll() {
-			again = time.After(reviewPause)
+		if p.adjustAll() {
+			again = time.After(adjustInterval)
 		}
 	}
 }
 
-// reviewAll reviews the watched logs and reports whether there were any.
-func (p *preallocator) reviewAll() bool {
+// adjustAll reviews the watched logs and reports whether there were any.
+func (p *preallocator) adjustAll() bool {
 	p.mu.Lock()
 	watched := maps.Clone(p.mu.watched)
 	p.mu.Unlock()
 	for s, rate := range watched {
 		rate.update(s.grown.Load(), p.o.Mono())
-		if l := p.table.logOf(s); l == nil || !p.review(l, rate, p.dir.syncs.flushAfter(s)) {
+		if l := p.table.logOf(s); l == nil || !p.adjust(l, rate, p.dir.syncs.flushAfter(s)) {
 			p.mu.Lock()
 			delete(p.mu.watched, s)
 			p.mu.Unlock()
@@ -125,13 +125,13 @@ func (p *preallocator) reviewAll() bool {
 	return len(watched) > 0
 }
 
-// review adjusts the space of one log and reports whether the log needs further reviews.
-func (p *preallocator) review(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
+// adjust adjusts the space of one log and reports whether the log needs further reviews.
+func (p *preallocator) adjust(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
 	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
-	if syncEvery > flushReview && p.quiet() { // no sync will do it soon
+	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will do it soon
 		_ = l.FinishRolls() // the next review retries
 	}
-	if budget < minFreeBudget || idle >= idleAfter && p.quiet() || idle >= releaseAfter {
+	if budget < minFreeBudget || idle >= idleAfter && p.diskQuiet() || idle >= releaseAfter {
 		return rate.hasSpace && !l.ReleaseSpace()
 	}
 	if rate.perSecond < busyRate || budget < 2*minFreeBudget {
@@ -139,7 +139,7 @@ func (p *preallocator) review(l *commitlog.Log, rate *writeRate, syncEvery time.
 	}
 	rate.hasSpace = true
 	l.SetPadding(rate.paddingBlock(syncEvery))
-	for p.quiet() && p.hasRoom(budget) && l.Preallocate(int64(rate.perSecond*secondsAhead)) {
+	for p.diskQuiet() && p.hasRoom(budget) && l.Preallocate(int64(rate.perSecond*secondsAhead)) {
 	}
 	return true
 }
@@ -151,6 +151,6 @@ func (p *preallocator) hasRoom(budget int64) bool {
 	return err == nil && free-p.limits.Load().Reserve.of(total) >= max(2*minFreeBudget, budget/2)
 }
 
-func (p *preallocator) quiet() bool {
+func (p *preallocator) diskQuiet() bool {
 	return p.syncing.Load() < quietBytes && p.dir.watch.stalled.Load() == nil
 }

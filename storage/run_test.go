@@ -554,7 +554,7 @@ func TestRecoveryPointsFollowTheBytes(t *testing.T) {
 		if got := p.bytes.Load(); got != l.Size() || onRecord() != -1 {
 			t.Fatalf("%d bytes count as synced of %d, recovery point %d", got, l.Size(), onRecord())
 		}
-		p.bytes.Store(pointAfterBytes - 100)
+		p.bytes.Store(recoveryPointBytes - 100)
 		r.fill(l, 10)
 		after(400 * time.Millisecond)
 		if got := onRecord(); got != -1 {

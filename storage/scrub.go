@@ -30,15 +30,15 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	if o.Interval <= 0 {
 		o.Interval = 7 * 24 * time.Hour
 	}
-	pacer := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
-	pacer.SetRate(float64(o.BytesPerSecond))
+	limiter := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
+	limiter.SetRate(float64(o.BytesPerSecond))
 	var began time.Time // of the last round
 	var logs []*commitlog.Log
 	for wait := min(scrubDelay, o.Interval); tick.Sleep(ctx.Done(), wait); {
 		if now := dir.o.Mono(); len(logs) == 0 || now.Sub(began) >= o.Interval {
 			began, logs = now, slices.Clone(dir.table.logsOf(dir))
 		}
-		logs = slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return dir.scrubLog(ctx, l, &pacer) == nil })
+		logs = slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return dir.scrubLog(ctx, l, &limiter) == nil })
 		if dir.offline() != nil {
 			return
 		}
@@ -50,14 +50,14 @@ func (dir *directory) runScrubber(ctx context.Context) {
 }
 
 // scrubLog returns an error if the log could not be verified. Damage is a result, and no error.
-func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, pacer *pace.Pacer) error {
+func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Pacer) error {
 	if ctx.Err() != nil || dir.offline() != nil {
 		return nil
 	}
 	dmg, err := l.Scrub(ctx, commitlog.ScrubHooks{
 		Pace: func(n int64) error {
 			dir.metrics.scrubbed.Add(float64(n))
-			return pacer.Wait(ctx, n)
+			return limiter.Wait(ctx, n)
 		},
 		Verified: func(s commitlog.Sum) {
 			if dir.o.OnVerified != nil && !l.Config().Compact {

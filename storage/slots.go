@@ -124,9 +124,9 @@ func (t *slotTable) logOf(s *slot) *commitlog.Log {
 	return s.log
 }
 
-// claim gives the caller exclusive use of the slot of tp until release. It creates a missing slot and waits for a claimed
+// acquire gives the caller exclusive use of the slot of tp until release. It creates a missing slot and waits for a claimed
 // one.
-func (t *slotTable) claim(tp files.TopicPartition) (*slot, error) {
+func (t *slotTable) acquire(tp files.TopicPartition) (*slot, error) {
 	for {
 		t.mu.Lock()
 		if t.mu.closed {

@@ -35,13 +35,13 @@ func (st *startup) run() error {
 	var errs []error
 	for i, dir := range st.dirs {
 		if err := dir.offline(); err != nil {
-			dir.gone.Store(true)
+			dir.offlineHandled.Store(true)
 			errs = append(errs, err)
 			continue
 		}
 		if err := st.activate(dir, states[i]); err != nil {
 			dir.watch.fail(err)
-			dir.gone.Store(true)
+			dir.offlineHandled.Store(true)
 			errs = append(errs, dir.offline())
 		}
 	}
@@ -113,7 +113,7 @@ func (st *startup) addFound(s *slot, last *dirstate.State) {
 		return // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
 	}
 	if first := st.table.mu.slots[tp]; first != nil {
-		base, _ := lastFile(first)
+		base, _ := lastSegment(first)
 		drained := base < 0 && first.id.IsZero()                   // by moveFiles
 		if (s.id == first.id || drained) && longerThan(s, first) { // an interrupted move left both
 			st.table.mu.slots[tp] = s
@@ -134,13 +134,13 @@ func (st *startup) addFound(s *slot, last *dirstate.State) {
 
 // longerThan reports whether the log of a is longer than that of b, by file names and sizes.
 func longerThan(a, b *slot) bool {
-	baseA, sizeA := lastFile(a)
-	baseB, sizeB := lastFile(b)
+	baseA, sizeA := lastSegment(a)
+	baseB, sizeB := lastSegment(b)
 	return baseA > baseB || baseA == baseB && sizeA > sizeB
 }
 
-// lastFile is the base offset and the size of a partition's last segment; -1 when there is none.
-func lastFile(s *slot) (base, size int64) {
+// lastSegment is the base offset and the size of a partition's last segment; -1 when there is none.
+func lastSegment(s *slot) (base, size int64) {
 	base = -1
 	entries, err := s.dir.fs.ReadDir(s.path())
 	if err != nil {

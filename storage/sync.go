@@ -68,7 +68,7 @@ func (q *syncQueue) takeAll(many int) []*slot {
 	return all
 }
 
-func (q *syncQueue) shared() {
+func (q *syncQueue) endSharedSync() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.sharing = false
@@ -126,7 +126,7 @@ func (sc *syncScheduler) runWorker(ctx context.Context) {
 	for ctx.Err() == nil {
 		if all := sc.queue.takeAll(many); all != nil {
 			sc.syncMany(all)
-			sc.queue.shared()
+			sc.queue.endSharedSync()
 			continue
 		}
 		if s := sc.queue.pop(many); s != nil {
@@ -145,7 +145,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	l := sc.table.logOf(s)
 	if l != nil {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
-		err := sc.dir.preallocator.during(wrote, l.Sync) // a failure reports itself: Options.Offline
+		err := sc.dir.preallocator.trackSync(wrote, l.Sync) // a failure reports itself: Options.Offline
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		sc.reportSync(l, err)
 		if err == nil {
@@ -206,7 +206,7 @@ func (sc *syncScheduler) runFlusher(ctx context.Context) {
 		now := sc.o.Mono()
 		for s := sc.flushes.top.Swap(nil); s != nil; {
 			next := s.dirty.next
-			heap.Push(&due, dueSlot{slot: s, since: now, checkAt: now.Add(min(sc.flushAfter(s), flushReview))})
+			heap.Push(&due, dueSlot{slot: s, since: now, checkAt: now.Add(min(sc.flushAfter(s), flushRecheck))})
 			s = next
 		}
 		timer.Reset(sc.flushDue(&due, now))
@@ -219,15 +219,15 @@ func (sc *syncScheduler) runFlusher(ctx context.Context) {
 	}
 }
 
-// flushReview is how often a log with a longer interval is rechecked, because its settings may change.
-const flushReview = 10 * time.Second
+// flushRecheck is how often a log with a longer interval is rechecked, because its settings may change.
+const flushRecheck = 10 * time.Second
 
 // flushDue queues the syncs that are due and returns the time until the next. If many logs are dirty, it includes those
 // that are due soon, so that they share one sync.
 func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	ahead := time.Duration(0)
 	if len(*due) >= sc.dir.sharedSyncThreshold() && !(*due)[0].checkAt.After(now) {
-		ahead = min(sc.limits.Load().FlushInterval, flushReview) / 2
+		ahead = min(sc.limits.Load().FlushInterval, flushRecheck) / 2
 	}
 	wait := time.Hour
 	var ask []*slot
@@ -238,7 +238,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 		wait = time.Hour
 		e := heap.Pop(due).(dueSlot)
 		if left := e.since.Add(sc.flushAfter(e.slot)).Sub(now); left > ahead {
-			e.checkAt = now.Add(min(left, flushReview))
+			e.checkAt = now.Add(min(left, flushRecheck))
 			heap.Push(due, e)
 			continue
 		}

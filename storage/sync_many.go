@@ -14,9 +14,9 @@ func (dir *directory) sharedSyncThreshold() int {
 	return dir.o.ManyLogs
 }
 
-// leastRead is what a recovery reads of a log at least, if it has anything above its recovery
+// minRecoveryRead is what a recovery reads of a log at least, if it has anything above its recovery
 // point. Counting that much records the points of many small logs early.
-const leastRead = 4096
+const minRecoveryRead = 4096
 
 // syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.
 func (sc *syncScheduler) syncMany(slots []*slot) {
@@ -47,7 +47,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		shares = append(shares, share)
 	}
 	if len(shares) > 0 {
-		err := sc.dir.preallocator.during(total, func() error { return commitlog.SyncTogether(sc.dir.disk, shares) })
+		err := sc.dir.preallocator.trackSync(total, func() error { return commitlog.SyncTogether(sc.dir.disk, shares) })
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)
@@ -56,7 +56,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 			err := shares[i].Notify()
 			sc.reportSync(m.log, err)
 			if err == nil {
-				sc.dir.checkpoints.progress.add(max(m.wrote, leastRead))
+				sc.dir.checkpoints.progress.add(max(m.wrote, minRecoveryRead))
 			}
 			m.slot.afterSync(m.log)
 		}

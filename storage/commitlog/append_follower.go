@@ -27,7 +27,7 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	l.writer.mu.Lock()
 	l.writer.startEpochLocked()
 	batches, err := l.writer.splitLocked(epoch, p)
-	if newest := l.epochs.Load().lead.Epoch; err == nil && epoch < newest {
+	if newest := l.epochs.Load().current.Epoch; err == nil && epoch < newest {
 		err = &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
 	if jump := lastJump(l.end.Load(), batches); err == nil && jump > 0 {
@@ -134,9 +134,9 @@ func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (
 	}
 	// The new epoch starts after the batches of older ones. A copying leader is asked where those end
 	// as soon as they can be read.
-	if e, last := w.epochs.Load(), batches[n-1]; e.lead.Epoch > max(e.last, last.LeaderEpoch()) {
-		lead := files.EpochStart{Epoch: e.lead.Epoch, Start: last.NextOffset()}
-		w.epochs.Store(&epochList{starts: e.starts, lead: lead, last: e.last})
+	if e, last := w.epochs.Load(), batches[n-1]; e.current.Epoch > max(e.last, last.LeaderEpoch()) {
+		lead := files.EpochStart{Epoch: e.current.Epoch, Start: last.NextOffset()}
+		w.epochs.Store(&epochList{starts: e.starts, current: lead, last: e.last})
 	}
 	for _, b := range batches[:n] {
 		if !b.Control() {

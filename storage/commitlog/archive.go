@@ -128,7 +128,7 @@ func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
 	if err != nil {
 		return err
 	}
-	history.lead = files.EpochStart{Epoch: t.epochs.Load().lead.Epoch, Start: a.End}
+	history.current = files.EpochStart{Epoch: t.epochs.Load().current.Epoch, Start: a.End}
 	t.epochs.Store(history)
 	t.beginLocked(s, a.Start, ps)
 	t.writer.mu.snapshotAt = a.End

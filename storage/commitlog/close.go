@@ -44,7 +44,7 @@ func (sy *syncer) closeFiles() error {
 		return err
 	}
 	active := segs[len(segs)-1]
-	if active.ahead.used.Load() {
+	if active.prealloc.used.Load() {
 		if err := active.trim(); err != nil {
 			return err
 		}

@@ -17,10 +17,10 @@ type Compactor struct {
 	trash  *Trash
 	log    *Log
 
-	mu      sync.Mutex            // held by a pass or a move
-	failure atomic.Pointer[error] // why the last pass failed
-	reach   atomic.Int64          // the latest pass may drop records in favour of those below this offset
-	pauses  atomic.Int32          // see Pause
+	mu        sync.Mutex            // held by a pass or a move
+	failure   atomic.Pointer[error] // why the last pass failed
+	keyMapEnd atomic.Int64          // the latest pass may drop records in favour of those below this offset
+	pauses    atomic.Int32          // see Pause
 }
 
 // Compactor returns the log's compactor.
@@ -50,7 +50,7 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 // have replaced. The log must be loaded.
 func (cp *Compactor) Reach() int64 {
 	removed, _ := cp.removals.Get()
-	return max(removed, cp.cleaned.Load(), cp.reach.Load())
+	return max(removed, cp.cleaned.Load(), cp.keyMapEnd.Load())
 }
 
 // CompactStats says what one pass over a log did.
@@ -87,7 +87,7 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	}
 	c, err := cp.cleanable(now)
 	if err != nil || c.dirtyBytes == 0 {
-		return 0, 0, replaced(err)
+		return 0, 0, asErrReplaced(err)
 	}
 	switch ratio := c.ratio(); {
 	case c.forced:
@@ -131,7 +131,7 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err := cp.removals.raise(0); err != nil {
 		return p.stats, err
 	}
-	cp.reach.Store(p.upper)
+	cp.keyMapEnd.Store(p.upper)
 	p.lastOf, p.epoch = cp.writer.lastBatches(), math.MaxInt32
 	p.txns = newTxnTracker(p.aborted)
 	for _, g := range p.groups() {

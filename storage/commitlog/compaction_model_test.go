@@ -427,7 +427,7 @@ func leftovers(disk vfs.FS) error {
 	es, err := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
 		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s != suffixRemoved &&
-			(leftover(s) || s != files.SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
+			(isTemporary(s) || s != files.SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
 			err = errors.Join(err, fmt.Errorf("%s is left", e.Name()))
 		}
 	}

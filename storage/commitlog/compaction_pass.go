@@ -70,12 +70,12 @@ func (p *compactionPass) collectKeys() error {
 	dirty := p.c.segs[first:p.c.n]
 	records := int64(0)
 	for i, s := range dirty {
-		err := walkSegment(s, first+i, p.c.dirty, math.MaxInt64, func(w *walked) error {
+		err := walkBatches(s, first+i, p.c.dirty, math.MaxInt64, func(w *walked) error {
 			records += int64(w.header.RecordCount())
 			return p.ctx.Err()
 		})
 		if err != nil {
-			return replaced(err)
+			return asErrReplaced(err)
 		}
 	}
 	p.keys = newKeyMap(records, p.o.MaxBytes, p.o.LoadFactor)
@@ -86,7 +86,7 @@ func (p *compactionPass) collectKeys() error {
 			if b.Control() {
 				p.markers[b.ProducerID()] = b.BaseOffset()
 			}
-			if gone, _, _ := txns.read(b); gone || b.Control() {
+			if drop, _, _ := txns.read(b); drop || b.Control() {
 				return nil
 			}
 			return p.addKeys(b)
@@ -129,7 +129,7 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
-		return replaced(err)
+		return asErrReplaced(err)
 	}
 	defer s.file.release()
 	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
@@ -178,8 +178,8 @@ func (p *compactionPass) countBytes(n int64, counter *int64) error {
 	return p.o.Throttle(p.ctx, n)
 }
 
-// replaced translates errRetired: the log was truncated or deleted.
-func replaced(err error) error {
+// asErrReplaced translates errRetired: the log was truncated or deleted.
+func asErrReplaced(err error) error {
 	if errors.Is(err, errRetired) {
 		return ErrReplaced
 	}
@@ -266,18 +266,18 @@ func (p *compactionPass) compactGroup(g []*segment) error {
 // filterBatch decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction
 // index has to keep for it (Kafka: Cleaner.cleanInto).
 func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
-	gone, idle, entry := p.txns.read(b)
-	needed := p.needed(b)
+	drop, txnEmpty, entry := p.txns.read(b)
+	needed := p.needsHeader(b)
 	p.epoch = b.LeaderEpoch()
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		gone = idle && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom && !p.namesLastDecision(b)
+		drop = txnEmpty && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom && !p.holdsLastDecision(b)
 	}
-	if gone && b.Control() {
+	if drop && b.Control() {
 		entry, p.removedBelow = nil, b.NextOffset()
 	}
-	if gone {
-		return hollowIf(needed, b), entry, nil
+	if drop {
+		return headerOnlyIf(needed, b), entry, nil
 	}
 	keep, tombstones, err := p.filterRecords(b)
 	if err != nil {
@@ -285,10 +285,10 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	}
 	kept := keep.count()
 	if kept == 0 {
-		return hollowIf(needed, b), entry, nil
+		return headerOnlyIf(needed, b), entry, nil
 	}
 	_, marked := b.DeleteHorizon()
-	mark := !marked && (tombstones || idle)
+	mark := !marked && (tombstones || txnEmpty)
 	if kept == int(b.RecordCount()) && !mark {
 		return b, entry, nil
 	}
@@ -300,14 +300,14 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	return out, entry, err
 }
 
-// namesLastDecision reports whether a marker may be the last one of a known producer and carries a
+// holdsLastDecision reports whether a marker may be the last one of a known producer and carries a
 // decision. A replay learns from it which transaction is open after it (producer.TxnGuard.Ended).
-func (p *compactionPass) namesLastDecision(b batch.Batch) bool {
+func (p *compactionPass) holdsLastDecision(b batch.Batch) bool {
 	_, known := p.lastOf[b.ProducerID()]
 	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0
 }
 
-func hollowIf(needed bool, b batch.Batch) batch.Batch {
+func headerOnlyIf(needed bool, b batch.Batch) batch.Batch {
 	switch {
 	case !needed:
 		return nil
@@ -317,10 +317,10 @@ func hollowIf(needed bool, b batch.Batch) batch.Batch {
 	return batch.WithoutRecords(b)
 }
 
-// needed reports whether a batch stays even without records: it is its producer's last one, or the last one of the pass,
+// needsHeader reports whether a batch stays even without records: it is its producer's last one, or the last one of the pass,
 // whose offset would be forgotten. So does the first batch of a leader epoch: a replica that copies this log learns from it
 // where the epoch before has ended, and would otherwise accept a follower's uncommitted records of that epoch.
-func (p *compactionPass) needed(b batch.Batch) bool {
+func (p *compactionPass) needsHeader(b batch.Batch) bool {
 	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch {
 		return true
 	}

@@ -32,7 +32,7 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 		return err
 	}
 	segs := cp.segments.all()
-	at := runOf(segs, w.group)
+	at := indexOfRun(segs, w.group)
 	if at < 0 {
 		return ErrReplaced
 	}
@@ -105,14 +105,14 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	for i, o := range w.outs {
 		s := o.segment
 		s.mem.Store(o.x)
-		s.carried.Store(&o.aborted)
+		s.swapAborted.Store(&o.aborted)
 		s.file.adopt(o.file)
 		_, _ = s.file.acquire() // keeps it open until it has its name; nobody else can have retired it
 		fresh[i], after = s, after+o.size
 	}
 	cp.writer.mu.Lock()
 	segs := cp.segments.all()
-	at := runOf(segs, w.group) // still there: removing segments needs state.syncing
+	at := indexOfRun(segs, w.group) // still there: removing segments needs state.syncing
 	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
 	if w.p.removedBelow > 0 {
 		cp.removals.change(func() { cp.segments.replace(list) })
@@ -154,7 +154,7 @@ func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 		s.useDiskLocked(o.x)
 		s.mu.Unlock()
 		s.abortedVerified.Store(true)
-		s.carried.Store(nil)
+		s.swapAborted.Store(nil)
 		s.file.release()
 	}
 	return cp.dir().sync()

@@ -12,9 +12,9 @@ import (
 // txnTracker follows a log's transactions to find aborted records and obsolete markers (Kafka:
 // CleanedTransactionMetadata). All are decided, because compaction stops at the last stable offset.
 type txnTracker struct {
-	aborted []files.TxnEntry       // by first offset: those that did not begin yet
-	open    map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
-	decided map[int64]bool         // producers with committed records since their last marker
+	aborted   []files.TxnEntry       // by first offset: those that did not begin yet
+	open      map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
+	committed map[int64]bool         // producers with committed records since their last marker
 }
 
 type abortedSeen struct {
@@ -25,12 +25,12 @@ type abortedSeen struct {
 func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
 	all := slices.Clone(aborted)
 	slices.SortStableFunc(all, func(a, b files.TxnEntry) int { return cmp.Compare(a.First, b.First) })
-	return &txnTracker{aborted: all, open: map[int64]*abortedSeen{}, decided: map[int64]bool{}}
+	return &txnTracker{aborted: all, open: map[int64]*abortedSeen{}, committed: map[int64]bool{}}
 }
 
 // read processes the next batch. gone means that its records were aborted. idle means that it is a marker whose
 // transaction has no batches left. entry is the transaction index entry to keep for an abort marker.
-func (t *txnTracker) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry) {
+func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.TxnEntry) {
 	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
 		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
 			t.open[e.ProducerID] = &abortedSeen{entry: e}
@@ -40,8 +40,8 @@ func (t *txnTracker) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry
 	id := b.ProducerID()
 	switch {
 	case b.Control():
-		idle, entry = t.marker(b)
-		return false, idle, entry
+		txnEmpty, entry = t.marker(b)
+		return false, txnEmpty, entry
 	case !b.Transactional():
 		return false, false, nil
 	}
@@ -49,19 +49,19 @@ func (t *txnTracker) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry
 		a.batches = true
 		return true, false, nil
 	}
-	t.decided[id] = true
+	t.committed[id] = true
 	return false, false, nil
 }
 
-func (t *txnTracker) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
+func (t *txnTracker) marker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
 	if !ok || m.ProducerID == producer.ForgetID && t.open[m.ProducerID] == nil {
 		return false, nil // it stays: it is of another kind, or a replay needs it to forget producers
 	}
 	if m.Commit {
-		idle = !t.decided[m.ProducerID]
-		delete(t.decided, m.ProducerID)
-		return idle, nil
+		txnEmpty = !t.committed[m.ProducerID]
+		delete(t.committed, m.ProducerID)
+		return txnEmpty, nil
 	}
 	a := t.open[m.ProducerID]
 	delete(t.open, m.ProducerID)

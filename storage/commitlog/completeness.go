@@ -12,19 +12,19 @@ import (
 
 // layout is what the names and sizes of a partition's files say.
 type layout struct {
-	Bases    []int64       // of the .log files, ascending
-	orphans  []int64       // bases of indexes without a .log file, ascending
-	Size     int64         // of all .log files
-	infos    []fs.FileInfo // of each of them
-	used     bool          // there is an epoch file: the log has held records
-	disputed bool          // see disputedFile
-	repaired bool          // Repair has replaced a file
+	Bases        []int64       // of the .log files, ascending
+	orphans      []int64       // bases of indexes without a .log file, ascending
+	Size         int64         // of all .log files
+	infos        []fs.FileInfo // of each of them
+	hasEpochFile bool          // there is an epoch file: the log has held records
+	disputed     bool          // see disputedFile
+	repaired     bool          // Repair has replaced a file
 }
 
 func readLayout(entries []fs.DirEntry) (layout, error) {
 	var y layout
 	for _, e := range entries {
-		y.used = y.used || e.Name() == files.EpochFile
+		y.hasEpochFile = y.hasEpochFile || e.Name() == files.EpochFile
 		y.disputed = y.disputed || e.Name() == disputedFile
 		switch base, suffix, ok := files.ParseSegmentName(e.Name()); {
 		case !ok:
@@ -72,8 +72,8 @@ func (c *completeness) missing(from, to int64) *files.CorruptError {
 	return &files.CorruptError{Path: c.path(from), Reason: fmt.Sprintf("segment is missing: offsets %d to %d are in no file", from, to-1)}
 }
 
-// leastStart is the offset from which the log must have its records.
-func (c *completeness) leastStart() int64 {
+// requiredStart is the offset from which the log must have its records.
+func (c *completeness) requiredStart() int64 {
 	start := c.recordedStart()
 	if c.o.CleanEnd == nil {
 		start = max(start, c.gaps.deleted.get())
@@ -109,12 +109,12 @@ func (c *completeness) recordedEnd() (int64, string) {
 	return c.o.RecoveryPoint, "recovery point"
 }
 
-// binding reports whether the recorded offsets are guarantees and not only hints.
-func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
+// offsetsGuaranteed reports whether the recorded offsets are guarantees and not only hints.
+func (c *completeness) offsetsGuaranteed() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completeness) checkStart() *files.CorruptError {
 	archived := c.gaps.archived.get() > max(c.recordedStart(), c.gaps.deleted.get()) // no other program did that
-	if start := c.leastStart(); (c.binding() || archived) && len(c.Bases) > 0 && c.Bases[0] > start {
+	if start := c.requiredStart(); (c.offsetsGuaranteed() || archived) && len(c.Bases) > 0 && c.Bases[0] > start {
 		return c.missing(start, c.Bases[0])
 	}
 	return nil
@@ -140,7 +140,7 @@ func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps
 
 // checkEnd checks the end of the log, which lies in the segment at base.
 func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
-	if want, record := c.recordedEnd(); t.next < want && c.binding() {
+	if want, record := c.recordedEnd(); t.next < want && c.offsetsGuaranteed() {
 		return &files.CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
 	}
 	// A truncation removes the indexes first. Only a power cut can reorder that.
@@ -162,15 +162,15 @@ func (c *completeness) checkSize() *files.CorruptError {
 	return nil
 }
 
-// segmentEnd finds the end of a closed segment, from its last index entry if that leads to offset want. It loads nothing.
-func segmentEnd(s *segment, want int64) (tail, error) {
+// findEnd finds the end of a closed segment, from its last index entry if that leads to offset want. It loads nothing.
+func findEnd(s *segment, want int64) (tail, error) {
 	f, err := s.dir.fs.OpenFile(s.path, os.O_RDONLY, 0)
 	if err != nil {
 		return tail{}, err
 	}
 	defer func() { _ = f.Close() }()
 	size := s.size.Load()
-	if pos := lastIndexed(s); pos > 0 && pos < size {
+	if pos := lastIndexedPos(s); pos > 0 && pos < size {
 		if t, err := s.extend(newMemIndex(), f, pos, s.base, size); err == nil && t.next == want {
 			return t, nil
 		}
@@ -182,8 +182,8 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 	return t, err
 }
 
-// lastIndexed is the position in the last entry of a segment's index file, or 0 if that cannot be read.
-func lastIndexed(s *segment) int64 {
+// lastIndexedPos is the position in the last entry of a segment's index file, or 0 if that cannot be read.
+func lastIndexedPos(s *segment) int64 {
 	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixIndex, os.O_RDONLY, 0)
 	if err != nil {
 		return 0

@@ -57,8 +57,8 @@ func DefaultConfig() Config {
 	}
 }
 
-// filled puts defaults where a zero would make no sense.
-func (c Config) filled() Config {
+// withDefaults puts defaults where a zero would make no sense.
+func (c Config) withDefaults() Config {
 	if c.SegmentBytes <= 0 {
 		c.SegmentBytes = defaultSegmentBytes
 	}

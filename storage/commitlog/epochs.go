@@ -10,9 +10,9 @@ import (
 
 // epochList is the immutable history of a log's leader epochs (KIP-101).
 type epochList struct {
-	starts []files.EpochStart // epochs with records, ascending
-	lead   files.EpochStart   // the current epoch and its start, -1 for none; it may have no records yet
-	last   int32              // of the last batch, -1 for none; known without starts after a clean shutdown
+	starts  []files.EpochStart // epochs with records, ascending
+	current files.EpochStart   // the current epoch and its start, -1 for none; it may have no records yet
+	last    int32              // of the last batch, -1 for none; known without starts after a clean shutdown
 }
 
 // EpochEnd says where a leader epoch ends in a log.
@@ -22,7 +22,7 @@ type EpochEnd struct {
 }
 
 // newest is the newest epoch that is known, with data or without.
-func (e *epochList) newest() int32 { return max(e.last, e.lead.Epoch) }
+func (e *epochList) newest() int32 { return max(e.last, e.current.Epoch) }
 
 // with returns the list after a batch of epoch at offset. A batch without an epoch (-1) leaves it as it is.
 func (e *epochList) with(epoch int32, offset int64) *epochList {
@@ -30,14 +30,14 @@ func (e *epochList) with(epoch int32, offset int64) *epochList {
 		return e
 	}
 	n := len(e.starts)
-	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
+	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), current: e.current, last: epoch}
 }
 
 // truncateEnd drops the epochs that start at or after end. That may be necessary even if no batch is removed
 // (KAFKA-10706).
 func (e *epochList) truncateEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
-	c := &epochList{starts: e.starts[:n:n], lead: files.EpochStart{Epoch: e.lead.Epoch, Start: min(e.lead.Start, end)}, last: -1}
+	c := &epochList{starts: e.starts[:n:n], current: files.EpochStart{Epoch: e.current.Epoch, Start: min(e.current.Start, end)}, last: -1}
 	if n > 0 {
 		c.last = e.starts[n-1].Epoch
 	}
@@ -50,7 +50,7 @@ func (e *epochList) truncateStart(start int64) *epochList {
 	if n == 0 || n == 1 && e.starts[0].Start == start {
 		return e
 	}
-	c := &epochList{starts: append([]files.EpochStart(nil), e.starts[n-1:]...), lead: e.lead, last: e.last}
+	c := &epochList{starts: append([]files.EpochStart(nil), e.starts[n-1:]...), current: e.current, last: e.last}
 	c.starts[0].Start = start
 	return c
 }
@@ -60,8 +60,8 @@ func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	if epoch < 0 || epoch > e.newest() {
 		return EpochEnd{-1, -1}
 	}
-	if epoch >= e.lead.Epoch && e.lead.Epoch > e.last {
-		return EpochEnd{e.lead.Epoch, logEnd}
+	if epoch >= e.current.Epoch && e.current.Epoch > e.last {
+		return EpochEnd{e.current.Epoch, logEnd}
 	}
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Epoch > epoch })
 	if n == 0 {
@@ -70,8 +70,8 @@ func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	switch {
 	case n < len(e.starts):
 		return EpochEnd{e.starts[n-1].Epoch, e.starts[n].Start}
-	case e.lead.Epoch > e.last:
-		return EpochEnd{e.starts[n-1].Epoch, e.lead.Start}
+	case e.current.Epoch > e.last:
+		return EpochEnd{e.starts[n-1].Epoch, e.current.Start}
 	}
 	return EpochEnd{e.starts[n-1].Epoch, logEnd}
 }
@@ -108,11 +108,11 @@ func (l *Log) SetEpoch(epoch int32) error {
 		return err
 	}
 	for {
-		floor := l.writer.floor.Load()
+		floor := l.writer.epochFence.Load()
 		if newest := max(floor-1, l.epochs.Load().newest()); epoch < newest {
 			return &StaleEpochError{Epoch: epoch, Newest: newest}
 		}
-		if l.writer.floor.CompareAndSwap(floor, max(floor, epoch+1)) {
+		if l.writer.epochFence.CompareAndSwap(floor, max(floor, epoch+1)) {
 			break
 		}
 	}
@@ -182,7 +182,7 @@ func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch 
 // epochsFromHeaders reads the epochs from every batch: the last resort when the epoch file is missing or damaged
 // (KAFKA-16541).
 func epochsFromHeaders(segs []*segment, from int64) ([]files.EpochStart, error) {
-	e := &epochList{lead: files.EpochStart{Epoch: -1}, last: -1}
+	e := &epochList{current: files.EpochStart{Epoch: -1}, last: -1}
 	err := walk(segs, from, math.MaxInt64, func(w *walked) error {
 		e = e.with(w.header.LeaderEpoch(), max(from, w.header.BaseOffset()))
 		return nil

@@ -13,7 +13,7 @@ import (
 type FileCache struct {
 	Evictions Evictions // of the files' pages from the page cache
 
-	tailAt atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
+	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
 	max   int
 	used  atomic.Int64 // entries in use, which cannot be closed
@@ -39,20 +39,20 @@ func (c *FileCache) Open() int {
 	return len(c.mu.ring)
 }
 
-// crowded reports whether so many are in use that a reader should leave the rest for writing and syncing.
-func (c *FileCache) crowded() bool { return c.used.Load() >= int64(c.max-c.max/4) }
+// nearLimit reports whether so many are in use that a reader should leave the rest for writing and syncing.
+func (c *FileCache) nearLimit() bool { return c.used.Load() >= int64(c.max-c.max/4) }
 
 // evictable is what the cache needs to know of a resource, whatever its type.
 type evictable interface {
-	cold(dirtyToo bool) bool // idle since the clock hand last passed; clears the mark
-	evict() bool             // closes it unless somebody uses it
-	setSlot(int)             // where it stands in the ring; -1 when it does not. Called under the cache's lock
+	canEvict(dirtyToo bool) bool // idle since the clock hand last passed; clears the mark
+	evict() bool                 // closes it unless somebody uses it
+	setSlot(int)                 // where it stands in the ring; -1 when it does not. Called under the cache's lock
 	slot() int
 }
 
 // makeRoom reserves a place until add or cancel, and closes idle resources until the cache is within its limit.
 func (c *FileCache) makeRoom() {
-	c.expect()
+	c.reserve()
 	var busy []evictable // acquired since they were chosen
 	for len(busy) < 16 {
 		v := c.victim()
@@ -60,7 +60,7 @@ func (c *FileCache) makeRoom() {
 			break
 		}
 		if !v.evict() {
-			c.expect()
+			c.reserve()
 			busy = append(busy, v)
 		}
 	}
@@ -69,8 +69,8 @@ func (c *FileCache) makeRoom() {
 	}
 }
 
-// expect reserves a place for a later add.
-func (c *FileCache) expect() {
+// reserve reserves a place for a later add.
+func (c *FileCache) reserve() {
 	c.mu.Lock()
 	c.mu.pending++
 	c.mu.Unlock()
@@ -89,7 +89,7 @@ func (c *FileCache) victim() evictable {
 			c.mu.hand = 0
 		}
 		v := c.mu.ring[c.mu.hand]
-		if v.cold(step >= 2*len(c.mu.ring)) {
+		if v.canEvict(step >= 2*len(c.mu.ring)) {
 			c.dropLocked(v)
 			return v
 		}
@@ -98,8 +98,8 @@ func (c *FileCache) victim() evictable {
 	return nil
 }
 
-// shed closes one idle resource to free a descriptor, even below the limit. It reports whether there was one.
-func (c *FileCache) shed() bool {
+// closeOneIdle closes one idle resource to free a descriptor, even below the limit. It reports whether there was one.
+func (c *FileCache) closeOneIdle() bool {
 	c.mu.Lock()
 	c.mu.pending += c.max
 	c.mu.Unlock()
@@ -111,7 +111,7 @@ func (c *FileCache) shed() bool {
 		return false
 	}
 	if !v.evict() {
-		c.expect()
+		c.reserve()
 		c.add(v)
 		return false
 	}
@@ -271,7 +271,7 @@ func (r *resource[T]) retire() (idle bool) {
 	}
 }
 
-func (r *resource[T]) cold(dirtyToo bool) bool {
+func (r *resource[T]) canEvict(dirtyToo bool) bool {
 	n := r.state.Load()
 	if n&retiredBit != 0 {
 		return true // was put back after it was retired

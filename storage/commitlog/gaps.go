@@ -119,8 +119,8 @@ func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	return m.commit(fsys, dir, offset)
 }
 
-// raiseWith is raise for a disk that is too full to create a file: it renames a spare one. The caller excludes other changes.
-func (m *gapMark) raiseWith(fsys vfs.FS, spare string, offset int64) error {
+// raiseByRenaming is raise for a disk that is too full to create a file: it renames a spare one. The caller excludes other changes.
+func (m *gapMark) raiseByRenaming(fsys vfs.FS, spare string, offset int64) error {
 	if offset <= m.get() {
 		return nil
 	}

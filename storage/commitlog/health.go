@@ -14,10 +14,10 @@ func (l *Log) Err() error { return l.health.check() }
 // health holds the error that ended a log's service, and decides which I/O errors do so.
 type health struct {
 	failed atomic.Pointer[failure]
-	of     *state
+	state  *state
 }
 
-func (h *health) dir() *partitionDir { return h.of.dir() }
+func (h *health) dir() *partitionDir { return h.state.dir() }
 
 // failure is why a log refuses all calls: damage, a failed sync, or Close.
 type failure struct {

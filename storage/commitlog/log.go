@@ -117,12 +117,12 @@ type Checkpoint struct {
 
 // Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
 func (l *Log) Checkpoint() Checkpoint {
-	ceiling := l.truncator.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
+	limit := l.truncator.maxCheckpoint.Load() // first: a truncation lifts it after it has lowered the offsets
 	return Checkpoint{
-		RecoveryPoint: min(ceiling, l.SyncedEnd()),
-		HighWatermark: min(ceiling, l.HighWatermark(), l.End()),
-		Start:         min(ceiling, l.Start(), l.SyncedEnd()), // recovery ignores a start beyond the end
-		Cleaned:       min(ceiling, l.cleaned.Load()),
+		RecoveryPoint: min(limit, l.SyncedEnd()),
+		HighWatermark: min(limit, l.HighWatermark(), l.End()),
+		Start:         min(limit, l.Start(), l.SyncedEnd()), // recovery ignores a start beyond the end
+		Cleaned:       min(limit, l.cleaned.Load()),
 		Tracked:       l.gaps.tracked.Load(),
 	}
 }

@@ -49,8 +49,8 @@ type mapping struct {
 
 // mapSlot is where an open file keeps its mapping.
 type mapSlot struct {
-	current atomic.Pointer[mapping]
-	asked   atomic.Uint32 // the last round in which a reader asked for one, plus one
+	current     atomic.Pointer[mapping]
+	requestedIn atomic.Uint32 // the last round in which a reader asked for one, plus one
 }
 
 // acquire returns a mapping with the n bytes at pos, or nil. The caller holds the file open until
@@ -62,10 +62,10 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 		m.end()
 		m = nil
 	}
-	if m == nil || !m.hold() {
+	if m == nil || !m.retain() {
 		round := all.round.Load() + 1
 		m = nil
-		if slot.asked.Swap(round) == round || n >= mapAtOnceBytes {
+		if slot.requestedIn.Swap(round) == round || n >= mapAtOnceBytes {
 			m = all.create(file, end)
 		}
 	}
@@ -145,7 +145,7 @@ func (m *mapping) end() {
 	m.release()
 }
 
-func (m *mapping) hold() bool {
+func (m *mapping) retain() bool {
 	for n := m.users.Load(); n > 0; n = m.users.Load() {
 		if m.users.CompareAndSwap(n, n+1) {
 			return true

@@ -18,18 +18,18 @@ import (
 // Move copies a log to another directory while it is in use. It blocks compaction, so that only retention and truncation
 // remove segments meanwhile. Appends wait while the last bytes are copied.
 type Move struct {
-	l      *Log
-	to     vfs.FS
-	tmp    string // directory of the copy
-	copied map[*segment]int64
-	pace   func(n int64) error // throttle; nil for none
+	l        *Log
+	to       vfs.FS
+	tmp      string // directory of the copy
+	copied   map[*segment]int64
+	throttle func(n int64) error // throttle; nil for none
 }
 
 // moveRounds limits the attempts to catch up with a growing log before appends are blocked.
 const moveRounds = 20
 
-// moveSlack is how many bytes are copied while appends wait.
-const moveSlack = 1 << 20
+// finalCopyBytes is how many bytes are copied while appends wait.
+const finalCopyBytes = 1 << 20
 
 // NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
 // calls Copy, Complete and, in any case, Close.
@@ -51,15 +51,15 @@ type MoveHooks struct {
 // Copy copies until little is missing or moveRounds have passed. A throttled move has no limit of rounds. A segment
 // that is deleted meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
-	m.pace = h.Pace
-	defer func() { m.pace = nil }() // appends wait while the rest is copied
+	m.throttle = h.Pace
+	defer func() { m.throttle = nil }() // appends wait while the rest is copied
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
-		h.Progress(m.lag(), m.l.Size()-m.behind())
+		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
 		err := m.catchUp(ctx)
 		if errors.Is(err, errRetired) && m.l.Err() == nil {
 			continue
 		}
-		if err != nil || m.behind() <= moveSlack {
+		if err != nil || m.missingBytes() <= finalCopyBytes {
 			return err
 		}
 	}
@@ -76,8 +76,8 @@ func (m *Move) catchUp(ctx context.Context) error {
 	return m.to.SyncDir(m.tmp)
 }
 
-// behind is how many bytes the copy lacks.
-func (m *Move) behind() (n int64) {
+// missingBytes is how many bytes the copy lacks.
+func (m *Move) missingBytes() (n int64) {
 	for _, s := range m.l.segments.all() {
 		n += s.size.Load() - m.copied[s]
 	}
@@ -155,10 +155,10 @@ func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 			return err
 		}
 		pos += int64(len(p))
-		if m.pace == nil {
+		if m.throttle == nil {
 			continue
 		}
-		if err := m.pace(int64(len(p))); err != nil {
+		if err := m.throttle(int64(len(p))); err != nil {
 			return err
 		}
 	}
@@ -189,7 +189,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.removeStaleCopies()); err != nil {
 		return err
 	}
 	err := errors.Join(m.snapshot(), m.copyHistory(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp))
@@ -203,8 +203,8 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	return nil
 }
 
-// dropOthers removes the copies of segments that the log does not have any more.
-func (m *Move) dropOthers() error {
+// removeStaleCopies removes the copies of segments that the log does not have any more.
+func (m *Move) removeStaleCopies() error {
 	segs := m.l.segments.all()
 	bases := map[int64]bool{}
 	for _, s := range segs {
@@ -266,10 +266,10 @@ func (m *Move) switchTo(d *partitionDir) {
 		}
 		segs[i] = n
 	}
-	l.home.Store(d)
+	l.currentDir.Store(d)
 	l.segments.replace(segs)
 	l.writer.mu.epochsDirty = true
-	l.retention.leftover = nil
+	l.retention.unlisted = nil
 	_ = l.trash.take(time.Time{})
 	l.reader.hints.forget()
 	for _, s := range old {

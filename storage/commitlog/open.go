@@ -43,13 +43,13 @@ func newLog(o *Options) *Log {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	l := &Log{state: state{gaps: newGapMarks()}}
-	o.Logger = slog.New(namingHandler{o.Logger.Handler(), &l.o})
-	l.o = surroundings{
+	o.Logger = slog.New(partitionNameHandler{o.Logger.Handler(), &l.o})
+	l.o = retainedOptions{
 		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Logger: o.Logger, Configs: o.Configs,
 		OnSynced: o.OnSynced, OnDamaged: o.OnDamaged,
 	}
 	st := &l.state
-	l.health.of = st
+	l.health.state = st
 	l.removals = &Removals{log: l}
 	l.removals.change(func() {})
 	l.loader = loader{log: l, o: o}
@@ -62,10 +62,10 @@ func newLog(o *Options) *Log {
 	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
 
 	l.gaps.tracked.Store(o.Tracked)
-	l.truncator.ceiling.Store(noLimit)
+	l.truncator.maxCheckpoint.Store(noLimit)
 	l.config.Store(o.Configs.get(o.Config))
-	l.home.Store(newPartitionDir(l, o))
-	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: -1})
+	l.currentDir.Store(newPartitionDir(l, o))
+	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: -1})
 	l.txns.Store(producer.NewTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
@@ -86,7 +86,7 @@ func (ld *loader) restoreEnds(e Ends) {
 	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
 	l.synced.Store(e.End)
 	l.segments.bytes.Store(e.Size)
-	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: e.Epoch})
+	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: e.Epoch})
 	l.txns.Store(producer.NewTxns(e.Stable))
 }
 
@@ -125,7 +125,7 @@ func (ld *loader) loadOnce() error {
 	}
 	if err := ld.load(); err != nil {
 		l.health.refuse(err)
-	} else if last, current := l.LastEpoch(), l.writer.floor.Load()-1; current >= 0 && last > current {
+	} else if last, current := l.LastEpoch(), l.writer.epochFence.Load()-1; current >= 0 && last > current {
 		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
 		l.health.refuse(l.DisputeEpoch(current))
 	}
@@ -167,7 +167,7 @@ func (ld *loader) install(r *recovery) error {
 	defer l.writer.mu.Unlock()
 	l.segments.bytes.Store(totalSize(r.segs))
 	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
-	l.epochs.Store(&epochList{starts: r.epochs, lead: l.epochs.Load().lead, last: r.tail.epoch})
+	l.epochs.Store(&epochList{starts: r.epochs, current: l.epochs.Load().current, last: r.tail.epoch})
 	if o.CleanEnd == nil || !o.Clean {
 		start := r.logStart()
 		l.start.Store(start)
@@ -175,7 +175,7 @@ func (ld *loader) install(r *recovery) error {
 		l.hw.Store(min(max(o.HighWatermark, start, r.segs[0].base), r.tail.next))
 		l.synced.Store(r.tail.next)
 		if epochsDirty {
-			l.synced.Store(min(r.fromPoint, r.tail.next))
+			l.synced.Store(min(r.scannedFrom, r.tail.next))
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}

@@ -20,37 +20,37 @@ type Evictions struct {
 	Written, Stale atomic.Int64 // bytes evicted behind appends, and behind readers of old records
 }
 
-// place is a position in a log's bytes. It does not keep its segment alive, and after a truncation
+// bytePos is a position in a log's bytes. It does not keep its segment alive, and after a truncation
 // or a compaction it is only near its records.
-type place struct{ base, pos int64 }
+type bytePos struct{ base, pos int64 }
 
-func (p place) compare(q place) int {
+func (p bytePos) compare(q bytePos) int {
 	return cmp.Or(cmp.Compare(p.base, q.base), cmp.Compare(p.pos, q.pos))
 }
 
-func (p place) before(q place) bool { return p.compare(q) < 0 }
+func (p bytePos) before(q bytePos) bool { return p.compare(q) < 0 }
 
-func earlier(p, q place) place {
+func earlier(p, q bytePos) bytePos {
 	if p.before(q) {
 		return p
 	}
 	return q
 }
 
-func later(p, q place) place {
+func later(p, q bytePos) bytePos {
 	if p.before(q) {
 		return q
 	}
 	return p
 }
 
-func endPlace(segs []*segment) place {
+func endPos(segs []*segment) bytePos {
 	last := segs[len(segs)-1]
-	return place{last.base, last.size.Load()}
+	return bytePos{last.base, last.size.Load()}
 }
 
 // in returns the position of p in s: 0 if p lies before s, and its size if p lies after it.
-func (p place) in(s *segment) int64 {
+func (p bytePos) in(s *segment) int64 {
 	size := s.size.Load()
 	switch {
 	case p.base < s.base:
@@ -63,7 +63,7 @@ func (p place) in(s *segment) int64 {
 }
 
 // bytesBetween is 0 unless from lies before to.
-func bytesBetween(segs []*segment, from, to place) (n int64) {
+func bytesBetween(segs []*segment, from, to bytePos) (n int64) {
 	for _, s := range segs[segmentOf(segs, from.base) : max(segmentOf(segs, from.base), segmentOf(segs, to.base))+1] {
 		n += max(0, to.in(s)-from.in(s))
 	}
@@ -71,35 +71,35 @@ func bytesBetween(segs []*segment, from, to place) (n int64) {
 }
 
 // advance returns the place n bytes after p, at most the log's end.
-func advance(segs []*segment, p place, n int64) place {
+func advance(segs []*segment, p bytePos, n int64) bytePos {
 	for _, s := range segs[segmentOf(segs, p.base):] {
 		pos := p.in(s)
 		left := s.size.Load() - pos
 		if n < left {
-			return place{s.base, pos + n}
+			return bytePos{s.base, pos + n}
 		}
 		n -= left
 	}
-	return endPlace(segs)
+	return endPos(segs)
 }
 
-// placeBelow returns a place before which all batches lie below offset. It reads only the index.
-func placeBelow(segs []*segment, offset int64) place {
+// posBelow returns a place before which all batches lie below offset. It reads only the index.
+func posBelow(segs []*segment, offset int64) bytePos {
 	s := segs[segmentOf(segs, offset)]
 	if e, ok, err := s.lookup(offset - 1 - s.base); ok && err == nil {
-		return place{s.base, int64(e.Pos)}
+		return bytePos{s.base, int64(e.Pos)}
 	}
-	return place{s.base, 0}
+	return bytePos{s.base, 0}
 }
 
 // evict takes the synced bytes between from and to out of the page cache, in whole units. It
 // returns how far it came, and the number of bytes. segs must be older than this call: a
 // truncation then has either lowered the recovery point or retired the segment.
-func (st *state) evict(segs []*segment, from, to place) (reached place, n int64) {
+func (st *state) evict(segs []*segment, from, to bytePos) (reached bytePos, n int64) {
 	if st.health.check() != nil {
 		return from, 0
 	}
-	to = earlier(to, placeBelow(segs, st.synced.Load()))
+	to = earlier(to, posBelow(segs, st.synced.Load()))
 	to.pos -= to.pos % evictUnit
 	for _, s := range segs[segmentOf(segs, from.base):] {
 		if s.base > to.base {
@@ -124,7 +124,7 @@ func (s *segment) evict(from, to int64) bool {
 }
 
 // cached reports whether the byte at p is in the page cache. It says yes if it cannot know.
-func cached(segs []*segment, p place) bool {
+func cached(segs []*segment, p bytePos) bool {
 	s := segs[segmentOf(segs, p.base)]
 	f, err := s.file.acquire()
 	if err != nil {

@@ -9,46 +9,46 @@ import (
 )
 
 const (
-	// activeFor is how long a reader counts after its last read. A consumer, which is a reader with
+	// readerTimeout is how long a reader counts after its last read. A consumer, which is a reader with
 	// a name, gets the time for a restart or a rebalance: the default of max.poll.interval.ms.
-	activeFor, consumerActiveFor = time.Minute, 5 * time.Minute
-	// maxPositions bounds the readers that a log follows. It prefers those furthest behind.
-	maxPositions = 16
-	// checkEvery is how far a reader goes between two looks at the page cache.
-	checkEvery = 4 << 20
-	// lookAhead lies beyond the kernel's read-ahead: a page there was not loaded for this reader.
-	lookAhead = 16 << 20
-	// closeBehind is the distance within which a reader leaves its pages to the next one.
-	closeBehind = 128 << 20
+	readerTimeout, consumerTimeout = time.Minute, 5 * time.Minute
+	// maxTrackedReaders bounds the readers that a log follows. It prefers those furthest behind.
+	maxTrackedReaders = 16
+	// cacheCheckBytes is how far a reader goes between two looks at the page cache.
+	cacheCheckBytes = 4 << 20
+	// probeDistance lies beyond the kernel's read-ahead: a page there was not loaded for this reader.
+	probeDistance = 16 << 20
+	// handOverBytes is the distance within which a reader leaves its pages to the next one.
+	handOverBytes = 128 << 20
 )
 
-// positions follows the active readers of a log. A read continues an earlier one of the same
+// readerTracker follows the active readers of a log. A read continues an earlier one of the same
 // ReadOptions.Reader if it begins within its bytes, so readers without a name are told apart too.
 // A wrong guess changes only which pages are cached.
-type positions struct {
+type readerTracker struct {
 	mu  sync.Mutex
-	all []position
+	all []trackedReader
 }
 
-// position is one reader.
-type position struct {
+// trackedReader is one reader.
+type trackedReader struct {
 	reader uint64
-	at     place // where its last read began; it has passed what lies before
-	end    int64 // of that read, in the same segment
-	readAt int64 // wall clock, ms
+	at     bytePos // where its last read began; it has passed what lies before
+	end    int64   // of that read, in the same segment
+	readAt int64   // wall clock, ms
 
 	unchecked int64 // bytes read since its last look at the page cache
 	// It loads the bytes from coldFrom to coldTo from the disk, and evicts them when it has passed.
-	coldFrom, coldTo place
+	coldFrom, coldTo bytePos
 }
 
-func (p *position) active(nowMillis int64) bool {
+func (p *trackedReader) active(nowMillis int64) bool {
 	idle := (time.Duration(nowMillis-p.readAt) * time.Millisecond).Abs()
-	return idle < activeFor || p.reader != 0 && idle < consumerActiveFor
+	return idle < readerTimeout || p.reader != 0 && idle < consumerTimeout
 }
 
-// passed lowers to to the place that all active readers have passed. A nil positions has none.
-func (ps *positions) passed(to place, now time.Time) place {
+// slowestOr lowers to to the place that all active readers have passed. A nil positions has none.
+func (ps *readerTracker) slowestOr(to bytePos, now time.Time) bytePos {
 	if ps == nil {
 		return to
 	}
@@ -66,45 +66,45 @@ func (ps *positions) passed(to place, now time.Time) place {
 // cache evicts them behind itself, or it would push out the records that everybody else needs.
 // Records that it finds in the cache stay there. all says that s has no more for this reader.
 // The result says whether the reader loads records from the disk.
-func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, all bool) (cold bool) {
+func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool) (cold bool) {
 	cache := r.dir().cache
 	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a look at one header is no reader
 		return false
 	}
-	if r.positions.Load() == nil {
-		r.positions.CompareAndSwap(nil, new(positions))
+	if r.tracker.Load() == nil {
+		r.tracker.CompareAndSwap(nil, new(readerTracker))
 	}
 	segs, now := r.segments.all(), r.o.Wall().UnixMilli()
-	read := position{reader: reader, at: place{s.base, pos}, end: pos + n, readAt: now}
-	due, cold := r.positions.Load().move(segs, read)
+	read := trackedReader{reader: reader, at: bytePos{s.base, pos}, end: pos + n, readAt: now}
+	due, cold := r.tracker.Load().record(segs, read)
 	if cold {
-		giveWay() // an eviction takes up to a millisecond, and a fetch may have one for each partition
+		yieldProcessor() // an eviction takes up to a millisecond, and a fetch may have one for each partition
 	}
-	if due && r.lookAtCache(segs, read) {
+	if due && r.checkPageCache(segs, read) {
 		cold = true
 	}
-	if !cold && all && s.base == endPlace(segs).base {
+	if !cold && caughtUp && s.base == endPos(segs).base {
 		cache.noteTail(now)
 	}
 	return cold
 }
 
-// lookAtCache evicts what a reader has loaded and passed, and reports whether it is loading more.
-func (r *reader) lookAtCache(segs []*segment, read position) (cold bool) {
-	ahead := advance(segs, read.at, read.end-read.at.pos+lookAhead)
+// checkPageCache evicts what a reader has loaded and passed, and reports whether it is loading more.
+func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool) {
+	ahead := advance(segs, read.at, read.end-read.at.pos+probeDistance)
 	if cached(segs, ahead) {
 		ahead = read.at
 	}
-	if from, ok := r.positions.Load().takeCold(segs, read, ahead); ok {
+	if from, ok := r.tracker.Load().takeCold(segs, read, ahead); ok {
 		_, evicted := r.evict(segs, from, read.at)
 		r.dir().cache.Evictions.Stale.Add(evicted)
 	}
 	return ahead != read.at
 }
 
-// move records a read. It reports whether its reader is due for a look at the page cache, and
+// record records a read. It reports whether its reader is due for a look at the page cache, and
 // whether an earlier look has found these bytes missing.
-func (ps *positions) move(segs []*segment, read position) (due, cold bool) {
+func (ps *readerTracker) record(segs []*segment, read trackedReader) (due, cold bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p := ps.continuedLocked(segs, read)
@@ -116,22 +116,22 @@ func (ps *positions) move(segs []*segment, read position) (due, cold bool) {
 	}
 	p.unchecked += bytesBetween(segs, p.at, read.at)
 	p.at, p.end, p.readAt = read.at, read.end, read.readAt
-	if due = p.unchecked >= checkEvery; due {
+	if due = p.unchecked >= cacheCheckBytes; due {
 		p.unchecked = 0
 	}
 	return due, p.at.before(p.coldTo)
 }
 
 // continuedLocked returns the reader that read continues, or else one that it repeats.
-func (ps *positions) continuedLocked(segs []*segment, read position) (found *position) {
+func (ps *readerTracker) continuedLocked(segs []*segment, read trackedReader) (found *trackedReader) {
 	at := read.at
-	seam := at // the same place, as the end of the segment before
+	atOrPrevEnd := at // the same place, as the end of the segment before
 	if i := segmentOf(segs, at.base); at.pos == 0 && i > 0 {
-		seam = place{segs[i-1].base, segs[i-1].size.Load()}
+		atOrPrevEnd = bytePos{segs[i-1].base, segs[i-1].size.Load()}
 	}
 	for i := range ps.all {
 		p := &ps.all[i]
-		within := p.at == at || p.at.base == seam.base && p.at.pos < seam.pos && seam.pos <= p.end
+		within := p.at == at || p.at.base == atOrPrevEnd.base && p.at.pos < atOrPrevEnd.pos && atOrPrevEnd.pos <= p.end
 		if within && p.reader == read.reader && (found == nil || p.at.before(found.at)) {
 			found = p
 		}
@@ -140,9 +140,9 @@ func (ps *positions) continuedLocked(segs []*segment, read position) (found *pos
 }
 
 // addLocked adds a new reader, unless enough others are behind it.
-func (ps *positions) addLocked(read position) (added bool) {
-	ps.all = slices.DeleteFunc(ps.all, func(p position) bool { return !p.active(read.readAt) })
-	if len(ps.all) < maxPositions {
+func (ps *readerTracker) addLocked(read trackedReader) (added bool) {
+	ps.all = slices.DeleteFunc(ps.all, func(p trackedReader) bool { return !p.active(read.readAt) })
+	if len(ps.all) < maxTrackedReaders {
 		ps.all = append(ps.all, read)
 		return true
 	}
@@ -160,11 +160,11 @@ func (ps *positions) addLocked(read position) (added bool) {
 
 // takeCold notes that a reader loads the bytes up to ahead from the disk. It returns from
 // where that reader is to evict, unless another is close behind and takes that over.
-func (ps *positions) takeCold(segs []*segment, read position, ahead place) (from place, ok bool) {
+func (ps *readerTracker) takeCold(segs []*segment, read trackedReader, ahead bytePos) (from bytePos, ok bool) {
 	at := read.at
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	i := slices.IndexFunc(ps.all, func(p position) bool { return p.at == at && p.reader == read.reader })
+	i := slices.IndexFunc(ps.all, func(p trackedReader) bool { return p.at == at && p.reader == read.reader })
 	if i < 0 {
 		return from, false
 	}
@@ -173,7 +173,7 @@ func (ps *positions) takeCold(segs []*segment, read position, ahead place) (from
 	p.coldFrom, p.coldTo = at, later(p.coldTo, ahead)
 	for i := range ps.all {
 		q := &ps.all[i]
-		if !ok || !q.active(read.readAt) || !q.at.before(at) || advance(segs, q.at, closeBehind).before(from) {
+		if !ok || !q.active(read.readAt) || !q.at.before(at) || advance(segs, q.at, handOverBytes).before(from) {
 			continue
 		}
 		if !q.coldFrom.before(q.coldTo) {

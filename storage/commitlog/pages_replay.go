@@ -13,8 +13,8 @@ import (
 // by the work of the host. The log recognizes a replay and gives it no more than the caller allows.
 // The rate, and all waiting, are the caller's.
 
-// tailFor is how long reads count as replays after somebody has read the newest records of a log.
-const tailFor = time.Second
+// tailReadTimeout is how long reads count as replays after somebody has read the newest records of a log.
+const tailReadTimeout = time.Second
 
 // Replay limits a read if it turns out to be a replay.
 type Replay struct {
@@ -30,17 +30,17 @@ type Replay struct {
 func (l *Replay) waiting() bool { return l != nil && l.Ongoing && l.Allowed <= 0 }
 
 func (c *FileCache) noteTail(nowMillis int64) {
-	if c.tailAt.Load() != nowMillis {
-		c.tailAt.Store(nowMillis)
+	if c.lastTailRead.Load() != nowMillis {
+		c.lastTailRead.Store(nowMillis)
 	}
 }
 
 // limitReplay returns how many of the n bytes from b on a read gets. The readable bytes of s, whose
 // file is f, end at limit.
 func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b located, n, limit int64) (int64, error) {
-	sinceTail := time.Duration(r.o.Wall().UnixMilli()-s.file.cache.tailAt.Load()) * time.Millisecond
-	nearEnd := limit-b.pos <= coldPiece // spares the readers at the tail a look at the page cache
-	if sinceTail.Abs() >= tailFor || nearEnd || !loading(f, b.pos+n, limit, l.Ongoing) {
+	sinceTail := time.Duration(r.o.Wall().UnixMilli()-s.file.cache.lastTailRead.Load()) * time.Millisecond
+	nearEnd := limit-b.pos <= coldChunkBytes // spares the readers at the tail a look at the page cache
+	if sinceTail.Abs() >= tailReadTimeout || nearEnd || !needsDisk(f, b.pos+n, limit, l.Ongoing) {
 		return n, nil
 	}
 	l.Wanted = int(n)
@@ -61,18 +61,18 @@ func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b located, n, li
 	return min(n, max(allowed, b.size)), nil
 }
 
-// loading reports whether a read up to end needs the disk. The kernel reads ahead of a reader that
+// needsDisk reports whether a read up to end needs the disk. The kernel reads ahead of a reader that
 // has missed the cache once, so for an ongoing replay it also looks beyond that read-ahead.
-func loading(f vfs.File, end, limit int64, ongoing bool) bool {
+func needsDisk(f vfs.File, end, limit int64, ongoing bool) bool {
 	last := end
 	if ongoing {
-		last = min(end+lookAhead, limit)
+		last = min(end+probeDistance, limit)
 	}
 	for f.Cached(end - 1) {
 		if end == last {
 			return false
 		}
-		end = min(end+checkEvery, last)
+		end = min(end+cacheCheckBytes, last)
 	}
 	return true
 }

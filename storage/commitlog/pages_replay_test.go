@@ -17,7 +17,7 @@ func TestReplayGetsWhatItIsAllowed(t *testing.T) {
 		"a batch above the allowance": {evicted: []int{3}, limit: Replay{Allowed: 1}, got: mib, wanted: 4 * mib},
 		"whole batches only":          {evicted: []int{3}, limit: Replay{Allowed: 3*mib - 1}, got: 2 * mib, wanted: 4 * mib},
 		"no more than it asks for":    {evicted: []int{3}, limit: Replay{Allowed: 9 * mib}, got: 4 * mib, wanted: 4 * mib},
-		"nobody is at the tail":       {evicted: []int{3}, tailAge: tailFor, got: 4 * mib},
+		"nobody is at the tail":       {evicted: []int{3}, tailAge: tailReadTimeout, got: 4 * mib},
 		"the clock was set back":      {evicted: []int{3}, tailAge: -time.Hour, got: 4 * mib},
 		"cached, before evicted ones": {evicted: []int{4, 11, 19}, got: 4 * mib},
 		"read ahead by the kernel":    {evicted: []int{11}, limit: Replay{Ongoing: true}, wanted: 4 * mib},

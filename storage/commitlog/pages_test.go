@@ -200,7 +200,7 @@ func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
 		}
 	}
 	r.read(6, 11)
-	r.now = r.now.Add(consumerActiveFor - time.Second)
+	r.now = r.now.Add(consumerTimeout - time.Second)
 	r.read(11, 12)
 	r.trimsTo(5)
 	r.now = r.now.Add(time.Second)
@@ -212,18 +212,18 @@ func TestDeadFollowerHoldsNoPages(t *testing.T) {
 	r.write(9)
 	r.read(0, 3)
 	r.trimsTo(2)
-	r.now = r.now.Add(activeFor)
+	r.now = r.now.Add(readerTimeout)
 	r.trimsTo(9)
 }
 
 func TestSlowestOfManyReadersIsFollowed(t *testing.T) {
 	r := newPagesRig(t, 64)
-	r.write(2*maxPositions + 8)
+	r.write(2*maxTrackedReaders + 8)
 	for offset := r.l.End() - 1; offset >= 3; offset -= 2 {
 		r.read(offset, offset+1)
 	}
 	r.trimsTo(3)
-	if n := len(r.l.reader.positions.Load().all); n != maxPositions {
+	if n := len(r.l.reader.tracker.Load().all); n != maxTrackedReaders {
 		t.Errorf("%d positions", n)
 	}
 }
@@ -235,7 +235,7 @@ func TestOldBytesAreLeftToTheKernel(t *testing.T) {
 		size  int64
 		alive bool
 	}{{4 << 20, true}, {0, false}} {
-		r.now = r.now.Add(recentFor)
+		r.now = r.now.Add(windowAge)
 		if size, alive := r.w.Measure(r.now); size != want.size || alive != want.alive {
 			t.Fatalf("%d bytes, alive %t; want %+v", size, alive, want)
 		}
@@ -247,7 +247,7 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 	r := newPagesRig(t, 10)
 	r.write(60)
 	restart := func(cold int) {
-		r.now = r.now.Add(activeFor)
+		r.now = r.now.Add(readerTimeout)
 		for i := range r.evicted {
 			r.evicted[i] = i < cold
 		}
@@ -257,7 +257,7 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 
 	restart(40)
 	r.read(0, 60)
-	r.evictedUpTo(40-checkEvery>>20, 40)
+	r.evictedUpTo(40-cacheCheckBytes>>20, 40)
 
 	restart(40)
 	r.read(0, 2)
@@ -266,7 +266,7 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 		t.Fatalf("evicted ahead of a reader: %v", r.evicted)
 	}
 	r.read(2, 60) // it overtakes the second, which has stopped
-	r.evictedUpTo(30-checkEvery>>20, 30)
+	r.evictedUpTo(30-cacheCheckBytes>>20, 30)
 
 	restart(40)
 	r.l.dir().cache.Evictions.On.Store(false)
@@ -292,7 +292,7 @@ func TestColdReaderGetsTheSameBytes(t *testing.T) {
 	r.write(20)
 	for _, cold := range []bool{false, true} {
 		r.reader++
-		r.evicted[lookAhead>>20] = cold
+		r.evicted[probeDistance>>20] = cold
 		s, err := r.l.Read(ReadOptions{Before: noLimit, MaxBytes: 1<<20 - 7, Reader: r.reader})
 		r.must(err)
 		want, err := s.Append(nil)

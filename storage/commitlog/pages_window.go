@@ -2,22 +2,22 @@ package commitlog
 
 import "time"
 
-// recentFor is how long written bytes stay in a Window: at least that, and less than twice as long.
+// windowAge is how long written bytes stay in a Window: at least that, and less than twice as long.
 // Older ones are left to the kernel, so a slow log keeps its pages for as long as there is memory.
-const recentFor = time.Minute
+const windowAge = time.Minute
 
 // Window is the newest bytes of a busy log that are still in the page cache. Its owner trims it, so
 // that appends reuse those pages instead of taking fresh ones. It is for one goroutine.
 type Window struct {
 	l        *Log
-	from     place
-	mark     place // the log's end at markedAt
+	from     bytePos
+	mark     bytePos // the log's end at markedAt
 	markedAt time.Time
 }
 
 // NewWindow returns an empty window at the end of a log that has been written to.
 func NewWindow(l *Log, now time.Time) *Window {
-	end := endPlace(l.segments.all())
+	end := endPos(l.segments.all())
 	return &Window{l: l, from: end, mark: end, markedAt: now}
 }
 
@@ -25,9 +25,9 @@ func NewWindow(l *Log, now time.Time) *Window {
 // has failed or is closed is no longer alive.
 func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
 	segs := w.l.segments.all()
-	end := endPlace(segs)
+	end := endPos(segs)
 	alive = w.l.health.check() == nil
-	if now.Sub(w.markedAt) >= recentFor {
+	if now.Sub(w.markedAt) >= windowAge {
 		alive = alive && w.mark != end
 		w.from, w.mark, w.markedAt = later(w.from, w.mark), end, now
 	}
@@ -47,8 +47,8 @@ func (w *Window) Trim(n int64) int64 {
 		needed = min(needed, c.Archive.End)
 	}
 	segs := l.segments.all()
-	to := earlier(advance(segs, w.from, n), placeBelow(segs, needed))
-	to = l.reader.positions.Load().passed(to, l.o.Wall())
+	to := earlier(advance(segs, w.from, n), posBelow(segs, needed))
+	to = l.reader.tracker.Load().slowestOr(to, l.o.Wall())
 	w.from, n = l.evict(segs, w.from, to)
 	l.dir().cache.Evictions.Written.Add(n)
 	return n

@@ -35,7 +35,7 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 	if before := l.dir(); before != nil { // a move
 		d.cache = before.cache
 	}
-	d.path = d.cache.paths.keep(o.Dir)
+	d.path = d.cache.paths.store(o.Dir)
 	return d
 }
 
@@ -75,7 +75,7 @@ func (d *partitionDir) names() ([]string, error) {
 func (d *partitionDir) sync() error {
 	err := d.fs.SyncDir(d.path)
 	for range 16 {
-		if err == nil || !files.IsOutOfDescriptors(err) || !d.cache.shed() {
+		if err == nil || !files.IsOutOfDescriptors(err) || !d.cache.closeOneIdle() {
 			break
 		}
 		err = d.fs.SyncDir(d.path)

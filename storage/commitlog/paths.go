@@ -15,8 +15,8 @@ type pathStore struct {
 	block strings.Builder
 }
 
-// keep returns a copy of path.
-func (s *pathStore) keep(path string) string {
+// store returns a copy of path.
+func (s *pathStore) store(path string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.block.Cap()-s.block.Len() < len(path) {

@@ -11,7 +11,7 @@ func TestKeptPathsStayAsTheyWere(t *testing.T) {
 	path := func(i int) string { return strings.Repeat("/"+strconv.Itoa(i), i) } // up to twice a block
 	var kept []string
 	for i := range pathBlock / 2 {
-		kept = append(kept, store.keep(path(i)))
+		kept = append(kept, store.store(path(i)))
 	}
 	for i, got := range kept {
 		if got != path(i) {

@@ -34,19 +34,19 @@ type preallocation struct {
 // reports whether it did. Errors are ignored; a write will report them.
 func (l *Log) Preallocate(ahead int64) (added bool) {
 	l.withActiveFile(func(s *segment, f vfs.File) {
-		s.ahead.mu.Lock()
-		defer s.ahead.mu.Unlock()
+		s.prealloc.mu.Lock()
+		defer s.prealloc.mu.Unlock()
 		size, limit := s.size.Load(), int64(l.config.Load().SegmentBytes)
-		from := max(size, s.ahead.mu.reserved)
+		from := max(size, s.prealloc.mu.reserved)
 		if size < reserveFrom || from >= min(size+ahead, limit) || !f.GainsFromReserve() {
 			return
 		}
-		s.ahead.used.Store(true) // first: a roll or Close that the next line misses must trim
+		s.prealloc.used.Store(true) // first: a roll or Close that the next line misses must trim
 		if s != l.segments.active() || l.health.check() != nil {
 			return
 		}
 		if n := min(ahead, reserveStep, limit-from); f.Reserve(from, n) == nil {
-			s.ahead.mu.reserved, added = from+n, true
+			s.prealloc.mu.reserved, added = from+n, true
 		}
 	})
 	return added
@@ -59,8 +59,8 @@ func (l *Log) SetPadding(block int64) {
 		block = 0
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {
-		if block != s.ahead.block.Load() {
-			s.ahead.block.Store(min(block, f.CacheBlock(), int64(len(padding))))
+		if block != s.prealloc.block.Load() {
+			s.prealloc.block.Store(min(block, f.CacheBlock(), int64(len(padding))))
 		}
 	})
 }
@@ -89,7 +89,7 @@ func (l *Log) ReleaseSpace() (done bool) {
 		return true
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {
-		s.ahead.block.Store(0)
+		s.prealloc.block.Store(0)
 		done = s.trim() == nil && s.extendToLimit(f) == nil
 	})
 	return done
@@ -99,22 +99,22 @@ var padding [128 << 10]byte
 
 // write writes p after the last batch and returns how much of it was written. The caller holds the append lock.
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
-	pos, block := s.size.Load(), s.ahead.block.Load()
+	pos, block := s.size.Load(), s.prealloc.block.Load()
 	end := pos + int64(len(p))
 	limit := int64(s.dir.log.config.Load().SegmentBytes)
-	if block == 0 || end <= s.ahead.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
+	if block == 0 || end <= s.prealloc.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
 		return f.WriteAt(p, pos)
 	}
 	padded := roundUp(end, block)
-	s.ahead.used.Store(true)
-	s.ahead.padded.Store(padded)
+	s.prealloc.used.Store(true)
+	s.prealloc.padded.Store(padded)
 	n, err := f.Writev([][]byte{p, padding[:padded-end]}, pos)
 	return min(n, len(p)), err
 }
 
 // trim releases the space after the last batch, if there may be any. No append may run.
 func (s *segment) trim() error {
-	if !s.ahead.used.Load() {
+	if !s.prealloc.used.Load() {
 		return nil
 	}
 	f, err := s.file.acquire()
@@ -126,13 +126,13 @@ func (s *segment) trim() error {
 }
 
 func (s *segment) truncateToSize(f vfs.File) error {
-	s.ahead.mu.Lock()
-	defer s.ahead.mu.Unlock()
+	s.prealloc.mu.Lock()
+	defer s.prealloc.mu.Unlock()
 	if err := f.Truncate(s.size.Load()); err != nil {
 		return err
 	}
-	s.ahead.mu.reserved = 0
-	s.ahead.padded.Store(0)
+	s.prealloc.mu.reserved = 0
+	s.prealloc.padded.Store(0)
 	return nil
 }
 
@@ -142,7 +142,7 @@ func (s *segment) extendToLimit(f vfs.File) error {
 	if !c.Preallocate || s.size.Load() >= int64(c.SegmentBytes) {
 		return nil
 	}
-	s.ahead.used.Store(true)
-	s.ahead.padded.Store(int64(c.SegmentBytes))
+	s.prealloc.used.Store(true)
+	s.prealloc.padded.Store(int64(c.SegmentBytes))
 	return f.Truncate(int64(c.SegmentBytes))
 }

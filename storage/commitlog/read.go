@@ -45,9 +45,9 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 // reader finds batches by offset or time. It never takes the append lock.
 type reader struct {
 	*state
-	hints     hints
-	repeats   repeatedReads
-	positions atomic.Pointer[positions] // nil until the first read
+	hints   hints
+	repeats repeatedReads
+	tracker atomic.Pointer[readerTracker] // nil until the first read
 }
 
 func (r *reader) readOnce(o ReadOptions) (Slice, error) {
@@ -101,7 +101,7 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 		return Slice{}, nil
 	}
 	// A fetch of thousands of partitions would hold a file for each. It gets the rest in a later fetch.
-	if !o.WholeFirst && s.file.cache.crowded() {
+	if !o.WholeFirst && s.file.cache.nearLimit() {
 		return Slice{}, nil
 	}
 	f, err := s.file.acquire()
@@ -128,7 +128,7 @@ func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error)
 		return s.size.Load(), nil
 	}
 	size := s.size.Load()
-	if before == end && i+1 == len(segs) && r.ending.Load() == end {
+	if before == end && i+1 == len(segs) && r.pendingEnd.Load() == end {
 		return size, nil // size belongs to end: no append has begun to change it
 	}
 	if pos, ok := r.hints.get(s, before); ok {

@@ -31,11 +31,11 @@ type recovery struct {
 
 	removedBelow int64 // from the name of the file of Removals; -1 for none
 
-	snapshotAt int64 // offset of the snapshot that was used
-	epochsNew  bool  // the epoch file has to be written
-	unsynced   bool  // the files hold bytes that may not be on disk
-	renamed    bool  // the directory's names may not be on disk
-	fromPoint  int64 // from now on the log was read batch by batch
+	snapshotAt  int64 // offset of the snapshot that was used
+	epochsNew   bool  // the epoch file has to be written
+	unsynced    bool  // the files hold bytes that may not be on disk
+	renamed     bool  // the directory's names may not be on disk
+	scannedFrom int64 // from now on the log was read batch by batch
 
 	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
 	lastSegmentGap, lastJump int64
@@ -58,7 +58,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 		return r, err
 	}
 	r.keepIndexFiles()
-	err := r.track()
+	err := r.markKnownGaps()
 	if files.IgnoreDiskFull(err) != nil {
 		return r, err
 	}
@@ -107,7 +107,7 @@ func (r *recovery) list() error {
 		case !ok:
 		case suffix == suffixRemoved:
 			r.removedBelow = max(r.removedBelow, base)
-		case leftover(suffix):
+		case isTemporary(suffix):
 			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
 			r.renamed = true
 		case suffix == files.SuffixSnapshot:
@@ -149,8 +149,8 @@ func (r *recovery) list() error {
 	return nil
 }
 
-// leftover reports whether a suffix belongs to a file from an interrupted change.
-func leftover(suffix string) bool {
+// isTemporary reports whether a suffix belongs to a file from an interrupted change.
+func isTemporary(suffix string) bool {
 	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) ||
 		strings.HasSuffix(suffix, files.SuffixCleaned)
 }
@@ -199,7 +199,7 @@ func (r *recovery) loadTail() error {
 	if bad := cmp.Or(r.checkEnd(s.base, t), r.checkSize()); bad != nil {
 		return bad
 	}
-	r.tail, r.fromPoint = t, t.next
+	r.tail, r.scannedFrom = t, t.next
 	return nil
 }
 
@@ -250,8 +250,8 @@ func (r *recovery) loadProducers() error {
 	r.renamed = r.renamed || len(snapshots) < len(r.snapshots)
 	r.snapshots = snapshots
 	atMost := end
-	if r.fromPoint < end {
-		atMost = r.fromPoint
+	if r.scannedFrom < end {
+		atMost = r.scannedFrom
 	}
 	derived := map[int][]files.TxnEntry{}
 	from, err := r.txnRebuildStart()
@@ -278,7 +278,7 @@ func (r *recovery) loadEpochs() error {
 		return err
 	}
 	stored, readErr := []files.EpochStart(nil), fs.ErrNotExist
-	if r.used {
+	if r.hasEpochFile {
 		stored, readErr = files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
 	}
 	if readErr != nil && !files.IsCorrupt(readErr) && !errors.Is(readErr, fs.ErrNotExist) {
@@ -311,7 +311,7 @@ func (r *recovery) loadEpochs() error {
 func (r *recovery) localEpochs(stored []files.EpochStart, readErr error, start int64, last int32,
 ) ([]files.EpochStart, error) {
 	if readErr == nil {
-		list := (&epochList{starts: stored}).truncateEnd(min(r.fromPoint, r.tail.next))
+		list := (&epochList{starts: stored}).truncateEnd(min(r.scannedFrom, r.tail.next))
 		for _, e := range r.epochs {
 			list = list.with(e.Epoch, e.Start)
 		}
@@ -355,7 +355,7 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 	if ok {
 		from += int64(e.Rel)
 	}
-	return walkSegment(s, 0, from, 1<<62, func(w *walked) error {
+	return walkBatches(s, 0, from, 1<<62, func(w *walked) error {
 		if w.pos < size {
 			visit(locate(w.header, w.pos))
 		}
@@ -379,10 +379,10 @@ func (r *recovery) logStart() int64 {
 // sync makes the recovered log durable before it is read. A second crash must not lose records that were served in
 // between.
 func (r *recovery) sync() error {
-	for _, s := range r.segs[segmentOf(r.segs, r.fromPoint):] {
+	for _, s := range r.segs[segmentOf(r.segs, r.scannedFrom):] {
 		s.unsynced.Store(r.unsynced)
 		if r.o.Durable { // the transaction index that was left as it is
-			s.abortedSync.Store(false)
+			s.abortedDirty.Store(false)
 		}
 		if err := errors.Join(s.sync(), s.syncIndex()); err != nil {
 			return err

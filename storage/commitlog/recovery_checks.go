@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// doubt reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
-func (r *recovery) doubt(format string, args ...any) error {
+// reportPossibleLoss reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
+func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
 	r.o.Logger.Warn("log may be incomplete", "reason", reason)
 	if r.o.OnDoubt == nil {
@@ -29,8 +29,8 @@ func (r *recovery) checkEmpty() error {
 	if bad := r.checkEnd(start, tail{next: start}); bad != nil {
 		return bad
 	}
-	if r.used || len(r.orphans) > 0 {
-		return r.doubt("%s has no segment", r.o.Dir)
+	if r.hasEpochFile || len(r.orphans) > 0 {
+		return r.reportPossibleLoss("%s has no segment", r.o.Dir)
 	}
 	return nil
 }
@@ -59,11 +59,11 @@ func (r *recovery) checkClosed(n int) error {
 func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	if orphan, ok := r.orphanIn(s.base, next); ok && r.o.Tracked {
 		return r.missing(orphan, next)
-	} else if !ok && (r.mayHaveGaps() || next <= max(r.gaps.compacted.get(), r.leastStart())) {
+	} else if !ok && (r.mayHaveGaps() || next <= max(r.gaps.compacted.get(), r.requiredStart())) {
 		r.lastSegmentGap = next
 		return nil
 	}
-	t, err := segmentEnd(s, next)
+	t, err := findEnd(s, next)
 	if err != nil && (r.o.Tracked || !files.IsCorrupt(err)) {
 		return err
 	}
@@ -78,7 +78,7 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	if r.o.Clean || r.mayHaveGaps() {
 		return nil
 	}
-	return r.doubt("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
+	return r.reportPossibleLoss("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
 }
 
 // checkRecovered checks the end that recovery found, and reports signs of loss that are no proof of it.
@@ -88,23 +88,23 @@ func (r *recovery) checkRecovered() error {
 		return bad
 	}
 	if want, record := r.recordedEnd(); end < want {
-		return r.doubt("%s ends at offset %d, below its %s %d", last.path, end, record, want)
+		return r.reportPossibleLoss("%s ends at offset %d, below its %s %d", last.path, end, record, want)
 	}
-	if orphan, ok := r.orphanIn(r.leastStart(), noLimit); ok {
-		return r.doubt("%s is missing, though its index is there", r.path(orphan))
+	if orphan, ok := r.orphanIn(r.requiredStart(), noLimit); ok {
+		return r.reportPossibleLoss("%s is missing, though its index is there", r.path(orphan))
 	}
 	// A snapshot at the end and above the recovery point suggests a roll whose segment is gone. It is no proof: a kill
 	// shortly after a stop began, a move or a large sync leaves one too.
 	if n := len(r.snapshots); n > 0 && r.o.SameBoot {
 		if at := r.snapshots[n-1]; at > end || at == end && at > max(last.base, r.o.RecoveryPoint) {
-			return r.doubt("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)
+			return r.reportPossibleLoss("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)
 		}
 	}
 	return nil
 }
 
-// track removes stale files and marks the gaps that the log has now. From then on any other gap is damage.
-func (r *recovery) track() error {
+// markKnownGaps removes stale files and marks the gaps that the log has now. From then on any other gap is damage.
+func (r *recovery) markKnownGaps() error {
 	fsys, dir := r.o.FS, r.o.Dir
 	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base
 	var err error

@@ -13,28 +13,28 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// smallLog is the size up to which a recovery mostly waits for the disk.
-const smallLog = 1 << 20
+// smallLogBytes is the size up to which a recovery mostly waits for the disk.
+const smallLogBytes = 1 << 20
 
 // recoverFromCrash reads the log from the recovery point on. Records below it were synced and are never truncated. Above
 // it, bytes that never reached the disk are truncated, and bytes that changed on the disk are damage; see badTail.
 func (r *recovery) recoverFromCrash() error {
-	if r.Size > smallLog && r.o.BeforeLongRecovery != nil {
+	if r.Size > smallLogBytes && r.o.BeforeLongRecovery != nil {
 		r.o.BeforeLongRecovery()
 	}
-	point := max(r.o.RecoveryPoint, r.segs[0].base)
-	r.fromPoint = point
-	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
+	recoveryPoint := max(r.o.RecoveryPoint, r.segs[0].base)
+	r.scannedFrom = recoveryPoint
+	if err := r.checkClosed(segmentOf(r.segs, recoveryPoint)); err != nil {
 		return err
 	}
-	if r.o.SyncFollows && point < r.segs[len(r.segs)-1].base {
+	if r.o.SyncFollows && recoveryPoint < r.segs[len(r.segs)-1].base {
 		return errSyncFirst
 	}
-	if err := r.resumeRolls(point); err != nil {
+	if err := r.resumeRolls(recoveryPoint); err != nil {
 		return err
 	}
-	for i := segmentOf(r.segs, point); i < len(r.segs); i++ {
-		t, err := r.recoverSegment(i, point)
+	for i := segmentOf(r.segs, recoveryPoint); i < len(r.segs); i++ {
+		t, err := r.recoverSegment(i, recoveryPoint)
 		if err != nil {
 			return err
 		}
@@ -51,24 +51,24 @@ func (r *recovery) recoverFromCrash() error {
 			}
 		}
 	}
-	r.fromPoint = min(point, r.tail.next)
+	r.scannedFrom = min(recoveryPoint, r.tail.next)
 	return r.checkRecovered()
 }
 
 // resumeRolls does the part of finishRolls that reading from point on does not. It syncs the names of the segments before they
 // get index files, and trims a segment that ends exactly at point.
-func (r *recovery) resumeRolls(point int64) error {
-	i := segmentOf(r.segs, point)
+func (r *recovery) resumeRolls(recoveryPoint int64) error {
+	i := segmentOf(r.segs, recoveryPoint)
 	if i+1 < len(r.segs) && !r.o.Durable {
 		if err := r.dir.sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}
 	}
-	if i == 0 || r.segs[i].base != point {
+	if i == 0 || r.segs[i].base != recoveryPoint {
 		return nil
 	}
 	s := r.segs[i-1]
-	t, err := segmentEnd(s, point)
+	t, err := findEnd(s, recoveryPoint)
 	if files.IsCorrupt(err) { // checkClosed has accepted it
 		return nil
 	} else if err != nil {
@@ -93,7 +93,7 @@ func (r *recovery) resumeRolls(point int64) error {
 }
 
 // recoverSegment checks the batches of segment i from point on, truncates a torn tail and loads the index.
-func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
+func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	s := r.segs[i]
 	f, err := s.file.acquire()
 	if err != nil {
@@ -101,19 +101,19 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	}
 	defer s.file.release()
 	size := s.size.Load()
-	x, pos, err := s.readIndex(f, size, point)
+	x, pos, err := s.readIndex(f, size, recoveryPoint)
 	if err != nil {
 		return tail{}, err
 	}
 	if r.o.SyncFollows {
-		err = writeAgain(s, f, pos, point)
+		err = rewriteTail(s, f, pos, recoveryPoint)
 	} else {
-		err = r.health.syncDirFailed(bypassCache(s, f, pos, point, r.o.Durable))
+		err = r.health.syncDirFailed(bypassCache(s, f, pos, recoveryPoint, r.o.Durable))
 	}
 	if err != nil {
 		return tail{}, err
 	}
-	t, err := r.checkBatches(s, x, f, pos, point)
+	t, err := r.checkBatches(s, x, f, pos, recoveryPoint)
 	if files.IsCorrupt(err) && !r.o.SyncFollows {
 		err = r.truncateTornTail(i, f, t, err)
 	} else if err == nil && size >= reserveFrom {
@@ -129,10 +129,10 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 
 // bypassCache makes the next reads of a segment come from the disk, if it has anything from offset point on. After a
 // failed sync the page cache shows bytes that the disk never got. Only clean pages can be dropped, so a sync comes first.
-func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
+func bypassCache(s *segment, f vfs.File, pos, recoveryPoint int64, synced bool) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
-	if sc.skipBelow(point) == io.EOF {
+	if sc.skipBelow(recoveryPoint) == io.EOF {
 		if created := s.mem.Load() != nil; synced || created {
 			return nil
 		}
@@ -167,19 +167,19 @@ func (s *scan) skipBelow(offset int64) error {
 // errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
-// maxWrittenAgain bounds the bytes of writeAgain.
-const maxWrittenAgain = 16 << 10
+// maxRewriteBytes bounds the bytes of rewriteTail.
+const maxRewriteBytes = 16 << 10
 
-// writeAgain has the aim of bypassCache: what recovery reads must be on the disk. It writes the
+// rewriteTail has the aim of bypassCache: what recovery reads must be on the disk. It writes the
 // cached bytes from offset point on over themselves, so that the following sync writes them or
 // fails. Most of them are unsynced anyway, and reading the disk costs as much as that sync.
-func writeAgain(s *segment, f vfs.File, pos, point int64) error {
+func rewriteTail(s *segment, f vfs.File, pos, recoveryPoint int64) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
-	switch err := sc.skipBelow(point); {
+	switch err := sc.skipBelow(recoveryPoint); {
 	case err == io.EOF:
 		return nil
-	case err != nil || sc.end-sc.pos > maxWrittenAgain || s.hasAborted.Load():
+	case err != nil || sc.end-sc.pos > maxRewriteBytes || s.hasAborted.Load():
 		return errSyncFirst
 	}
 	p, err := sc.fill(int(sc.end - sc.pos))
@@ -190,7 +190,7 @@ func writeAgain(s *segment, f vfs.File, pos, point int64) error {
 }
 
 // checkBatches walks a segment from pos on, with checksums from offset point on, and indexes what it finds.
-func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point int64) (tail, error) {
+func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recoveryPoint int64) (tail, error) {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
@@ -201,7 +201,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 		if err == io.EOF {
 			return t, nil
 		}
-		if err == nil && h.NextOffset() > point {
+		if err == nil && h.NextOffset() > recoveryPoint {
 			sc.sparse = false
 			h, err = r.checkBatch(sc, h, t)
 		}
@@ -268,7 +268,7 @@ func (r *recovery) recoverBoundary(i int) error {
 		}
 		return nil
 	}
-	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.fromPoint {
+	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.scannedFrom {
 		return bad
 	}
 	return r.dropSegments(i + 1)
@@ -304,7 +304,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 // mayTruncate returns nil if rest and the later segments may be removed.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	var c *files.CorruptError
-	if rest.next < r.fromPoint || errors.As(bad, &c) && c.Intact {
+	if rest.next < r.scannedFrom || errors.As(bad, &c) && c.Intact {
 		return bad
 	}
 	if !r.o.SameBoot {
@@ -322,7 +322,7 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 	if rest.unused() || rest.endsAtPage() {
 		return nil
 	}
-	return r.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
+	return r.reportPossibleLoss("%s ends inside the batch at position %d", rest.s.path, rest.pos)
 }
 
 // dropSegments removes the segments from i on, the last one first, so that a crash in between leaves no gap.

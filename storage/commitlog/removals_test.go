@@ -138,7 +138,7 @@ func TestRemovalsOfOtherProgramsAreEstimated(t *testing.T) {
 			wantRemovedBelow(t, l, c.want)
 		})
 	}
-	if _, suffix, _ := files.ParseSegmentName(files.SegmentName(1) + suffixRemoved); !leftover(suffix) {
+	if _, suffix, _ := files.ParseSegmentName(files.SegmentName(1) + suffixRemoved); !isTemporary(suffix) {
 		t.Error("earlier releases would keep the file")
 	}
 }

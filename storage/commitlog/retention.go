@@ -20,7 +20,7 @@ type retention struct {
 	writer    *writer
 	trash     *Trash
 	compactor *Compactor
-	leftover  []*segment // removed from the list, but their files are not renamed yet; guarded by state.syncing
+	unlisted  []*segment // removed from the list, but their files are not renamed yet; guarded by state.syncing
 	blocked   atomic.Pointer[Blockage]
 }
 
@@ -93,8 +93,8 @@ func (l *Log) ApplyRetention(now time.Time) error {
 func (r *retention) deleteOldSegments(now time.Time) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
-	if len(r.leftover) > 0 {
-		if err := r.deleteLeftover(now); err != nil {
+	if len(r.unlisted) > 0 {
+		if err := r.trashUnlisted(now); err != nil {
 			return err
 		}
 	}
@@ -159,9 +159,9 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 	return r.discard(segs[:n], reasons, now)
 }
 
-// writeSnapshot is secureSnapshot, and writes a snapshot that is missing.
+// writeSnapshot is syncSnapshot, and writes a snapshot that is missing.
 func (r *retention) writeSnapshot(segs []*segment, base int64) error {
-	snapshot, err := r.secureSnapshot(segs, base)
+	snapshot, err := r.syncSnapshot(segs, base)
 	if snapshot != nil {
 		err = vfs.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
 	}
@@ -179,7 +179,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 		}
 	}
 	base := segs[n].base
-	snapshot, err := r.secureSnapshot(segs, base)
+	snapshot, err := r.syncSnapshot(segs, base)
 	if err == nil {
 		err = r.dir().sync() // the snapshots' names
 	}
@@ -205,7 +205,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	for _, s := range segs[:n] {
 		s.retireFully()
 		if noRoom != nil { // if this fails too, record reports it below
-			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+files.SuffixTime, base)
+			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
 	if err := r.discard(segs[:n], reasons, now); err != nil || noRoom == nil {
@@ -214,9 +214,9 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
 }
 
-// secureSnapshot syncs the producer snapshot at base before the batches below it are deleted, because producers expire
+// syncSnapshot syncs the producer snapshot at base before the batches below it are deleted, because producers expire
 // only by time. If the file is missing or damaged, it returns the content for the caller to write.
-func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
+func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
 	if intact, err := snapshotIntact(r.fs(), path); err != nil {
 		return nil, err
@@ -335,14 +335,14 @@ func (r *retention) discard(segs []*segment, reasons []string, now time.Time) er
 	r.segments.bytes.Add(-size)
 	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
 		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
-	r.leftover = append(r.leftover, segs...)
-	return r.deleteLeftover(now)
+	r.unlisted = append(r.unlisted, segs...)
+	return r.trashUnlisted(now)
 }
 
-func (r *retention) deleteLeftover(now time.Time) error {
+func (r *retention) trashUnlisted(now time.Time) error {
 	due := now.Add(r.config.Load().FileDeleteDelay)
-	for ; len(r.leftover) > 0; r.leftover = r.leftover[1:] {
-		s := r.leftover[0]
+	for ; len(r.unlisted) > 0; r.unlisted = r.unlisted[1:] {
+		s := r.unlisted[0]
 		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}
 		for _, f := range names {
 			if err := r.trash.put(f, due); err != nil {

@@ -20,7 +20,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
 	}
-	if old.ahead.padded.Load() > old.size.Load() { // after a kill, Kafka and earlier versions would drop all that follows the zeros
+	if old.prealloc.padded.Load() > old.size.Load() { // after a kill, Kafka and earlier versions would drop all that follows the zeros
 		if err := old.trim(); err != nil {
 			return w.health.writeFailed(err)
 		}
@@ -35,7 +35,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 		return w.health.writeFailed(err)
 	}
 	s.created = now.UnixMilli()
-	s.ahead.block.Store(old.ahead.block.Load())
+	s.prealloc.block.Store(old.prealloc.block.Load())
 	old.rolled.Store(true)
 	w.segments.replace(append(slices.Clip(w.segments.all()), s))
 	return nil

@@ -34,14 +34,14 @@ type segment struct {
 	unsyncedBytes   atomic.Int64                     // an estimate of how many
 	indexDirty      atomic.Bool                      // entries that are only in memory, or written and not synced
 	hasAborted      atomic.Bool                      // there is a transaction index
-	abortedSync     atomic.Bool                      // which has unsynced entries
+	abortedDirty    atomic.Bool                      // which has unsynced entries
 	abortedVerified atomic.Bool                      // which was verified against the log
 	abortedSum      atomic.Uint32                    // checksum of the entries that this process appended to it
-	carried         atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
+	swapAborted     atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
-	side   sideSyncs
-	ahead  preallocation
-	rolled atomic.Bool // it has a successor, and finishRolls has not seen it yet
+	auxSyncs auxSyncs
+	prealloc preallocation
+	rolled   atomic.Bool // it has a successor, and finishRolls has not seen it yet
 
 	// Only the writer uses these.
 	firstTime int64 // largest timestamp of the first batch, -1 while there is none
@@ -57,13 +57,13 @@ type diskIndex struct {
 
 func newSegment(dir *partitionDir, base int64) *segment {
 	s := &segment{dir: dir, base: base, firstTime: -1}
-	s.path = dir.cache.paths.keep(files.SegmentPath(dir.path, base, files.SuffixLog))
+	s.path = dir.cache.paths.store(files.SegmentPath(dir.path, base, files.SuffixLog))
 	s.stem = strings.TrimSuffix(s.path, files.SuffixLog)
 	s.file = newResource(dir.cache, func() (vfs.File, error) { return s.dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
 	s.file.beforeEvict = func(f vfs.File) {
 		if s.unsynced.Load() { // a write-back error would be lost with the descriptor
-			if err := s.side.sync(f); err != nil {
+			if err := s.auxSyncs.sync(f); err != nil {
 				s.dir.fail(fmt.Errorf("sync before closing: %w", err))
 			}
 		}

@@ -114,9 +114,9 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 //
 // Either file may have lost its end, so only their common part is used, unless they are sealed.
 // After a crash only entries below point, the recovery point, are used; otherwise point is noLimit.
-func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, error) {
+func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int64, error) {
 	x := newMemIndex()
-	if point <= s.base || s.tooSmallForEntry(size) {
+	if trustBelow <= s.base || s.tooSmallForEntry(size) {
 		return x, 0, nil
 	}
 	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixIndex)
@@ -129,7 +129,7 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	}
 	times, _ := files.DecodeTimes(p, files.MaxRelOffset)
 	sealed := s.sealed(offsets, times)
-	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= point })]
+	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= trustBelow })]
 	if len(offsets) == 0 {
 		return x, 0, nil
 	}
@@ -147,7 +147,7 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	x.offsets.set(offsets)
 	x.times.set(times)
 	x.max.entry = t
-	if !s.confirm(f, offsets, size, t) {
+	if !s.matchesLog(f, offsets, size, t) {
 		return newMemIndex(), 0, nil
 	}
 	end := offsets[len(offsets)-1]
@@ -162,8 +162,8 @@ func (s *segment) tooSmallForEntry(size int64) bool {
 	return size <= int64(s.dir.log.config.Load().IndexIntervalBytes)
 }
 
-// confirm verifies the last offset entry and a time entry, if there is one, against the log.
-func (s *segment) confirm(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
+// matchesLog verifies the last offset entry and a time entry, if there is one, against the log.
+func (s *segment) matchesLog(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
 	defer sc.close()

@@ -67,8 +67,8 @@ func findAt(segs []*segment, offset int64) (located, bool, error) {
 	return located{}, false, nil
 }
 
-// runOf returns the index at which run occurs in segs, or -1.
-func runOf(segs, run []*segment) int {
+// indexOfRun returns the index at which run occurs in segs, or -1.
+func indexOfRun(segs, run []*segment) int {
 	at := slices.Index(segs, run[0])
 	if at < 0 || at+len(run) > len(segs) || !slices.Equal(segs[at:at+len(run)], run) {
 		return -1

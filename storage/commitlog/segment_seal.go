@@ -18,8 +18,8 @@ import (
 // file, and leaves the files as Kafka writes them. If either file changes in any way, or is copied
 // without its times, or if the file system rounds them, the segment is walked again.
 
-// sealFrom is the length of a walk, in bytes, that is worth a seal.
-const sealFrom = 256 << 10
+// minSealBytes is the length of a walk, in bytes, that is worth a seal.
+const minSealBytes = 256 << 10
 
 // sealOf returns the seal of an index, and false if it needs none.
 func sealOf(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
@@ -31,7 +31,7 @@ func sealOf(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, ne
 	if below := timesUpTo(times, last.Rel); len(below) > 0 {
 		from, _ = searchOffsets(offsets, int64(below[len(below)-1].Rel))
 	}
-	if last.Pos-from.Pos < sealFrom {
+	if last.Pos-from.Pos < minSealBytes {
 		return 0, false
 	}
 	sum := crc32.ChecksumIEEE(files.EncodeTimes(files.EncodeOffsets(nil, offsets), times))

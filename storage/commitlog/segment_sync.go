@@ -35,11 +35,11 @@ func (s *segment) syncIn(steps *SyncSteps) error {
 		defer s.file.release()
 		s.unsynced.Store(false)
 		size := s.size.Load()
-		if err := cmp.Or(steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.side.failure()); err != nil {
+		if err := cmp.Or(steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.auxSyncs.failure()); err != nil {
 			return err
 		}
 	}
-	return syncIfDirty(&s.abortedSync, func() error {
+	return syncIfDirty(&s.abortedDirty, func() error {
 		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	})
 }
@@ -55,14 +55,14 @@ func (s *segment) syncIndex() error {
 	})
 }
 
-// sideSyncs are the syncs of a log file that may run beside the log's own: before an eviction and after a failed write.
+// auxSyncs are the syncs of a log file that may run beside the log's own: before an eviction and after a failed write.
 // Linux reports a write-back error once per descriptor, so the log's sync must learn of theirs.
-type sideSyncs struct {
+type auxSyncs struct {
 	mu  sync.Mutex
 	err error
 }
 
-func (ss *sideSyncs) sync(f vfs.File) error {
+func (ss *auxSyncs) sync(f vfs.File) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	ss.err = cmp.Or(ss.err, f.Sync())
@@ -70,7 +70,7 @@ func (ss *sideSyncs) sync(f vfs.File) error {
 }
 
 // failure waits for a running sync and returns the first error of any.
-func (ss *sideSyncs) failure() error {
+func (ss *auxSyncs) failure() error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	return ss.err

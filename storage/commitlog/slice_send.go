@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// encryptBytes is how much of a mapping is loaded at a time for TLS.
-const encryptBytes = 256 << 10
+// tlsChunkBytes is how much of a mapping is loaded at a time for TLS.
+const tlsChunkBytes = 256 << 10
 
 // Mapped returns the bytes without copying them, or nil if the file has no mapping. They are valid
 // until Release, and only a system call may read them: a fault is then EFAULT, after which the
@@ -45,9 +45,9 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 	}
 	switch c := w.(type) {
 	case *net.TCPConn:
-		sent, err = s.send(c)
+		sent, err = s.writeTCP(c)
 	case *tls.Conn: // not any writer: a pipe would read the mapping on another goroutine, unguarded
-		sent, err = s.encrypt(c)
+		sent, err = s.writeTLS(c)
 	}
 	if err != nil || sent == int64(s.n) {
 		return sent, err
@@ -58,8 +58,8 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 // SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
 type SendfileDisabler interface{ DisableSendfile(cause error) }
 
-// send stops early without an error if the rest should be copied.
-func (s *Slice) send(c *net.TCPConn) (int64, error) {
+// writeTCP stops early without an error if the rest should be copied.
+func (s *Slice) writeTCP(c *net.TCPConn) (int64, error) {
 	f := s.file.v.Sendfile()
 	if f == nil {
 		return 0, nil
@@ -77,11 +77,11 @@ func (s *Slice) send(c *net.TCPConn) (int64, error) {
 	return n, err
 }
 
-// encrypt stops early without an error if the rest should be copied. It holds no mapping for longer
+// writeTLS stops early without an error if the rest should be copied. It holds no mapping for longer
 // than a piece takes.
-func (s *Slice) encrypt(w io.Writer) (sent int64, err error) {
+func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 	for sent < int64(s.n) && err == nil {
-		pos, n := s.pos+sent, min(encryptBytes, s.n-int(sent))
+		pos, n := s.pos+sent, min(tlsChunkBytes, s.n-int(sent))
 		m := s.file.cache.maps.acquire(s.file, pos, n)
 		if m == nil {
 			break

@@ -10,11 +10,11 @@ import (
 
 // state is what the parts of a Log share. All of it can be read without a lock.
 type state struct {
-	o      surroundings
-	home   atomic.Pointer[partitionDir] // replaced by a move
-	config atomic.Pointer[Config]
-	health health
-	damage atomic.Pointer[Damage]
+	o          retainedOptions
+	currentDir atomic.Pointer[partitionDir] // replaced by a move
+	config     atomic.Pointer[Config]
+	health     health
+	damage     atomic.Pointer[Damage]
 
 	segments segmentList
 	gaps     *gapMarks
@@ -28,20 +28,20 @@ type state struct {
 
 // offsets are the positions of a log.
 type offsets struct {
-	start   atomic.Int64
-	end     atomic.Int64 // as readers see it
-	ending  atomic.Int64 // set before the active segment's size changes; equal to end when size and end agree
-	hw      atomic.Int64
-	synced  atomic.Int64 // also the recovery point
-	cleaned atomic.Int64 // compaction has processed everything below
+	start      atomic.Int64
+	end        atomic.Int64 // as readers see it
+	pendingEnd atomic.Int64 // set before the active segment's size changes; equal to end when size and end agree
+	hw         atomic.Int64
+	synced     atomic.Int64 // also the recovery point
+	cleaned    atomic.Int64 // compaction has processed everything below
 }
 
 func (o *offsets) setEnd(end int64) {
-	o.ending.Store(end)
+	o.pendingEnd.Store(end)
 	o.end.Store(end)
 }
 
-func (s *state) dir() *partitionDir { return s.home.Load() }
+func (s *state) dir() *partitionDir { return s.currentDir.Load() }
 func (s *state) fs() vfs.FS         { return s.dir().fs }
 func (s *state) path() string       { return s.dir().path }
 

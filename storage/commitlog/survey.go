@@ -57,12 +57,12 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	s.gaps.read(s.Entries)
 	swaps, _ := swapsIn(s.Entries)
 	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile)) // it only helps to tell which batch is damaged
-	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, lead: files.EpochStart{Epoch: -1}}
+	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, current: files.EpochStart{Epoch: -1}}
 	if s.layout, err = readLayout(s.Entries); err != nil {
 		return nil, err
 	}
 	if bad := s.checkStart(); bad != nil && !s.swapping {
-		s.add(bad, -1, tail{next: s.leastStart()}, s.Bases[0], 0)
+		s.add(bad, -1, tail{next: s.requiredStart()}, s.Bases[0], 0)
 	}
 	bad, err := s.checkArchivedProducers()
 	if bad != nil {
@@ -89,7 +89,7 @@ func (s *Survey) limit(i int) int64 {
 		return s.Bases[i+1]
 	}
 	end, _ := s.recordedEnd()
-	if s.binding() {
+	if s.offsetsGuaranteed() {
 		return end
 	}
 	return 0
@@ -249,7 +249,7 @@ func (s *Survey) MarkGaps(first int64) error {
 	var err error
 	if s.gaps.archived.get() > 0 { // a higher start would expire the archive, which may have the records
 		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
-		if first > s.leastStart() {
+		if first > s.requiredStart() {
 			err = errors.Join(err, s.gaps.lost.set(s.o.FS, s.o.Dir, first))
 		}
 	}

@@ -65,7 +65,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		// Reset before the sync: a concurrent write sets them again.
 		s.unsynced.Store(false)
 		s.unsyncedBytes.Store(0)
-		s.abortedSync.Store(false)
+		s.abortedDirty.Store(false)
 		if s.mem.Load() == nil {
 			s.indexDirty.Store(false)
 		}

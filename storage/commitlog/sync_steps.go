@@ -10,13 +10,13 @@ const maxSyncSteps = 16
 // SyncSteps splits the large syncs of one disk into steps that take turns. A disk may serve nothing else while it
 // flushes its cache, so a read or another log's sync waits for one step instead of the whole backlog.
 type SyncSteps struct {
-	bytes int64
-	turns chan struct{}
+	bytes     int64
+	semaphore chan struct{}
 }
 
 // NewSyncSteps returns steps of that many bytes, of which atOnce may run at a time.
 func NewSyncSteps(bytes int64, atOnce int) *SyncSteps {
-	return &SyncSteps{bytes: bytes, turns: make(chan struct{}, atOnce)}
+	return &SyncSteps{bytes: bytes, semaphore: make(chan struct{}, atOnce)}
 }
 
 // sync makes all earlier writes to f durable. Each step covers a prefix of the file, and the last one all of it, so the
@@ -34,9 +34,9 @@ func (st *SyncSteps) sync(f vfs.File, from, to int64) error {
 		if n >= to {
 			n = size
 		}
-		st.turns <- struct{}{}
+		st.semaphore <- struct{}{}
 		supported, err := f.SyncPrefix(n)
-		<-st.turns
+		<-st.semaphore
 		switch {
 		case err == nil && !supported:
 			return f.Sync()

@@ -52,19 +52,19 @@ func OpenTable(l *Log) (*Table, error) {
 	}
 	t := &Table{Progress: ProgressOf(l)}
 	t.segs = l.segments.all()
-	t.Start, t.Compacted = l.LocalStart(), max(l.removals.Compacted(), l.compactor.reach.Load())
+	t.Start, t.Compacted = l.LocalStart(), max(l.removals.Compacted(), l.compactor.keyMapEnd.Load())
 	var err error
 	if t.aborted, err = l.reader.abortedAmong(t.segs, t.Stable); err != nil {
 		return nil, err
 	}
 	for _, s := range t.segs[:min(len(t.segs), maxTableFiles)] {
-		if s.file.cache.crowded() {
+		if s.file.cache.nearLimit() {
 			break
 		}
 		f, err := s.file.acquire()
 		if err != nil {
 			t.Close()
-			return nil, replaced(err)
+			return nil, asErrReplaced(err)
 		}
 		t.held = append(t.held, f)
 	}
@@ -106,13 +106,13 @@ type TableSum struct {
 // must not end below Compacted. pace is called with the size of each batch.
 //
 // Errors: ErrReplaced, *files.CorruptError, I/O errors and those of ctx and pace.
-func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, pace func(bytes int64) error) (TableSum, error) {
+func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, throttle func(bytes int64) error) (TableSum, error) {
 	const minRecordBytes = 7
 	keys := newKeyMap(min(p.To-p.From, totalSize(t.segs)/minRecordBytes)/int64(p.Parts), maxBytes, 0)
 	txns := newTxnTracker(t.aborted)
 	for i := segmentOf(t.segs, p.From); i < len(t.segs) && t.segs[i].base < p.To; i++ {
 		err := t.batches(i, p.To, func(b batch.Batch) error {
-			if err := errors.Join(ctx.Err(), pace(int64(len(b)))); err != nil {
+			if err := errors.Join(ctx.Err(), throttle(int64(len(b)))); err != nil {
 				return err
 			}
 			if aborted, _, _ := txns.read(b); aborted || b.Control() {
@@ -145,7 +145,7 @@ func (t *Table) batches(i int, end int64, visit func(batch.Batch) error) (err er
 		f = t.held[i]
 	} else {
 		if f, err = s.file.acquire(); err != nil {
-			return replaced(err)
+			return asErrReplaced(err)
 		}
 		defer s.file.release()
 	}

@@ -15,10 +15,10 @@ import (
 // truncator removes the end of a log. Its methods need state.syncing.
 type truncator struct {
 	*state
-	writer    *writer
-	reader    *reader
-	retention *retention
-	ceiling   atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
+	writer        *writer
+	reader        *reader
+	retention     *retention
+	maxCheckpoint atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
 }
 
 // TruncateTo removes the batches that reach offset to or beyond. A follower whose log has diverged from its leader's calls
@@ -44,7 +44,7 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if to < l.LocalStart() { // the producers there are unknown, and the start must not rise
 		return l.truncator.run(epoch, 0, func() error { return l.truncator.emptyLocked(min(to, l.Start())) })
 	}
-	c, err := l.truncator.findPoint(to)
+	c, err := l.truncator.findTruncationPoint(to)
 	if err != nil {
 		return err
 	}
@@ -65,8 +65,8 @@ type truncationPoint struct {
 	atEnd bool  // no batch was to be removed; index and size are not set
 }
 
-// findPoint finds the first batch to remove. The caller holds syncing, so a batch that it found stays in place.
-func (t *truncator) findPoint(to int64) (truncationPoint, error) {
+// findTruncationPoint finds the first batch to remove. The caller holds syncing, so a batch that it found stays in place.
+func (t *truncator) findTruncationPoint(to int64) (truncationPoint, error) {
 	segs, end := t.segments.all(), t.end.Load()
 	if to >= end {
 		return truncationPoint{to: to, end: end, atEnd: true}, nil
@@ -141,10 +141,10 @@ func (l *Log) restartAt(epoch int32, newStart int64, empty func(newStart int64) 
 // run lowers the checkpoints to offset to and calls f with the append lock, unless epoch is stale. The caller holds
 // syncing.
 func (t *truncator) run(epoch int32, to int64, f func() error) error {
-	t.ceiling.Store(to)
+	t.maxCheckpoint.Store(to)
 	defer func() {
 		if t.health.check() == nil {
-			t.ceiling.Store(noLimit)
+			t.maxCheckpoint.Store(noLimit)
 		}
 	}()
 	if before := t.dir().beforeTruncate; before != nil && to < t.end.Load() {
@@ -158,7 +158,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 		return err
 	}
 	t.writer.startEpochLocked()
-	if newest := t.epochs.Load().lead.Epoch; epoch < newest {
+	if newest := t.epochs.Load().current.Epoch; epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
 	if err := t.finishRolls(t.segments.all()); err != nil {
@@ -172,7 +172,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 
 func (t *truncator) truncateLocked(c truncationPoint) (err error) {
 	if c.atEnd { // an append may have come before the lock
-		if c, err = t.findPoint(c.to); err != nil {
+		if c, err = t.findTruncationPoint(c.to); err != nil {
 			return err
 		}
 	}
@@ -201,7 +201,7 @@ func (t *truncator) lowerEnds(end int64) {
 	t.synced.Store(min(t.synced.Load(), end))
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
-	t.retention.compactor.reach.Store(t.cleaned.Load())
+	t.retention.compactor.keyMapEnd.Store(t.cleaned.Load())
 	t.reader.hints.forget()
 }
 
@@ -349,8 +349,8 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 
 // removeAllLocked removes all segments, the last one first. The next one will begin at next.
 func (t *truncator) removeAllLocked(next int64) error {
-	old := append(slices.Clone(t.retention.leftover), t.segments.all()...)
-	t.retention.leftover = nil
+	old := append(slices.Clone(t.retention.unlisted), t.segments.all()...)
+	t.retention.unlisted = nil
 	t.lowerEnds(min(next, t.end.Load()))
 	for n := len(old) - 1; n >= 0; n-- {
 		old[n].retireFully()

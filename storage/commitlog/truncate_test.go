@@ -10,7 +10,7 @@ import (
 func TestTruncationAtTheEndOvertakenByAnAppend(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Spec{})
-	c, err := l.truncator.findPoint(1)
+	c, err := l.truncator.findTruncationPoint(1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 // abortedIn returns the entries of a segment's transaction index.
 func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	s := segs[i]
-	if c := s.carried.Load(); c != nil {
+	if c := s.swapAborted.Load(); c != nil {
 		return *c, nil
 	}
 	if x := s.mem.Load(); x != nil && i == len(segs)-1 {
@@ -109,7 +109,7 @@ func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	case len(p) == 0:
 		err = errors.Join(s.dir.fs.Remove(s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	case bytes.Equal(old, p):
-		s.abortedSync.Store(true)
+		s.abortedDirty.Store(true)
 	default:
 		err = vfs.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxn, p)
 	}
@@ -120,7 +120,7 @@ func (s *segment) storeAborted(entries []files.TxnEntry) error {
 // txnRebuildStart returns the offset from which the transaction indexes are rebuilt: where recovery started to read, or
 // the base of that segment if its index is damaged.
 func (r *recovery) txnRebuildStart() (int64, error) {
-	from := min(r.fromPoint, r.tail.next)
+	from := min(r.scannedFrom, r.tail.next)
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]
 		if !s.hasAborted.Load() {

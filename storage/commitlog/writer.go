@@ -20,7 +20,7 @@ import (
 // docs/performance.md lists the exceptions.
 type writer struct {
 	*state
-	floor         atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
+	epochFence    atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
 	unsyncedSince atomic.Int64 // wall clock, ns, of the oldest append that no sync has started to cover; 0 for none
 
 	mu struct { // the append lock
@@ -106,8 +106,8 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 
 // startEpochLocked starts the epoch of the last SetEpoch at the log end. Every write calls it first.
 func (w *writer) startEpochLocked() {
-	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
-		w.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
+	if e, epoch := w.epochs.Load(), w.epochFence.Load()-1; epoch > e.current.Epoch {
+		w.epochs.Store(&epochList{starts: e.starts, current: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
 	}
 }
 
@@ -159,7 +159,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))
 	}
 	// Without a sync, a power cut could restore the remains in place of the next write.
-	if serr := s.side.sync(f); serr != nil {
+	if serr := s.auxSyncs.sync(f); serr != nil {
 		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
 	}
 	return w.health.writeFailed(err)
@@ -177,7 +177,7 @@ func (w *writer) publishLocked(b batch.Batch) {
 		w.epochs.Store(e)
 		w.mu.epochsDirty = true
 	}
-	w.ending.Store(b.NextOffset())
+	w.pendingEnd.Store(b.NextOffset())
 	s.size.Store(pos + int64(len(b)))
 	w.segments.bytes.Add(int64(len(b)))
 	w.end.Store(b.NextOffset())
@@ -224,7 +224,7 @@ func (w *writer) undoAborted(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
-		s.abortedSync.Store(true) // a sync may have made the entry durable
+		s.abortedDirty.Store(true) // a sync may have made the entry durable
 	}
 	if err != nil {
 		return w.health.fail(fmt.Errorf("remove a transaction index entry: %w", err))
@@ -239,6 +239,6 @@ func (s *segment) writeAborted(e files.TxnEntry) error {
 		return err
 	}
 	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
-	s.abortedSync.Store(true) // after the write, as in writeLocked
+	s.abortedDirty.Store(true) // after the write, as in writeLocked
 	return errors.Join(err, f.Close())
 }

@@ -22,7 +22,7 @@ func FuzzStartRecord(f *testing.F) {
 	}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
-		for _, b := range [][]byte{[]byte(s), seal(s), seal(strings.TrimSuffix(s, "x"))} {
+		for _, b := range [][]byte{[]byte(s), withChecksum(s), withChecksum(strings.TrimSuffix(s, "x"))} {
 			if got, err := parseStartRecord(b); err == nil {
 				if back, err := parseStartRecord(got.encode()); err != nil || fmt.Sprint(back) != fmt.Sprint(got) {
 					t.Fatalf("%v comes back as %v: %v", got, back, err)
@@ -39,7 +39,7 @@ func FuzzStopRecord(f *testing.F) {
 	}}}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
-		for _, b := range [][]byte{[]byte(s), seal(s)} {
+		for _, b := range [][]byte{[]byte(s), withChecksum(s)} {
 			if got, err := parseStopRecord(b); err == nil {
 				if back, err := parseStopRecord(got.encode()); err != nil || fmt.Sprint(back) != fmt.Sprint(got) {
 					t.Fatalf("%v comes back as %v: %v", got, back, err)
@@ -50,10 +50,10 @@ func FuzzStopRecord(f *testing.F) {
 }
 
 func FuzzManifest(f *testing.F) {
-	text, _ := unseal(Manifest{Logs: []ManifestEntry{{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}}}.Encode())
+	text, _ := verifyChecksum(Manifest{Logs: []ManifestEntry{{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}}}.Encode())
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {
-		m, err := parseManifest(seal(text))
+		m, err := parseManifest(withChecksum(text))
 		if err != nil {
 			return
 		}

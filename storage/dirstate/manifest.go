@@ -45,18 +45,18 @@ func (m Manifest) Encode() []byte {
 		b = append(strconv.AppendBool(b, e.Tracked), ' ')
 		b = append(strconv.AppendBool(b, e.SameBoot), '\n')
 	}
-	return seal(string(b))
+	return withChecksum(string(b))
 }
 
 func parseManifest(b []byte) (m Manifest, err error) {
-	text, err := unseal(b)
-	f := sealedFields{rest: text, err: err}
-	f.word(ManifestFile, func(s string) error { return expect(s, "1") })
+	text, err := verifyChecksum(b)
+	f := lineParser{rest: text, err: err}
+	f.field(ManifestFile, func(s string) error { return expect(s, "1") })
 	for i := range m.Runs {
-		f.word("run", func(s string) (err error) { m.Runs[i], err = uuid.Parse(s); return err })
+		f.field("run", func(s string) (err error) { m.Runs[i], err = uuid.Parse(s); return err })
 	}
 	for f.rest != "" && f.err == nil {
-		f.word("log", func(line string) error {
+		f.field("log", func(line string) error {
 			w := strings.Split(line, " ")
 			if len(w) != 5 || !files.ValidTopic(w[0]) {
 				return fmt.Errorf("log line %.60q", line)

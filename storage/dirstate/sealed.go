@@ -8,30 +8,30 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// seal appends a line with the CRC-32C of text. unseal verifies and removes it.
-func seal(text string) []byte {
+// withChecksum appends a line with the CRC-32C of text. unseal verifies and removes it.
+func withChecksum(text string) []byte {
 	return fmt.Appendf(nil, "%scrc %08x\n", text, files.Checksum([]byte(text)))
 }
 
-func unseal(b []byte) (string, error) {
+func verifyChecksum(b []byte) (string, error) {
 	const tail = len("crc 01234567\n")
 	if len(b) < tail {
 		return "", errors.New("no checksum")
 	}
 	text := string(b[:len(b)-tail])
-	if string(seal(text)) != string(b) {
+	if string(withChecksum(text)) != string(b) {
 		return "", errors.New("checksum does not match")
 	}
 	return text, nil
 }
 
-// sealedFields parses lines of a keyword and a value, in order. It keeps the first error.
-type sealedFields struct {
+// lineParser parses lines of a keyword and a value, in order. It keeps the first error.
+type lineParser struct {
 	rest string
 	err  error
 }
 
-func (f *sealedFields) word(key string, take func(string) error) {
+func (f *lineParser) field(key string, take func(string) error) {
 	if f.err != nil {
 		return
 	}

@@ -41,40 +41,40 @@ type ClosedLog struct {
 
 // stopRecord is the content of Karst's marker.
 type stopRecord struct {
-	incarnation uuid.UUID // of the run that stopped; another one in karst.start means that a later run crashed
-	boot        string
-	roots       uint32 // checksum of the files beside it: they differ when Kafka ran here since
-	logs        map[files.TopicPartition]ClosedLog
+	incarnation  uuid.UUID // of the run that stopped; another one in karst.start means that a later run crashed
+	boot         string
+	rootFilesSum uint32 // checksum of the files beside it: they differ when Kafka ran here since
+	logs         map[files.TopicPartition]ClosedLog
 }
 
 func (r stopRecord) encode() []byte {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n", ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.roots)
+	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n", ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.rootFilesSum)
 	for _, tp := range slices.SortedFunc(maps.Keys(r.logs), files.TopicPartition.Compare) {
 		l := r.logs[tp]
 		fmt.Fprintf(&b, "log %s %d %s %d %d %d %d %d %d\n", tp.Topic, tp.Partition, l.ID,
 			l.Ends.Start, l.Ends.End, l.Ends.HighWatermark, l.Ends.Stable, l.Ends.Epoch, l.Ends.Size)
 	}
-	return seal(b.String())
+	return withChecksum(b.String())
 }
 
 func parseStopRecord(b []byte) (stopRecord, error) {
-	text, err := unseal(b)
+	text, err := verifyChecksum(b)
 	if err != nil {
 		return stopRecord{}, err
 	}
 	r := stopRecord{logs: map[files.TopicPartition]ClosedLog{}}
-	f := sealedFields{rest: text}
-	f.word(ShutdownFile, func(s string) error { return expect(s, "1") })
-	f.word("incarnation", func(s string) (err error) { r.incarnation, err = files.ParseID(s); return err })
-	f.word("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
-	f.word("roots", func(s string) error {
+	f := lineParser{rest: text}
+	f.field(ShutdownFile, func(s string) error { return expect(s, "1") })
+	f.field("incarnation", func(s string) (err error) { r.incarnation, err = files.ParseID(s); return err })
+	f.field("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
+	f.field("roots", func(s string) error {
 		n, err := strconv.ParseUint(s, 16, 32)
-		r.roots = uint32(n)
+		r.rootFilesSum = uint32(n)
 		return err
 	})
 	for f.rest != "" && f.err == nil {
-		f.word("log", r.addLog)
+		f.field("log", r.addLog)
 	}
 	return r, f.err
 }
@@ -116,19 +116,19 @@ func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Log
 		return Shutdown{}, err
 	}
 	stop, perr := parseStopRecord(b)
-	roots, err := rootsChecksum(fsys, dir)
+	roots, err := rootFilesChecksum(fsys, dir)
 	if err != nil {
 		return Shutdown{}, err
 	}
-	if perr != nil || start == nil || stop.incarnation != start.Incarnation || stop.roots != roots {
+	if perr != nil || start == nil || stop.incarnation != start.Incarnation || stop.rootFilesSum != roots {
 		logger.Warn("clean shutdown marker is invalid: recovering the logs", "dir", dir, "err", perr)
 		return Shutdown{}, nil
 	}
 	return Shutdown{true, stop.logs}, nil
 }
 
-// rootsChecksum is a checksum over the files beside the marker that Kafka rewrites at each stop.
-func rootsChecksum(fsys vfs.FS, dir string) (uint32, error) {
+// rootFilesChecksum is a checksum over the files beside the marker that Kafka rewrites at each stop.
+func rootFilesChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	sum := uint32(0)
 	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, KafkaShutdownFile} {
 		b, err := files.Read(fsys, filepath.Join(dir, name), files.MaxCheckpointBytes)
@@ -159,10 +159,10 @@ func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[fi
 }
 
 func writeStopRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
-	roots, err := rootsChecksum(fsys, dir)
+	roots, err := rootFilesChecksum(fsys, dir)
 	if err != nil {
 		return err
 	}
-	r := stopRecord{incarnation: run.Incarnation, boot: run.Boot, roots: roots, logs: logs}
+	r := stopRecord{incarnation: run.Incarnation, boot: run.Boot, rootFilesSum: roots, logs: logs}
 	return vfs.WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
 }

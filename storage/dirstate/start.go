@@ -45,28 +45,28 @@ func (r StartRecord) encode() []byte {
 	for _, path := range slices.Sorted(maps.Keys(r.Siblings)) {
 		fmt.Fprintf(&b, "sibling %s %s\n", r.Siblings[path], strconv.Quote(path))
 	}
-	return seal(b.String())
+	return withChecksum(b.String())
 }
 
 func parseStartRecord(b []byte) (StartRecord, error) {
-	text, err := unseal(b)
+	text, err := verifyChecksum(b)
 	if err != nil {
 		return StartRecord{}, err
 	}
 	r := StartRecord{Meta: files.MetaProperties{Version: 1}, Siblings: map[string]uuid.UUID{}}
-	f := sealedFields{rest: text}
-	f.word(StartFile, func(s string) error { return expect(s, "1") })
-	f.word("cluster", func(s string) (err error) { r.Meta.ClusterID, err = strconv.Unquote(s); return err })
-	f.word("node", func(s string) error {
+	f := lineParser{rest: text}
+	f.field(StartFile, func(s string) error { return expect(s, "1") })
+	f.field("cluster", func(s string) (err error) { r.Meta.ClusterID, err = strconv.Unquote(s); return err })
+	f.field("node", func(s string) error {
 		n, err := files.ParseNumber(s, 32)
 		r.Meta.NodeID = int32(n)
 		return err
 	})
-	f.word("directory", func(s string) (err error) { r.Meta.DirectoryID, err = files.ParseID(s); return err })
-	f.word("incarnation", func(s string) (err error) { r.Incarnation, err = files.ParseID(s); return err })
-	f.word("boot", func(s string) (err error) { r.Boot, err = strconv.Unquote(s); return err })
+	f.field("directory", func(s string) (err error) { r.Meta.DirectoryID, err = files.ParseID(s); return err })
+	f.field("incarnation", func(s string) (err error) { r.Incarnation, err = files.ParseID(s); return err })
+	f.field("boot", func(s string) (err error) { r.Boot, err = strconv.Unquote(s); return err })
 	for strings.HasPrefix(f.rest, "known ") && f.err == nil {
-		f.word("known", func(s string) error {
+		f.field("known", func(s string) error {
 			id, err := files.ParseID(s)
 			r.Known = append(r.Known, id)
 			return err
@@ -76,7 +76,7 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 		f.rest, r.Broken = rest, true
 	}
 	for f.rest != "" && f.err == nil {
-		f.word("sibling", func(s string) error {
+		f.field("sibling", func(s string) error {
 			id, quoted, _ := strings.Cut(s, " ")
 			path, err := strconv.Unquote(quoted)
 			if err != nil {

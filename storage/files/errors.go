@@ -58,13 +58,13 @@ type OfflineError struct {
 }
 
 func (e *OfflineError) Error() string {
-	return fmt.Sprintf("%s is offline: %v", e.Dir, within(e.Dir, e.Err))
+	return fmt.Sprintf("%s is offline: %v", e.Dir, relativeTo(e.Dir, e.Err))
 }
 
 func (e *OfflineError) Unwrap() error { return e.Err }
 
-// within makes the path in err relative to dir, which the message already names.
-func within(dir string, err error) error {
+// relativeTo makes the path in err relative to dir, which the message already names.
+func relativeTo(dir string, err error) error {
 	p, ok := err.(*fs.PathError) //nolint:errorlint // unwrapping would lose the outer text
 	if !ok {
 		return err

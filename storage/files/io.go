@@ -86,7 +86,7 @@ func MakeDir(fsys vfs.FS, path string) error {
 		return err
 	}
 	for p := filepath.Dir(path); ; p = filepath.Dir(p) {
-		if err := fsys.SyncDir(p); err != nil && !notOurs(err) {
+		if err := fsys.SyncDir(p); err != nil && !isUnwritableParent(err) {
 			return err
 		}
 		if p == filepath.Dir(p) {
@@ -95,7 +95,7 @@ func MakeDir(fsys vfs.FS, path string) error {
 	}
 }
 
-// notOurs reports whether err comes from a parent directory that this process cannot have changed.
-func notOurs(err error) bool {
+// isUnwritableParent reports whether err comes from a parent directory that this process cannot have changed.
+func isUnwritableParent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 }

@@ -69,7 +69,7 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 
 // ApplyMarker ends the producer's transaction. first is where it began, -1 when none was open.
 func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
-	ps.passed(m.Offset, m.Offset)
+	ps.noteOffsets(m.Offset, m.Offset)
 	if p := ps.byID[m.ProducerID]; m.ProducerID == ForgetID && (p == nil || p.txnFirst < 0) {
 		ps.forget()
 		return -1

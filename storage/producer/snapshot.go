@@ -26,10 +26,10 @@ const (
 	snapshotVersion   = 1
 	snapshotHeader    = 2 + 4 + 4
 	snapshotEntrySize = 46
-	earlierMark       = "KARST"
+	earlierMagic      = "KARST"
 	earlierVersion    = 1
 	earlierEntrySize  = 24
-	endedMark         = "ENDED"
+	endedMagic        = "ENDED"
 )
 
 // EncodeSnapshot is the content of a .snapshot file.
@@ -47,7 +47,7 @@ func EncodeSnapshot(ps *State) []byte {
 		p = be.AppendUint32(p, uint32(e.coordinatorEpoch))
 		p = be.AppendUint64(p, uint64(e.txnFirst))
 	}
-	p = append(p, earlierMark...)
+	p = append(p, earlierMagic...)
 	p = append(p, earlierVersion)
 	for _, e := range all {
 		earlier := e.window[:max(0, e.n-1)]
@@ -56,8 +56,8 @@ func EncodeSnapshot(ps *State) []byte {
 			p = appendSequenced(p, s, s.Timestamp)
 		}
 	}
-	if slices.ContainsFunc(all, (*entry).hasEnded) {
-		p = append(p, endedMark...)
+	if slices.ContainsFunc(all, (*entry).needsEndedBlock) {
+		p = append(p, endedMagic...)
 		for _, e := range all {
 			p = be.AppendUint64(p, e.ended)
 		}
@@ -66,8 +66,8 @@ func EncodeSnapshot(ps *State) []byte {
 	return p
 }
 
-// hasEnded reports whether the producer uses transactions and ended says more than its absence would.
-func (p *entry) hasEnded() bool {
+// needsEndedBlock reports whether the producer uses transactions and ended says more than its absence would.
+func (p *entry) needsEndedBlock() bool {
 	return p.ended != EndedUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }
 
@@ -101,7 +101,7 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 		order[i] = e
 		ps.put(e)
 	}
-	ps.reopen()
+	ps.restoreOpenTxns()
 	if p, earlier = decodeEarlier(p[n*snapshotEntrySize:], order); earlier {
 		decodeEnded(p, order)
 	}
@@ -109,7 +109,7 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 }
 
 func decodeEnded(p []byte, order []*entry) {
-	if p, ok := bytes.CutPrefix(p, []byte(endedMark)); ok && len(p) >= 8*len(order) {
+	if p, ok := bytes.CutPrefix(p, []byte(endedMagic)); ok && len(p) >= 8*len(order) {
 		for i, e := range order {
 			e.ended = binary.BigEndian.Uint64(p[8*i:])
 		}
@@ -147,22 +147,22 @@ func firstSequence(last, delta int32) int32 {
 }
 
 func decodeEarlier(p []byte, order []*entry) (rest []byte, ok bool) {
-	if len(p) < len(earlierMark)+1 || string(p[:len(earlierMark)]) != earlierMark || p[len(earlierMark)] != earlierVersion {
+	if len(p) < len(earlierMagic)+1 || string(p[:len(earlierMagic)]) != earlierMagic || p[len(earlierMagic)] != earlierVersion {
 		return nil, false
 	}
-	p = p[len(earlierMark)+1:]
+	p = p[len(earlierMagic)+1:]
 	for _, e := range order {
 		if len(p) == 0 || int(p[0]) >= dedupeWindow || len(p)-1 < int(p[0])*earlierEntrySize {
 			return nil, false
 		}
 		n := int(p[0])
 		p = p[1:]
-		last, any := e.last()
+		last, hasLast := e.last()
 		e.n = 0
 		for i := range n {
 			e.remember(decodeSequenced(p[i*earlierEntrySize:]))
 		}
-		if any {
+		if hasLast {
 			e.remember(last)
 		}
 		p = p[n*earlierEntrySize:]

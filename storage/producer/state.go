@@ -137,7 +137,7 @@ func nextSequence(s int32) int32 {
 
 // Apply records a data batch that is in the log, with its offsets stamped.
 func (ps *State) Apply(b batch.Batch, nowMs int64) {
-	ps.passed(b.BaseOffset(), b.LastOffset())
+	ps.noteOffsets(b.BaseOffset(), b.LastOffset())
 	id := b.ProducerID()
 	if id < 0 {
 		return
@@ -165,8 +165,8 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	}
 }
 
-// passed records the offsets of a batch.
-func (ps *State) passed(first, last int64) {
+// noteOffsets records the offsets of a batch.
+func (ps *State) noteOffsets(first, last int64) {
 	ps.skipped = ps.skipped || ps.next >= 0 && first > ps.next
 	ps.next = last + 1
 }
@@ -234,8 +234,8 @@ func (ps *State) sorted() []*entry {
 	return all
 }
 
-// reopen fills the list of open transactions from the producers, after they were read from a snapshot.
-func (ps *State) reopen() {
+// restoreOpenTxns fills the list of open transactions from the producers, after they were read from a snapshot.
+func (ps *State) restoreOpenTxns() {
 	for _, p := range ps.sorted() {
 		if p.txnFirst >= 0 {
 			ps.Txns.begin(openTxn{p.txnFirst, p.id})
