@@ -64,7 +64,7 @@ func (dir *directory) updateBallast(free, room int64) {
 	case dir.ballasted.Load() && free < size/2:
 		dir.dropBallast()
 	case !dir.ballasted.Load() && room > 4*size:
-		err := makeBallast(dir, size)
+		err := dir.makeBallast(size)
 		if err != nil && !dir.loggedNoBallast {
 			dir.o.Logger.Warn("cannot create the ballast file", "dir", dir.path, "err", err)
 		}
@@ -100,7 +100,7 @@ func MakeRoom(fsys vfs.FS, paths []string, logger *slog.Logger) {
 	}
 }
 
-func makeBallast(dir *directory, size int64) error {
+func (dir *directory) makeBallast(size int64) error {
 	f, err := dir.fs.OpenFile(filepath.Join(dir.path, ballastFile), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err

@@ -113,9 +113,9 @@ func (st *startup) addFound(s *slot, last *dirstate.State) {
 		return // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
 	}
 	if first := st.table.mu.slots[tp]; first != nil {
-		base, _ := lastSegment(first)
+		base, _ := first.lastSegment()
 		drained := base < 0 && first.id.IsZero()                   // by moveFiles
-		if (s.id == first.id || drained) && longerThan(s, first) { // an interrupted move left both
+		if (s.id == first.id || drained) && s.longerThan(first) { // an interrupted move left both
 			st.table.mu.slots[tp] = s
 			first.dir.count--
 			dir.count++
@@ -133,14 +133,14 @@ func (st *startup) addFound(s *slot, last *dirstate.State) {
 }
 
 // longerThan reports whether the log of a is longer than that of b, by file names and sizes.
-func longerThan(a, b *slot) bool {
-	baseA, sizeA := lastSegment(a)
-	baseB, sizeB := lastSegment(b)
-	return baseA > baseB || baseA == baseB && sizeA > sizeB
+func (s *slot) longerThan(other *slot) bool {
+	base, size := s.lastSegment()
+	otherBase, otherSize := other.lastSegment()
+	return base > otherBase || base == otherBase && size > otherSize
 }
 
 // lastSegment is the base offset and the size of a partition's last segment; -1 when there is none.
-func lastSegment(s *slot) (base, size int64) {
+func (s *slot) lastSegment() (base, size int64) {
 	base = -1
 	entries, err := s.dir.fs.ReadDir(s.path())
 	if err != nil {

@@ -124,7 +124,7 @@ func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
 			return err
 		}
 	}
-	s, err := createFirstSegment(dir, a.End)
+	s, err := dir.createFirstSegment(a.End)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func (p *compactionPass) collectKeys() error {
 	dirty := p.c.segs[first:p.c.n]
 	records := int64(0)
 	for i, s := range dirty {
-		err := walkBatches(s, first+i, p.c.dirty, math.MaxInt64, func(w *walked) error {
+		err := s.walkBatches(first+i, p.c.dirty, math.MaxInt64, func(w *walked) error {
 			records += int64(w.header.RecordCount())
 			return p.ctx.Err()
 		})

@@ -163,14 +163,14 @@ func (c *completeness) checkSize() *files.CorruptError {
 }
 
 // findEnd finds the end of a closed segment, from its last index entry if that leads to offset want. It loads nothing.
-func findEnd(s *segment, want int64) (tail, error) {
+func (s *segment) findEnd(want int64) (tail, error) {
 	f, err := s.dir.fs.OpenFile(s.path, os.O_RDONLY, 0)
 	if err != nil {
 		return tail{}, err
 	}
 	defer func() { _ = f.Close() }()
 	size := s.size.Load()
-	if pos := lastIndexedPos(s); pos > 0 && pos < size {
+	if pos := s.lastIndexedPos(); pos > 0 && pos < size {
 		if t, err := s.extend(newMemIndex(), f, pos, s.base, size); err == nil && t.next == want {
 			return t, nil
 		}
@@ -183,7 +183,7 @@ func findEnd(s *segment, want int64) (tail, error) {
 }
 
 // lastIndexedPos is the position in the last entry of a segment's index file, or 0 if that cannot be read.
-func lastIndexedPos(s *segment) int64 {
+func (s *segment) lastIndexedPos() int64 {
 	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixIndex, os.O_RDONLY, 0)
 	if err != nil {
 		return 0

@@ -54,7 +54,7 @@ func (r *reader) searchLargest(scan bool) (TimeOffset, bool, error) {
 	for _, s := range segs[segmentOf(segs, start):] {
 		t, offset, err := s.maxTime()
 		if err == nil && t >= 0 && (scan || offset < start) { // a maximum below the log start does not count
-			t, err = maxTimeFrom(s, start)
+			t, err = s.maxTimeFrom(start)
 		}
 		if err != nil {
 			return TimeOffset{}, false, err
@@ -68,7 +68,7 @@ func (r *reader) searchLargest(scan bool) (TimeOffset, bool, error) {
 }
 
 // maxTimeFrom is the largest timestamp of the batches of s that have records and reach above start.
-func maxTimeFrom(s *segment, start int64) (largest int64, err error) {
+func (s *segment) maxTimeFrom(start int64) (largest int64, err error) {
 	largest = -1
 	err = walk([]*segment{s}, start, math.MaxInt64, func(w *walked) error {
 		if w.header.RecordCount() > 0 {

@@ -50,11 +50,11 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := r.list(); err != nil {
 		return r, err
 	}
-	findEnd := r.recoverFromCrash
+	locateEnd := r.recoverFromCrash
 	if o.Clean {
-		findEnd = r.loadTail
+		locateEnd = r.loadTail
 	}
-	if err := findEnd(); err != nil {
+	if err := locateEnd(); err != nil {
 		return r, err
 	}
 	r.keepIndexFiles()
@@ -80,7 +80,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 // list finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
 func (r *recovery) list() error {
 	if r.o.Empty {
-		s, err := createSegment(r.dir, 0)
+		s, err := r.dir.createSegment(0)
 		if err == nil {
 			s.created, r.segs = r.dir.log.o.Wall().UnixMilli(), []*segment{s}
 		}
@@ -140,7 +140,7 @@ func (r *recovery) list() error {
 				return err
 			}
 		}
-		s, err := createFirstSegment(r.dir, max(0, r.o.LogStart))
+		s, err := r.dir.createFirstSegment(max(0, r.o.LogStart))
 		if err != nil {
 			return err
 		}
@@ -355,7 +355,7 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 	if ok {
 		from += int64(e.Rel)
 	}
-	return walkBatches(s, 0, from, 1<<62, func(w *walked) error {
+	return s.walkBatches(0, from, 1<<62, func(w *walked) error {
 		if w.pos < size {
 			visit(locate(w.header, w.pos))
 		}

@@ -63,7 +63,7 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 		r.lastSegmentGap = next
 		return nil
 	}
-	t, err := findEnd(s, next)
+	t, err := s.findEnd(next)
 	if err != nil && (r.o.Tracked || !files.IsCorrupt(err)) {
 		return err
 	}

@@ -68,7 +68,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 		return nil
 	}
 	s := r.segs[i-1]
-	t, err := findEnd(s, recoveryPoint)
+	t, err := s.findEnd(recoveryPoint)
 	if files.IsCorrupt(err) { // checkClosed has accepted it
 		return nil
 	} else if err != nil {
@@ -106,9 +106,9 @@ func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 		return tail{}, err
 	}
 	if r.o.SyncFollows {
-		err = rewriteTail(s, f, pos, recoveryPoint)
+		err = s.rewriteTail(f, pos, recoveryPoint)
 	} else {
-		err = r.health.syncDirFailed(bypassCache(s, f, pos, recoveryPoint, r.o.Durable))
+		err = r.health.syncDirFailed(s.bypassCache(f, pos, recoveryPoint, r.o.Durable))
 	}
 	if err != nil {
 		return tail{}, err
@@ -129,7 +129,7 @@ func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 
 // bypassCache makes the next reads of a segment come from the disk, if it has anything from offset point on. After a
 // failed sync the page cache shows bytes that the disk never got. Only clean pages can be dropped, so a sync comes first.
-func bypassCache(s *segment, f vfs.File, pos, recoveryPoint int64, synced bool) error {
+func (s *segment) bypassCache(f vfs.File, pos, recoveryPoint int64, synced bool) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
 	if sc.skipBelow(recoveryPoint) == io.EOF {
@@ -173,7 +173,7 @@ const maxRewriteBytes = 16 << 10
 // rewriteTail has the aim of bypassCache: what recovery reads must be on the disk. It writes the
 // cached bytes from offset point on over themselves, so that the following sync writes them or
 // fails. Most of them are unsynced anyway, and reading the disk costs as much as that sync.
-func rewriteTail(s *segment, f vfs.File, pos, recoveryPoint int64) error {
+func (s *segment) rewriteTail(f vfs.File, pos, recoveryPoint int64) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
 	switch err := sc.skipBelow(recoveryPoint); {
@@ -278,7 +278,7 @@ func (r *recovery) recoverBoundary(i int) error {
 // completely. Otherwise it returns bad, the error of the batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
-	rest, err := readBadTail(s, f, t)
+	rest, err := s.readBadTail(f, t)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type badTail struct {
 // maxTailBytes bounds badTail.p.
 const maxTailBytes = 128 << 20
 
-func readBadTail(s *segment, f vfs.File, t tail) (b *badTail, err error) {
+func (s *segment) readBadTail(f vfs.File, t tail) (b *badTail, err error) {
 	b = &badTail{tail: t, s: s, size: s.size.Load()}
 	if b.zeros, err = trailingZeros(f, t.pos, b.size); err != nil || b.unused() {
 		return b, err

@@ -30,7 +30,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 			return err
 		}
 	}
-	s, err := createSegment(w.dir(), base)
+	s, err := w.dir().createSegment(base)
 	if err != nil {
 		return w.health.writeFailed(err)
 	}
@@ -145,7 +145,7 @@ func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
 // segmentAge is the age at which the active segment is rolled. max.compaction.lag.ms limits it, because only closed
 // segments are compacted (KIP-354).
 func (c *Config) segmentAge(s *segment) time.Duration {
-	age := c.SegmentAge - jitter(s, c.SegmentJitter)
+	age := c.SegmentAge - s.jitter(c.SegmentJitter)
 	if c.Compact {
 		return min(age, c.MaxCompactionLag)
 	}
@@ -154,7 +154,7 @@ func (c *Config) segmentAge(s *segment) time.Duration {
 
 // jitter spreads the rolls of segments that began at the same time. It depends on the file's name alone, so that every
 // replica and every run agree.
-func jitter(s *segment, maximum time.Duration) time.Duration {
+func (s *segment) jitter(maximum time.Duration) time.Duration {
 	if maximum <= 0 {
 		return 0
 	}

@@ -73,14 +73,14 @@ func newSegment(dir *partitionDir, base int64) *segment {
 
 // createSegment makes the file of a new active segment. The caller syncs the directory before the segment gets index files
 // or counts as synced.
-func createSegment(dir *partitionDir, base int64) (*segment, error) {
-	s := newSegment(dir, base)
-	f, err := dir.fs.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+func (d *partitionDir) createSegment(base int64) (*segment, error) {
+	s := newSegment(d, base)
+	f, err := d.fs.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.extendToLimit(f); err != nil {
-		return nil, errors.Join(err, f.Close(), dir.fs.Remove(s.path))
+		return nil, errors.Join(err, f.Close(), d.fs.Remove(s.path))
 	}
 	s.mem.Store(newMemIndex())
 	s.file.adopt(f)
@@ -88,16 +88,16 @@ func createSegment(dir *partitionDir, base int64) (*segment, error) {
 }
 
 // createFirstSegment is createSegment for an empty directory, which it syncs.
-func createFirstSegment(dir *partitionDir, base int64) (*segment, error) {
-	s, err := createSegment(dir, base)
+func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
+	s, err := d.createSegment(base)
 	if err != nil {
 		return nil, err
 	}
-	if err := dir.fs.SyncDir(dir.path); err != nil {
+	if err := d.fs.SyncDir(d.path); err != nil {
 		s.retire()
-		return nil, errors.Join(err, dir.fs.Remove(s.path))
+		return nil, errors.Join(err, d.fs.Remove(s.path))
 	}
-	s.created = dir.log.o.Wall().UnixMilli()
+	s.created = d.log.o.Wall().UnixMilli()
 	return s, nil
 }
 

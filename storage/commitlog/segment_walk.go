@@ -25,14 +25,14 @@ func (w *walked) whole() (batch.Batch, error) { return w.sc.whole(w.header) }
 // walk visits the headers of the batches that overlap [from, to). The segments must not be truncated meanwhile.
 func walk(segs []*segment, from, to int64, visit func(*walked) error) error {
 	for i := segmentOf(segs, from); i < len(segs) && segs[i].base < to; i++ {
-		if err := walkBatches(segs[i], i, from, to, visit); err != nil {
+		if err := segs[i].walkBatches(i, from, to, visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func walkBatches(s *segment, index int, from, to int64, visit func(*walked) error) error {
+func (s *segment) walkBatches(index int, from, to int64, visit func(*walked) error) error {
 	size, pos := s.size.Load(), int64(0)
 	if from > s.base {
 		b, ok, err := s.find(from, size)

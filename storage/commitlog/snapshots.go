@@ -162,7 +162,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		if !earlier {
 			i := segmentOf(segs, max(0, at-1))
 			ps.Backfill(func(visit func(batch.Batch)) error {
-				return walkBatches(segs[i], i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
+				return segs[i].walkBatches(i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
 			})
 		}
 		return ps, at, nil

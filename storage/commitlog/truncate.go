@@ -336,7 +336,7 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	if err := t.gaps.deleted.raise(t.fs(), t.path(), newStart); err != nil {
 		return err
 	}
-	s, err := createFirstSegment(t.dir(), newStart)
+	s, err := t.dir().createFirstSegment(newStart)
 	if err != nil {
 		return err
 	}
