@@ -18,24 +18,34 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// checkpointer writes the offset checkpoints and the manifest of one directory.
+// checkpointer writes the offset checkpoints and the manifest of one log directory. The checkpoints
+// are Kafka's four files with one offset for each log: recovery point, high watermark, log start
+// and how far it is compacted. Each file covers all logs, so it is rewritten periodically, and only
+// if an offset has changed.
+//
+// A checkpoint may lag behind its log, which mostly costs time after a crash. But it must never be
+// ahead, because recovery takes a log that ends below its checkpoints for damaged. So they are
+// rewritten at once in two cases: before a log is truncated, and before a new log gets the name of
+// a removed one.
 type checkpointer struct {
 	*env
 	dir      *directory
 	progress syncProgress
-	seed     maphash.Seed // of listed
+	seed     maphash.Seed // seed of the hash in listed
 
-	mu     sync.Mutex                    // guards the fields below; held during I/O, never by an append
-	stale  map[files.TopicPartition]bool // in a checkpoint on disk, but not in the directory
-	listed uint64                        // hash of what this run last wrote to the manifest; 0 for nothing
+	mu sync.Mutex // guards the fields below; held during I/O, never by an append
+	// Partitions that have left the directory, but that a checkpoint still lists.
+	stale  map[files.TopicPartition]bool
+	listed uint64 // hash of the manifest that this run wrote last; 0 for none
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
 const unknownOffset = math.MaxInt64
 
-// recoveryPointBytes is the number of synced bytes after which a directory writes its recovery points ahead of
-// RecoveryPointInterval. It bounds what a start after a crash must read. When high watermarks are written, a sixteenth is
-// enough.
+// recoveryPointBytes is the number of synced bytes after which a directory writes its recovery
+// points without waiting for RecoveryPointInterval. It limits what a start after a crash must read.
+// Whenever the high watermarks are written, a sixteenth of it is enough to write the recovery
+// points too.
 const recoveryPointBytes = 256 << 20
 
 // syncProgress counts what was synced in a directory since its recovery points were written.
@@ -51,7 +61,8 @@ func (p *syncProgress) add(n int64) {
 	notify(p.wake)
 }
 
-// take resets the count and returns true if at least n bytes were synced.
+// take resets the count and returns true if at least n bytes were synced. Otherwise it returns
+// false and keeps the count.
 func (p *syncProgress) take(n int64) bool {
 	if p.bytes.Load() < n {
 		return false
@@ -84,7 +95,7 @@ func (c *checkpointer) write(kind int) error {
 	return err
 }
 
-// outdated reports whether a checkpoint needs to be written. It leaves no garbage.
+// outdated reports whether a checkpoint needs to be written. It allocates nothing.
 func (c *checkpointer) outdated(kind int) bool {
 	slots := c.table.slotsOf(c.dir)
 	c.table.mu.RLock()
@@ -118,7 +129,8 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 	return err
 }
 
-// writeRoot replaces a file in the root of a directory. On a full disk it deletes the ballast for it.
+// writeRoot replaces a file in the root of a log directory. If the disk is full, it deletes the
+// ballast file and tries again.
 func (dir *directory) writeRoot(name string, b []byte) error {
 	err := vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	if files.IsDiskFull(err) && dir.dropBallast() {
@@ -143,8 +155,8 @@ func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	return nil
 }
 
-// purgeStale rewrites the checkpoints if they still list tp after its removal. A new log of that name would otherwise
-// inherit the log start and recovery point of the old one.
+// purgeStale rewrites the checkpoints if they still list tp, a partition that was removed. A new
+// log of that name would otherwise inherit the log start and recovery point of the old one.
 func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,7 +166,8 @@ func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	return c.purgeLocked()
 }
 
-// purgeAll is purgeStale for every partition, which bounds the memory that deleted ones take.
+// purgeAll rewrites the checkpoints if they still list any removed partition. That keeps the set of
+// stale partitions small.
 func (c *checkpointer) purgeAll() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,7 +213,8 @@ func (c *checkpointer) run(ctx context.Context) {
 			}
 		case <-recoveryPoints.C:
 			c.progress.take(0)
-			// The cleaner writes its points after each pass, and does not retry.
+			// The cleaner writes its checkpoint after each pass but does not retry, so retry it
+			// here.
 			err = errors.Join(c.purgeAll(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
 		case <-c.progress.wake:
 			if c.progress.take(recoveryPointBytes) {

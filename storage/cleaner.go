@@ -40,12 +40,18 @@ func (d *Dirs) SetCleaner(o CleanerOptions) {
 	notify(d.cleaner.wake)
 }
 
-// cleaner chooses the logs to compact and runs the passes.
+// cleaner chooses the logs to compact and runs the passes; commitlog.Compactor does the compaction
+// itself. There is one cleaner for all log directories, because the memory for keys and the rate
+// limit are settings of the whole broker.
+//
+// Whenever a thread is free, it takes the log that needs compaction most, and no log has two passes
+// at a time. A log whose pass failed or made no progress is skipped for a while, so that it cannot
+// starve the others by staying the dirtiest.
 type cleaner struct {
 	*env
 	options atomic.Pointer[CleanerOptions]
 	wake    chan struct{}
-	limiter pace.Pacer    // of all passes together
+	limiter pace.Pacer    // limits the I/O of all passes together
 	dirty   atomic.Uint64 // largest dirty ratio at the last check
 
 	mu struct {
@@ -112,7 +118,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 			if err != nil {
 				c.cleanFailed(l, err, o)
 			} else if need == 0 {
-				c.setFailure(l, nil) // no pass is due that could succeed
+				c.setFailure(l, nil) // no pass is due, so clear an earlier failure that no pass would clear
 			}
 			largest = max(largest, ratio)
 			if need > maximum {

@@ -19,7 +19,7 @@ type steadyClock struct {
 	logger     *slog.Logger
 	mu         struct {
 		sync.Mutex
-		at, monoAt time.Time     // what now returned last, and when
+		at, monoAt time.Time     // the last result of now, and the monotonic time of that call
 		since      time.Time     // by the monotonic clock: when a jump was first seen; zero without one
 		jump       time.Duration // how far the wall clock is off
 		logged     bool
@@ -37,7 +37,7 @@ func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClo
 	return c
 }
 
-// checkedNow is now, and logs each jump once.
+// checkedNow returns the same as now, and logs each jump of the wall clock once.
 func (c *steadyClock) checkedNow() time.Time {
 	now := c.now()
 	if jump, fresh := c.jumped(); fresh {
@@ -48,7 +48,7 @@ func (c *steadyClock) checkedNow() time.Time {
 }
 
 func (c *steadyClock) now() time.Time {
-	wall, mono := c.wall().Round(0), c.mono() // Round drops the monotonic reading, which would hide a step
+	wall, mono := c.wall().Round(0), c.mono() // Round drops the monotonic reading, which would hide a jump
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	expected := c.mu.at.Add(mono.Sub(c.mu.monoAt))

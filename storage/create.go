@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// create makes the directory of a new partition. As one of many, it syncs nothing if syncDisks can
-// do that for all.
+// create makes the directory of a new partition. many says that many logs are created at once.
+// create then syncs nothing, if syncDisks can later sync the whole file system for all of them.
 func (d *Dirs) create(j *openJob, many bool) error {
 	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
@@ -58,16 +58,17 @@ func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
 	path := filepath.Join(dir.path, r.TopicPartition.String(), files.PartitionMetadataFile)
 	content := files.PartitionMetadata{TopicID: r.TopicID}.Encode()
 	if !sharesSync {
-		return vfs.Replace(dir.fs, path, content) // the first segment makes the name durable
+		return vfs.Replace(dir.fs, path, content) // creating the first segment syncs the directory
 	}
 	err := files.WriteUnsynced(dir.fs, path, content)
 	if err != nil {
-		_ = dir.fs.Remove(path) // or the next attempt would take it for that of an earlier log
+		_ = dir.fs.Remove(path) // or the next attempt would take the file for a leftover of an earlier log
 	}
 	return err
 }
 
-// chooseDir chooses the directory for a new log: the first writable one with the fewest logs.
+// chooseDir chooses the directory for a new log: the one with the fewest logs among the writable
+// directories, or among all online ones if none is writable.
 func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
@@ -90,7 +91,8 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	return best, nil
 }
 
-// candidates returns the directories that are not cordoned, or all if every online one is.
+// candidates returns the directories that may get new logs: those that are not in
+// cordoned.log.dirs. If that leaves no online directory, it returns all.
 func (d *Dirs) candidates() []*directory {
 	cordoned := d.limits.Load().Cordoned
 	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
@@ -104,7 +106,8 @@ func (d *Dirs) candidates() []*directory {
 	return d.dirs
 }
 
-// syncNames makes the names of new directories durable, one sync for all in a log directory.
+// syncNames makes the names of new partition directories durable, with one sync for each log
+// directory.
 func (d *Dirs) syncNames(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {
@@ -122,8 +125,8 @@ func (d *Dirs) syncNames(jobs []openJob) {
 	}
 }
 
-// makePartitionDir makes the directory of a new partition. It accepts an existing one only as the rest of an interrupted
-// creation of the same partition, and never empties one.
+// makePartitionDir makes the directory of a new partition. It accepts an existing directory only if
+// an interrupted creation of the same partition has left it, and never empties one.
 func (dir *directory) makePartitionDir(r OpenRequest) error {
 	dir.createMu.Lock()
 	defer dir.createMu.Unlock()

@@ -18,8 +18,8 @@ import (
 // directory Delete and Stray return at once and take effect when the stall ends.
 func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files.SuffixDelete) }
 
-// Stray sets partitions aside that the cluster does not know: their directories are renamed, kept for some days, and
-// deleted then. An unknown partition is no error.
+// Stray sets aside partitions that the cluster does not know: their directories are renamed, kept
+// for StrayKeep, and then deleted. A partition that has no log here is no error.
 func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 	d.unlist(tps)
 	errs := make([]error, len(tps))
@@ -31,7 +31,8 @@ func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 
 func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.removeAt(tp, suffix, 0) }
 
-// removeAt is remove, and makes a stray a replaced log unless replacedAt is 0.
+// removeAt takes a partition out of service and renames its directory with suffix. A non-zero
+// replacedAt is the index that Replace was given, and makes the result a replaced log.
 func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint64) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
@@ -48,7 +49,8 @@ func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint6
 	return err
 }
 
-// removePostponed completes the removals that a stall held up. It reports whether some still wait.
+// removePostponed completes the removals that were postponed because the disk stalled. It reports
+// whether they must wait longer.
 func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	if dir.watch.stalled.Load() != nil {
 		return true
@@ -58,7 +60,7 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 		if err != nil {
 			break
 		}
-		if s.pendingSuffix != "" { // else OpenAll came first
+		if s.pendingSuffix != "" { // otherwise OpenAll has done the removal meanwhile
 			s, err = d.setAside(s, s.pendingSuffix)
 		}
 		d.table.release(s)
@@ -69,8 +71,9 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	return false
 }
 
-// setAside takes a partition out of service and renames its directory. In an offline log directory the files stay, and
-// become a stray later. The caller's claim passes to the returned slot, which has no directory.
+// setAside takes a partition out of service and renames its directory. In an offline log directory
+// the files stay, and become a stray later. The caller has acquired s. Afterwards it holds the
+// returned slot instead, which has no directory.
 func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
@@ -109,7 +112,9 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
-		_ = dir.checkpoints.writeManifest() // so that a half-moved log is no damage; the checkpointer retries and reports
+		// Unlist the log first, so that a half-moved one is not taken for damaged; the checkpointer
+		// retries and reports errors.
+		_ = dir.checkpoints.writeManifest()
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.removeInPlace(s, suffix, err)
 		}
@@ -122,12 +127,14 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		}
 		return dir.fs.SyncDir(dir.path)
 	}
-	// No sync: a topic may have thousands of partitions. A name that returns after a power cut is recognized as a stray.
+	// Do not sync, because a topic may have thousands of partitions. If a power cut undoes the
+	// rename, the log is later set aside as a stray.
 	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay)})
 	return nil
 }
 
-// removeInPlace handles a directory that cannot be moved. A stray is left alone: it may be the only copy.
+// removeInPlace deletes the files of a partition whose directory cannot be renamed. A stray is left
+// alone, because it may be the only copy.
 func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 	if suffix == files.SuffixStray {
 		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
@@ -143,7 +150,13 @@ type deletedDir struct {
 	due  time.Time // by the monotonic clock
 }
 
-// reaper holds the partition directories that wait to be unlinked in one log directory.
+// reaper holds the directories of deleted partitions in one log directory, until they are unlinked.
+//
+// A deletion has two steps, because unlinking large files takes long. Delete only renames the
+// directory, which frees the partition's name at once. runReaper unlinks it after
+// file.delete.delay.ms. The new name marks the directory as deleted, so the list need not be
+// stored: the next start finds what is left. While the disk is stalled even the rename could hang,
+// so the reaper also holds the removals that were postponed.
 type reaper struct {
 	mu struct {
 		sync.Mutex
@@ -191,19 +204,21 @@ func (r *reaper) take(now time.Time) (due []deletedDir, wait time.Duration) {
 	return due, wait
 }
 
-// runReaper unlinks what is due in one directory until ctx ends. Unlinking takes long for large files, so it has a
-// goroutine of its own.
+// runReaper unlinks the deleted partitions and expired strays of one log directory when they are
+// due, until ctx ends.
 func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
 		due, wait := dir.reaper.take(d.o.Mono())
 		if len(due) > 0 {
-			_ = dir.checkpoints.writeManifest() // it must not list what is unlinked now; the checkpointer retries and reports
+			// The manifest must not list what is unlinked now; the checkpointer retries and reports
+			// errors.
+			_ = dir.checkpoints.writeManifest()
 		}
 		for i, x := range due {
 			if ctx.Err() != nil {
-				return // found again at the next start
+				return // the next start finds the remaining directories again
 			}
 			err := dir.fs.RemoveAll(x.path)
 			dir.reportUnlink(x.path, err)

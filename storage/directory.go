@@ -30,19 +30,21 @@ type directory struct {
 	device         string      // see vfs.Device
 	offlineHandled atomic.Bool // takeOffline has done its work
 
-	scanned  bool // it was readable at start, so its partitions are known
+	scanned  bool // the directory was readable at start, so its partitions are known
 	clean    bool // the last run ended with a clean shutdown
 	doubts   dirstate.Doubts
-	markOnce sync.Once            // of markFailed
-	start    dirstate.StartRecord // of this run
+	markOnce sync.Once            // lets markFailed write its files only once
+	start    dirstate.StartRecord // the start record of this run
 
-	count           int                     // number of slots; guarded by slotTable.mu
-	slots           atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
-	total, free     atomic.Int64            // bytes at the last measurement; -1 if unknown
-	strayBytes      atomic.Int64            // of the strays at that measurement
-	ballasted       atomic.Bool             // the ballast file is there
-	loggedNoBallast bool                    // only measureSpace uses it
-	loggedFull      bool                    // only measureSpace uses it
+	count       int                     // number of slots; guarded by slotTable.mu
+	slots       atomic.Pointer[[]*slot] // this directory's slots in order, cached; nil after a change
+	total, free atomic.Int64            // bytes at the last measurement; -1 if unknown
+	strayBytes  atomic.Int64            // size of the strays at that measurement
+	ballasted   atomic.Bool             // ballastFile exists
+	// The failure to create the ballast file was logged; only measureSpace uses it.
+	loggedNoBallast bool
+	// The last logged value of "reserve reached"; only measureSpace uses it.
+	loggedFull bool
 
 	checkpoints  checkpointer
 	syncs        syncScheduler
@@ -54,7 +56,8 @@ type directory struct {
 	createMu     sync.Mutex // held from the check that a name is free until its directory is made
 }
 
-// logHooks are made once for all logs of a directory; see commitlog.Options.
+// logHooks are callbacks for commitlog.Options. All logs of a directory share them, so that no log
+// needs closures of its own.
 type logHooks struct {
 	offline func(error)
 	trimmed func(*commitlog.Log)
@@ -73,7 +76,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.syncs = syncScheduler{env: &d.env, dir: dir, steps: commitlog.NewSyncSteps(syncStepBytes, max(1, runtime.GOMAXPROCS(0)/2))}
 	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.preallocator.mu.watched = map[*slot]*writeRate{}
-	w.notify = func() { d.failures <- dir } // never blocks: one place per directory
+	w.notify = func() { d.failures <- dir } // never blocks: the channel has room for every directory
 	dir.hooks = logHooks{func(err error) { d.takeOffline(dir, err) }, dir.trims.add, d.reportDamage}
 	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)
@@ -86,7 +89,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	return dir
 }
 
-// offline is why the directory is not in service, nil when it is.
+// offline returns the error that took the directory out of service, or nil if it is online.
 func (dir *directory) offline() error { return dir.watch.offlineError() }
 
 func (dir *directory) unlock() {

@@ -18,6 +18,11 @@ import (
 
 // Dirs keeps a broker's logs in one or more log directories. It places, opens and deletes logs and runs their background
 // work. A directory whose disk fails goes offline with its logs; the others continue. Appends take no lock of Dirs.
+//
+// Each directory has its own goroutines for syncs, checkpoints, retention, scrubbing and deletion,
+// so a slow disk does not hold up that work on the others. All file operations of its logs go
+// through its diskWatch, which notices errors, stalls and a full disk. The life cycle is OpenDirs,
+// OpenAll for the partitions that the cluster has assigned, Run, and Close.
 type Dirs struct {
 	env
 	cache   *commitlog.FileCache
@@ -35,7 +40,7 @@ type Dirs struct {
 type env struct {
 	o           DirsOptions
 	limits      atomic.Pointer[DirsLimits]
-	incarnation uuid.UUID // of this run
+	incarnation uuid.UUID // the random id of this run of the process
 	clock       *steadyClock
 	metrics     *dirsMetrics
 	dirs        []*directory
@@ -59,7 +64,7 @@ type DirInfo struct {
 	Device        string // identifies its file system; empty when unknown
 	Err           error  // not nil: offline, and why
 	Total, Usable int64  // bytes of the file system; -1 when unknown
-	StrayBytes    int64  // of the used bytes, those of logs that are set aside
+	StrayBytes    int64  // the part of the used bytes that strays take
 	Logs          []LogInfo
 }
 

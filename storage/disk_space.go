@@ -11,13 +11,19 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// unlimitedBudget is the budget of a disk whose size is unknown.
+// unlimitedBudget is the write budget of a disk whose size is unknown.
 const unlimitedBudget = 1 << 62
 
-// measureSpace reads the free space and sets the write budget. Appends stop at the reserve and resume slightly above it,
-// to avoid flapping.
+// measureSpace reads the disk's free space and sets the write budget: the bytes that may be written
+// before the reserve is reached.
+//
+// Appends stop at the reserve, and not when the disk is full, because checkpoints, the metadata log
+// and even retention need some space. Asking the file system at each append would be too slow, so
+// writes count the budget down between two measurements. Appends resume only slightly above the
+// reserve, to avoid flapping.
 func (dir *directory) measureSpace() {
-	strays := dir.strays.bytes() // first, so that deleted ones count until their space shows
+	// Read first, so that a stray that is deleted meanwhile counts until its space shows as free.
+	strays := dir.strays.bytes()
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
 		return
@@ -52,8 +58,8 @@ func (dir *directory) nextMeasure() time.Duration {
 	return min(max(left, 250*time.Millisecond), 2*time.Second)
 }
 
-// ballastFile holds spare disk space. It is deleted when the disk is full, so that checkpoints and the metadata log can
-// still be written.
+// ballastFile is a file that only occupies disk space (DirsOptions.Ballast). It is deleted when the
+// disk is full, so that checkpoints and the metadata log can still be written.
 const ballastFile = "karst.ballast"
 
 // updateBallast creates or deletes the ballast according to the free space. Only measureSpace calls it.

@@ -11,15 +11,16 @@ import (
 // stallPoll is the interval for checking a disk that is stalled, or that a shutdown waits for.
 const stallPoll = 50 * time.Millisecond
 
-// runClock measures how long the process has run without a pause (SIGSTOP, a frozen cgroup, a VM migration). It detects
-// a pause by a timer that fires late. The disk is not to blame for that time.
+// runClock measures how long the process has run without a pause (SIGSTOP, a frozen cgroup, a VM
+// migration). It detects a pause by a timer that fires late. Time during a pause must not count as
+// a stall of the disk.
 type runClock struct {
 	mono         func() time.Time
 	resumed, due time.Time
 	tolerance    time.Duration
 }
 
-// after returns a timer whose delay the clock observes.
+// after is time.After, and notes when the timer is due, so that limit can tell if it fired late.
 func (c *runClock) after(d time.Duration) <-chan time.Time {
 	c.due, c.tolerance = c.mono().Add(d), max(d, 250*time.Millisecond)
 	return time.After(d)
@@ -52,8 +53,13 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 	}
 }
 
-// updateStall begins or ends the stall of a directory. Its logs stay open: a write that returns late must not land in a
-// file that was reopened meanwhile.
+// updateStall begins or ends the stall of a directory. A directory is stalled once a file operation
+// has run for longer than DirsLimits.Stall. Its logs then refuse new writes at once, which would
+// otherwise queue behind the hung one. The stall ends when no running operation is older than a
+// quarter of that limit.
+//
+// A stall does not take the directory offline, because the disk may answer again. Its logs stay
+// open: a write that returns late must not land in a file that was reopened meanwhile.
 func (dir *directory) updateStall(clock *runClock) {
 	w, limit := dir.watch, dir.limits.Load().Stall
 	age := w.longest()
@@ -81,7 +87,8 @@ func (d *Dirs) stallCheck() time.Duration {
 	return never
 }
 
-// await waits for ended during a shutdown. It fails a directory whose disk hangs, and then returns false.
+// await waits during a shutdown until the channel ended is closed. If the disk hangs meanwhile, it
+// takes the directory offline and returns false.
 func (dir *directory) await(ended <-chan struct{}) bool {
 	clock := runClock{mono: dir.o.Mono}
 	for {
@@ -99,7 +106,7 @@ func (dir *directory) await(ended <-chan struct{}) bool {
 	}
 }
 
-// stall is the stall of the slot's directory, or nil.
+// stall returns the error of the slot's directory if that is stalled, or nil.
 func (s *slot) stall() *files.StallError {
 	if s.dir == nil {
 		return nil

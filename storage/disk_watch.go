@@ -16,26 +16,32 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// diskWatch observes every file operation in one log directory, and measures durations and bytes written. After the first
-// I/O error it refuses all operations: Linux drops the pages that it could not write, so a retried sync might succeed
-// without the data.
+// diskWatch observes the file operations in one log directory. It wraps the file system
+// (watchedFS), so that the code of the logs need not report anything itself. It notices three
+// conditions:
+//
+//   - An I/O error. It then refuses all operations until the next start: Linux drops the pages that
+//     it could not write, so a retried sync might succeed without the data.
+//   - A stall. A hung system call cannot be interrupted, so it records when each operation began,
+//     and watchDisks looks for overdue ones.
+//   - A full disk. It counts the written bytes against the budget that measureSpace sets.
 type diskWatch struct {
 	path   string
 	failed atomic.Pointer[files.OfflineError]
-	notify func() // called once, maybe under locks of a log: must not block
+	notify func() // called at the first failure, maybe under a log's locks, so it must not block
 	mono   func() time.Time
 	base   time.Time
 	logger *slog.Logger
 
 	noSendfile, noDirSync atomic.Bool // the file system does not support the call
 
-	// running holds the start times of the writes and syncs in flight, in ns since base; 0 is a free place. Operations that
-	// find no place are only counted.
+	// running holds the start times of the operations in flight, in ns since base; 0 is a free
+	// entry. Operations that find no free entry are only counted.
 	running     [64]atomic.Int64
 	next        atomic.Uint32
-	fsSyncStart atomic.Int64 // start time of a sync of the whole file system
+	fsSyncStart atomic.Int64 // start time of a running sync of the whole file system; 0 for none
 
-	unmeasured atomic.Int32                     // running operations that found no place
+	unmeasured atomic.Int32                     // number of running operations that found no free entry
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
 	// budget counts down the bytes that may be written before the disk's reserve is reached. full is set when it runs out.
@@ -54,7 +60,7 @@ func (w *diskWatch) fail(err error) {
 	}
 }
 
-// offlineError is the error of a directory that is offline.
+// offlineError returns the error that took the directory offline, or nil.
 func (w *diskWatch) offlineError() error {
 	if e := w.failed.Load(); e != nil {
 		return e
@@ -62,7 +68,7 @@ func (w *diskWatch) offlineError() error {
 	return nil
 }
 
-// begin records the start of an operation; the result is for end.
+// begin records the start of an operation. The caller passes the result to end.
 func (w *diskWatch) begin() int {
 	at := max(1, int64(w.mono().Sub(w.base)))
 	i := int(w.next.Add(1) % uint32(len(w.running)))
@@ -95,7 +101,7 @@ func (w *diskWatch) longest() time.Duration {
 	return w.since(oldest)
 }
 
-// longestOfAll is longest, including a sync of the whole file system.
+// longestOfAll is like longest, but also counts a running sync of the whole file system.
 func (w *diskWatch) longestOfAll() time.Duration {
 	return max(w.longest(), w.since(w.fsSyncStart.Load()))
 }
@@ -115,7 +121,7 @@ func (w *diskWatch) wrote(n int) {
 	}
 }
 
-// failOnDiskFault fails the directory when err is the disk's fault.
+// failOnDiskFault takes the directory offline if err is the disk's fault. It returns err.
 func (w *diskWatch) failOnDiskFault(err error) error {
 	if err != nil && diskFault(err) {
 		w.fail(err)
@@ -123,7 +129,7 @@ func (w *diskWatch) failOnDiskFault(err error) error {
 	return err
 }
 
-// timed runs an operation that may hang.
+// timed runs a file operation that may hang, and records it as running meanwhile.
 func (w *diskWatch) timed(f func() error) error {
 	if err := w.offlineError(); err != nil {
 		return err
@@ -158,7 +164,8 @@ func (f watchedFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 }
 
 func (f watchedFS) ReadSmall(name string) (p []byte, ok bool) {
-	_ = f.w.timed(func() error { p, ok = vfs.ReadSmall(f.inner, name); return nil }) // OpenFile refuses too
+	// On an error the caller falls back on OpenFile, which reports it.
+	_ = f.w.timed(func() error { p, ok = vfs.ReadSmall(f.inner, name); return nil })
 	return p, ok
 }
 
@@ -195,10 +202,12 @@ func (f watchedFS) RemoveAll(name string) error {
 	return f.w.failOnDiskFault(f.inner.RemoveAll(name))
 }
 
-// SyncDir fails the directory if the sync fails, because the state of the disk is then unknown.
+// SyncDir takes the log directory offline if the sync fails, because the state of the disk is then
+// unknown.
 func (f watchedFS) SyncDir(name string) error {
 	err := f.w.timed(func() error { return f.inner.SyncDir(name) })
-	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // vboxsf, old cifs
+	// Some file systems cannot sync directories: vboxsf, old cifs.
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		if !f.w.noDirSync.Swap(true) {
 			f.w.logger.Warn("the file system cannot sync directories: a power cut may lose new files", "dir", f.w.path, "err", err)
 		}
@@ -227,7 +236,8 @@ type watchedDisk struct {
 	vfs.Disk
 	w  *diskWatch
 	fs watchedFS
-	// semaphore admits one sync at a time. Linux reports an error to only one of two that overlap.
+	// semaphore admits one sync at a time. If two overlap, Linux reports an error to only one of
+	// them.
 	semaphore chan struct{}
 }
 
@@ -240,7 +250,7 @@ func (d watchedDisk) Sync() error {
 	d.w.fsSyncStart.Store(max(1, int64(d.w.mono().Sub(d.w.base))))
 	err := d.Disk.Sync()
 	d.w.fsSyncStart.Store(0)
-	if err == nil { // syncfs succeeds on a file system that has given up; an fsync does not
+	if err == nil { // syncfs succeeds on a file system that has shut down after an error, but fsync fails
 		if err = d.fs.SyncDir(d.w.path); files.IsOutOfDescriptors(err) {
 			err = nil
 		}
@@ -266,7 +276,7 @@ func (f watchedFS) Space(name string) (total, free int64, err error) {
 type watchedFile struct {
 	vfs.File
 	w    *diskWatch
-	slot *slot // of a .log file: its log has something to sync after a write
+	slot *slot // set for a .log file; a write marks this slot as dirty
 }
 
 func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
@@ -287,7 +297,8 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	return n, f.written(n, err)
 }
 
-// Writev counts only the first buffer. The rest is padding, which counts when it is overwritten.
+// Writev counts only the first buffer against the write budget. The rest is padding, which counts
+// when records overwrite it.
 func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 	if err := f.w.offlineError(); err != nil {
 		return 0, err
@@ -300,7 +311,8 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 
 func (f *watchedFile) written(n int, err error) error {
 	f.w.wrote(n)
-	if err != nil && f.slot != nil && files.IsDiskFull(err) { // before the reserve: a quota, or another program
+	// Full before the reserve was reached: by a quota, or by another program.
+	if err != nil && f.slot != nil && files.IsDiskFull(err) {
 		f.w.full.Store(true)
 	}
 	if f.slot != nil {
@@ -318,7 +330,8 @@ func (f *watchedFile) SyncPrefix(n int64) (supported bool, err error) {
 	return supported, err
 }
 
-// sync fails the directory after any error, because the kernel may have dropped the pages.
+// sync runs a sync of the file. An error takes the directory offline, because the kernel may have
+// dropped the pages.
 func (f *watchedFile) sync(do func() error) error {
 	err := f.w.timed(do)
 	if err != nil && !errors.Is(err, fs.ErrClosed) {

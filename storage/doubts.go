@@ -9,14 +9,25 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// A doubt is a sign, short of proof, that a log directory has lost records: an I/O error in the
+// last run, a log that failed to open, or something suspicious that recovery found. The logs are
+// still served, but Start reports the doubts, so that the broker does not tell the cluster that its
+// logs are complete.
+//
+// A doubt is stored before its evidence is removed, and stays until ConfirmStart. Otherwise a
+// second restart would find a clean directory and forget the loss. A disk that has failed may
+// accept no more writes, so its failure is recorded as an empty file, the failure mark, also in the
+// node's data directory.
+
+// recordPossibleLoss stores a doubt about this directory, durably.
 func (dir *directory) recordPossibleLoss(reason string) error {
 	return dir.doubts.Add(dir.fs, dir.path, reason)
 }
 
-// markTimeout bounds the wait for a mark, whose disk may hang.
+// markTimeout limits the wait for a failure mark to be written, because its disk may hang.
 const markTimeout = time.Second
 
-// markPaths are the places of a directory's failure mark.
+// markPaths returns the paths at which a directory's failure mark is written.
 func (dir *directory) markPaths() []string {
 	own := filepath.Join(dir.path, dirstate.FailureMark(dir.id))
 	if dir.o.DataDir == "" {
@@ -56,7 +67,8 @@ func (dir *directory) markedInDataDir() bool {
 	return err == nil
 }
 
-// recordLastRun stores what the last run's end means for the logs, before this run overwrites the evidence.
+// recordLastRun stores how far the logs can be trusted after the way the last run ended: as a
+// doubt, and in the manifest. It must run before this run overwrites the evidence.
 func (dir *directory) recordLastRun(last *dirstate.State) error {
 	err := dir.doubts.Load(dir.fs, dir.path)
 	if err == nil && last.Failed {
@@ -74,7 +86,8 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	return err
 }
 
-// recordLateRecovery records a doubt if a log may have holes although Start reports a clean shutdown or the same boot.
+// recordLateRecovery records a doubt if a log may have lost unsynced records, although Start would
+// report a clean shutdown or the same boot. That happens if the last run did not recover this log.
 func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken || len(s.dir.doubts.List()) > 0 {
 		return nil
@@ -82,7 +95,8 @@ func (s *slot) recordLateRecovery() error {
 	return s.dir.recordPossibleLoss(s.path() + " may not have been recovered since a power cut or an I/O error")
 }
 
-// recordOpenFailure records that a log failed to open. A doubt that cannot be stored still counts in this run.
+// recordOpenFailure records a doubt because a log failed to open. A doubt that cannot be stored
+// still counts in this run.
 func (s *slot) recordOpenFailure(err error) {
 	if s.stall() != nil {
 		s.dir.doubts.AddInMemory(err.Error())

@@ -6,10 +6,12 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A directory that is offline, and a log that is damaged, have findings of their own and are not
-// worked on. So the failures of background work end with them.
+// This file reports the outcomes of background work to the failing.Tracker. An offline directory
+// and a failed log are reported in other ways, and get no more background work. So a failure of
+// such work ends when its log or directory goes out of service.
 
-// logOwner lasts while a log is in service, and the part has something to do with it.
+// logOwner is the failing.Owner of background work on one log. It has ended when the log is out of
+// service or, for compaction, when the log is no longer a compacted one.
 type logOwner struct {
 	l    *commitlog.Log
 	part failing.Part
@@ -29,7 +31,8 @@ func (e *env) report(part failing.Part, l *commitlog.Log, err error) {
 	e.o.Failures.Report(logWork(part, l), err)
 }
 
-// reportSync allows for a short lack of space or descriptors, after which a sync is tried again.
+// reportSync records the outcome of a sync, with a grace period: a sync that fails for a short lack
+// of disk space or file descriptors is tried again.
 func (e *env) reportSync(l *commitlog.Log, err error) {
 	work := logWork(failing.Syncs, l)
 	work.Grace = failing.Failover
@@ -43,7 +46,7 @@ func (dir *directory) reportCheckpoint(name string, err error) {
 
 // reportUnlink records the outcome of deleting a log that has left service.
 func (dir *directory) reportUnlink(path string, err error) {
-	topic := files.PartitionAside(path).Topic // ACLs may hide it
+	topic := files.PartitionAside(path).Topic // named separately, so that ACLs can hide the failure
 	dir.o.Failures.Report(failing.Work{Part: failing.Retention, Topic: topic, Name: path, Owner: dir}, err)
 }
 

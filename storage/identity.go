@@ -36,7 +36,8 @@ func (e *EmptyDirError) Error() string {
 		e.Path, newFile)
 }
 
-// newFile, made by hand in an empty directory, says that it is empty on purpose.
+// newFile is a file that an operator creates in an empty log directory, to say that it is empty on
+// purpose.
 const newFile = "karst.new"
 
 // identify locks all directories and verifies their owner. A returned error stops the start; an unusable directory only
@@ -68,7 +69,8 @@ func (st *startup) identify() error {
 	return st.refuseCopies()
 }
 
-// lockAndIdentify locks one directory and verifies its owner. fresh means that it has none yet.
+// lockAndIdentify locks one directory, reads its start record and verifies its owner. fresh means
+// that the directory is empty and has no owner yet.
 func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
@@ -99,7 +101,7 @@ func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord
 	}
 	switch {
 	case merr == nil && st.checkOwner(dir, m) == nil:
-		return false, st.assignID(dir, m.Version) // Kafka's, from before directories had ids
+		return false, st.assignID(dir, m.Version) // Kafka wrote the file before directories had ids
 	case merr == nil:
 		return false, st.checkOwner(dir, m)
 	case missing && *record == nil:
@@ -121,7 +123,8 @@ func (st *startup) checkOwner(dir *directory, m files.MetaProperties) error {
 	return nil
 }
 
-// isEmpty reports whether a directory without an owner is empty. One with partitions is not touched.
+// isEmpty returns true if a directory without an owner holds no partitions, and otherwise an error:
+// such a directory must not be used.
 func (dir *directory) isEmpty() (bool, error) {
 	entries, err := dir.fs.ReadDir(dir.path)
 	if err != nil {
@@ -136,7 +139,8 @@ func (dir *directory) isEmpty() (bool, error) {
 	return true, nil
 }
 
-// initEmpty initializes an empty directory, unless the node has used its path before.
+// initEmpty initializes an empty directory. It refuses if the node may have used that path before,
+// because the disk is then probably not mounted. An operator overrides that with newFile.
 func (st *startup) initEmpty(dir *directory, records []*dirstate.StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
@@ -172,7 +176,8 @@ func (st *startup) assignID(dir *directory, version int) error {
 	return files.WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
-// refuseCopies takes a directory offline that has the id of another one: it was copied.
+// refuseCopies takes a directory offline if it has the same id as another directory, of which it
+// must be a copy.
 func (st *startup) refuseCopies() error {
 	for i, dir := range st.dirs {
 		for _, other := range st.dirs[:i] {

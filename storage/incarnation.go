@@ -12,8 +12,15 @@ import (
 const maxStarts = 32
 
 // Start summarizes what the directories record about this run and earlier ones.
+//
+// The broker needs it to tell the cluster whether its logs are complete. The logs alone cannot show
+// that: a directory that was restored from a disk snapshot, or that lost its unsynced records in a
+// power cut, looks intact. So each run of the process has a random id, its incarnation, and writes
+// it into every directory before it opens a log. A run is confirmed once the cluster has registered
+// it (ConfirmStart). Until then, what is known about earlier runs is carried over.
 type Start struct {
-	// Incarnation is this run: random, written into every directory before any log was opened.
+	// Incarnation is the random id of this run. It was written into every directory before any log
+	// was opened.
 	Incarnation uuid.UUID
 	// Known lists the runs that all directories record: the last confirmed one and all since, including this one. If the
 	// cluster has registered another run, these directories are a copy, new or incomplete.
@@ -37,11 +44,11 @@ func (d *Dirs) Start() Start {
 			s.Doubts = append(s.Doubts, err.Error())
 		}
 		if dir.start.Incarnation.IsZero() {
-			s.Clean, s.SameBoot = false, false // what it holds is unknown
+			s.Clean, s.SameBoot = false, false // the directory was offline at start, so its state is unknown
 			continue
 		}
 		if dir.start.Previous == nil {
-			continue // new
+			continue // a new directory has no history
 		}
 		s.Clean = s.Clean && dir.clean && !dir.start.Broken
 		s.SameBoot = s.SameBoot && dir.start.SameBoot() && !dir.start.Broken
@@ -76,7 +83,8 @@ func startsAfter(last *dirstate.StartRecord) []uuid.UUID {
 	}
 	known := append(slices.Clone(last.Known), last.Incarnation)
 	if n := len(known); n > maxStarts {
-		known = slices.Delete(known, 1, n-maxStarts+1) // the first may be the registered one
+		// Keep the first, which may be the run that the cluster has registered.
+		known = slices.Delete(known, 1, n-maxStarts+1)
 	}
 	return known
 }

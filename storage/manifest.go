@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// largeManifest is the number of logs above which new ones wait for the next checkpoint to be listed. Creating topics
-// one by one would otherwise take quadratic time.
+// largeManifest is the number of logs in a directory above which a new log is not added to the
+// manifest at once, but with the next checkpoint. Creating topics one by one would otherwise take
+// quadratic time.
 const largeManifest = 1000
 
 // writeManifest writes the manifest of a directory if it has changed.
@@ -45,7 +46,7 @@ func (c *checkpointer) eachListed(visit func(dirstate.ManifestEntry)) uint64 {
 		switch l := s.log; {
 		case s.unlisted.Load():
 			continue
-		case l == nil && s.hint.Created: // its name may not be durable yet
+		case l == nil && s.hint.Created: // a new directory's name may not be durable yet
 			continue
 		case l != nil && max(s.checkpointed[dirstate.RecoveryPoint], s.checkpointed[dirstate.HighWatermark]) <= l.End():
 			e.Trust = dirstate.Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}

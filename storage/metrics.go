@@ -99,7 +99,7 @@ func (m *dirsMetrics) cleaned(s commitlog.CompactStats, took time.Duration, err 
 	c.seconds.Observe(took.Seconds())
 }
 
-// dirGauge is one figure per directory.
+// dirGauge is a gauge with one value for each log directory.
 type dirGauge struct {
 	desc  *prometheus.Desc
 	value func(*directory) float64

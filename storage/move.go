@@ -30,6 +30,11 @@ func (e *NoSuchLogError) Error() string {
 }
 
 // mover moves logs between directories, one at a time.
+//
+// commitlog.Move copies the log into a directory with the suffix -future. Then the copy gets the
+// partition's name, and only after that is the original renamed to -delete. So a crash never leaves
+// the partition without a directory. The next start deletes an unfinished copy, and if it finds the
+// partition in two log directories, it uses the longer log.
 type mover struct {
 	*env
 	logOptions func(*slot, commitlog.Config) commitlog.Options
@@ -38,22 +43,24 @@ type mover struct {
 		sync.Mutex
 		waiting []moveJob
 		running *moveJob
-		lag     int64  // of the running one, in offsets
+		lag     int64  // offsets that the running move has not copied yet
 		size    int64  // bytes copied so far
-		cancel  func() // ends the running one
+		cancel  func() // cancels the running move
 	}
 	wake    chan struct{}
 	limiter pace.Pacer // see SetMoveRate
 }
 
-// shortestMovePause lets shorter pauses accumulate.
+// shortestMovePause is the shortest sleep of a throttled move. Shorter delays add up until they
+// reach it.
 const shortestMovePause = 10 * time.Millisecond
 
 // SetMoveRate limits the rate of moves between directories, including a running one. A move never completes if its log
 // grows faster.
 func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.limiter.SetRate(float64(bytesPerSecond)) }
 
-// throttle returns when n bytes are paid for, so that a move leaves no debt to the next one.
+// throttle waits until the rate limit allows the n bytes that were just copied. It waits for them
+// in full, so that a move does not delay the next move.
 func (mv *mover) throttle(ctx context.Context, n int64) error {
 	mv.limiter.Take(n, mv.o.Mono())
 	return mv.limiter.Wait(ctx, 0)
@@ -123,7 +130,7 @@ func (mv *mover) drop(tp files.TopicPartition) {
 	}
 }
 
-// next takes the first job; the context is for this one.
+// next takes the first waiting job, and returns it with a context that drop can cancel.
 func (mv *mover) next(ctx context.Context) (moveJob, context.Context, bool) {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -233,7 +240,8 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	return err
 }
 
-// complete puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
+// complete puts the copy in service. It acquires the partition's slot, so that nobody opens or
+// deletes the partition meanwhile.
 func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
 	s, err := mv.table.acquire(j.tp)
 	if err != nil {
@@ -257,20 +265,22 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 	}
 	mv.table.replaceMoved(s, n)
 	s.dir.checkpoints.markStale(j.tp)
-	for kind := range dirstate.CheckpointKinds { // before the old ones are forgotten
+	// Record the log in the new directory before the old one drops it.
+	for kind := range dirstate.CheckpointKinds {
 		err = errors.Join(err, j.to.checkpoints.write(kind))
 	}
 	if err = errors.Join(err, j.to.checkpoints.writeManifest(), s.dir.checkpoints.writeManifest()); err != nil {
 		mv.o.Logger.Warn("checkpoint not written", "dir", j.to.path, "err", err)
 	}
 	n.markDirty()
-	n.requestSync() // a request may be pending in the old directory
+	n.requestSync() // a request for a sync may still be queued in the old directory
 	mv.table.release(n)
 	return nil
 }
 
-// renameDirectories gives the copy the partition's name and takes it from the old directory, both durably. Until the second step
-// is done, both directories have the same records.
+// renameDirectories gives the copy the partition's name, and then renames the old directory for
+// deletion, both durably. Between the two steps, both directories have the same records. s is the
+// old slot and n the new one.
 func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	aside, err := uuid.New(mv.o.Rand)
 	if err != nil {

@@ -36,17 +36,21 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 // openJob is one request in progress.
 type openJob struct {
 	r          *OpenRequest
-	slot       *slot // claimed from prepare to the end
+	slot       *slot // acquired by prepare, and released by finish
 	created    bool
-	sharesSync bool           // it was made without a sync
+	sharesSync bool           // the log was created without a sync, and relies on syncDisks
 	durable    bool           // syncDisks has synced the log's files
-	log        *commitlog.Log // if it is set before syncDisks, it must not be used until then
+	log        *commitlog.Log // may be set before syncDisks has run, but must not be used until then
 	err        error
 }
 
-// OpenAll opens logs in parallel and passes every log or its error to each, on the caller's goroutine. Recovery uses
-// RecoveryThreads per directory and leaves one processor free. OpenAll itself fails only if ctx ends; each is still called
-// for every request.
+// OpenAll opens logs in parallel, and calls the callback each with every log or its error, on the
+// caller's goroutine. OpenAll itself fails only if ctx ends, and even then it calls each for every
+// request.
+//
+// It works in phases, so that many logs can share their syncs: prepare makes the directories,
+// syncNames and syncDisks make them durable, and finish opens or recovers each log. Recovery uses
+// RecoveryThreads per directory and leaves one processor free.
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
@@ -84,8 +88,8 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	return ctx.Err()
 }
 
-// prepare claims the slot and ensures that the partition's directory and partition.metadata exist. New ones are not
-// durable yet.
+// prepare acquires the slot, and ensures that the partition's directory and partition.metadata
+// exist. If it creates them, they are not durable yet.
 func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
@@ -156,7 +160,8 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// recoveryLimits bound how many logs are recovered at a time: in each directory, and (nil) in all.
+// recoveryLimits are semaphores that limit how many logs are recovered at a time: one for each
+// directory, and under the key nil one for all directories together.
 type recoveryLimits map[*directory]chan struct{}
 
 func (d *Dirs) newRecoveryLimits() recoveryLimits {
@@ -167,7 +172,7 @@ func (d *Dirs) newRecoveryLimits() recoveryLimits {
 	return limits
 }
 
-// finish opens the log of a prepared job and gives the slot back.
+// finish opens the log of a prepared job and releases its slot.
 func (d *Dirs) finish(ctx context.Context, j *openJob, limits recoveryLimits) {
 	if j.slot == nil {
 		return
@@ -206,7 +211,8 @@ func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error
 		return nil, err
 	}
 	if h := &s.hint; !h.Clean && !h.Tracked && !j.durable && !s.id.IsZero() {
-		// It may be one of many new logs, whose process was killed before their sync.
+		// The log may have been created without a sync, as one of many, by a process that was
+		// killed before their shared sync.
 		if err := files.Sync(s.dir.fs, filepath.Join(s.path(), files.PartitionMetadataFile)); err != nil {
 			return nil, err
 		}
@@ -216,7 +222,8 @@ func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error
 	return limits.open(s.dir, o)
 }
 
-// open opens a log. One that is recovered waits for its turn, unless it is small and one of many.
+// open opens a log. A log that needs recovery first waits for the semaphores, unless it is small
+// and its file system is synced as a whole.
 func (g recoveryLimits) open(dir *directory, o commitlog.Options) (*commitlog.Log, error) {
 	var held []chan struct{}
 	defer func() {

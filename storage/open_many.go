@@ -13,8 +13,8 @@ import (
 //
 // A killed process may have left records and file names only in the page cache, where a power cut
 // could still lose them. No log is used before this sync, so it covers all that recovery reads.
-// Recovery syncs its own changes. Each OpenAll syncs again, to cover the changes of an earlier
-// attempt.
+// Recovery syncs its own changes. Each call of OpenAll syncs again, to cover the changes of an
+// earlier attempt.
 //
 // Like fsync, this sync reports a write-back error that the previous process never saw.
 func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLimits) {
@@ -49,7 +49,7 @@ func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, limits recoveryLimi
 	}
 	o := d.logOptions(j.slot, j.r.Config)
 	o.Durable, o.SyncFollows = true, true
-	j.log, _ = limits.open(j.slot.dir, o) // finish tries again, and reports the error
+	j.log, _ = limits.open(j.slot.dir, o) // after an error, finish tries again and reports it
 }
 
 // syncOpened requests a sync of the logs whose recovery has deferred one.
@@ -61,7 +61,9 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 			switch {
 			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
 			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushRecheck:
-				j.slot.markDirty() // nobody waits for it, and it would slow the start down
+				// Leave it to the flusher: nobody waits for this sync, and it would slow the start
+				// down.
+				j.slot.markDirty()
 			case j.slot.wantsSync():
 				ask = append(ask, j.slot)
 			}

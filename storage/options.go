@@ -31,11 +31,13 @@ type DirsOptions struct {
 	// unless the other directories show that its path is new.
 	Existing bool
 
-	Incarnation uuid.UUID // of this run; zero generates one
+	Incarnation uuid.UUID // the id of this run of the process; zero generates one
 
 	Wall, Mono func() time.Time // nil is time.Now
-	Uptime     func() time.Time // like Mono, but it also runs during suspend; nil is Mono if that is set, else the system's
-	Logger     *slog.Logger     // nil discards
+	// Like Mono, but it also runs while the machine is suspended; nil uses Mono if that is set,
+	// else the system's clock.
+	Uptime     func() time.Time
+	Logger     *slog.Logger // nil discards
 	Failures   *failing.Tracker
 	Registerer prometheus.Registerer
 	BootID     func() string // changes with every start of the machine; nil reads the kernel's
@@ -55,7 +57,7 @@ type DirsOptions struct {
 	// Ballast is the size of a spare file in each directory, which is deleted when the disk is almost full; 0 for none.
 	Ballast int64
 
-	Cleaner CleanerOptions // of compacted logs
+	Cleaner CleanerOptions // settings for compaction
 	Scrub   ScrubOptions   // background verification of checksums
 
 	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
@@ -95,7 +97,7 @@ type DiskReserve struct {
 	MaxBytes int64
 }
 
-// of is the reserve of a disk of that size.
+// of returns the reserve in bytes for a disk of total bytes.
 func (r DiskReserve) of(total int64) int64 {
 	switch {
 	case r == DiskReserve{}:

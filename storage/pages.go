@@ -10,16 +10,19 @@ import (
 )
 
 const (
-	trimEvery      = 8 << 20  // bytes of appends between two rounds
-	trimPerLog     = 64 << 10 // the same for each busy log, if that is more, because a round visits all
-	minWindowShare = 4 << 20  // of the window, that every log keeps
+	trimEvery = 8 << 20 // bytes of appends between two rounds
+	// Bytes between two rounds for each busy log, if that is more, because a round visits every
+	// log.
+	trimPerLog     = 64 << 10
+	minWindowShare = 4 << 20 // the part of the window that every log keeps
 )
 
-// pageWindow keeps the records of the last minute within DirsLimits.PageWindow bytes of the page
-// cache. Appends then reuse the pages that it has just freed. Fresh pages cost more: the kernel
-// must reclaim them, or a hypervisor must supply them.
+// pageWindow limits how much of the page cache the records of the last minute take, to
+// DirsLimits.PageWindow bytes. It evicts the pages beyond that limit, and appends then reuse them.
+// Fresh pages would cost more: the kernel must reclaim them, or a hypervisor must supply them.
 //
-// The largest logs give way first, so a slow log keeps everything. It runs only after appends.
+// The logs that have written most are trimmed first, so a slow log keeps all its pages. A round of
+// trimming starts after a certain number of appended bytes, so an idle broker runs none.
 type pageWindow struct {
 	*env
 	wake    chan struct{}
@@ -27,8 +30,8 @@ type pageWindow struct {
 
 	mu struct {
 		sync.Mutex
-		grown   map[*slot]struct{} // since the last round
-		written int64              // bytes, likewise
+		grown   map[*slot]struct{} // the logs that were written since the last round
+		written int64              // bytes written since the last round
 		dueAt   int64              // the value of written that starts a round
 	}
 }
@@ -39,7 +42,7 @@ func newPageWindow(e *env) *pageWindow {
 	return p
 }
 
-// grew counts about n new bytes of a slot's log. It runs under the append lock.
+// grew records that a slot's log has grown by about n bytes. It runs under the append lock.
 func (p *pageWindow) grew(s *slot, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -60,8 +63,8 @@ func (p *pageWindow) run(ctx context.Context) {
 	}
 }
 
-// round trims the logs that exceed their share. It frees at most twice what was written, because
-// a hypervisor takes back pages that stay free for a second or two.
+// round trims the windows that exceed their fair share. It frees at most twice what was written
+// since the last round, because a hypervisor takes back pages that stay free for a second or two.
 func (p *pageWindow) round(now time.Time) {
 	p.mu.Lock()
 	grown, budget := p.mu.grown, 2*p.mu.written
@@ -95,7 +98,8 @@ func (p *pageWindow) round(now time.Time) {
 	}
 }
 
-// fairShare returns the size to which the larger sizes must be cut so that all fit into total.
+// fairShare returns the largest limit for which the sizes, each capped at that limit, fit into
+// total.
 func fairShare(total int64, sizes []int64) int64 {
 	left := total
 	for i, size := range slices.Sorted(slices.Values(sizes)) {

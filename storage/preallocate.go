@@ -11,19 +11,27 @@ import (
 )
 
 const (
-	notifyEveryBytes = 256 << 10 // a log is brought to the preallocator's notice each time it has grown by this much
+	notifyEveryBytes = 256 << 10 // the preallocator is notified each time a log has grown by this much
 	adjustInterval   = 100 * time.Millisecond
 	rateWindow       = 300 * time.Millisecond // a write rate is an average over about this time
-	busyRate         = 128 << 10              // bytes a second from which a log gets space
-	secondsAhead     = 4                      // of writes, for which space is reserved
-	idleAfter        = 3 * time.Second        // below busyRate, until the space is released
-	releaseAfter     = time.Minute            // the same on a disk that is never quiet
-	quietBytes       = 2 << 20                // a disk is quiet while its running syncs cover less
-	minFreeBudget    = 512 << 20              // all space is released this far above the disk's reserve, and taken from twice as far
+	busyRate         = 128 << 10              // bytes per second from which a log gets preallocated space
+	secondsAhead     = 4                      // space is reserved for this many seconds of writes
+	idleAfter        = 3 * time.Second        // time below busyRate after which the space is released
+	// After this idle time the space is released even if the disk is never quiet.
+	releaseAfter = time.Minute
+	quietBytes   = 2 << 20 // a disk is quiet while its running syncs cover less
+	// Below this write budget all space is released; new space needs twice as much.
+	minFreeBudget = 512 << 20
 )
 
-// preallocator gives the busy logs of one directory space ahead of their appends, and takes it back. It does both between
-// syncs: the kernel blocks writes to a file meanwhile, and would queue its own reads behind the sync. Idle logs cost nothing.
+// preallocator gives the busy logs of one directory disk space ahead of their appends, and takes it
+// back when they go idle. A sync then need not allocate blocks, which would stop the appends to
+// that file meanwhile. Preallocating whole segments instead would fill the disk when there are many
+// partitions, so each log gets a few seconds' worth at its measured write rate.
+//
+// It reserves and releases space between syncs, if it can: the kernel blocks writes to the file
+// during either, and would queue the reads that it needs for them behind the sync. Only logs that
+// have grown lately are watched, so idle logs cost nothing.
 type preallocator struct {
 	*env
 	dir     *directory
@@ -40,7 +48,7 @@ type writeRate struct {
 	bytes      int64 // slot.grown at the last update
 	at, busyAt time.Time
 	perSecond  float64
-	hasSpace   bool // the log may have been given some
+	hasSpace   bool // the log may have preallocated space
 }
 
 func (r *writeRate) update(bytes int64, now time.Time) {
@@ -52,8 +60,9 @@ func (r *writeRate) update(bytes int64, now time.Time) {
 	}
 }
 
-// paddingBlock is the block size that suits the rate. Each sync writes some of the zeros, and a request for many slow
-// partitions may start a block in all of them at once.
+// paddingBlock returns the block size to which the log's writes should be padded, or 0 for no
+// padding. Slow logs get none: each sync would write some of the zeros, and one request for many
+// slow partitions could start a new block in all of them at once.
 func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	switch {
 	case r.perSecond*syncEvery.Seconds() < 512<<10:
@@ -66,7 +75,7 @@ func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	return 0
 }
 
-// grew counts n new bytes of a slot's log. It runs under the append lock.
+// grew records that a slot's log has grown by n bytes. It runs under the append lock.
 func (p *preallocator) grew(s *slot, n int64) {
 	total := s.grown.Add(n)
 	if total%notifyEveryBytes >= n {
@@ -84,7 +93,8 @@ func (p *preallocator) grew(s *slot, n int64) {
 	}
 }
 
-// trackSync runs a sync that covers n bytes. The moment after the last sync of a round is the best one for a review.
+// trackSync runs a sync that covers n bytes, and counts them as being synced meanwhile. If the disk
+// is quiet afterwards, it wakes the preallocator, because that is the best moment to reserve space.
 func (p *preallocator) trackSync(n int64, sync func() error) error {
 	p.syncing.Add(n)
 	err := sync()
@@ -109,7 +119,7 @@ func (p *preallocator) run(ctx context.Context) {
 	}
 }
 
-// adjustAll reviews the watched logs and reports whether there were any.
+// adjustAll adjusts the space of the watched logs, and reports whether there were any.
 func (p *preallocator) adjustAll() bool {
 	p.mu.Lock()
 	watched := maps.Clone(p.mu.watched)
@@ -125,11 +135,11 @@ func (p *preallocator) adjustAll() bool {
 	return len(watched) > 0
 }
 
-// adjust adjusts the space of one log and reports whether the log needs further reviews.
+// adjust reserves or releases space for one log, and reports whether the log must still be watched.
 func (p *preallocator) adjust(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
 	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
-	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will do it soon
-		_ = l.FinishRolls() // the next review retries
+	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will finish the log's rolls soon
+		_ = l.FinishRolls() // the next call retries
 	}
 	if budget < minFreeBudget || idle >= idleAfter && p.diskQuiet() || idle >= releaseAfter {
 		return rate.hasSpace && !l.ReleaseSpace()
@@ -144,8 +154,8 @@ func (p *preallocator) adjust(l *commitlog.Log, rate *writeRate, syncEvery time.
 	return true
 }
 
-// hasRoom reports whether more may be reserved. The write budget learns of reservations only at its next measurement, so
-// they take at most half of it until then.
+// hasRoom reports whether more space may be reserved. The write budget does not count reservations
+// until the next measurement, so they may take at most half of it until then.
 func (p *preallocator) hasRoom(budget int64) bool {
 	total, free, err := p.dir.fs.Space(p.dir.path)
 	return err == nil && free-p.limits.Load().Reserve.of(total) >= max(2*minFreeBudget, budget/2)

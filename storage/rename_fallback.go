@@ -33,14 +33,15 @@ func moveFiles(fsys vfs.FS, from, to string) error {
 	return errors.Join(err, fsys.Remove(to))
 }
 
-// drainDir lets take remove each file of a partition's directory, and removes the directory. A crash leaves a prefix of
-// the log with its topic id: the newest segment goes first and partition.metadata last.
+// drainDir calls take to move or remove each file of a partition's directory, and then removes the
+// directory. The newest segment goes first and partition.metadata last, so a crash leaves a prefix
+// of the log with its topic id.
 func drainDir(fsys vfs.FS, dir string, take func(name string) error) error {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return err
 	}
-	var steps [][]string // each is durable before the next begins
+	var steps [][]string // groups of files; each group is durable before the next begins
 	var others, last []string
 	for _, e := range slices.Backward(entries) {
 		switch name := e.Name(); {

@@ -11,11 +11,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A follower that must copy its log again keeps the old one until the copy is in sync: if all other
-// replicas are lost meanwhile, it is all that is left. The old log is a stray with one more file,
-// so Kafka and earlier versions know what to do with it. Here that file stops its expiry.
+// A follower that must copy its log again keeps the old log until the copy is in sync: if all other
+// replicas are lost meanwhile, the old log is all that is left. Such a replaced log is stored as a
+// stray with one more file, replacedFile, so Kafka and earlier versions treat it as an ordinary
+// stray. In this version, that file keeps it from expiring.
 
-// replacedFile names the partition of a replaced log, and the metadata index that Replace was given.
+// replacedFile is the file in a replaced log's directory that holds the partition's name and the
+// metadata index that Replace was given.
 const replacedFile = "karst.replaced"
 
 // replacedLog is a directory that waits for ReleaseReplaced.
@@ -73,7 +75,8 @@ func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 	case !ok:
 	case !keep:
 		l.dir.reaper.add(deletedDir{path: l.path, due: d.o.Mono()})
-	case l.dir.fs.Remove(filepath.Join(l.path, replacedFile)) == nil: // else the next start finds it again
+	case l.dir.fs.Remove(filepath.Join(l.path, replacedFile)) == nil:
+		// If the removal fails, the next start finds the replaced log again.
 		d.o.Logger.Warn("replaced log is kept as a stray", "topic", tp.Topic, "partition", tp.Partition, "dir", l.path)
 		l.dir.addStray(l.path, false)
 	}
@@ -89,7 +92,8 @@ func (e *env) keepReplaced(s *slot, path string) {
 	e.replaced.add(s.tp, replacedLog{s.dir, path, s.replacedAt})
 }
 
-// findReplaced takes over the stray at path if it is a replaced log, or may be one.
+// findReplaced registers the stray at path as a replaced log, if it has a valid replacedFile. It
+// returns true then, and also if that file cannot be read, so that the stray does not expire.
 func (e *env) findReplaced(dir *directory, path string) bool {
 	note, err := files.Read(dir.fs, filepath.Join(path, replacedFile), files.MaxMetaBytes)
 	if err != nil {

@@ -18,7 +18,8 @@ const unlinkInterval = time.Second
 // retentionRetry is the pause after a failure of retention.
 const retentionRetry = 30 * time.Second
 
-// trimQueue holds the logs of a directory whose start has passed the end of a segment.
+// trimQueue holds the logs of a directory that need retention at once; see
+// commitlog.Options.OnTrimmed.
 type trimQueue struct {
 	logs sync.Map // keys are *Log
 	wake chan struct{}
@@ -37,9 +38,9 @@ func (q *trimQueue) take() (logs []*commitlog.Log) {
 	return logs
 }
 
-// runRetention applies retention to all logs of a directory once per interval, the first time soon after the start, and to a
-// trimmed log at once. It unlinks deleted segments when their delay is over. A log for which either
-// fails does not wait for the next round.
+// runRetention applies retention to all logs of a directory once per RetentionInterval, the first
+// time soon after the start. A log in the trimQueue gets it at once. It also unlinks deleted
+// segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink, retry <-chan time.Time
@@ -98,7 +99,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 // unlinkDue unlinks the files of a log whose delay is over.
 func (dir *directory) unlinkDue(l *commitlog.Log) error {
 	if l.Err() != nil {
-		return nil // they went with the log, or the next Open removes them
+		return nil // the files were removed with the log, or the next Open removes them
 	}
 	return l.Trash().Unlink(dir.clock.checkedNow())
 }

@@ -51,14 +51,14 @@ func (d *Dirs) Close() error {
 	return errors.Join(errs...)
 }
 
-// closeWithTimeout gives up on a disk that hangs.
+// closeWithTimeout closes the directory and its logs, but gives up if the disk hangs.
 func (dir *directory) closeWithTimeout() error {
 	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.longest() > stall.After {
 		dir.watch.fail(stall)
 	}
 	if dir.offline() != nil {
 		dir.unlock()
-		return nil // already reported
+		return nil // the failure was reported when the directory went offline
 	}
 	ended, left := make(chan struct{}), error(nil)
 	go func() {
@@ -93,7 +93,7 @@ func (dir *directory) close() error {
 		case logs[i] != nil:
 			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: logs[i].Ends()}
 		case s.hint.Clean && s.hint.Ends != nil:
-			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: *s.hint.Ends} // not touched in this run
+			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: *s.hint.Ends} // the log was not opened in this run
 		}
 	}
 	return dirstate.WriteShutdownMarkers(dir.fs, dir.path, &dir.start, clean)

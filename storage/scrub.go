@@ -14,10 +14,11 @@ import (
 // ScrubOptions configure the background verification of checksums. The zero value disables it.
 type ScrubOptions struct {
 	Interval       time.Duration // from the beginning of one round to that of the next; 0 is a week
-	BytesPerSecond int64         // of each directory; 0 does not scrub
+	BytesPerSecond int64         // read rate in each directory; 0 turns scrubbing off
 }
 
-// scrubDelay is from the start of the process to the first round, and from a failure to its retry.
+// scrubDelay is the time before the first round of scrubbing, and before a log that could not be
+// read is tried again.
 const scrubDelay = time.Minute
 
 // runScrubber slowly verifies the checksums of a directory's closed segments. Fetches do not verify them, so a flipped bit
@@ -32,7 +33,7 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 	limiter := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
 	limiter.SetRate(float64(o.BytesPerSecond))
-	var began time.Time // of the last round
+	var began time.Time // when the last round began
 	var logs []*commitlog.Log
 	for wait := min(scrubDelay, o.Interval); tick.Sleep(ctx.Done(), wait); {
 		if now := dir.o.Mono(); len(logs) == 0 || now.Sub(began) >= o.Interval {
@@ -43,13 +44,14 @@ func (dir *directory) runScrubber(ctx context.Context) {
 			return
 		}
 		wait = max(time.Second, o.Interval-dir.o.Mono().Sub(began))
-		if len(logs) > 0 { // they could not be read, and do not wait for the next round
+		if len(logs) > 0 { // retry the logs that could not be read before the next round
 			wait = min(wait, scrubDelay)
 		}
 	}
 }
 
-// scrubLog returns an error if the log could not be verified. Damage is a result, and no error.
+// scrubLog scrubs one log, and returns an error if the log could not be read. Damage that it finds
+// goes to reportDamage and is no error.
 func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Pacer) error {
 	if ctx.Err() != nil || dir.offline() != nil {
 		return nil

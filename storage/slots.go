@@ -12,28 +12,34 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// slot ties a partition to its log directory and its open log. dir is set once: a partition that moves or is removed gets
-// a new slot.
+// slot ties a partition to its log directory and its open log. dir is set once: a partition that
+// moves or is removed gets a new slot.
+//
+// Opening, deleting and moving a partition take long and must not overlap. The table's lock cannot
+// be held for that long, because it would stop all partitions. So the goroutine that does such work
+// acquires the slot (slotTable.acquire), and is its only holder until it releases it.
 type slot struct {
 	tp         files.TopicPartition
 	dir        *directory     // guarded by slotTable.mu until set
 	id         uuid.UUID      // guarded by slotTable.mu; zero when unknown
-	hint       dirstate.Hints // guarded by the claim
+	hint       dirstate.Hints // only for the slot's holder
 	duplicates []*slot        // the same partition in other directories, found at start
 
-	busy chan struct{}  // guarded by slotTable.mu; not nil while the slot is claimed
+	busy chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
 	log  *commitlog.Log // guarded by slotTable.mu
 
-	pendingSuffix string // guarded by the claim; set while a Delete or Stray waits for a stall to end
-	replacedAt    uint64 // guarded by the claim; the index of Replace, 0 for any other removal
+	pendingSuffix string // only for the slot's holder; set while a Delete or Stray waits for a stall to end
+	// Only for the slot's holder; the index that Replace was given, 0 for any other removal.
+	replacedAt uint64
 
-	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
+	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
 
-	syncing      syncState
-	dirty        dirtyMark
-	wrote        atomic.Int64     // bytes of the log since a sync of it began
-	grown        atomic.Int64     // bytes of the log in this run
-	checkpointed dirstate.Offsets // as on disk, or unknownOffset; guarded by checkpointer.mu
+	syncing syncState
+	dirty   dirtyMark
+	wrote   atomic.Int64 // bytes written to the log since its last sync began
+	grown   atomic.Int64 // bytes written to the log in this run
+	// The offsets in the checkpoint files, or unknownOffset; guarded by checkpointer.mu.
+	checkpointed dirstate.Offsets
 }
 
 func newSlot(tp files.TopicPartition) *slot {
@@ -88,7 +94,7 @@ func (t *slotTable) slotsOf(dir *directory) []*slot {
 		}
 	}
 	slices.SortFunc(list, func(a, b *slot) int { return a.tp.Compare(b.tp) })
-	dir.slots.Store(&list) // current: every change of the map clears it under the write lock
+	dir.slots.Store(&list) // not stale: every change of the map clears the cache under the write lock
 	return list
 }
 
@@ -124,8 +130,8 @@ func (t *slotTable) logOf(s *slot) *commitlog.Log {
 	return s.log
 }
 
-// acquire gives the caller exclusive use of the slot of tp until release. It creates a missing slot and waits for a claimed
-// one.
+// acquire gives the caller exclusive use of the slot of tp until release. It creates the slot if
+// there is none, and waits if another goroutine holds it.
 func (t *slotTable) acquire(tp files.TopicPartition) (*slot, error) {
 	for {
 		t.mu.Lock()
@@ -159,7 +165,7 @@ func (t *slotTable) release(s *slot) {
 	}
 }
 
-// assign sets the topic id of a claimed slot, and its directory if it has none.
+// assign sets the topic id of an acquired slot, and its directory if it has none.
 func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,7 +177,8 @@ func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	s.id = id
 }
 
-// replaceSlot replaces s by a slot without a directory, which inherits the claim.
+// replaceSlot replaces the acquired slot s by a slot without a directory, which the caller then
+// holds instead.
 func (t *slotTable) replaceSlot(s *slot) *slot {
 	n := newSlot(s.tp)
 	t.mu.Lock()
@@ -184,7 +191,7 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 	return n
 }
 
-// replaceMoved puts the slot in the new directory in the place of the old one.
+// replaceMoved replaces s by n, the partition's slot in the directory that it has moved to.
 func (t *slotTable) replaceMoved(s, n *slot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -69,7 +69,8 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		path := filepath.Join(dir.path, e.Name())
 		tp, kind := files.ParseDirName(e.Name())
 		switch kind {
-		case files.SuffixDelete, files.SuffixFuture: // the source of an unfinished move is in another directory
+		case files.SuffixDelete, files.SuffixFuture:
+			// An unfinished move's copy can go, because its original is in another directory.
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
 			if dir.isKept(path) || !st.findReplaced(dir, path) {
@@ -110,11 +111,13 @@ func (s *slot) describe(last *dirstate.State) (err error) {
 func (st *startup) addFound(s *slot, last *dirstate.State) {
 	dir, tp := s.dir, s.tp
 	if s.id.IsZero() && !last.Records(s.path()) && dir.fs.Remove(s.path()) == nil {
-		return // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
+		// The directory was empty, left by a creation or a deletion; a new topic must not inherit
+		// its checkpoints.
+		return
 	}
 	if first := st.table.mu.slots[tp]; first != nil {
 		base, _ := first.lastSegment()
-		drained := base < 0 && first.id.IsZero()                   // by moveFiles
+		drained := base < 0 && first.id.IsZero()                  // an interrupted moveFiles has emptied it
 		if (s.id == first.id || drained) && s.longerThan(first) { // an interrupted move left both
 			st.table.mu.slots[tp] = s
 			first.dir.count--
@@ -132,7 +135,8 @@ func (st *startup) addFound(s *slot, last *dirstate.State) {
 	st.table.mu.slots[tp] = s
 }
 
-// longerThan reports whether the log of a is longer than that of b, by file names and sizes.
+// longerThan reports whether the log of s is longer than that of other, judging by file names and
+// sizes.
 func (s *slot) longerThan(other *slot) bool {
 	base, size := s.lastSegment()
 	otherBase, otherSize := other.lastSegment()
@@ -146,7 +150,7 @@ func (s *slot) lastSegment() (base, size int64) {
 	if err != nil {
 		return -1, 0
 	}
-	for _, e := range entries { // in order
+	for _, e := range entries { // sorted by name, so the last match is the last segment
 		if b, suffix, ok := files.ParseSegmentName(e.Name()); ok && suffix == files.SuffixLog {
 			if i, err := e.Info(); err == nil {
 				base, size = b, i.Size()
@@ -170,9 +174,10 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	return m.TopicID, err
 }
 
-// activate begins this run in a scanned directory: a new incarnation is written, then the marker of a clean shutdown is removed,
-// and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
-// (KAFKA-10101), so the directory is offline then.
+// activate begins this run in a scanned directory. It writes the new start record, and then removes
+// the markers of a clean shutdown. Both are on disk before any log is opened. If a marker cannot be
+// removed, the directory goes offline, because the marker would make a later crash look like a
+// clean shutdown (KAFKA-10101).
 func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 	st.addAbsent(dir, last)
 	dir.disk, err = dir.fs.OpenDisk(dir.path)
@@ -199,8 +204,9 @@ func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 	return nil
 }
 
-// addAbsent records the recorded partitions that a directory does not hold. One that no other directory holds either keeps
-// its slot, and so its checkpoints, until it is deleted or repaired.
+// addAbsent handles the partitions that a log directory's files list but that it does not hold. If
+// no other directory holds such a partition either, it gets a slot, and so keeps its checkpoints,
+// until it is deleted or repaired.
 func (st *startup) addAbsent(dir *directory, last *dirstate.State) {
 	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {

@@ -19,8 +19,10 @@ import (
 )
 
 // A stray is a log that was set aside instead of being deleted, because it may be the last copy of
-// its records. It expires after StrayKeep. This package cannot know more, so it lists the strays,
-// and deletes one early when it is told to.
+// its records: the cluster does not know its partition, or knows it with another topic id. Its
+// directory is renamed with the suffix -stray, as in Kafka, and is deleted after StrayKeep. This
+// package cannot tell whether the records exist elsewhere. So it lists the strays for its caller,
+// and deletes one early only when it is told to.
 
 // strayFile records when a stray was set aside, in ms, so that restarts do not delay its expiry.
 const strayFile = "karst.stray"
@@ -33,7 +35,7 @@ type Stray struct {
 	Bytes                int64
 	Since, Expires       time.Time // by the monotonic clock
 	Kept                 bool      // it holds dirstate.KeepFile, and does not expire
-	Recent               bool      // it was in service, or was found under its own name, in this run
+	Recent               bool      // the log was in service, or had its partition's name, earlier in this run
 }
 
 // strayList holds the strays of one log directory, without the replaced logs.
@@ -72,7 +74,7 @@ func (l *strayList) bytes() int64 {
 	return l.mu.bytes
 }
 
-// addStray takes over the stray at path. What cannot be read of it stays zero.
+// addStray adds the stray at path to the directory's list. Fields that cannot be read stay zero.
 func (dir *directory) addStray(path string, recent bool) {
 	s := Stray{Path: path, Recent: recent, TopicPartition: files.PartitionAside(path)}
 	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
@@ -93,7 +95,8 @@ func (dir *directory) addStray(path string, recent bool) {
 	notify(dir.reaper.wake)
 }
 
-// strayAge reads strayFile, and writes it if it is missing.
+// strayAge returns how long ago the stray at path was set aside, according to its strayFile. If
+// that file is missing, it writes it and returns 0.
 func (dir *directory) strayAge(path string) time.Duration {
 	now, note := dir.clock.now(), filepath.Join(path, strayFile)
 	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
@@ -106,8 +109,9 @@ func (dir *directory) strayAge(path string) time.Duration {
 	return 0
 }
 
-// isKept asks the disk each time, because an operator may add the file while the broker runs. In
-// doubt a stray is kept.
+// isKept reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,
+// because an operator may add the file while the broker runs. If the check fails, the stray is
+// kept.
 func (dir *directory) isKept(path string) bool {
 	_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepFile))
 	return !errors.Is(err, fs.ErrNotExist)
@@ -136,17 +140,17 @@ func (dir *directory) deleteStray(s Stray, reason string) error {
 	}
 	dir.forgetStray(s)
 	dir.o.Logger.Info("log deleted", "dir", s.Path, "bytes", s.Bytes, "reason", reason)
-	return nil // no sync: one that returns after a power cut is only listed again
+	return nil // no sync: if a power cut brings the stray back, it is only listed again
 }
 
-// forgetStray is for a stray that is no longer on the disk.
+// forgetStray drops a stray that is no longer on the disk from the list, and clears its failure.
 func (dir *directory) forgetStray(s Stray) {
 	dir.strays.drop(s.Path)
 	dir.reportUnlink(s.Path, nil)
 }
 
-// Strays lists the strays in the directories that answer. It reads the disk, and forgets those that
-// somebody has removed.
+// Strays lists the strays in the directories that are neither offline nor stalled. It reads the
+// disk, and forgets the strays that somebody else has removed.
 func (d *Dirs) Strays() (all []Stray) {
 	for _, dir := range d.dirs {
 		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
@@ -164,13 +168,13 @@ func (d *Dirs) Strays() (all []Stray) {
 	return all
 }
 
-// StrayEnd is commitlog.EndAtRest of a stray.
+// StrayEnd returns a stray's end offset and last leader epoch; see commitlog.EndAtRest.
 func (d *Dirs) StrayEnd(s Stray) (commitlog.EpochEnd, error) {
 	return commitlog.EndAtRest(d.o.FS, s.Path)
 }
 
-// DeleteStray unlinks one of Strays, and logs the reason. It refuses a stray that has got
-// dirstate.KeepFile since it was listed.
+// DeleteStray unlinks a stray that Strays has listed, and logs the reason. It refuses if
+// dirstate.KeepFile was added to the stray since it was listed.
 func (d *Dirs) DeleteStray(s Stray, reason string) error {
 	for _, dir := range d.dirs {
 		if filepath.Clean(dir.path) != filepath.Dir(s.Path) {

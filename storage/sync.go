@@ -10,13 +10,20 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// syncScheduler decides when the logs of one directory are synced, and runs the syncs.
+// syncScheduler decides when the logs of one directory are synced, and runs the syncs. A sync is
+// due when a caller asks for it (RequestSync), or when the flusher finds that a log's oldest
+// unsynced write is half a flush interval old.
+//
+// A sync for each request would limit the requests to the disk's rate of flushes. So a log is in
+// the queue at most once, and all requests until its sync begins share that sync. A request during
+// a sync queues another one, because the running sync may miss its records. If ManyLogs logs are
+// waiting, one sync of the whole file system serves them all.
 type syncScheduler struct {
 	*env
 	dir     *directory
 	queue   syncQueue
 	flushes dirtyStack
-	steps   *commitlog.SyncSteps // each keeps a processor busy, so they get half the processors
+	steps   *commitlog.SyncSteps // a step keeps a processor busy, so at most half the processors run steps
 }
 
 // syncStepBytes is the size of one step of a large sync. Smaller steps cost the disk much more of its bandwidth.
@@ -29,7 +36,7 @@ const (
 	syncIdle    = iota
 	syncQueued  // a sync is queued and will cover all writes so far
 	syncRunning // a sync is in flight; it may have missed what was written since it began
-	syncAgain   // the same, and another one is wanted
+	syncAgain   // a sync is in flight, and another one was requested
 )
 
 // syncQueue holds the slots of one directory that wait for a sync worker, each at most once.
@@ -55,8 +62,8 @@ func (q *syncQueue) push(slots ...*slot) {
 	}
 }
 
-// takeAll empties the queue for a shared sync if it has at least many slots and none is running. The caller calls shared
-// when it is done.
+// takeAll empties the queue for a shared sync, if the number of waiting slots is at least many and
+// no shared sync is running. The caller calls endSharedSync when it is done.
 func (q *syncQueue) takeAll(many int) []*slot {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -74,8 +81,8 @@ func (q *syncQueue) endSharedSync() {
 	q.mu.sharing = false
 }
 
-// pop returns the next slot. It returns nil if the queue is empty, or long enough for the next shared sync while one is
-// running.
+// pop returns the next slot. It returns nil if the queue is empty. It also returns nil while a
+// shared sync is running and enough slots wait for another one.
 func (q *syncQueue) pop(many int) *slot {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -145,7 +152,8 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	l := sc.table.logOf(s)
 	if l != nil {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
-		err := sc.dir.preallocator.trackSync(wrote, l.Sync) // a failure reports itself: Options.Offline
+		// A failed sync takes the directory offline through Options.Offline.
+		err := sc.dir.preallocator.trackSync(wrote, l.Sync)
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		sc.reportSync(l, err)
 		if err == nil {
@@ -160,7 +168,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 // afterSync schedules another sync for writes and requests that arrived during this one.
 func (s *slot) afterSync(l *commitlog.Log) {
 	if l != nil && s.dir.offline() == nil && !l.OldestUnsynced().IsZero() {
-		s.markDirty() // written meanwhile, or to be tried again
+		s.markDirty() // the log was written during the sync, or the sync must be retried
 	}
 	if !s.syncing.at.CompareAndSwap(syncRunning, syncIdle) {
 		s.syncing.at.Store(syncQueued)
@@ -168,10 +176,11 @@ func (s *slot) afterSync(l *commitlog.Log) {
 	}
 }
 
-// dirtyMark reports whether a slot is known to the flusher.
+// dirtyMark is a slot's entry in the dirtyStack. on is set while the flusher knows that the slot's
+// log has unsynced writes.
 type dirtyMark struct {
 	on   atomic.Bool
-	next *slot // in the stack
+	next *slot // the next slot in the stack
 }
 
 // dirtyStack is a lock-free stack of slots with unsynced writes. Appends push to it under their own lock.
@@ -180,7 +189,8 @@ type dirtyStack struct {
 	wake chan struct{}
 }
 
-// markDirty tells the flusher that the slot's log was written to. The first write after a flush pays for it.
+// markDirty tells the flusher that the slot's log was written to. Only the first write after each
+// flush does more than one atomic load.
 func (s *slot) markDirty() {
 	if s.dirty.on.Load() || s.dirty.on.Swap(true) {
 		return
@@ -196,8 +206,9 @@ func (s *slot) markDirty() {
 	notify(st.wake)
 }
 
-// runFlusher bounds the age of unsynced bytes in one directory: half an interval after the first write to a clean log it
-// asks for a sync, which leaves the other half for the sync itself. Clean logs cost nothing.
+// runFlusher limits the age of unsynced bytes in one directory. It requests a sync half a flush
+// interval after the first write to a synced log, which leaves the other half for the sync itself.
+// Logs without unsynced writes cost nothing.
 func (sc *syncScheduler) runFlusher(ctx context.Context) {
 	var due dueHeap
 	timer := time.NewTimer(time.Hour)
@@ -219,7 +230,8 @@ func (sc *syncScheduler) runFlusher(ctx context.Context) {
 	}
 }
 
-// flushRecheck is how often a log with a longer interval is rechecked, because its settings may change.
+// flushRecheck is how often the flusher looks again at a log whose sync is due later than that,
+// because the log's settings may change.
 const flushRecheck = 10 * time.Second
 
 // flushDue queues the syncs that are due and returns the time until the next. If many logs are dirty, it includes those
@@ -248,7 +260,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 		}
 	}
 	if len(*due) == 0 {
-		*due = nil // it may have held every log
+		*due = nil // free the array, which may have grown to hold every log
 	}
 	sc.queue.push(ask...)
 	return wait
@@ -257,8 +269,8 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 // never is a practically infinite duration.
 const never = 100 * 365 * 24 * time.Hour
 
-// flushAfter is how long after the first write a log is synced: half of flush.ms if the topic has it, of
-// karst.flush.interval.ms otherwise.
+// flushAfter returns how long after its first unsynced write a log is synced: half of the topic's
+// flush.ms, or if that is not set, half of karst.flush.interval.ms.
 func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
 	interval := sc.limits.Load().FlushInterval
 	if l, ok := sc.table.get(s.tp); ok {
@@ -274,7 +286,7 @@ func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
 
 type dueSlot struct {
 	slot    *slot
-	since   time.Time // of the first write
+	since   time.Time // time of the first unsynced write
 	checkAt time.Time // next check
 }
 

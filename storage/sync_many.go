@@ -14,8 +14,9 @@ func (dir *directory) sharedSyncThreshold() int {
 	return dir.o.ManyLogs
 }
 
-// minRecoveryRead is what a recovery reads of a log at least, if it has anything above its recovery
-// point. Counting that much records the points of many small logs early.
+// minRecoveryRead is the least that recovery reads of a log that has anything above its recovery
+// point. A shared sync counts at least that many bytes for each log, so that the recovery points of
+// many small logs are written early.
 const minRecoveryRead = 4096
 
 // syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.

@@ -8,8 +8,10 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// openFilesCap leaves half of the descriptors to connections, the metadata log and files that are open for a moment. The
-// runtime has raised the limit already. Mappings count too; vm.max_map_count is 65,530 or more.
+// openFilesCap returns the default limit for the logs' open files. It leaves half of the process's
+// descriptors to connections, the metadata log and files that are open for a moment. The Go runtime
+// has already raised the descriptor limit. Index mappings count as open files, and 10,000 stays
+// well below vm.max_map_count.
 func openFilesCap() int {
 	return int(min(vfs.DescriptorLimit()/2, 10_000))
 }

@@ -10,23 +10,23 @@ import (
 
 // Appended is the result of an append.
 type Appended struct {
-	First, Last int64 // offsets, -1 for none
-	Duplicate   bool  // a retry: nothing was written, and the offsets are those of the first time
+	First, Last int64 // offsets of the batch's first and last record; -1 for none
+	Duplicate   bool  // the batch was a retry and was not written; the offsets are the original's
 	AppendTime  int64 // ms; -1 without log-append time. For a retry, the stored batch's largest timestamp
 	LogStart    int64
-	End         int64 // of the log, after this append
+	End         int64 // the log end offset after this append
 }
 
 // AppendOptions is what an append needs besides its batch.
 type AppendOptions struct {
 	Epoch int32     // the leader epoch of the caller
-	Now   time.Time // of the request
+	Now   time.Time // when the request arrived
 	// Marker says that the batch is the control batch that ends a transaction. A marker for a
 	// finished transaction is accepted, because the coordinator retries it (KAFKA-19999).
 	Marker bool
-	// Guard, unless nil, is the producer's state from before the caller asked the coordinator.
-	// Records are refused if a marker was written since; without one it is still the same
-	// transaction. A marker is refused if a transaction has started or ended since.
+	// Guard, unless nil, is the producer's transaction state from before the caller asked the
+	// coordinator. Records are refused if a marker has been written since, because their
+	// transaction has then ended. A marker is refused if a transaction has started or ended since.
 	Guard *producer.TxnGuard
 }
 
@@ -56,7 +56,8 @@ func (l *Log) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return l.afterAppend(a, err)
 }
 
-// markerOf parses the marker that the caller expects. It refuses any other control batch.
+// markerOf parses b as a transaction marker if the caller expects a marker. If the caller expects
+// data, it refuses a control batch.
 func markerOf(b batch.Batch, expected bool) (m producer.Marker, err error) {
 	if !expected {
 		if b.Control() {
@@ -81,14 +82,16 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	return l.writer.mu.producers.Guard(producerID), nil
 }
 
-// Unwritable returns a *StallError or a *FullError while the log's directory refuses appends. It takes no lock, and the
-// condition clears without an append.
+// Unwritable returns a *StallError or a *FullError while the log's directory refuses appends. It
+// takes no lock. Callers can poll it, because no append is needed to notice that the disk is
+// writable again.
 func (l *Log) Unwritable() error {
 	h := l.dir()
 	return cmp.Or(h.stallError(), h.fullError())
 }
 
-// readyToWrite is Load for writers. It refuses during a stall, before they wait for a lock that a hung write holds.
+// readyToWrite loads the log for a write. While the disk is stalled it returns an error at once, so
+// that the caller does not wait for a lock that a hung write holds.
 func (l *Log) readyToWrite() error {
 	if err := l.dir().stallError(); err != nil {
 		return cmp.Or(l.health.check(), err)

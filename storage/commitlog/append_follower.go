@@ -8,9 +8,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// AppendAsFollower appends batches from the leader of epoch and keeps their offsets and epochs. They must continue the log; gaps
-// from compaction are accepted. An incomplete last batch is ignored. Batches appended before an error stay, and end is
-// always the log end offset.
+// AppendAsFollower appends batches that the leader of the given epoch has sent, and keeps their
+// offsets and epochs. They must continue the log; gaps from compaction are accepted. An incomplete
+// last batch is ignored. Batches appended before an error stay, and end is always the log end
+// offset.
 //
 // Errors: *batch.CorruptError for a damaged batch; *ContinuityError for a late or repeated response; *StaleEpochError if a
 // batch's epoch is below the log's last or above epoch, or SetEpoch has announced a newer one; disk errors as in Append.
@@ -52,7 +53,8 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	return a.End, err
 }
 
-// lastJump is the base offset of the last batch with a gap before it, in a log that ends at end; 0 if there is none.
+// lastJump returns the base offset of the last batch that has a gap before it, if the batches are
+// appended to a log that ends at offset end. It returns 0 if there is no gap.
 func lastJump(end int64, batches []batch.Batch) (base int64) {
 	for _, b := range batches {
 		if b.BaseOffset() > end {
@@ -78,8 +80,9 @@ func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	return b.BaseOffset(), b.BaseOffset() >= 0 && b.BaseOffset() < start && b.LastOffset() >= start
 }
 
-// splitLocked checks every batch before the first is written. It refuses batches of an epoch newer than the followed one:
-// the leader's log may have changed since the follower checked it for divergence.
+// splitLocked splits p into batches and checks all of them before the first is written. follows is
+// the epoch of the leader that the follower follows. Batches of a newer epoch are refused: the
+// leader's log may have changed since the follower checked it for divergence.
 func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	if err := w.health.check(); err != nil {
 		return nil, err
@@ -110,7 +113,9 @@ func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	}
 }
 
-// copyRunLocked writes as many batches as fit into one segment with one system call, and returns their number.
+// copyRunLocked writes the first batches with one system call, as many as fit into the active
+// segment, and returns their number. A control batch is written alone. p holds the same batches as
+// bytes.
 func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
 	if err := w.makeRoomLocked(batches[0], batches[0].BaseOffset(), now); err != nil {
 		return 0, err
@@ -132,8 +137,9 @@ func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (
 	if err != nil {
 		return 0, err
 	}
-	// The new epoch starts after the batches of older ones. A copying leader is asked where those end
-	// as soon as they can be read.
+	// If the current leader epoch has no records yet, move its start behind these batches of older
+	// epochs. That must happen before they can be read, because a leader that copies from another
+	// cluster is then asked where the older epochs end.
 	if e, last := w.epochs.Load(), batches[n-1]; e.current.Epoch > max(e.last, last.LeaderEpoch()) {
 		lead := files.EpochStart{Epoch: e.current.Epoch, Start: last.NextOffset()}
 		w.epochs.Store(&epochList{starts: e.starts, current: lead, last: e.last})

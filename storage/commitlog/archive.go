@@ -13,37 +13,41 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A tiered log deletes segments that an archive has, and keeps its start. The offsets from Start to
-// LocalStart are then still the log's, but their batches are elsewhere. Three files stand in for
-// them, and all are durable before a segment goes:
+// A tiered log deletes local segments that the archive (the object store) has, and keeps its log
+// start offset. The offsets from Start to LocalStart still belong to the log, but only the archive
+// has their batches. This package never talks to the store: the caller says in Config.Archive how
+// far the archive reaches. Recovery cannot read deleted batches, so three files hold what it needs
+// of them. All three are durable before a segment is deleted:
 //
-//   - the mark karst.archived-below-N says that the first segment may begin at N without the start;
+//   - the gap mark karst.archived-below-N lets the first segment begin at N, above the log start;
 //   - karst.archived-epochs has their leader epochs, with a checksum, as no batch can verify them;
-//   - the snapshot at the first segment has their producers and open transactions.
+//   - the producer snapshot at the first segment has their producers and open transactions.
 
-// Archive is what a log knows about its copy in a store. The zero Archive means that there is none.
+// Archive is what a log knows about its copy in the object store. The zero Archive means that there
+// is no such copy.
 type Archive struct {
 	// Exists says that End and LastEpoch are set. Compaction then stops at End, so that the archive
 	// misses no tombstone.
 	Exists    bool
 	End       int64 // one past the last archived offset
-	LastEpoch int32 // of that offset
+	LastEpoch int32 // the leader epoch of the last archived record
 
-	// Tiered replaces retention.bytes and retention.ms by the limits below. They delete only what
-	// the archive has, and leave the start alone.
+	// Tiered replaces retention.bytes and retention.ms by LocalBytes and LocalAge. These limits
+	// delete only segments that the archive has, and do not raise the log start offset.
 	Tiered     bool
 	LocalBytes int64         // local.retention.bytes: -1 for no bound
 	LocalAge   time.Duration // local.retention.ms: negative for no bound
-	// Owned reports whether the store is known to be this cluster's. It must not block. Nil means
-	// no.
+	// Owned reports whether the object store is known to belong to this cluster. Local retention
+	// deletes nothing unless it does. It must not block. Nil means no.
 	Owned func() bool
 
-	// Dropped says that the archive no longer serves this log, so its start is to be its local
-	// start.
+	// Dropped says that the archive no longer serves this log. The next run of retention then
+	// raises the log start offset to LocalStart.
 	Dropped bool
 }
 
-// NotLocalError refuses an offset of the log whose batch only the archive has.
+// NotLocalError refuses to read an offset that belongs to the log, but whose batch only the archive
+// has.
 type NotLocalError struct{ Offset, LocalStart int64 }
 
 func (e *NotLocalError) Error() string {
@@ -55,12 +59,13 @@ func (e *NotLocalError) Error() string {
 func (l *Log) LocalStart() int64 { return l.localStart() }
 
 func (s *state) localStart() int64 {
-	base := s.segments.base.Load() // first: ordinary retention raises the start before it
+	base := s.segments.base.Load() // read before start, because ordinary retention changes start before base
 	return max(base, s.start.Load())
 }
 
-// archivedEnd returns the offset below which local retention may delete; 0 for none. An end alone
-// proves nothing: a diverged replica has other records there, and must find that out first.
+// archivedEnd returns the offset below which local retention may delete segments; 0 for none. The
+// leader epoch at the archive's end must match too: a replica that has diverged has other records
+// at those offsets, and must find that out before it deletes them.
 func (s *state) archivedEnd(a *Archive) int64 {
 	if !a.Exists || s.end.Load() < a.End || s.epochs.Load().at(a.End-1) != a.LastEpoch {
 		return 0
@@ -77,21 +82,22 @@ func EpochAtRest(l *Log, offset int64) int32 {
 	if l.segments.loaded() || offset >= l.End() {
 		return l.EpochAt(offset)
 	}
-	starts, _ := files.ReadEpochFile(l.fs(), l.dir().epochPath()) // without it the epoch is unknown
+	// If the file cannot be read, the epoch is unknown.
+	starts, _ := files.ReadEpochFile(l.fs(), l.dir().epochPath())
 	return files.EpochAt(starts, offset)
 }
 
-// Archived is a log as of the end of its archive.
+// Archived is the state of a log at the end of its archive: offsets, leader epochs and producers.
 type Archived struct {
 	Start, End int64
 	Epochs     []files.EpochStart
 	Producers  []byte // as producer.EncodeSnapshot writes them
 }
 
-// RestartAfter empties a log and continues it at a.End, as if local retention had deleted
-// everything from a.Start on. The epoch is checked as in TruncateTo.
+// RestartAfter empties a log and continues it at a.End, as if local retention had deleted all
+// offsets from a.Start to a.End. The epoch is checked as in TruncateTo.
 //
-// The creation of the new segment is the one step that commits it. A crash before that leaves a
+// The change takes effect on disk when the new segment is created. A crash before that leaves a
 // prefix of the old log, or an empty log at offset 0.
 func RestartAfter(l *Log, epoch int32, a Archived) error {
 	ps, _, ok := producer.DecodeSnapshot(a.Producers, l.config.Load().MaxProducers)
@@ -139,7 +145,8 @@ func (d *partitionDir) archivedEpochsPath() string {
 	return filepath.Join(d.path, files.ArchivedEpochsFile)
 }
 
-// saveArchivedEpochs stores the epochs below base, unless the file has them already.
+// saveArchivedEpochs writes the leader epochs of the offsets below base to karst.archived-epochs,
+// unless that file has them already.
 func (s *state) saveArchivedEpochs(base int64) error {
 	path, start := s.dir().archivedEpochsPath(), s.start.Load()
 	want := s.epochs.Load().truncateEnd(base).truncateStart(start).starts
@@ -150,8 +157,9 @@ func (s *state) saveArchivedEpochs(base int64) error {
 	return files.WriteSealedEpochs(s.fs(), path, want)
 }
 
-// archivedEpochs returns the epochs below the first segment. stored is the content of the epoch
-// file, which serves if their own file is lost.
+// archivedEpochs returns the leader epochs of the offsets below the first segment. If
+// karst.archived-epochs is missing or damaged, it falls back on stored, the content of the ordinary
+// epoch file.
 func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error) {
 	path := r.dir.archivedEpochsPath()
 	starts, err := files.ReadSealedEpochs(r.dir.fs, path)
@@ -162,8 +170,9 @@ func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error)
 	return (&epochList{starts: starts}).truncateEnd(r.segs[0].base), err
 }
 
-// checkArchivedProducers returns damage if a log has archived offsets but no snapshot of them. A
-// transaction that is open there would be forgotten, and its records would pass for committed.
+// checkArchivedProducers reports damage if a log has archived offsets but no producer snapshot at
+// its first segment. A transaction that is still open there would be forgotten, and its records
+// would look committed.
 func (c *completeness) checkArchivedProducers() (*files.CorruptError, error) {
 	if len(c.Bases) == 0 || c.lowestStart(c.Bases[0]) >= c.Bases[0] || c.recordedStart() >= c.Bases[0] {
 		return nil, nil

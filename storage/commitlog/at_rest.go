@@ -48,7 +48,7 @@ func lastBatchIn(fsys vfs.FS, path string, base int64) (EpochEnd, error) {
 			return last, nil
 		}
 		if err != nil {
-			if padding, _ := zeroFrom(f, sc.pos, size); padding { // false after an error
+			if padding, _ := zeroFrom(f, sc.pos, size); padding { // an error counts as no padding
 				return last, nil
 			}
 			return last, err

@@ -10,6 +10,17 @@ import (
 )
 
 // Compactor compacts one log: it keeps the last record of each key.
+//
+// A pass (Run) reads the segments that are not compacted yet into a map from each key to its last
+// offset. Then it rewrites the log from its beginning, one group of segments at a time, and swaps
+// each result in (compaction_swap.go). It never changes a file in place, so appends and reads go on
+// meanwhile. Offsets never change.
+//
+// A pass touches only closed segments that are synced and lie below the last stable offset, so
+// every transaction in them is decided. A tombstone, or a marker whose transaction has no batches
+// left, is not removed at once, because a reader may have seen the earlier records. The first pass
+// stamps a delete horizon into its batch, and a pass after that time removes it. Some batches stay
+// as bare headers; see needsHeader.
 type Compactor struct {
 	*state
 	writer *writer
@@ -17,10 +28,10 @@ type Compactor struct {
 	trash  *Trash
 	log    *Log
 
-	mu        sync.Mutex            // held by a pass or a move
+	mu        sync.Mutex            // held during a compaction pass or a move
 	failure   atomic.Pointer[error] // why the last pass failed
-	keyMapEnd atomic.Int64          // the latest pass may drop records in favour of those below this offset
-	pauses    atomic.Int32          // see Pause
+	keyMapEnd atomic.Int64          // the latest pass drops records whose key recurs below this offset
+	pauses    atomic.Int32          // number of Pause calls that are not resumed yet
 }
 
 // Compactor returns the log's compactor.
@@ -35,8 +46,8 @@ func (cp *Compactor) SetFailure(err error) {
 	cp.failure.Store(&err)
 }
 
-// Pause keeps the log's segments as they are until resume is called, once. It does not wait, and
-// returns false while a pass or a move is under way.
+// Pause keeps compaction from changing the log's segments until the caller calls resume, which it
+// must do once. Pause does not wait: it returns false while a pass or a move is under way.
 func (cp *Compactor) Pause() (resume func(), ok bool) {
 	if !cp.mu.TryLock() {
 		return nil, false
@@ -46,8 +57,9 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 	return func() { cp.pauses.Add(-1) }, true
 }
 
-// Reach returns the offset below which this log may lack tombstones, or records that later ones
-// have replaced. The log must be loaded.
+// Reach returns how far compaction has reached, including a pass that is still running. Below that
+// offset the log may lack tombstones, and records that later records have replaced. The log must be
+// loaded.
 func (cp *Compactor) Reach() int64 {
 	removed, _ := cp.removals.Get()
 	return max(removed, cp.cleaned.Load(), cp.keyMapEnd.Load())
@@ -57,7 +69,7 @@ func (cp *Compactor) Reach() int64 {
 type CompactStats struct {
 	From, To      int64 // the newly compacted offsets; the next pass starts at To
 	Read, Written int64 // bytes, including the scan for keys
-	Before, After int64 // bytes of the segments that were cleaned
+	Before, After int64 // size of the compacted segments before and after the pass
 	Keys          int   // distinct keys in [From, To)
 	Full          bool  // the key map filled up before the end of the log
 }
@@ -65,14 +77,16 @@ type CompactStats struct {
 // CompactOptions are the clock and the limits of one pass.
 type CompactOptions struct {
 	Now        time.Time
-	MaxBytes   int64                                    // of the map of keys
-	LoadFactor float64                                  // how full it may become
+	MaxBytes   int64                                    // memory for the key map
+	LoadFactor float64                                  // how full the key map may become
 	Throttle   func(ctx context.Context, n int64) error // called with the bytes that were read or written; nil for none
-	maxFile    int64                                    // bytes of an output segment; 0 is the format's limit
+	// Maximum size of an output segment; 0 for the format's limit.
+	maxFile int64
 }
 
-// Urgency returns the log's dirty ratio and its need for compaction: 0 for none, the ratio, or 2 if records are overdue.
-// It first rolls an active segment that holds overdue records (KIP-354).
+// Urgency returns the log's need for compaction and its dirty ratio. The need is 0 if no pass is
+// due, 2 if records are older than max.compaction.lag.ms, and otherwise the dirty ratio. Urgency
+// first rolls an active segment that holds such old records (KIP-354).
 func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
@@ -115,8 +129,9 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err != nil || c.dirtyBytes == 0 {
 		return CompactStats{}, err
 	}
-	// The markers that made these segments stable may lie beyond them. If a power cut took one after
-	// its records were removed, this log would no longer show that the transaction needs a marker.
+	// The markers that ended the transactions in these segments may lie in later, unsynced
+	// segments. If a power cut lost a marker after its records were removed, this log would no
+	// longer show that the transaction needs a marker.
 	if err := cp.log.Sync(); err != nil {
 		return CompactStats{}, err
 	}
@@ -150,12 +165,12 @@ var ErrReplaced = errors.New("the log was truncated or deleted meanwhile")
 // cleanable is the range of a log that may be compacted.
 type cleanable struct {
 	segs  []*segment // all segments of the log
-	n     int        // the first n may be compacted
+	n     int        // the first n segments may be compacted
 	dirty int64      // first offset that was not cleaned yet
-	end   int64      // base of segment n: nothing from there on is touched
+	end   int64      // base offset of segs[n]; compaction stops there
 
-	cleanBytes, dirtyBytes int64 // of the first n segments: compacted before, and not yet
-	forced                 bool  // by max.compaction.lag.ms
+	cleanBytes, dirtyBytes int64 // bytes of the first n segments that are compacted already, and that are not
+	forced                 bool  // max.compaction.lag.ms forces a pass
 }
 
 // ratio is the dirty share of the cleanable bytes (min.cleanable.dirty.ratio).
@@ -201,7 +216,8 @@ func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 			c.dirtyBytes += s.size.Load()
 		}
 	}
-	if first := segmentOf(c.segs, c.dirty); first < c.n && c.segs[first].base < c.dirty { // a pass ended inside it
+	// The last pass ended inside this segment.
+	if first := segmentOf(c.segs, c.dirty); first < c.n && c.segs[first].base < c.dirty {
 		c.cleanBytes -= c.segs[first].size.Load()
 		c.dirtyBytes += c.segs[first].size.Load()
 	}

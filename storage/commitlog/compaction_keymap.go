@@ -9,11 +9,12 @@ import (
 // key's SHA-256. A collision would lose records, but is infeasible even for a client that searches for one.
 type keyMap struct {
 	slots    []keySlot
-	capacity int // entries
+	capacity int // maximum number of keys
 	n        int
 }
 
-// keySlot is 24 bytes. next is the offset plus one; 0 is a free slot.
+// keySlot is one entry of a keyMap, in 24 bytes. next is the key's last offset plus one, so that 0
+// marks a free slot.
 type keySlot struct {
 	hash [2]uint64
 	next int64
@@ -24,7 +25,8 @@ const (
 	minKeySlots  = 64
 )
 
-// newKeyMap returns a map for the given number of keys that uses at most maxBytes and fills up to factor.
+// newKeyMap returns a map that is sized for the given number of keys, but uses at most maxBytes.
+// factor is the share of its slots that may be filled.
 func newKeyMap(keys int64, maxBytes int64, factor float64) *keyMap {
 	if factor <= 0 || factor > 1 {
 		factor = 0.9
@@ -57,7 +59,8 @@ func (m *keyMap) putHash(h [2]uint64, offset int64) bool {
 // last is the largest offset at which the key was written, -1 when it is not in the map.
 func (m *keyMap) last(key []byte) int64 { return m.find(hashKey(key)).next - 1 }
 
-// find returns the slot of a hash, or the free one where it would go: there always is one.
+// find returns the slot of a hash, or the free slot where it would go. The map always has a free
+// slot.
 func (m *keyMap) find(h [2]uint64) *keySlot {
 	i := int(h[0] % uint64(len(m.slots)))
 	for {

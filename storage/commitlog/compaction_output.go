@@ -20,18 +20,18 @@ type outputWriter struct {
 	group   []*segment
 	outs    []*outputSegment
 	cur     *outputSegment
-	last    batch.Batch // header of the last batch of the old segments, and
-	lastIn  int64       // the base of the segment it was in
+	last    batch.Batch // header of the last batch that was read from the old segments
+	lastIn  int64       // base offset of the segment that held that batch
 	changed bool
-	done    bool // the files are in use and must not be removed
+	done    bool // the output is swapped in, so its files must not be removed
 }
 
-// outputSegment is one output segment.
+// outputSegment is a segment that compaction is writing, with its index and write buffer.
 type outputSegment struct {
 	segment *segment
 	file    vfs.File // open until the output is in place
 	x       *memIndex
-	size    int64 // buf included
+	size    int64 // bytes so far, including those in buf
 	next    int64 // offset after the last batch
 	buf     []byte
 	aborted []files.TxnEntry
@@ -55,7 +55,8 @@ func (w *outputWriter) begin(base int64) error {
 	return nil
 }
 
-// add takes the next batch of the old segments, from the one at base.
+// add filters the next batch of the old segments and writes what is left of it. base is the base
+// offset of the batch's segment.
 func (w *outputWriter) add(base int64, b batch.Batch) error {
 	w.last, w.lastIn = append(w.last[:0], b[:batch.HeaderSize]...), base
 	left, entry, err := w.p.filterBatch(b)
@@ -66,7 +67,7 @@ func (w *outputWriter) add(base int64, b batch.Batch) error {
 	if len(left) > 0 {
 		err = w.write(left)
 	}
-	if entry != nil { // in the segment that has the marker
+	if entry != nil { // the entry goes into the segment that has the marker
 		w.cur.aborted = append(w.cur.aborted, *entry)
 	}
 	return err
@@ -125,7 +126,7 @@ func (w *outputWriter) finish() error {
 	return nil
 }
 
-// unchanged reports whether there is one old segment, of which everything stays.
+// unchanged reports whether the group is a single segment from which nothing was removed.
 func (w *outputWriter) unchanged() bool { return !w.changed && len(w.group) == 1 }
 
 // modified returns the last modification time of the old segments. Retention uses it for records without a usable
@@ -170,7 +171,8 @@ func (w *outputWriter) size() (n int64) {
 	return n
 }
 
-// discardUnused closes and removes the files unless they are in use. The next Open removes any that remain.
+// discardUnused closes and removes the output files unless they were swapped in. The next Open
+// removes any that remain.
 func (w *outputWriter) discardUnused() {
 	if w.done {
 		return
@@ -183,7 +185,7 @@ func (w *outputWriter) discardUnused() {
 	}
 }
 
-// segmentSuffixes are those of a segment's own files, the log last.
+// segmentSuffixes lists the suffixes of a segment's index files and, last, of its .log file.
 func segmentSuffixes() []string {
 	return []string{files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixLog}
 }

@@ -16,11 +16,11 @@ import (
 // compactionPass is the state of one call of Compactor.Run.
 type compactionPass struct {
 	cp      *Compactor
-	ctx     context.Context // of that call
+	ctx     context.Context // the context of that call
 	o       CompactOptions
 	c       cleanable
 	keys    *keyMap
-	upper   int64 // the map holds all keys of [c.dirty, upper)
+	upper   int64 // the key map holds all keys of the offsets [c.dirty, upper)
 	aborted []files.TxnEntry
 	txns    *txnTracker
 	lastOf  map[int64]producer.LastBatch // by producer id
@@ -29,9 +29,9 @@ type compactionPass struct {
 	epoch   int32                        // leader epoch of the previous batch
 	stats   CompactStats
 
-	// Of the group of segments that is being compacted.
-	keepFrom     int64 // tombstones and markers from here on stay, even if they have expired
-	removedBelow int64 // one past the last one that was dropped; 0 for none
+	// These two fields are set anew for each group of segments.
+	keepFrom     int64 // tombstones and markers from this offset on stay, even if they have expired
+	removedBelow int64 // one past the offset of the last tombstone or marker that was dropped; 0 for none
 }
 
 // lastBatches returns the last batch of each known producer.
@@ -104,7 +104,8 @@ func (p *compactionPass) collectKeys() error {
 
 var errMapFull = errors.New("key map is full")
 
-// addKeys records the keys of a batch. When the map is full, upper is the first offset that is not in it.
+// addKeys puts the keys of a batch into the key map. If the map fills up, it sets p.upper to the
+// first offset that did not fit.
 func (p *compactionPass) addKeys(b batch.Batch) error {
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
@@ -124,8 +125,8 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 	return r.Err()
 }
 
-// batches visits all batches of a segment that reach above from, with their checksums checked. A batch that cannot be
-// unpacked is damage too.
+// batches verifies the checksums of a segment's batches and visits them, beginning with the batch
+// that holds offset from. A batch that cannot be decompressed counts as damage too.
 func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -178,7 +179,8 @@ func (p *compactionPass) countBytes(n int64, counter *int64) error {
 	return p.o.Throttle(p.ctx, n)
 }
 
-// asErrReplaced translates errRetired: the log was truncated or deleted.
+// asErrReplaced turns errRetired into ErrReplaced, the error that callers outside this package
+// know. Other errors pass unchanged.
 func asErrReplaced(err error) error {
 	if errors.Is(err, errRetired) {
 		return ErrReplaced
@@ -186,13 +188,13 @@ func asErrReplaced(err error) error {
 	return err
 }
 
-// groups divides the segments into runs that each become one segment, even if no record is removed (Kafka:
-// Cleaner.groupSegmentsBySize).
+// groups divides the segments into groups that each become one segment. A group fits into a segment
+// even if no record is removed (Kafka: Cleaner.groupSegmentsBySize).
 func (p *compactionPass) groups() [][]*segment {
 	cfg := p.cp.config.Load()
 	segs := p.c.segs
 	n := p.c.n
-	for n > 1 && segs[n-1].base >= p.upper { // beyond the key map
+	for n > 1 && segs[n-1].base >= p.upper { // leave out the segments whose keys did not fit into the key map
 		n--
 	}
 	var out [][]*segment
@@ -263,8 +265,9 @@ func (p *compactionPass) compactGroup(g []*segment) error {
 	return p.cp.swapIn(w, p.o.Now)
 }
 
-// filterBatch decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction
-// index has to keep for it (Kafka: Cleaner.cleanInto).
+// filterBatch decides what is left of a batch: nothing, the batch itself, or a new batch with fewer
+// records. For an abort marker that stays, it also returns the entry for the transaction index
+// (Kafka: Cleaner.cleanInto).
 func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
 	drop, txnEmpty, entry := p.txns.read(b)
 	needed := p.needsHeader(b)
@@ -300,13 +303,15 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	return out, entry, err
 }
 
-// holdsLastDecision reports whether a marker may be the last one of a known producer and carries a
-// decision. A replay learns from it which transaction is open after it (producer.TxnGuard.Ended).
+// holdsLastDecision reports whether a marker may be the last one of a known producer and carries
+// the id of the coordinator's decision. Such a marker stays: when the producer state is rebuilt
+// from the log, it tells which transaction is open after it (producer.TxnGuard.Ended).
 func (p *compactionPass) holdsLastDecision(b batch.Batch) bool {
 	_, known := p.lastOf[b.ProducerID()]
 	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0
 }
 
+// headerOnlyIf returns b without its records if its header is needed, and otherwise nil.
 func headerOnlyIf(needed bool, b batch.Batch) batch.Batch {
 	switch {
 	case !needed:
@@ -317,9 +322,14 @@ func headerOnlyIf(needed bool, b batch.Batch) batch.Batch {
 	return batch.WithoutRecords(b)
 }
 
-// needsHeader reports whether a batch stays even without records: it is its producer's last one, or the last one of the pass,
-// whose offset would be forgotten. So does the first batch of a leader epoch: a replica that copies this log learns from it
-// where the epoch before has ended, and would otherwise accept a follower's uncommitted records of that epoch.
+// needsHeader reports whether a batch's header must stay even if all its records are removed. That
+// is so for:
+//
+//   - the last batch of a producer, which holds its sequence and epoch;
+//   - the last batch of the pass, whose offset would otherwise be forgotten;
+//   - the first batch of a leader epoch. A replica that copies this log learns from it where the
+//     previous epoch ended, and would otherwise accept a follower's uncommitted records of that
+//     epoch.
 func (p *compactionPass) needsHeader(b batch.Batch) bool {
 	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch {
 		return true
@@ -359,8 +369,9 @@ func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstone
 	return keep, tombstones, r.Err()
 }
 
-// keeps reports whether a record below upper stays: the last of its key does, a tombstone only until it expires. Records
-// without a key predate the compact policy and are removed.
+// keeps reports whether a record below p.upper stays. The last record of each key stays, but a
+// tombstone only until it expires. Records without a key predate the compact policy and are
+// removed.
 func (p *compactionPass) keeps(rec *batch.Record, expired bool) bool {
 	if rec.Key == nil || rec.Offset < p.keys.last(rec.Key) {
 		return false

@@ -12,17 +12,21 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// How compaction puts its output in the place of the segments it was made from, so that a crash at any moment leaves
-// either the one or the other (Kafka: UnifiedLog.replaceSegments, with the steps that KAFKA-6264 and KAFKA-12520 taught):
+// The swap puts compaction's output in place of the segments that it was made from. One rename
+// cannot replace several files, so the swap has four steps, and a crash at any moment leaves either
+// the old segments or the output (Kafka: UnifiedLog.replaceSegments, KAFKA-6264, KAFKA-12520). The
+// directory is synced after each step.
 //
-//  1. the output is written to files ending in .cleaned and synced, and the directory too;
-//  2. they are renamed to .swap, .log files last, of several the one with the lowest base last; the directory is synced.
-//     From here on the output counts: before, a .log.cleaned is still there, and recovery removes all of it;
-//  3. the old segments' files are renamed to .deleted; the directory is synced;
-//  4. the .swap files get their names; the directory is synced.
+//   - Step 1: the output is written to files that end in .cleaned, and they are synced.
+//   - Step 2: they are renamed to .swap. The very last rename is that of the .log file with the
+//     lowest base offset, and it commits the swap.
+//   - Step 3: the old segments' files are renamed to .deleted.
+//   - Step 4: the .swap files get their final names.
 //
-// Recovery finds .log.swap files without .log.cleaned ones, and finishes: whatever begins inside their range is old. The
-// output reaches into the last of the old segments, so that its range covers them.
+// If recovery finds a .log.cleaned file, the swap was not committed, and it removes all output. If
+// it finds only .log.swap files, it completes the swap, and removes every segment that begins
+// inside their range of offsets. The output always reaches into the last old segment, so that this
+// range covers them all.
 
 // swapIn replaces the old segments of a group by w's output.
 func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
@@ -59,7 +63,8 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	return nil
 }
 
-// renameToSwap is step 2. If it fails, it removes all .swap files and the old segments stay.
+// renameToSwap does step 2 of the swap. If it fails, it removes all .swap files and the old
+// segments stay.
 func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	err := cp.dir().renameAll(outs, files.SuffixCleaned, files.SuffixSwap)
 	if err == nil {
@@ -69,7 +74,7 @@ func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 		return nil
 	}
 	var undo error
-	for _, o := range outs { // the lowest first: without it nothing counts
+	for _, o := range outs { // lowest base first: without that file, recovery does not complete the swap
 		for _, suffix := range []string{files.SuffixLog, files.SuffixIndex, files.SuffixTime, files.SuffixTxn} {
 			if rerr := cp.fs().Remove(o.segment.stem + suffix + files.SuffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 				undo = errors.Join(undo, rerr)
@@ -97,8 +102,8 @@ func (d *partitionDir) renameAll(outs []*outputSegment, from, to string) error {
 	return nil
 }
 
-// publishOutput makes readers see the output. Its files do not have their names yet: the log file is held open, and its
-// indexes are in memory.
+// publishOutput makes readers see the output. Its files do not have their final names yet, so the
+// .log file is held open and the indexes stay in memory.
 func (cp *Compactor) publishOutput(w *outputWriter) {
 	after := int64(0)
 	fresh := make([]*segment, len(w.outs))
@@ -107,12 +112,12 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 		s.mem.Store(o.x)
 		s.swapAborted.Store(&o.aborted)
 		s.file.adopt(o.file)
-		_, _ = s.file.acquire() // keeps it open until it has its name; nobody else can have retired it
+		_, _ = s.file.acquire() // keeps the file open until it has its final name; this cannot fail yet
 		fresh[i], after = s, after+o.size
 	}
 	cp.writer.mu.Lock()
 	segs := cp.segments.all()
-	at := indexOfRun(segs, w.group) // still there: removing segments needs state.syncing
+	at := indexOfRun(segs, w.group) // the group is still there, because we hold state.syncing
 	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
 	if w.p.removedBelow > 0 {
 		cp.removals.change(func() { cp.segments.replace(list) })
@@ -128,12 +133,12 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	cp.reader.hints.forget()
 }
 
-// finishReplace does steps 3 and 4.
+// finishReplace does steps 3 and 4 of the swap.
 func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 	due := now.Add(cp.config.Load().FileDeleteDelay)
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
-		if i > 0 { // a replay may still begin at the first one
+		if i > 0 { // the first segment keeps its producer snapshot, because the output has the same base
 			suffixes = append(suffixes, files.SuffixSnapshot)
 		}
 		for _, suffix := range suffixes {
@@ -160,8 +165,8 @@ func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 	return cp.dir().sync()
 }
 
-// finishSwap completes a compaction that was interrupted in step 3 or 4, and undoes one that was interrupted before. It
-// returns the directory as it is then.
+// finishSwap completes a swap that a crash interrupted in step 3 or 4, and undoes a swap that was
+// interrupted earlier. It returns the directory's entries afterwards.
 func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) {
 	swaps, undo := swapsIn(entries)
 	if len(swaps) == 0 {
@@ -194,8 +199,8 @@ func swapsIn(entries []fs.DirEntry) (swaps []string, undo bool) {
 	return swaps, undo || !whole
 }
 
-// undoSwap removes .swap files. Those of .log files go first, and before any .cleaned file does: what is left must not
-// look whole after another crash.
+// undoSwap removes the .swap files, the .log.swap files first. It must run before any .cleaned file
+// is removed: otherwise the rest could look like a committed swap after another crash.
 func (d *partitionDir) undoSwap(_ []fs.DirEntry, swaps []string) error {
 	slices.SortStableFunc(swaps, func(a, b string) int { return isLogSwap(b) - isLogSwap(a) })
 	for _, name := range swaps {
@@ -239,7 +244,7 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 		var err error
 		if bases[base] {
 			err = d.fs.Rename(from, strings.TrimSuffix(from, files.SuffixSwap))
-		} else { // an index of a segment that is renamed already; it will be rebuilt
+		} else { // an index whose .log file was renamed before the crash; it will be rebuilt
 			err = d.fs.Remove(from)
 		}
 		if err != nil {

@@ -12,14 +12,14 @@ import (
 // txnTracker follows a log's transactions to find aborted records and obsolete markers (Kafka:
 // CleanedTransactionMetadata). All are decided, because compaction stops at the last stable offset.
 type txnTracker struct {
-	aborted   []files.TxnEntry       // by first offset: those that did not begin yet
+	aborted   []files.TxnEntry       // aborted transactions that begin later in the log, by first offset
 	open      map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
 	committed map[int64]bool         // producers with committed records since their last marker
 }
 
 type abortedSeen struct {
 	entry   files.TxnEntry
-	batches bool // there are batches of it, emptied ones too
+	batches bool // a batch of the transaction was seen, even an emptied one
 }
 
 func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
@@ -28,11 +28,12 @@ func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
 	return &txnTracker{aborted: all, open: map[int64]*abortedSeen{}, committed: map[int64]bool{}}
 }
 
-// read processes the next batch. gone means that its records were aborted. idle means that it is a marker whose
-// transaction has no batches left. entry is the transaction index entry to keep for an abort marker.
+// read processes the next batch. aborted means that the batch belongs to an aborted transaction.
+// txnEmpty means that it is a marker whose transaction has no batches left. entry is the
+// transaction index entry to keep for an abort marker.
 func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.TxnEntry) {
 	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
-		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
+		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // skip transactions that ended earlier
 			t.open[e.ProducerID] = &abortedSeen{entry: e}
 		}
 		t.aborted = t.aborted[1:]
@@ -56,7 +57,7 @@ func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.T
 func (t *txnTracker) marker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
 	if !ok || m.ProducerID == producer.ForgetID && t.open[m.ProducerID] == nil {
-		return false, nil // it stays: it is of another kind, or a replay needs it to forget producers
+		return false, nil // keep it: it ends no transaction, or it is the marker of producer.ForgetID
 	}
 	if m.Commit {
 		txnEmpty = !t.committed[m.ProducerID]

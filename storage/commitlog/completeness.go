@@ -10,15 +10,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// layout is what the names and sizes of a partition's files say.
+// layout is what the listing of a partition's directory shows, without opening a file.
 type layout struct {
-	Bases        []int64       // of the .log files, ascending
-	orphans      []int64       // bases of indexes without a .log file, ascending
-	Size         int64         // of all .log files
-	infos        []fs.FileInfo // of each of them
-	hasEpochFile bool          // there is an epoch file: the log has held records
-	disputed     bool          // see disputedFile
-	repaired     bool          // Repair has replaced a file
+	Bases        []int64       // base offsets of the .log files, ascending
+	orphans      []int64       // base offsets of index files without a .log file, ascending
+	Size         int64         // bytes of all .log files
+	infos        []fs.FileInfo // one for each of Bases
+	hasEpochFile bool          // there is an epoch file, so the log has held records
+	disputed     bool          // disputedFile exists
+	repaired     bool          // a repair has replaced a segment and left a .damaged file
 }
 
 func readLayout(entries []fs.DirEntry) (layout, error) {
@@ -48,7 +48,7 @@ func readLayout(entries []fs.DirEntry) (layout, error) {
 	return y, nil
 }
 
-// orphanIn returns the first orphan in [from, to).
+// orphanIn returns the first base offset in [from, to) that has an index file but no .log file.
 func (y *layout) orphanIn(from, to int64) (base int64, ok bool) {
 	if i, _ := slices.BinarySearch(y.orphans, from); i < len(y.orphans) && y.orphans[i] < to {
 		return y.orphans[i], true
@@ -56,8 +56,14 @@ func (y *layout) orphanIn(from, to int64) (base int64, ok bool) {
 	return 0, false
 }
 
-// completeness compares a log's files with what is recorded about them. Its checks do no I/O and return nil or the
-// damage. Open, Verify and Repair share them.
+// completeness finds records that are missing from a log. Checksums cannot: a log that has lost a
+// whole segment, or the end of a file, has only valid batches. A replica that served such a log as
+// complete could make the others truncate theirs.
+//
+// So the checks compare the files with what was recorded about them: the checkpoints, the marker of
+// a clean shutdown, the gap marks, and index files whose segment is gone. Each check returns nil or
+// the damage, and changes nothing. Open and the offline Survey share the checks, so that they agree
+// on what is damage.
 type completeness struct {
 	layout
 	o    *Options
@@ -72,7 +78,7 @@ func (c *completeness) missing(from, to int64) *files.CorruptError {
 	return &files.CorruptError{Path: c.path(from), Reason: fmt.Sprintf("segment is missing: offsets %d to %d are in no file", from, to-1)}
 }
 
-// requiredStart is the offset from which the log must have its records.
+// requiredStart returns the offset from which the local segments must have the log's records.
 func (c *completeness) requiredStart() int64 {
 	start := c.recordedStart()
 	if c.o.CleanEnd == nil {
@@ -81,7 +87,7 @@ func (c *completeness) requiredStart() int64 {
 	return max(start, c.gaps.archived.get())
 }
 
-// recordedStart is the log start according to the log directory.
+// recordedStart returns the log start offset from the clean shutdown marker or the checkpoint.
 func (c *completeness) recordedStart() int64 {
 	if c.o.CleanEnd != nil {
 		return c.o.CleanEnd.Start
@@ -89,7 +95,8 @@ func (c *completeness) recordedStart() int64 {
 	return c.o.LogStart
 }
 
-// lowestStart is the lowest start that a log can have whose first segment begins at first.
+// lowestStart returns the lowest possible log start offset, if the first segment begins at offset
+// first. Only a tiered log can start below its first segment.
 func (c *completeness) lowestStart(first int64) int64 {
 	if c.gaps.archived.get() < first {
 		return first
@@ -97,8 +104,9 @@ func (c *completeness) lowestStart(first int64) int64 {
 	return min(first, c.gaps.deleted.get())
 }
 
-// recordedEnd is the offset that the log had reached, and the record that says so. A power cut may take records below
-// the high watermark, which need not be synced.
+// recordedEnd returns the offset that the log is known to have reached, and for messages the name
+// of that offset. The high watermark counts only if there was no power cut, because the records
+// below it need not be synced.
 func (c *completeness) recordedEnd() (int64, string) {
 	switch o := c.o; {
 	case o.CleanEnd != nil:
@@ -109,19 +117,22 @@ func (c *completeness) recordedEnd() (int64, string) {
 	return c.o.RecoveryPoint, "recovery point"
 }
 
-// offsetsGuaranteed reports whether the recorded offsets are guarantees and not only hints.
+// offsetsGuaranteed reports whether the log must match the recorded offsets. Otherwise they are
+// only hints.
 func (c *completeness) offsetsGuaranteed() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completeness) checkStart() *files.CorruptError {
-	archived := c.gaps.archived.get() > max(c.recordedStart(), c.gaps.deleted.get()) // no other program did that
+	// Only Karst writes this mark.
+	archived := c.gaps.archived.get() > max(c.recordedStart(), c.gaps.deleted.get())
 	if start := c.requiredStart(); (c.offsetsGuaranteed() || archived) && len(c.Bases) > 0 && c.Bases[0] > start {
 		return c.missing(start, c.Bases[0])
 	}
 	return nil
 }
 
-// checkBoundary compares the end of the segment at base with the base of the next one. mayHaveGaps says that a program
-// that leaves no marks may have compacted the log.
+// checkBoundary compares t, the end of the segment at base, with next, the base offset of the
+// following segment. mayHaveGaps says that a program that writes no gap marks, such as Kafka, may
+// have compacted the log.
 func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
 	if t.next > next {
 		return &files.CorruptError{Path: c.path(next), Reason: "segment overlaps the previous one", Want: t.next, Got: next}
@@ -143,15 +154,17 @@ func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
 	if want, record := c.recordedEnd(); t.next < want && c.offsetsGuaranteed() {
 		return &files.CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
 	}
-	// A truncation removes the indexes first. Only a power cut can reorder that.
+	// A truncation removes a segment's index files before its .log file. So without a power cut,
+	// which can reorder the removals, an index file beyond the end proves that a segment was lost.
 	if orphan, ok := c.orphanIn(t.next, noLimit); ok && c.o.Tracked && c.o.SameBoot && !c.o.Clean {
 		return &files.CorruptError{Path: c.path(orphan), Reason: "segment is missing, though its index is there"}
 	}
 	return nil
 }
 
-// checkSize finds what no offset shows after a clean shutdown: a loss in the compacted part of a log. The repair of earlier
-// versions shrank files without removing the marker of the stop.
+// checkSize compares the log's size with its size at the last clean shutdown. That finds a loss in
+// the compacted part of a log, where gaps in the offsets prove nothing. A log that an earlier
+// version has repaired is exempt: that repair shrank files and left the shutdown marker.
 func (c *completeness) checkSize() *files.CorruptError {
 	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
 		return &files.CorruptError{
@@ -162,7 +175,8 @@ func (c *completeness) checkSize() *files.CorruptError {
 	return nil
 }
 
-// findEnd finds the end of a closed segment, from its last index entry if that leads to offset want. It loads nothing.
+// findEnd finds the end of a closed segment without loading its index. It scans from the last index
+// entry, and scans the whole file only if that does not end at offset want.
 func (s *segment) findEnd(want int64) (tail, error) {
 	f, err := s.dir.fs.OpenFile(s.path, os.O_RDONLY, 0)
 	if err != nil {
@@ -176,7 +190,8 @@ func (s *segment) findEnd(want int64) (tail, error) {
 		}
 	}
 	t, err := s.extend(newMemIndex(), f, 0, s.base, size)
-	if files.IsCorrupt(err) && t.next == want { // all records are there; unused space follows
+	// All records are there, and the rest of the file is unused space.
+	if files.IsCorrupt(err) && t.next == want {
 		err = nil
 	}
 	return t, err

@@ -33,7 +33,8 @@ type Config struct {
 	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
 	MaxProducers       int           // most producers remembered per log; beyond it the longest idle are forgotten
 
-	// These two come from the partition's copy state, not from the topic.
+	// Hold and KeepProducersBelow are no topic settings. They come from the state of a partition
+	// that copies its records from another cluster or from a backup.
 	Hold               bool  // neither retention nor compaction removes anything
 	KeepProducersBelow int64 // producers with a lower id do not expire
 
@@ -57,7 +58,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// withDefaults puts defaults where a zero would make no sense.
+// withDefaults returns c with defaults in place of the values that would make no sense.
 func (c Config) withDefaults() Config {
 	if c.SegmentBytes <= 0 {
 		c.SegmentBytes = defaultSegmentBytes
@@ -91,7 +92,7 @@ type Ends struct {
 	Start, End    int64
 	HighWatermark int64
 	Stable        int64 // first offset of the oldest open or unreplicated transaction, -1 when there is none
-	Epoch         int32 // of the last batch, -1 for none
+	Epoch         int32 // leader epoch of the last batch, -1 for none
 	Size          int64 // bytes of all segments
 }
 
@@ -107,32 +108,36 @@ type Options struct {
 
 	// From the directory's checkpoints; 0 when they are missing or damaged.
 	RecoveryPoint, LogStart, HighWatermark int64
-	Cleaned                                int64 // compaction has seen everything below
+	Cleaned                                int64 // compaction has processed all offsets below this one
 
 	Clean    bool  // the last stop was clean: nothing is scanned
-	CleanEnd *Ends // with Clean: nothing is even opened until the log is used
+	CleanEnd *Ends // the log's offsets at a clean stop; no file is then opened until the log is used
 
 	// SameBoot says that there was no power cut and no failed sync since the log was last opened. All that was written
 	// must then be there, and recovery may remove only an incomplete last batch.
 	SameBoot bool
-	// Tracked says that the last program to write the log kept its gap marks and lowered the checkpoints before each
-	// truncation. A gap, or an end below the checkpoints, is then damage. Kafka and earlier versions do neither.
+	// Tracked says that the last program to write the log recorded each intended gap (gaps.go), and
+	// lowered the checkpoints before each truncation. Any other gap, or an end below the
+	// checkpoints, is then damage. Kafka and earlier versions of Karst do neither.
 	Tracked bool
 
 	// Durable says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
 	// own changes.
 	Durable bool
-	// SyncFollows weakens Durable: that sync comes after Open, and before the log is used. It needs
-	// SameBoot. Open then recovers only a log that has little and nothing torn above its recovery
-	// point. After an error, open the log again once the sync is done.
+	// SyncFollows weakens Durable: the caller syncs the file system only after Open, but before it
+	// uses the log. It needs SameBoot. Open then fails unless the log has only a few bytes above
+	// its recovery point, and none of them are torn. After an error, open the log again once the
+	// sync is done.
 	SyncFollows bool
 	// Empty says that Dir was just made, and that the caller syncs the whole file system before it
 	// uses the log. Open then reads nothing and syncs nothing.
 	Empty bool
 
-	Configs *ConfigPool                       // shared by the logs of a process; may be nil
-	Cache   *FileCache                        // cap on open files and maps, shared by the logs of a process; nil for one of its own
-	Steps   *SyncSteps                        // shared by the logs of a directory; nil for syncs at one go
+	Configs *ConfigPool // shared by the logs of a process; may be nil
+	// Limits the open files of a process's logs; nil gives this log its own cache.
+	Cache *FileCache
+	// Shared by the logs of a directory; with nil, large syncs are not split.
+	Steps   *SyncSteps
 	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now
@@ -143,8 +148,8 @@ type Options struct {
 	// BeforeTruncate is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
 	// watermark must not lie above it when BeforeTruncate returns; an error keeps the log as it is.
 	BeforeTruncate func(l *Log, to int64) error
-	// BeforeLongRecovery is called before a log that is not small is recovered from a crash. It may
-	// wait.
+	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
+	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()
 	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
 	// recovery removes these signs; an error fails Open.
@@ -154,6 +159,7 @@ type Options struct {
 	OnTrimmed func(l *Log)
 	// OnDamaged is called, without locks, when a read finds damaged batches.
 	OnDamaged func(l *Log, d Damage)
-	// Offline is called, without locks, once, with the first I/O error that makes the directory untrusted.
+	// Offline is called once, without locks, with the first I/O error after which the directory
+	// cannot be trusted.
 	Offline func(error)
 }

@@ -17,9 +17,10 @@ func (e *CopyEpochError) Error() string {
 // AppendCopied is AppendAsFollower for a leader that copies from another cluster, in its own leader
 // epoch. It also returns the number of records and of bytes in p's whole batches.
 //
-// Copied epochs must be below the leader's, because a batch of that epoch passes for one that this
-// leader wrote. A batch without an epoch is stamped, in p, with the one before it or 0. Otherwise
-// followers would truncate to their high watermark at each election, and lose committed records.
+// The copied epochs must be below the leader's own, because a batch with that epoch would look as
+// if this leader had written it. A batch without an epoch is stamped, in p, with the epoch of the
+// batch before it, or 0. Otherwise followers would truncate to their high watermark at each
+// election, and lose committed records.
 //
 // Errors: *CopyEpochError, before anything is written; those of AppendAsFollower.
 func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error) {
@@ -28,7 +29,8 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 	}
 	last, end := max(l.LastEpoch(), 0), l.End()
 	for b, rest, err := batch.Next(p); err == nil; b, rest, err = batch.Next(rest) {
-		if b.BaseOffset() < end { // a follower would restart an empty log there, but its leader must not
+		// AppendAsFollower might restart an empty log here, which a leader must not do.
+		if b.BaseOffset() < end {
 			return 0, 0, &ContinuityError{End: end, Got: b.BaseOffset()}
 		}
 		if b.LeaderEpoch() < 0 {
@@ -41,7 +43,8 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 		return 0, 0, &CopyEpochError{Copied: last, Own: epoch}
 	}
 	l.writer.mu.Lock()
-	err = l.health.writeFailed(l.removals.lowerTo(l.End())) // as in admitLocked
+	// A leader's removal offset must not exceed its end; see admitLocked.
+	err = l.health.writeFailed(l.removals.lowerTo(l.End()))
 	l.writer.mu.Unlock()
 	if err != nil {
 		l.health.report()
@@ -51,18 +54,19 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 	return records, bytes, err
 }
 
-// Rewind carries out metadata.Rewind, once: it truncates the log at to, unless that was done for
-// this epoch. A log that has missed the previous rewind too is emptied. So is one whose compaction
-// has dropped records in favour of those that go. SetEpoch must have announced current.
+// Rewind carries out a metadata.Rewind: it truncates the log at r.To, at most once for each
+// r.Epoch. It empties the log instead if the log has also missed the previous rewind, or if
+// compaction has dropped records in favour of records above r.To. The caller must have passed
+// current to SetEpoch.
 //
 // It returns where the log ended before, or -1 if it has dropped nothing.
 func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	mark := &l.gaps.rewound
-	if mark.get() >= int64(r.Epoch) || l.LastEpoch() >= r.Epoch { // the second: it was written since
+	if mark.get() >= int64(r.Epoch) || l.LastEpoch() >= r.Epoch { // done already, or the log has newer records
 		return -1, nil
 	}
 	if _, err := l.fs().Stat(mark.path(l.path(), int64(r.Epoch))); err == nil {
-		return -1, nil // an idle log stays unloaded
+		return -1, nil // the mark's file shows that it was done, so an idle log need not be loaded
 	}
 	if err := l.readyToWrite(); err != nil || mark.get() >= int64(r.Epoch) {
 		return -1, err
@@ -82,7 +86,7 @@ func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 		before = -1
 	}
 	defer l.health.report()
-	l.writer.mu.Lock() // excludes the end of a move
+	l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
 	defer l.writer.mu.Unlock()
 	return before, l.health.writeFailed(mark.raise(l.fs(), l.path(), int64(r.Epoch)))
 }

@@ -13,4 +13,6 @@
 //	open.go, recovery*.go           opening after a clean shutdown or a crash
 //	segment*.go, filecache.go       segments, their indexes and their descriptors
 //	scrub.go, survey.go             searches for damage, online and offline
+//
+// Start with Log. Each mechanism is explained at its main type or at the top of its file.
 package commitlog

@@ -9,10 +9,17 @@ import (
 )
 
 // epochList is the immutable history of a log's leader epochs (KIP-101).
+//
+// A follower uses it to find where its log diverges from the leader's; see Log.EndOf. Epochs and
+// their start offsets both ascend. A change makes a new list, so readers need no lock. The epoch
+// file is only a cache of what the batch headers say. An append does not write it; the next sync
+// does, before the recovery point moves. Recovery verifies the file against the batches, and
+// rebuilds it if they disagree.
 type epochList struct {
-	starts  []files.EpochStart // epochs with records, ascending
-	current files.EpochStart   // the current epoch and its start, -1 for none; it may have no records yet
-	last    int32              // of the last batch, -1 for none; known without starts after a clean shutdown
+	starts []files.EpochStart // epochs with records, ascending
+	// The current leader epoch (-1 for none) and its start; it may have no records yet.
+	current files.EpochStart
+	last    int32 // epoch of the last batch, -1 for none; known even before the log is loaded
 }
 
 // EpochEnd says where a leader epoch ends in a log.
@@ -24,7 +31,8 @@ type EpochEnd struct {
 // newest is the newest epoch that is known, with data or without.
 func (e *epochList) newest() int32 { return max(e.last, e.current.Epoch) }
 
-// with returns the list after a batch of epoch at offset. A batch without an epoch (-1) leaves it as it is.
+// with returns the list as it is after a batch of the given epoch was appended at offset. A batch
+// without an epoch (-1) changes nothing.
 func (e *epochList) with(epoch int32, offset int64) *epochList {
 	if epoch <= e.last {
 		return e
@@ -44,7 +52,8 @@ func (e *epochList) truncateEnd(end int64) *epochList {
 	return c
 }
 
-// truncateStart drops the epochs that end at or before start; the first one that stays begins there.
+// truncateStart drops the epochs that end at or before start, and moves the beginning of the first
+// remaining epoch up to start.
 func (e *epochList) truncateStart(start int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start > start })
 	if n == 0 || n == 1 && e.starts[0].Start == start {
@@ -116,7 +125,7 @@ func (l *Log) SetEpoch(epoch int32) error {
 			break
 		}
 	}
-	if l.writer.mu.TryLock() { // otherwise the next holder of the lock does it
+	if l.writer.mu.TryLock() { // if the lock is busy, the next write starts the epoch
 		l.writer.startEpochLocked()
 		l.writer.mu.Unlock()
 	}
@@ -125,8 +134,8 @@ func (l *Log) SetEpoch(epoch int32) error {
 
 func (d *partitionDir) epochPath() string { return filepath.Join(d.path, files.EpochFile) }
 
-// writeEpochs updates the epoch file. It must run before the recovery point moves, because recovery reads no epochs below
-// that point. The caller holds syncing.
+// writeEpochs updates the epoch file. It must run before the recovery point moves, because recovery
+// takes the epochs below that point from the file. The caller holds state.syncing.
 func (w *writer) writeEpochs() error {
 	w.mu.Lock()
 	dirty := w.mu.epochsDirty
@@ -144,8 +153,8 @@ func (w *writer) writeEpochs() error {
 	return err
 }
 
-// epochsMatch verifies the epoch file against the batches. It has no checksum, and a wrong digit would cause a wrong
-// truncation.
+// epochsMatch verifies es, the content of the epoch file, against the batches. The file has no
+// checksum, and a wrong digit would cause a wrong truncation.
 func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch int32) (bool, error) {
 	if len(es) == 0 {
 		return lastEpoch < 0, nil

@@ -11,9 +11,11 @@ import (
 // higher than any that the cluster had assigned. Loading the log removes it.
 const disputedFile = "karst.disputed-epoch"
 
-// DisputeEpoch reports the last batch as damaged because its leader epoch lies above newest, the partition's current one.
-// No checksum covers that field, so only the caller can know. DisputeEpoch leaves a note for Verify and Repair, and
-// returns a *CorruptError with file and position, or the error that kept it from reading the log.
+// DisputeEpoch reports the last batch as damaged because its leader epoch lies above newest, the
+// partition's current epoch. No checksum covers that field, so only the caller can notice.
+// DisputeEpoch creates disputedFile, so that the offline verification and repair see the damage
+// too. It returns a *CorruptError with file and position, or the error that kept it from reading
+// the log.
 func (l *Log) DisputeEpoch(newest int32) error {
 	if err := l.Load(); err != nil {
 		return err
@@ -23,7 +25,8 @@ func (l *Log) DisputeEpoch(newest int32) error {
 	if err != nil {
 		return err
 	}
-	// If the batch before is ahead too, the metadata is older than the log, and a repair would not help.
+	// If the previous batch's epoch is too high as well, then the metadata is older than the log,
+	// and a repair would not help.
 	if last.epoch > newest && (last.base <= l.LocalStart() || l.epochs.Load().at(last.base-1) <= newest) {
 		err = files.WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}

@@ -7,17 +7,21 @@ import (
 	"sync/atomic"
 )
 
-// FileCache limits the open files and mappings of all logs in a process. It closes idle ones by the clock algorithm and
-// reopens them on demand, so that ten thousand partitions run with a thousand descriptors. It exceeds the limit while all
-// entries are in use.
+// FileCache limits the open segment files and index mappings of all logs in a process, so that ten
+// thousand partitions run with a thousand descriptors. It opens a file when it is needed, and
+// closes idle files by the clock algorithm.
+//
+// A file that is in use is never closed. If all are in use, the cache exceeds its limit and makes
+// nobody wait. It closes files without unsynced writes first. Any other file is synced before it is
+// closed, because a write-back error would be lost with the descriptor.
 type FileCache struct {
-	Evictions Evictions // of the files' pages from the page cache
+	Evictions Evictions // switches and counts evictions from the kernel's page cache
 
 	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
 	max   int
-	used  atomic.Int64 // entries in use, which cannot be closed
-	maps  mappings     // of segments; they have a limit of their own
+	used  atomic.Int64 // number of entries that are in use and cannot be closed
+	maps  mappings     // mappings of .log files, which have a limit of their own
 	paths pathStore
 	mu    struct {
 		sync.Mutex
@@ -39,21 +43,24 @@ func (c *FileCache) Open() int {
 	return len(c.mu.ring)
 }
 
-// nearLimit reports whether so many are in use that a reader should leave the rest for writing and syncing.
+// nearLimit reports whether three quarters of the allowed files are in use. Readers should then
+// leave the rest for writes and syncs.
 func (c *FileCache) nearLimit() bool { return c.used.Load() >= int64(c.max-c.max/4) }
 
 // evictable is what the cache needs to know of a resource, whatever its type.
 type evictable interface {
-	canEvict(dirtyToo bool) bool // idle since the clock hand last passed; clears the mark
-	evict() bool                 // closes it unless somebody uses it
-	setSlot(int)                 // where it stands in the ring; -1 when it does not. Called under the cache's lock
+	// Reports whether it was idle since the clock hand last passed, and clears its touched bit.
+	canEvict(dirtyToo bool) bool
+	evict() bool // closes the resource unless it is in use
+	setSlot(int) // sets its index in the ring, or -1; called under the cache's lock
 	slot() int
 }
 
-// makeRoom reserves a place until add or cancel, and closes idle resources until the cache is within its limit.
+// makeRoom reserves a slot for a later add or cancel, and closes idle resources until the cache is
+// within its limit.
 func (c *FileCache) makeRoom() {
 	c.reserve()
-	var busy []evictable // acquired since they were chosen
+	var busy []evictable // victims that somebody acquired before they could be closed
 	for len(busy) < 16 {
 		v := c.victim()
 		if v == nil {
@@ -69,15 +76,15 @@ func (c *FileCache) makeRoom() {
 	}
 }
 
-// reserve reserves a place for a later add.
+// reserve counts a slot as taken, for a later add.
 func (c *FileCache) reserve() {
 	c.mu.Lock()
 	c.mu.pending++
 	c.mu.Unlock()
 }
 
-// victim takes the first cold resource out of the ring, a clean one if there is any. nil when there is room or nothing to
-// take.
+// victim takes an idle resource out of the ring, if possible one without unsynced writes. It
+// returns nil if the cache has room or no resource is idle.
 func (c *FileCache) victim() evictable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,7 +125,7 @@ func (c *FileCache) closeOneIdle() bool {
 	return true
 }
 
-// add puts v into a reserved place.
+// add puts v into a slot that was reserved before.
 func (c *FileCache) add(v evictable) {
 	c.mu.Lock()
 	c.mu.pending--
@@ -127,7 +134,7 @@ func (c *FileCache) add(v evictable) {
 	c.mu.Unlock()
 }
 
-// cancel releases a reserved place.
+// cancel releases a reserved slot.
 func (c *FileCache) cancel() {
 	c.mu.Lock()
 	c.mu.pending--
@@ -152,8 +159,8 @@ func (c *FileCache) dropLocked(v evictable) {
 	v.setSlot(-1)
 }
 
-// errRetired says that a resource's segment was truncated or deleted. The caller retries with the current list of
-// segments.
+// errRetired says that a segment is no longer part of the log: it was truncated, compacted, moved
+// or deleted. The caller retries with the current list of segments.
 var errRetired = errors.New("segment was replaced")
 
 // retiredBit is set in resource.state once it may not be acquired any more.
@@ -163,14 +170,15 @@ const retiredBit = 1 << 62
 type resource[T io.Closer] struct {
 	cache       *FileCache
 	open        func() (T, error)
-	dirty       func() bool // holds bytes that are not synced: closed only when there is no clean one. nil: never
+	dirty       func() bool // reports unsynced writes, for which the cache closes other files first; may be nil
 	beforeEvict func(T)     // called before an eviction closes it; nil: nothing to do
 
-	// state: 0 closed; 1 open and idle; 1+n in use by n; plus retiredBit, without the cache's own 1.
+	// state is 0 while the resource is closed, and 1+n while it is open and has n users. Once it is
+	// retired, state is retiredBit+n.
 	state   atomic.Int64
 	touched atomic.Bool
 	at      int     // slot in the cache's ring, guarded by the cache's lock
-	mapped  mapSlot // of a segment's file
+	mapped  mapSlot // the file's current mapping, if it is a .log file
 	mu      sync.Mutex
 	v       T // written under mu while state is 0
 }
@@ -244,11 +252,12 @@ func (r *resource[T]) release() {
 		r.cache.used.Add(-1)
 	case retiredBit:
 		r.cache.used.Add(-1)
-		r.close() // only read from since it was retired
+		r.close() // no sync is needed: a retired file gets no writes
 	}
 }
 
-// retire makes later acquires fail and reports whether the resource is idle. If it is not, the last user closes it.
+// retire makes later calls of acquire fail, and reports whether the resource is idle. An idle
+// resource is closed at once, and any other by its last user.
 func (r *resource[T]) retire() (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -274,7 +283,7 @@ func (r *resource[T]) retire() (idle bool) {
 func (r *resource[T]) canEvict(dirtyToo bool) bool {
 	n := r.state.Load()
 	if n&retiredBit != 0 {
-		return true // was put back after it was retired
+		return true // it was retired while it was out of the ring, and only needs to be dropped
 	}
 	if n != 1 || r.touched.Swap(false) {
 		return false

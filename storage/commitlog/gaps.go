@@ -13,14 +13,23 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// gapMarks say where a log lacks offsets on purpose. A gap that no mark explains is damage.
+// gapMarks record where a log lacks offsets on purpose. Retention, compaction and copying from a
+// compacted leader all leave gaps, and by its files alone such a log looks like one that has lost a
+// segment. Accepting every gap would hide those losses.
+//
+// So each kind of gap has a mark: an offset that is made durable before the gap is. A gap that no
+// mark explains is damage. Kafka and earlier versions write no marks, so the first recovery of
+// their logs accepts the gaps that it finds and marks them (Options.Tracked).
 type gapMarks struct {
-	deleted   gapMark // the first segment may begin here or below: retention
-	archived  gapMark // it may also begin here or below, above the log's start; 0: never tiered
-	lost      gapMark // a repair has given up the segments before one that begins exactly here
-	compacted gapMark // segments that begin here or below need not touch the previous one
-	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
-	// rewound is no offset but the leader epoch of the last Log.Rewind. It is stored and moved alike.
+	deleted   gapMark // retention has deleted segments: the first segment may begin at this offset or below
+	archived  gapMark // like deleted, for segments that only the archive has; 0 if the log was never tiered
+	lost      gapMark // a repair has accepted the loss of the segments before the one at exactly this offset
+	compacted gapMark // a segment that begins at this offset or below may have a gap before it
+	// A batch that begins at this offset or below may have a gap before it, copied from a compacted
+	// leader.
+	skipped gapMark
+	// rewound is not an offset but the leader epoch of the last Log.Rewind. It is kept here because
+	// it is stored in the same way as the marks.
 	rewound gapMark
 
 	tracked atomic.Bool // the marks explain every gap
@@ -34,7 +43,7 @@ type gapMark struct {
 	raising sync.Mutex
 }
 
-// gapKind tells the marks apart, in less space than their names would take.
+// gapKind selects the prefix of a mark's file name. It takes less memory than the string would.
 type gapKind uint8
 
 func (k gapKind) prefix() string {
@@ -84,11 +93,13 @@ func (g *gapMarks) copyTo(fsys vfs.FS, dir string) error {
 	return err
 }
 
-// lowerTo makes the marks of a truncated log fit its first and last segment.
+// lowerTo lowers the marks after a truncation. first and last are the base offsets of the log's
+// first and last segment.
 func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
 	var err error
 	if old := g.compacted.get(); old > last {
-		if err = g.skipped.raise(fsys, dir, old); err == nil { // the last segment keeps the gaps inside it
+		// The last segment may still have gaps between its batches.
+		if err = g.skipped.raise(fsys, dir, old); err == nil {
 			err = g.compacted.set(fsys, dir, last)
 		}
 	}
@@ -104,7 +115,7 @@ func (m *gapMark) raise(fsys vfs.FS, dir string, offset int64) error {
 	return m.set(fsys, dir, max(offset, m.get()))
 }
 
-// set changes the mark durably. The caller excludes other changes.
+// set changes the mark durably. The caller ensures that nobody else changes it meanwhile.
 func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	if offset == m.get() {
 		return nil
@@ -119,7 +130,8 @@ func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	return m.commit(fsys, dir, offset)
 }
 
-// raiseByRenaming is raise for a disk that is too full to create a file: it renames a spare one. The caller excludes other changes.
+// raiseByRenaming raises the mark on a disk that is too full to create a file: it renames spare, a
+// file that is no longer needed. The caller ensures that nobody else changes the mark meanwhile.
 func (m *gapMark) raiseByRenaming(fsys vfs.FS, spare string, offset int64) error {
 	if offset <= m.get() {
 		return nil

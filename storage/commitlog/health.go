@@ -11,7 +11,8 @@ import (
 // Err returns the error with which a failed or closed log refuses every call, or nil.
 func (l *Log) Err() error { return l.health.check() }
 
-// health holds the error that ended a log's service, and decides which I/O errors do so.
+// health holds the error after which a log refuses all calls, and decides which I/O errors are that
+// serious.
 type health struct {
 	failed atomic.Pointer[failure]
 	state  *state
@@ -34,13 +35,13 @@ func (h *health) check() error {
 	return nil
 }
 
-// refuse makes all later calls fail with err. The directory stays online.
+// refuse makes all later calls on the log fail with err. The log directory stays online.
 func (h *health) refuse(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
-// fail takes the log offline after an I/O error that makes the directory untrusted. The caller calls report as soon as
-// it holds no lock.
+// fail takes the log offline after an I/O error that leaves the state of the disk unknown. The
+// caller must call report as soon as it holds no lock.
 func (h *health) fail(err error) error {
-	var already *files.OfflineError // of the whole directory
+	var already *files.OfflineError // err may be that of a log directory that is offline already
 	if !errors.As(err, &already) {
 		already = &files.OfflineError{Dir: h.dir().path, Err: err}
 	}
@@ -70,7 +71,8 @@ func (h *health) writeFailed(err error) error {
 	return fmt.Errorf("append to %s: %w", h.dir().path, err)
 }
 
-// syncDirFailed takes the log offline, unless the cause is a lack of descriptors.
+// syncDirFailed handles the result of a sync. An error takes the log offline, unless the cause is a
+// lack of file descriptors.
 func (h *health) syncDirFailed(err error) error {
 	if err == nil || files.IsOutOfDescriptors(err) {
 		return err

@@ -38,7 +38,8 @@ type Log struct {
 // SetConfig replaces the settings.
 func (l *Log) SetConfig(c Config) {
 	old := l.config.Swap(l.o.Configs.get(c))
-	// After an outage of the store, producers should not wait for the next round of retention.
+	// Run retention at once if the disk is full and the archive has grown. After an outage of the
+	// object store, producers should not have to wait for its next round.
 	if d := l.dir(); c.Archive.Tiered && c.Archive.End > old.Archive.End && d.fullError() != nil && d.trimmed != nil {
 		d.trimmed(l)
 	}
@@ -55,7 +56,8 @@ func (l *Log) TopicPartition() files.TopicPartition {
 	return files.TopicPartition{Topic: l.o.Topic, Partition: l.o.Partition}
 }
 
-// Start is the first offset that clients can read. Below LocalStart that takes the archive.
+// Start is the first offset that clients can read. Offsets below LocalStart must be read from the
+// archive.
 func (l *Log) Start() int64 { return l.start.Load() }
 
 // End is one past the last offset.
@@ -117,7 +119,8 @@ type Checkpoint struct {
 
 // Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
 func (l *Log) Checkpoint() Checkpoint {
-	limit := l.truncator.maxCheckpoint.Load() // first: a truncation lifts it after it has lowered the offsets
+	// Read first: a truncation lifts the limit after it has lowered the offsets.
+	limit := l.truncator.maxCheckpoint.Load()
 	return Checkpoint{
 		RecoveryPoint: min(limit, l.SyncedEnd()),
 		HighWatermark: min(limit, l.HighWatermark(), l.End()),
@@ -130,7 +133,7 @@ func (l *Log) Checkpoint() Checkpoint {
 // SegmentInfo describes one segment.
 type SegmentInfo struct {
 	Base         int64
-	End          int64 // base of the next one, or the log's end
+	End          int64 // base offset of the next segment, or the log end offset
 	Size         int64 // bytes
 	MaxTimestamp int64 // ms, -1 when there is none or it cannot be read
 }
@@ -174,5 +177,5 @@ func (l *Log) ProducerCount() int {
 	return l.writer.mu.producers.Len()
 }
 
-// noLimit as ReadOptions.Before reads to the end.
+// noLimit is an offset above all others. As ReadOptions.Before it reads to the end of the log.
 const noLimit = math.MaxInt64

@@ -8,53 +8,60 @@ import (
 )
 
 const (
-	// maxMappings keeps far below vm.max_map_count, and within 270 GiB of addresses.
+	// maxMappings stays far below vm.max_map_count, and within 270 GiB of address space.
 	maxMappings = 128
-	// roundBytes is how much readers may touch before all mappings end. Mapped pages count as the
-	// process's resident memory, and their page tables last as long as the mapping.
+	// roundBytes is how many bytes readers may touch in one round, after which all mappings end.
 	roundBytes = 32 << 20
-	// touchBytes is how much the kernel is taken to map for one fault.
+	// touchBytes is our estimate of how many bytes the kernel maps for one page fault.
 	touchBytes = 128 << 10
-	// growthBytes is how far a mapping reaches beyond its file's end.
+	// growthBytes is how far a mapping reaches beyond the end of its file, so that it covers later
+	// appends.
 	growthBytes = 64 << 20
-	// mapAtOnceBytes is the size from which one read pays for a mapping. Smaller ones get it at the
-	// file's second read in a round.
+	// mapAtOnceBytes is the read size from which a file is mapped at once. A smaller read maps the
+	// file only if it is not the file's first read in this round.
 	mapAtOnceBytes = 64 << 10
 )
 
-// mappings are the segment files that fetches read through memory. They are handed out in rounds,
-// so that they go to the files that are busy now. A reader that gets none uses pread.
+// mappings manages the memory mappings of .log files. Fetches send records from them, so that all
+// partitions of a response leave in one system call and with one copy. A reader that gets no
+// mapping uses pread.
+//
+// Mapping every file for good would be simpler. But mapped pages count as the process's resident
+// memory, and their page tables last as long as the mapping. So there are at most maxMappings, and
+// they are handed out in rounds: when readers have touched roundBytes, all mappings end, and the
+// files that are busy then get new ones. The addresses of an ended mapping stay valid until its
+// last reader releases it.
 type mappings struct {
 	round   atomic.Uint32
-	touched atomic.Int64 // bytes, in this round
-	open    atomic.Int32 // includes those of earlier rounds that a reader still holds
-	refused atomic.Bool  // the system has refused one in this round
+	touched atomic.Int64 // bytes that readers have touched in this round
+	open    atomic.Int32 // number of mappings, including ended ones that a reader still holds
+	refused atomic.Bool  // an mmap call has failed in this round
 
 	mu struct {
 		sync.Mutex
-		made []*mapping // in this round
+		made []*mapping // the mappings of this round
 	}
 }
 
-// mapping is a read-only view of a whole segment file. Only bytes of a Slice are read from it, and
-// Karst never cuts those from a file. They can fault all the same, if the disk fails or another
-// program cuts the file.
+// mapping is a read-only view of a whole segment file. Only the bytes of a Slice are read from it,
+// and Karst never truncates those away. Reading them can still fault, if the disk fails or another
+// program truncates the file.
 type mapping struct {
 	all     *mappings
 	slot    *mapSlot
 	bytes   []byte
-	users   atomic.Int32    // the readers, and slot until the mapping ends
-	touched []atomic.Uint32 // a bit for each touchBytes
+	users   atomic.Int32    // one for each reader, and one for slot until the mapping ends
+	touched []atomic.Uint32 // a bitmap with one bit for each touchBytes of the file
 }
 
 // mapSlot is where an open file keeps its mapping.
 type mapSlot struct {
 	current     atomic.Pointer[mapping]
-	requestedIn atomic.Uint32 // the last round in which a reader asked for one, plus one
+	requestedIn atomic.Uint32 // one more than the last round in which a reader asked for a mapping
 }
 
-// acquire returns a mapping with the n bytes at pos, or nil. The caller holds the file open until
-// it has released the mapping.
+// acquire returns a mapping that covers the n bytes at pos, or nil. The caller keeps the file open
+// until it has released the mapping.
 func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mapping {
 	slot, end := &file.mapped, pos+int64(n)
 	m := slot.current.Load()
@@ -72,14 +79,15 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 	if m != nil {
 		n = m.touch(pos, end)
 	}
-	// Reads without a mapping count too, or idle files could keep all of them.
+	// Reads that got no mapping count towards the round too. Otherwise it might never end, and idle
+	// files would keep all mappings.
 	if n > 0 && all.touched.Add(int64(n)) > roundBytes {
 		all.endRound()
 	}
 	return m
 }
 
-// create maps a file of at least end bytes, and holds the mapping.
+// create maps a file that has at least end bytes, or returns nil. The caller releases the mapping.
 func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 	f := file.v.Sendfile()
 	if f == nil || all.refused.Load() || all.open.Load() >= maxMappings {
@@ -105,7 +113,7 @@ func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 	defer all.mu.Unlock()
 	if m.slot.current.CompareAndSwap(nil, m) {
 		all.mu.made = append(all.mu.made, m)
-	} else { // another reader was quicker, so this one serves a single read
+	} else { // another reader has mapped the file meanwhile, so this mapping serves only one read
 		m.users.Store(1)
 	}
 	return m
@@ -113,7 +121,7 @@ func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 
 func (all *mappings) endRound() {
 	if all.touched.Swap(0) <= roundBytes {
-		return // another reader has ended it
+		return // another reader has ended the round
 	}
 	all.round.Add(1)
 	all.refused.Store(false)
@@ -126,20 +134,21 @@ func (all *mappings) endRound() {
 	}
 }
 
-// end takes the file's pages out of the process, so that the kernel can drop them. The next reader
-// makes a new mapping.
+// end ends the file's current mapping, so that the kernel can drop its pages from the page cache.
+// The next reader makes a new mapping.
 func (s *mapSlot) end() {
 	if m := s.current.Load(); m != nil {
 		m.end()
 	}
 }
 
-// end refuses new readers. The addresses stay valid for those that hold the mapping.
+// end takes the mapping away from its file, so that it gets no new readers. The addresses stay
+// valid for the readers that hold it.
 func (m *mapping) end() {
 	if !m.slot.current.CompareAndSwap(m, nil) {
 		return
 	}
-	if m.users.Load() > 1 { // a client that does not read could hold it for long
+	if m.users.Load() > 1 { // a client that does not read its socket could keep the pages resident for long
 		forgetPages(m.bytes)
 	}
 	m.release()
@@ -161,7 +170,8 @@ func (m *mapping) release() {
 	}
 }
 
-// touch returns by how much a read of [pos, end) enlarges the resident memory.
+// touch records a read of the bytes [pos, end), and estimates how much resident memory that read
+// adds.
 func (m *mapping) touch(pos, end int64) (added int) {
 	for i := pos / touchBytes; i*touchBytes < end; i++ {
 		word, bit := &m.touched[i/32], uint32(1)<<(i%32)

@@ -22,20 +22,22 @@ func mapFile(f *os.File, n int64) (b []byte, err error) {
 	}
 	closed := raw.Control(func(fd uintptr) { b, err = unix.Mmap(int(fd), 0, int(n), unix.PROT_READ, unix.MAP_SHARED) })
 	if err = cmp.Or(closed, err); err == nil {
-		_ = unix.Madvise(b, unix.MADV_SEQUENTIAL) // a miss reads ahead, and not around
+		_ = unix.Madvise(b, unix.MADV_SEQUENTIAL) // a page fault then reads ahead only, and not backwards
 	}
 	return b, err
 }
 
-// unmap cannot fail for a whole mapping.
+// unmap ignores the error, because munmap cannot fail for a whole mapping.
 func unmap(b []byte) { _ = unix.Munmap(b) }
 
-// forgetPages leaves the pages in the page cache, from where a later read maps them again.
+// forgetPages removes a mapping's pages from the process's resident memory. They stay in the page
+// cache, from where a later read maps them again.
 func forgetPages(b []byte) { _ = unix.Madvise(b, unix.MADV_DONTNEED) }
 
-// loadPages maps the pages of b[pos:end], and fails where touching them would fault. It waits for
-// the disk in a system call. A goroutine that waits in a page fault keeps its processor, and holds
-// up the garbage collector and with it the whole process. It needs Linux 5.14.
+// loadPages maps the pages of b[pos:end] in advance, and returns an error where touching them would
+// fault. The wait for the disk then happens in a system call. A goroutine that waits in a page
+// fault instead keeps its processor, and holds up the garbage collector and with it the whole
+// process. loadPages needs Linux 5.14.
 func loadPages(b []byte, pos, end int64) error {
 	return unix.Madvise(b[pos&^int64(os.Getpagesize()-1):end], unix.MADV_POPULATE_READ)
 }

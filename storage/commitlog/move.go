@@ -15,20 +15,27 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Move copies a log to another directory while it is in use. It blocks compaction, so that only retention and truncation
-// remove segments meanwhile. Appends wait while the last bytes are copied.
+// Move copies a log to another log directory while the log is in use, and then switches it over.
+// Copy fills a temporary directory in rounds, each with the bytes that were appended during the
+// last one. Complete copies the rest under the append lock, so appends wait only for that rest and
+// for the renames. The Log stays the same object, so its users need not reopen it.
+//
+// Files are copied byte by byte, which works because the bytes of a segment never change.
+// Compaction would replace segments, so it is blocked during the move. Retention and truncation go
+// on: Complete deletes the copies of removed segments, and fails if a copied segment was replaced.
 type Move struct {
 	l        *Log
 	to       vfs.FS
 	tmp      string // directory of the copy
 	copied   map[*segment]int64
-	throttle func(n int64) error // throttle; nil for none
+	throttle func(n int64) error // limits the rate of the copy; nil for no limit
 }
 
 // moveRounds limits the attempts to catch up with a growing log before appends are blocked.
 const moveRounds = 20
 
-// finalCopyBytes is how many bytes are copied while appends wait.
+// finalCopyBytes is how many missing bytes Copy may leave to Complete, which copies them while
+// appends wait.
 const finalCopyBytes = 1 << 20
 
 // NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
@@ -48,11 +55,11 @@ type MoveHooks struct {
 	Progress  func(lagOffsets, copiedBytes int64)
 }
 
-// Copy copies until little is missing or moveRounds have passed. A throttled move has no limit of rounds. A segment
-// that is deleted meanwhile is no error.
+// Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A
+// throttled move has no limit of rounds. A segment that is deleted meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	m.throttle = h.Pace
-	defer func() { m.throttle = nil }() // appends wait while the rest is copied
+	defer func() { m.throttle = nil }() // Complete must not be throttled, because appends wait for it
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
 		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
 		err := m.catchUp(ctx)
@@ -76,7 +83,7 @@ func (m *Move) catchUp(ctx context.Context) error {
 	return m.to.SyncDir(m.tmp)
 }
 
-// missingBytes is how many bytes the copy lacks.
+// missingBytes returns how many bytes of the log are not copied yet.
 func (m *Move) missingBytes() (n int64) {
 	for _, s := range m.l.segments.all() {
 		n += s.size.Load() - m.copied[s]
@@ -84,7 +91,8 @@ func (m *Move) missingBytes() (n int64) {
 	return n
 }
 
-// lag estimates the missing offsets, in whole segments.
+// lag estimates how many offsets are not copied yet. A segment that is copied in part counts as not
+// copied.
 func (m *Move) lag() int64 {
 	for _, s := range m.l.segments.all() {
 		if s.size.Load() > m.copied[s] {
@@ -214,7 +222,7 @@ func (m *Move) removeStaleCopies() error {
 		if slices.Contains(segs, s) {
 			continue
 		}
-		if bases[s.base] { // the copy is of a replaced file and may be too long
+		if bases[s.base] { // the segment was replaced since it was copied, so the copy may be too long
 			return ErrReplaced
 		}
 		for _, suffix := range segmentSuffixes() {
@@ -231,7 +239,8 @@ func (m *Move) snapshot() error {
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
-// copyHistory copies what stands in for deleted segments: their producers and their leader epochs.
+// copyHistory copies the two files that describe deleted segments: the producer snapshot at the
+// first segment, and the archived leader epochs.
 func (m *Move) copyHistory() error {
 	from := m.l.dir()
 	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {

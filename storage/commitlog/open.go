@@ -71,14 +71,15 @@ func newLog(o *Options) *Log {
 	return l
 }
 
-// loader fills a log's state from its files. After a clean shutdown that waits until the log is first used.
+// loader fills a log's state from its files. After a clean shutdown, loading is deferred until the
+// log is first used.
 type loader struct {
 	log *Log
 	mu  sync.Mutex // the first user loads; the others wait
 	o   *Options   // nil once the log is loaded
 }
 
-// restoreEnds takes the ends from the marker of a clean shutdown.
+// restoreEnds sets the offsets of a log that is not loaded to those in the clean shutdown marker.
 func (ld *loader) restoreEnds(e Ends) {
 	l := ld.log
 	l.start.Store(e.Start)
@@ -126,7 +127,9 @@ func (ld *loader) loadOnce() error {
 	if err := ld.load(); err != nil {
 		l.health.refuse(err)
 	} else if last, current := l.LastEpoch(), l.writer.epochFence.Load()-1; current >= 0 && last > current {
-		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
+		// SetEpoch ran before the log was loaded, and could check only the epoch in the shutdown
+		// marker. The last epoch is read before the current one, because a newer leader may be
+		// appending already.
 		l.health.refuse(l.DisputeEpoch(current))
 	}
 	return l.health.check()
@@ -152,10 +155,12 @@ func (ld *loader) load() error {
 // install publishes the recovered state.
 func (ld *loader) install(r *recovery) error {
 	l, o := ld.log, ld.o
-	epochsDirty := r.epochsNew && o.Durable // left to the next sync, which many logs share
+	// Then the next sync writes the file, which is cheaper for many logs.
+	epochsDirty := r.epochsNew && o.Durable
 	if r.epochsNew && !epochsDirty {
 		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
-		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without space the recovery point stays where it was
+		// On a full disk the file waits, and so does the recovery point.
+		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty {
 			return err
 		}
 	}

@@ -5,13 +5,17 @@ import (
 	"sync/atomic"
 )
 
-// A log takes its pages out of the page cache in two places: behind its newest records
-// (pages_window.go) and behind a reader of old ones (pages_readers.go). Both go through evict,
-// which holds the rule that protects records: only synced pages go, and none after a failure. The
-// kernel marks a page clean although its write failed, so the cache may have the only good copy.
+// A log evicts its own pages from the kernel's page cache in two cases: behind its newest records
+// (pages_window.go), and behind a reader that loads old records from the disk (pages_readers.go).
+// Leaving that to the kernel would cost more: appends would always need fresh pages, and one reader
+// of an old topic would push out the records that all others read.
+//
+// Both cases go through evict, which has the rule that protects records: only synced pages are
+// evicted, and none after the log has failed. The kernel marks a page clean even if its write
+// failed, so the cache may have the only good copy.
 
-// evictUnit aligns evictions. The page cache has blocks up to that size, and keeps one that a range
-// covers only in part.
+// evictUnit is the alignment of evictions. The page cache has blocks up to that size, and it keeps
+// a block that an eviction covers only in part.
 const evictUnit = 2 << 20
 
 // Evictions switches the eviction of pages on for all logs of a FileCache, and counts it.
@@ -20,8 +24,8 @@ type Evictions struct {
 	Written, Stale atomic.Int64 // bytes evicted behind appends, and behind readers of old records
 }
 
-// bytePos is a position in a log's bytes. It does not keep its segment alive, and after a truncation
-// or a compaction it is only near its records.
+// bytePos is a byte position in a log: the base offset of a segment, and a position in its file. It
+// holds no reference to the segment. After a truncation or a compaction it is only approximate.
 type bytePos struct{ base, pos int64 }
 
 func (p bytePos) compare(q bytePos) int {
@@ -62,7 +66,7 @@ func (p bytePos) in(s *segment) int64 {
 	}
 }
 
-// bytesBetween is 0 unless from lies before to.
+// bytesBetween returns the number of bytes between two positions, or 0 unless from lies before to.
 func bytesBetween(segs []*segment, from, to bytePos) (n int64) {
 	for _, s := range segs[segmentOf(segs, from.base) : max(segmentOf(segs, from.base), segmentOf(segs, to.base))+1] {
 		n += max(0, to.in(s)-from.in(s))
@@ -70,7 +74,7 @@ func bytesBetween(segs []*segment, from, to bytePos) (n int64) {
 	return n
 }
 
-// advance returns the place n bytes after p, at most the log's end.
+// advance returns the position n bytes after p, at most the log's end.
 func advance(segs []*segment, p bytePos, n int64) bytePos {
 	for _, s := range segs[segmentOf(segs, p.base):] {
 		pos := p.in(s)
@@ -83,7 +87,8 @@ func advance(segs []*segment, p bytePos, n int64) bytePos {
 	return endPos(segs)
 }
 
-// posBelow returns a place before which all batches lie below offset. It reads only the index.
+// posBelow returns a position before which all batches lie below offset. It reads only the index,
+// so the position may be too early.
 func posBelow(segs []*segment, offset int64) bytePos {
 	s := segs[segmentOf(segs, offset)]
 	if e, ok, err := s.lookup(offset - 1 - s.base); ok && err == nil {
@@ -92,9 +97,10 @@ func posBelow(segs []*segment, offset int64) bytePos {
 	return bytePos{s.base, 0}
 }
 
-// evict takes the synced bytes between from and to out of the page cache, in whole units. It
-// returns how far it came, and the number of bytes. segs must be older than this call: a
-// truncation then has either lowered the recovery point or retired the segment.
+// evict takes the synced bytes between from and to out of the page cache, in multiples of
+// evictUnit. It returns the position that it reached, and the number of bytes. The caller must have
+// loaded segs before the call: a concurrent truncation has then either lowered the recovery point
+// or retired the segment.
 func (st *state) evict(segs []*segment, from, to bytePos) (reached bytePos, n int64) {
 	if st.health.check() != nil {
 		return from, 0
@@ -123,7 +129,7 @@ func (s *segment) evict(from, to int64) bool {
 	return true
 }
 
-// cached reports whether the byte at p is in the page cache. It says yes if it cannot know.
+// cached reports whether the byte at p is in the page cache. It returns true if it cannot find out.
 func cached(segs []*segment, p bytePos) bool {
 	s := segs[segmentOf(segs, p.base)]
 	f, err := s.file.acquire()

@@ -9,36 +9,46 @@ import (
 )
 
 const (
-	// readerTimeout is how long a reader counts after its last read. A consumer, which is a reader with
-	// a name, gets the time for a restart or a rebalance: the default of max.poll.interval.ms.
+	// readerTimeout is how long a reader counts as active after its last read. A consumer (a reader
+	// with a non-zero ReadOptions.Reader) gets consumerTimeout, which is enough for a restart or a
+	// rebalance: the default of max.poll.interval.ms.
 	readerTimeout, consumerTimeout = time.Minute, 5 * time.Minute
-	// maxTrackedReaders bounds the readers that a log follows. It prefers those furthest behind.
+	// maxTrackedReaders limits the readers that a log tracks. It keeps those that are furthest
+	// behind.
 	maxTrackedReaders = 16
-	// cacheCheckBytes is how far a reader goes between two looks at the page cache.
+	// cacheCheckBytes is how many bytes a reader reads between two checks of the page cache.
 	cacheCheckBytes = 4 << 20
-	// probeDistance lies beyond the kernel's read-ahead: a page there was not loaded for this reader.
+	// probeDistance is how far ahead of a reader the page cache is checked. It lies beyond the
+	// kernel's read-ahead, so a page that is cached there was not loaded for this reader.
 	probeDistance = 16 << 20
-	// handOverBytes is the distance within which a reader leaves its pages to the next one.
+	// handOverBytes is the distance within which a reader evicts nothing, and leaves that to
+	// another reader that follows it.
 	handOverBytes = 128 << 20
 )
 
-// readerTracker follows the active readers of a log. A read continues an earlier one of the same
-// ReadOptions.Reader if it begins within its bytes, so readers without a name are told apart too.
-// A wrong guess changes only which pages are cached.
+// readerTracker knows where the active readers of a log are, for two decisions about the page
+// cache. A Window evicts only pages that all active readers have passed. And a reader evicts behind
+// itself only the pages that it had to load from the disk, so a cached topic stays cached for the
+// next group.
+//
+// Readers do not register. A read continues an earlier read with the same ReadOptions.Reader if it
+// begins within that read's bytes, so anonymous readers are told apart too. A wrong guess changes
+// only which pages are cached.
 type readerTracker struct {
 	mu  sync.Mutex
 	all []trackedReader
 }
 
-// trackedReader is one reader.
+// trackedReader is what a readerTracker knows about one reader.
 type trackedReader struct {
 	reader uint64
-	at     bytePos // where its last read began; it has passed what lies before
-	end    int64   // of that read, in the same segment
-	readAt int64   // wall clock, ms
+	at     bytePos // where its last read began
+	end    int64   // the position at which that read ended, in the same segment
+	readAt int64   // time of that read: wall clock, ms
 
-	unchecked int64 // bytes read since its last look at the page cache
-	// It loads the bytes from coldFrom to coldTo from the disk, and evicts them when it has passed.
+	unchecked int64 // bytes that it has read since its last check of the page cache
+	// The reader loads the bytes from coldFrom to coldTo from the disk, and evicts them once it has
+	// passed them.
 	coldFrom, coldTo bytePos
 }
 
@@ -47,8 +57,9 @@ func (p *trackedReader) active(nowMillis int64) bool {
 	return idle < readerTimeout || p.reader != 0 && idle < consumerTimeout
 }
 
-// slowestOr lowers to to the place that all active readers have passed. A nil positions has none.
-func (ps *readerTracker) slowestOr(to bytePos, now time.Time) bytePos {
+// limitToSlowest returns the position of the slowest active reader, or the given position if that
+// is earlier. A nil tracker has no readers.
+func (ps *readerTracker) limitToSlowest(to bytePos, now time.Time) bytePos {
 	if ps == nil {
 		return to
 	}
@@ -62,13 +73,13 @@ func (ps *readerTracker) slowestOr(to bytePos, now time.Time) bytePos {
 	return to
 }
 
-// noteRead records that n bytes of s are being read. A reader of records that are not in the page
-// cache evicts them behind itself, or it would push out the records that everybody else needs.
-// Records that it finds in the cache stay there. all says that s has no more for this reader.
-// The result says whether the reader loads records from the disk.
+// noteRead records that a reader reads n bytes of s from pos on, and reports whether it loads
+// records from the disk. Such a reader evicts them behind itself, or it would push out the records
+// that everybody else needs. Records that it finds in the page cache stay there. caughtUp says that
+// the read takes all that s has for this reader.
 func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool) (cold bool) {
 	cache := r.dir().cache
-	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a look at one header is no reader
+	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a read of a single header does not count
 		return false
 	}
 	if r.tracker.Load() == nil {
@@ -89,7 +100,8 @@ func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool
 	return cold
 }
 
-// checkPageCache evicts what a reader has loaded and passed, and reports whether it is loading more.
+// checkPageCache evicts the pages that a reader has loaded from the disk and passed. It reports
+// whether the pages ahead of the reader must be loaded too.
 func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool) {
 	ahead := advance(segs, read.at, read.end-read.at.pos+probeDistance)
 	if cached(segs, ahead) {
@@ -102,8 +114,9 @@ func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool)
 	return ahead != read.at
 }
 
-// record records a read. It reports whether its reader is due for a look at the page cache, and
-// whether an earlier look has found these bytes missing.
+// record updates the position of the reader that made a read. due says that the page cache should
+// be checked for this reader again. cold says that an earlier check found these bytes missing from
+// the cache.
 func (ps *readerTracker) record(segs []*segment, read trackedReader) (due, cold bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -122,10 +135,10 @@ func (ps *readerTracker) record(segs []*segment, read trackedReader) (due, cold 
 	return due, p.at.before(p.coldTo)
 }
 
-// continuedLocked returns the reader that read continues, or else one that it repeats.
+// continuedLocked returns the reader whose last read this read continues or repeats, or nil.
 func (ps *readerTracker) continuedLocked(segs []*segment, read trackedReader) (found *trackedReader) {
 	at := read.at
-	atOrPrevEnd := at // the same place, as the end of the segment before
+	atOrPrevEnd := at // the start of a segment counts as the end of the previous segment
 	if i := segmentOf(segs, at.base); at.pos == 0 && i > 0 {
 		atOrPrevEnd = bytePos{segs[i-1].base, segs[i-1].size.Load()}
 	}
@@ -139,7 +152,8 @@ func (ps *readerTracker) continuedLocked(segs []*segment, read trackedReader) (f
 	return found
 }
 
-// addLocked adds a new reader, unless enough others are behind it.
+// addLocked starts to track a new reader. If the tracker is full, the new reader replaces the one
+// that is furthest ahead, unless it is further ahead itself.
 func (ps *readerTracker) addLocked(read trackedReader) (added bool) {
 	ps.all = slices.DeleteFunc(ps.all, func(p trackedReader) bool { return !p.active(read.readAt) })
 	if len(ps.all) < maxTrackedReaders {
@@ -158,8 +172,9 @@ func (ps *readerTracker) addLocked(read trackedReader) (added bool) {
 	return added
 }
 
-// takeCold notes that a reader loads the bytes up to ahead from the disk. It returns from
-// where that reader is to evict, unless another is close behind and takes that over.
+// takeCold records that a reader will load the bytes up to position ahead from the disk. It returns
+// the position from which the reader should now evict. ok is false if there is nothing to evict, or
+// if another reader follows closely and takes over the eviction.
 func (ps *readerTracker) takeCold(segs []*segment, read trackedReader, ahead bytePos) (from bytePos, ok bool) {
 	at := read.at
 	ps.mu.Lock()

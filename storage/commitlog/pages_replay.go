@@ -8,25 +8,31 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A replay is a read of records that are not in the page cache, while others read at the end of a
-// log. Even alone, a disk at full speed delays those: by its interrupts, and in a virtual machine
-// by the work of the host. The log recognizes a replay and gives it no more than the caller allows.
-// The rate, and all waiting, are the caller's.
+// A replay is a read of records that are not in the page cache, while other clients read the newest
+// records of some log. A disk that runs at full speed for the replay delays those clients, even
+// though they need no disk: by its interrupts, and in a virtual machine by the work of the host.
+//
+// The log only recognizes a replay, and returns no more bytes than the caller allows. The rate
+// limit and all waiting are the caller's. Storage must not sleep while it sends a response, because
+// a slow response runs into the client's timeout.
 
 // tailReadTimeout is how long reads count as replays after somebody has read the newest records of a log.
 const tailReadTimeout = time.Second
 
-// Replay limits a read if it turns out to be a replay.
+// Replay limits the size of a read if that read turns out to be a replay of uncached records.
 type Replay struct {
-	// Allowed is the most bytes that a replay gets. If it is positive, the first batch comes whole.
+	// Allowed is the most bytes that a replay gets. If it is positive, the first batch is returned
+	// whole even if it is larger.
 	Allowed int
 	// Ongoing says that the reader's last read of this log was a replay.
 	Ongoing bool
-	// Wanted is set by a replay, to the bytes that it would have got without the limit.
+	// Wanted is a result: if the read is a replay, it is set to the bytes that the read would have
+	// got without the limit.
 	Wanted int
 }
 
-// waiting reports whether the read is only to find out if a replay must still wait.
+// waiting reports whether the read belongs to an ongoing replay that has no allowance left. Such a
+// read only finds out whether the reader must still wait.
 func (l *Replay) waiting() bool { return l != nil && l.Ongoing && l.Allowed <= 0 }
 
 func (c *FileCache) noteTail(nowMillis int64) {
@@ -35,11 +41,12 @@ func (c *FileCache) noteTail(nowMillis int64) {
 	}
 }
 
-// limitReplay returns how many of the n bytes from b on a read gets. The readable bytes of s, whose
-// file is f, end at limit.
+// limitReplay applies the replay limit to a read of n bytes that begins at batch b, and returns how
+// many bytes the read gets. f is the file of s, and limit is the position at which its readable
+// bytes end.
 func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b located, n, limit int64) (int64, error) {
 	sinceTail := time.Duration(r.o.Wall().UnixMilli()-s.file.cache.lastTailRead.Load()) * time.Millisecond
-	nearEnd := limit-b.pos <= coldChunkBytes // spares the readers at the tail a look at the page cache
+	nearEnd := limit-b.pos <= coldChunkBytes // spares the readers at the tail a check of the page cache
 	if sinceTail.Abs() >= tailReadTimeout || nearEnd || !needsDisk(f, b.pos+n, limit, l.Ongoing) {
 		return n, nil
 	}
@@ -47,22 +54,24 @@ func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b located, n, li
 	if l.Allowed <= 0 {
 		return 0, nil
 	}
-	if b.size == 0 { // it was found without its header
+	if b.size == 0 { // the batch was found by a hint, so its header was not read
 		var err error
 		if b, _, err = s.batchAt(b.pos, limit); err != nil {
 			return 0, err
 		}
 	}
 	allowed := min(n, int64(l.Allowed))
-	// A client drops a partial batch, so that would use up the allowance for nothing.
+	// End at a batch boundary. A client drops a partial batch, which would use up the allowance for
+	// nothing.
 	if whole := s.indexedBefore(b.pos+allowed) - b.pos; whole > 0 && b.pos+allowed < limit {
 		allowed = whole
 	}
 	return min(n, max(allowed, b.size)), nil
 }
 
-// needsDisk reports whether a read up to end needs the disk. The kernel reads ahead of a reader that
-// has missed the cache once, so for an ongoing replay it also looks beyond that read-ahead.
+// needsDisk reports whether a read that ends at position end must load from the disk. The kernel
+// reads ahead of a reader that has missed the cache once, so for an ongoing replay it also checks
+// beyond that read-ahead.
 func needsDisk(f vfs.File, end, limit int64, ongoing bool) bool {
 	last := end
 	if ongoing {
@@ -77,7 +86,7 @@ func needsDisk(f vfs.File, end, limit int64, ongoing bool) bool {
 	return true
 }
 
-// indexedBefore returns the last position up to pos at which the index has a batch, or 0.
+// indexedBefore returns the position of the last indexed batch that begins at or before pos, or 0.
 func (s *segment) indexedBefore(pos int64) (found int64) {
 	sort.Search(files.MaxRelOffset, func(rel int) bool {
 		e, _, err := s.lookup(int64(rel))

@@ -2,8 +2,9 @@ package commitlog
 
 import "time"
 
-// windowAge is how long written bytes stay in a Window: at least that, and less than twice as long.
-// Older ones are left to the kernel, so a slow log keeps its pages for as long as there is memory.
+// windowAge is how long written bytes stay in a Window: at least that long, and less than twice as
+// long. Older bytes are left to the kernel, so a slow log keeps its pages for as long as there is
+// memory.
 const windowAge = time.Minute
 
 // Window is the newest bytes of a busy log that are still in the page cache. Its owner trims it, so
@@ -11,7 +12,7 @@ const windowAge = time.Minute
 type Window struct {
 	l        *Log
 	from     bytePos
-	mark     bytePos // the log's end at markedAt
+	mark     bytePos // the log's end at the time markedAt
 	markedAt time.Time
 }
 
@@ -21,8 +22,9 @@ func NewWindow(l *Log, now time.Time) *Window {
 	return &Window{l: l, from: end, mark: end, markedAt: now}
 }
 
-// Measure forgets old bytes and returns how many are left. The window of a log that is idle,
-// has failed or is closed is no longer alive.
+// Measure drops the bytes that are older than windowAge from the window, without evicting them, and
+// returns how many bytes are left. alive is false if the log is idle, has failed or is closed; the
+// caller then discards the window.
 func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
 	segs := w.l.segments.all()
 	end := endPos(segs)
@@ -31,7 +33,7 @@ func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
 		alive = alive && w.mark != end
 		w.from, w.mark, w.markedAt = later(w.from, w.mark), end, now
 	}
-	w.from, w.mark = earlier(w.from, end), earlier(w.mark, end) // after a truncation
+	w.from, w.mark = earlier(w.from, end), earlier(w.mark, end) // a truncation may have lowered the end
 	return bytesBetween(segs, w.from, end), alive
 }
 
@@ -39,16 +41,16 @@ func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
 // record that is unsynced or that somebody is going to read.
 func (w *Window) Trim(n int64) int64 {
 	l, c := w.l, w.l.config.Load()
-	if c.Compact { // the cleaner reads it all
+	if c.Compact { // compaction will read all these records
 		return 0
 	}
-	needed := l.stableOffset() // by the followers in the ISR, and by readers at read_committed
+	needed := l.stableOffset() // followers in the ISR and consumers at read_committed still need the rest
 	if c.Archive.Exists || c.Archive.Tiered {
 		needed = min(needed, c.Archive.End)
 	}
 	segs := l.segments.all()
 	to := earlier(advance(segs, w.from, n), posBelow(segs, needed))
-	to = l.reader.tracker.Load().slowestOr(to, l.o.Wall())
+	to = l.reader.tracker.Load().limitToSlowest(to, l.o.Wall())
 	w.from, n = l.evict(segs, w.from, to)
 	l.dir().cache.Evictions.Written.Add(n)
 	return n

@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// partitionDir is the directory that holds a log's files, with the hooks of the log directory around it. It is
-// immutable: a move to another log directory replaces it.
+// partitionDir is the directory that holds a log's files, with the callbacks and flags of the log
+// directory that contains it. It is immutable: a move to another log directory replaces it.
 type partitionDir struct {
 	fs    vfs.FS
 	path  string
 	cache *FileCache
 	log   *Log
 
-	// From Options; each may be nil.
+	// These fields are copied from Options, and each may be nil.
 	steps          *SyncSteps
 	full           *atomic.Bool
 	stalled        *atomic.Pointer[files.StallError]
@@ -32,14 +32,14 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 		steps: o.Steps, full: o.Full, stalled: o.Stalled,
 		beforeTruncate: o.BeforeTruncate, trimmed: o.OnTrimmed, offline: o.Offline,
 	}
-	if before := l.dir(); before != nil { // a move
+	if before := l.dir(); before != nil { // the log is moving, and keeps its cache
 		d.cache = before.cache
 	}
 	d.path = d.cache.paths.store(o.Dir)
 	return d
 }
 
-// fail takes the log offline, unless it has moved away.
+// fail takes the log offline, unless it has moved to another directory meanwhile.
 func (d *partitionDir) fail(err error) {
 	if d.log.dir() == d {
 		_ = d.log.health.fail(err)
@@ -83,8 +83,8 @@ func (d *partitionDir) sync() error {
 	return err
 }
 
-// removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
-// file is a sign of damage.
+// removeFiles removes all files of the segment at base but its snapshot. The index files go first,
+// because recovery takes an index without its .log file for a sign of damage.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
 	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
 		if rerr := fsys.Remove(files.SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {

@@ -15,7 +15,7 @@ type pathStore struct {
 	block strings.Builder
 }
 
-// store returns a copy of path.
+// store returns a copy of path that lies in the current block.
 func (s *pathStore) store(path string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

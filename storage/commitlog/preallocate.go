@@ -12,26 +12,34 @@ const (
 	reserveFrom = 1 << 20
 	// reserveStep bounds one allocation, during which the kernel blocks writes to the file.
 	reserveStep = 16 << 20
-	// unpaddedEnd is the end of a segment, at most an eighth, that is not padded, so that a roll has no zeros to remove.
+	// unpaddedEnd is how many bytes before segment.bytes the padding stops, so that a roll has no
+	// zeros to remove. For small segments it is an eighth of segment.bytes.
 	unpaddedEnd = 2 << 20
 )
 
-// preallocation is the space that a busy segment has after its last batch. It has two forms. Reserved disk blocks spare
-// the sync an allocation, during which the kernel blocks writes to the file. Padding is zeros up to the end of a block of
-// the page cache: one large block costs half the CPU of the small ones that single batches would get.
+// preallocation is the space that a busy segment has after its last batch. It has two forms:
+//
+//   - Reserved disk blocks. Without them a sync must allocate blocks, and the kernel blocks writes
+//     to the file meanwhile.
+//   - Padding: zeros up to the end of a block of the page cache. One large block costs half the CPU
+//     time of the small blocks that single batches would get.
+//
+// Readers see neither, because they stop at the segment's size. A roll and Close remove both, and
+// recovery truncates the zeros that a crash has left.
 type preallocation struct {
-	used   atomic.Bool  // the segment has had such space, or the zeros of the topic setting preallocate
+	used   atomic.Bool  // the file may have reserved blocks or zeros after its last batch, and needs a trim
 	block  atomic.Int64 // writes are padded to a multiple of it; 0 for no padding
 	padded atomic.Int64 // end of the zeros
 
-	mu struct { // orders reserving and trimming; an ordinary append never takes it
+	mu struct { // serializes reserving and trimming; an ordinary append never takes it
 		sync.Mutex
 		reserved int64 // end of the reserved blocks
 	}
 }
 
-// Preallocate reserves one more step of disk space for the active segment, unless ahead bytes are reserved already. It
-// reports whether it did. Errors are ignored; a write will report them.
+// Preallocate reserves up to reserveStep more bytes of disk space for the active segment, unless
+// the given number of bytes is reserved ahead of its end already. It reports whether it reserved
+// any. Errors are ignored; a write will report them.
 func (l *Log) Preallocate(ahead int64) (added bool) {
 	l.withActiveFile(func(s *segment, f vfs.File) {
 		s.prealloc.mu.Lock()
@@ -41,7 +49,8 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 		if size < reserveFrom || from >= min(size+ahead, limit) || !f.GainsFromReserve() {
 			return
 		}
-		s.prealloc.used.Store(true) // first: a roll or Close that the next line misses must trim
+		// Set before the check below, so that a concurrent roll or Close trims the file.
+		s.prealloc.used.Store(true)
 		if s != l.segments.active() || l.health.check() != nil {
 			return
 		}
@@ -52,8 +61,9 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 	return added
 }
 
-// SetPadding pads writes to a multiple of block, a power of two, as far as the file system gains from it; 0 ends that. A log
-// that syncs every few batches is not padded, because it would write all the zeros to the disk.
+// SetPadding makes appends pad their writes to a multiple of block, a power of two, as far as the
+// file system gains from it. A block of 0 ends the padding. A log that syncs every few batches is
+// not padded, because it would write all the zeros to the disk.
 func (l *Log) SetPadding(block int64) {
 	if l.config.Load().acksAwaitSync() {
 		block = 0
@@ -76,8 +86,9 @@ func (s *state) withActiveFile(do func(*segment, vfs.File)) {
 	}
 }
 
-// ReleaseSpace undoes Preallocate and SetPadding. It returns false if it must be tried again, as during a sync: appends
-// wait for the truncation, and that would wait for the sync.
+// ReleaseSpace undoes Preallocate and SetPadding. It returns false if the caller must try again
+// later. That happens during a sync: shortening the file would wait for the sync, and appends would
+// wait meanwhile.
 func (l *Log) ReleaseSpace() (done bool) {
 	if !l.syncing.TryLock() {
 		return false
@@ -112,7 +123,8 @@ func (s *segment) write(f vfs.File, p []byte) (int, error) {
 	return min(n, len(p)), err
 }
 
-// trim releases the space after the last batch, if there may be any. No append may run.
+// trim releases the preallocated space after the last batch, if there may be any. No append to the
+// segment may run meanwhile.
 func (s *segment) trim() error {
 	if !s.prealloc.used.Load() {
 		return nil

@@ -16,12 +16,13 @@ type ReadOptions struct {
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
 
-	Reader uint64  // tells readers at the same offset apart, for the page cache; 0 will do
-	Replay *Replay // nil: no limit
+	Reader uint64  // identifies the reader, for decisions about the page cache; 0 if it is anonymous
+	Replay *Replay // limits a read of uncached records; nil for no limit
 }
 
-// Read returns bytes from the batch that holds o.From on, all from one segment. It is empty when there is nothing to read
-// below o.Before; without o.WholeFirst also when readers hold too many files already. The caller releases the Slice.
+// Read returns a range of one segment's file, beginning with the batch that holds o.From. The
+// result is empty if there is nothing to read below o.Before. Without o.WholeFirst it is also empty
+// if readers hold too many files open already. The caller releases the Slice.
 //
 // Errors: *OffsetRangeError when From lies outside [Start, End]; *NotLocalError below LocalStart;
 // *OfflineError; *CorruptError; I/O errors.
@@ -42,7 +43,14 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 	}
 }
 
-// reader finds batches by offset or time. It never takes the append lock.
+// reader finds batches by offset or time. It never takes the append lock, so a slow write delays no
+// fetch. It works on the list of segments as it was when the read began. If one of those segments
+// is replaced meanwhile, the read gets errRetired and starts again.
+//
+// A read returns a range of a file (Slice) and not the bytes, so that the records can go to a
+// socket without passing through this process's heap. Reads therefore verify no checksums; that is
+// left to the client, to recheck and to the scrubber. A reader at the end of the log usually needs
+// no search either, because hints remembers where the last reads ended.
 type reader struct {
 	*state
 	hints   hints
@@ -91,7 +99,8 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	return Slice{}, nil
 }
 
-// slice acquires the readable bytes from b on.
+// slice returns the Slice of segment s that begins at batch b and ends at position limit at the
+// latest. It applies the size limits in o and acquires the file.
 func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions) (Slice, error) {
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
@@ -100,7 +109,8 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	if n <= 0 {
 		return Slice{}, nil
 	}
-	// A fetch of thousands of partitions would hold a file for each. It gets the rest in a later fetch.
+	// A fetch of thousands of partitions would hold a file open for each. Return nothing now; a
+	// later fetch gets this partition's records.
 	if !o.WholeFirst && s.file.cache.nearLimit() {
 		return Slice{}, nil
 	}
@@ -115,13 +125,14 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 		}
 	}
 	cold := r.noteRead(o.Reader, s, b.pos, n, n == limit-b.pos)
-	if n == limit-b.pos { // read to the end: the reader comes back here
+	if n == limit-b.pos { // the read took all there is, so the next read will begin at this position
 		r.hints.put(s, before, limit)
 	}
 	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold}, nil
 }
 
-// limit is the position in segment i after the last batch that lies below before as a whole.
+// limit returns the position in segment i at which a read must stop: the end of the last batch
+// whose offsets are all less than before. end is the log end offset that the caller saw.
 func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error) {
 	s := segs[i]
 	if i+1 < len(segs) && before >= segs[i+1].base {
@@ -129,7 +140,7 @@ func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error)
 	}
 	size := s.size.Load()
 	if before == end && i+1 == len(segs) && r.pendingEnd.Load() == end {
-		return size, nil // size belongs to end: no append has begun to change it
+		return size, nil // no append has changed the segment's size since the caller read end
 	}
 	if pos, ok := r.hints.get(s, before); ok {
 		return pos, nil
@@ -177,9 +188,10 @@ type hints struct {
 	next  int
 }
 
+// hint says at which file position of segment s a read from offset begins.
 type hint struct {
 	s      *segment
-	offset int64 // first one that is not below pos
+	offset int64 // the first offset at or after pos
 	pos    int64
 }
 

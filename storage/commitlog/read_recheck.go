@@ -8,21 +8,22 @@ import (
 )
 
 const (
-	recheckAfter    = 8           // reads from one offset
-	recheckInterval = time.Second // between two checks of one log
-	recheckBytes    = 1 << 20     // of one check; at least two batches
+	recheckAfter    = 8           // number of reads from one offset that cause a check
+	recheckInterval = time.Second // least time between two checks of one log
+	recheckBytes    = 1 << 20     // bytes that one check verifies after the first batch
 )
 
 // repeatedReads notices that an offset is read repeatedly. Reads do not verify checksums, but a client or follower
 // that received a damaged batch asks for it again. Concurrent readers may lose counts.
 type repeatedReads struct {
-	// counts are by hash of the offset: the offset, shifted, and a count in the low byte. The first
-	// read makes them.
+	// counts is a small hash table by offset. Each entry has the offset in its upper bytes and a
+	// count in its lowest byte. The first read allocates the table.
 	counts  atomic.Pointer[[8]atomic.Uint64]
-	checked atomic.Int64 // the last interval with a check
+	checked atomic.Int64 // time of the last check, in units of recheckInterval
 }
 
-// note counts a read and reports whether its offset is suspect.
+// note counts a read from offset, and reports whether that offset has now been read recheckAfter
+// times.
 func (r *repeatedReads) note(offset int64) bool {
 	key := uint64(offset) << 8
 	if r.counts.Load() == nil {

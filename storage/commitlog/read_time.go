@@ -16,7 +16,8 @@ type TimeOffset struct {
 	Epoch     int32 // leader epoch of its batch
 }
 
-// maxUnpacked sets no limit for decompressing stored batches. The topic's limit applied when they were appended.
+// maxUnpacked is the size limit for decompressing stored batches: none. The topic's limit applied
+// when they were appended.
 const maxUnpacked = 0
 
 // OffsetForTime finds the first record below before whose timestamp is at least timestamp; false when there is none.
@@ -45,8 +46,9 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 	})
 }
 
-// searchLargest takes the largest timestamp from the indexes, or with scan from the batches. The
-// indexes also count batches that compaction has emptied, whose timestamp no record has.
+// searchLargest finds the first record with the largest timestamp. It takes that timestamp from the
+// indexes or, if scan is true, from the batch headers. The indexes can mislead: they also count
+// batches that compaction has emptied, whose timestamp no record has.
 func (r *reader) searchLargest(scan bool) (TimeOffset, bool, error) {
 	start, end := r.start.Load(), r.end.Load()
 	largest := int64(-1)
@@ -157,7 +159,8 @@ func (s *segment) searchTimeIn(f vfs.File, timestamp, start, before int64) (Time
 	}
 }
 
-// timePosition is where the search for a timestamp begins: after the last index entry below it, or at start.
+// timePosition returns the file position at which the search for a timestamp begins: at the last
+// time index entry below that timestamp, or at offset start if that is later.
 func (s *segment) timePosition(timestamp, start int64) (int64, error) {
 	e, ok, err := s.lookupTime(timestamp)
 	if err != nil {

@@ -14,7 +14,18 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// recovery is the state of a log while recoverLog builds it. It is not shared.
+// recovery is the state of a log while recoverLog builds it from the files. Only one goroutine uses
+// it.
+//
+// After a clean shutdown, recovery reads only the tail of the last segment. After a crash it
+// verifies every batch from the recovery point on. In both cases it then restores the producers,
+// the transaction indexes and the leader epochs. What it has read is synced before the log is used,
+// so a second crash cannot take back records that were served in between.
+//
+// Recovery does not simply truncate at the first bad batch, because one damaged byte would then
+// drop all acknowledged records after it. It removes only what an interrupted write or a power cut
+// can have left above the recovery point (see badTail). Any other fault is damage: Open fails and
+// leaves the records as they are.
 type recovery struct {
 	completeness
 	dir    *partitionDir
@@ -22,29 +33,29 @@ type recovery struct {
 
 	segs      []*segment
 	snapshots []int64
-	tail      tail // of the last segment
+	tail      tail // the end of the last segment
 	producers *producer.State
 	epochs    []files.EpochStart
 
 	indexFiles      []int64 // the base of each offset index and each time index, ascending
-	strayTxnIndexes []int64 // bases of those whose segment a power cut has taken
+	strayTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power cut
 
-	removedBelow int64 // from the name of the file of Removals; -1 for none
+	removedBelow int64 // the stored offset of Removals; -1 if its file is missing
 
 	snapshotAt  int64 // offset of the snapshot that was used
 	epochsNew   bool  // the epoch file has to be written
 	unsynced    bool  // the files hold bytes that may not be on disk
-	renamed     bool  // the directory's names may not be on disk
-	scannedFrom int64 // from now on the log was read batch by batch
+	renamed     bool  // the directory has changed and must be synced
+	scannedFrom int64 // the offset from which recovery has verified every batch
 
-	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
+	// The base offsets of the last segment and of the last batch that have an accepted gap before
+	// them. If the log has no gap marks yet, markKnownGaps stores these offsets as its marks.
 	lastSegmentGap, lastJump int64
 	compacted                bool // a batch was shrunk by compaction or follows a gap
 }
 
-// recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
-// tail of the last segment; after a crash, everything from the recovery point on.
-// After an error the result has only the segments that may be open.
+// recoverLog reads from a partition's directory what is needed to append and read. After an error,
+// the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
 	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
 	if err := r.list(); err != nil {
@@ -135,7 +146,7 @@ func (r *recovery) list() error {
 		if err := r.checkEmpty(); err != nil {
 			return err
 		}
-		if !r.o.Named { // nothing is in the directory before its own name is durable
+		if !r.o.Named { // make the new directory's name durable before it gets a segment
 			if err := r.dir.fs.SyncDir(filepath.Dir(r.dir.path)); err != nil {
 				return err
 			}
@@ -167,8 +178,8 @@ func (d *partitionDir) existingSegment(base int64, i fs.FileInfo) (*segment, err
 	return s, nil
 }
 
-// keepIndexFiles spares the syncs of a small log the opening of index files that exist and get no
-// entry.
+// keepIndexFiles notes whether both index files of the active segment exist. While that segment is
+// too small for an index entry, syncs then need not open them.
 func (r *recovery) keepIndexFiles() {
 	s, n := r.segs[len(r.segs)-1], len(r.indexFiles)
 	s.mem.Load().written.found = n >= 2 && r.indexFiles[n-2] == s.base && r.indexFiles[n-1] == s.base
@@ -176,8 +187,8 @@ func (r *recovery) keepIndexFiles() {
 
 // tail describes the end of a segment.
 type tail struct {
-	pos   int64 // after the last valid batch
-	next  int64 // offset after it
+	pos   int64 // file position after the last valid batch
+	next  int64 // offset after that batch
 	epoch int32 // leader epoch of the last batch that was walked, -1 for none
 }
 
@@ -270,8 +281,8 @@ func (r *recovery) loadProducers() error {
 	return r.rebuildTxnIndexes(from, derived)
 }
 
-// loadEpochs reads the epoch file and the epochs of the archived records, and brings them in line
-// with the batches.
+// loadEpochs reads the epoch file and the epochs of the archived records, and corrects them where
+// they disagree with the batches.
 func (r *recovery) loadEpochs() error {
 	last, err := r.lastEpoch()
 	if err != nil {
@@ -306,8 +317,9 @@ func (r *recovery) loadEpochs() error {
 	return nil
 }
 
-// localEpochs returns the epochs from start on: the stored ones and those found during recovery, if
-// the batches agree. Otherwise, and after a readErr, they are rebuilt from the batch headers.
+// localEpochs returns the leader epochs from offset start on. It combines the stored epochs with
+// those that recovery has found, and verifies them against the batches. If they disagree, or if the
+// epoch file could not be read (readErr), it rebuilds them from the batch headers.
 func (r *recovery) localEpochs(stored []files.EpochStart, readErr error, start int64, last int32,
 ) ([]files.EpochStart, error) {
 	if readErr == nil {
@@ -381,7 +393,7 @@ func (r *recovery) logStart() int64 {
 func (r *recovery) sync() error {
 	for _, s := range r.segs[segmentOf(r.segs, r.scannedFrom):] {
 		s.unsynced.Store(r.unsynced)
-		if r.o.Durable { // the transaction index that was left as it is
+		if r.o.Durable { // the caller's sync of the file system covers an unchanged transaction index
 			s.abortedDirty.Store(false)
 		}
 		if err := errors.Join(s.sync(), s.syncIndex()); err != nil {

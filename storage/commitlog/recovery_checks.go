@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// reportPossibleLoss reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
+// reportPossibleLoss logs that the log may have lost records, and passes the reason to
+// Options.OnDoubt. The caller may remove the signs of that loss only if the result is nil.
 func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
 	r.o.Logger.Warn("log may be incomplete", "reason", reason)
@@ -35,7 +36,8 @@ func (r *recovery) checkEmpty() error {
 	return nil
 }
 
-// checkClosed checks that the log begins where it should, and that its first n segments each touch the next one.
+// checkClosed checks that the log begins where it should, and that none of its first n segments has
+// an unexplained gap after it.
 func (r *recovery) checkClosed(n int) error {
 	if bad := r.checkStart(); bad != nil {
 		return bad
@@ -81,7 +83,8 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	return r.reportPossibleLoss("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
 }
 
-// checkRecovered checks the end that recovery found, and reports signs of loss that are no proof of it.
+// checkRecovered checks the log end that recovery has found. Proof of lost records is an error;
+// mere signs of a loss go to reportPossibleLoss.
 func (r *recovery) checkRecovered() error {
 	last, end := r.segs[len(r.segs)-1], r.tail.next
 	if bad := r.checkEnd(last.base, r.tail); bad != nil {
@@ -93,8 +96,9 @@ func (r *recovery) checkRecovered() error {
 	if orphan, ok := r.orphanIn(r.requiredStart(), noLimit); ok {
 		return r.reportPossibleLoss("%s is missing, though its index is there", r.path(orphan))
 	}
-	// A snapshot at the end and above the recovery point suggests a roll whose segment is gone. It is no proof: a kill
-	// shortly after a stop began, a move or a large sync leaves one too.
+	// A producer snapshot at the log end and above the recovery point suggests that the log was
+	// rolled there and the new segment is gone. That is no proof: a kill during a shutdown, or just
+	// after a move or a large sync, leaves such a snapshot too.
 	if n := len(r.snapshots); n > 0 && r.o.SameBoot {
 		if at := r.snapshots[n-1]; at > end || at == end && at > max(last.base, r.o.RecoveryPoint) {
 			return r.reportPossibleLoss("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)
@@ -103,7 +107,8 @@ func (r *recovery) checkRecovered() error {
 	return nil
 }
 
-// markKnownGaps removes stale files and marks the gaps that the log has now. From then on any other gap is damage.
+// markKnownGaps removes stale files and writes gap marks for the gaps that the log has now. From
+// then on any other gap is damage.
 func (r *recovery) markKnownGaps() error {
 	fsys, dir := r.o.FS, r.o.Dir
 	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base
@@ -111,11 +116,12 @@ func (r *recovery) markKnownGaps() error {
 	if r.disputed {
 		err = fsys.Remove(filepath.Join(dir, disputedFile))
 	}
-	for _, base := range r.strayTxnIndexes { // a later segment with that base must not inherit one
+	// A later segment with the same base offset must not inherit this index.
+	for _, base := range r.strayTxnIndexes {
 		err = errors.Join(err, fsys.Remove(files.SegmentPath(dir, base, files.SuffixTxn)), fsys.SyncDir(dir))
 	}
 	for _, base := range r.orphans {
-		if base != first { // else the segment was made just now
+		if base != first { // if it is the first base, recovery has just created that segment anew
 			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))
 		}
 	}

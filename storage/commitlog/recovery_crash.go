@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// smallLogBytes is the size up to which a recovery mostly waits for the disk.
+// smallLogBytes is the log size up to which recovery mostly waits for the disk and needs little CPU
+// time.
 const smallLogBytes = 1 << 20
 
 // recoverFromCrash reads the log from the recovery point on. Records below it were synced and are never truncated. Above
@@ -46,7 +47,7 @@ func (r *recovery) recoverFromCrash() error {
 			return err
 		}
 		if i+1 < len(r.segs) {
-			if err := r.segs[i].close(); err != nil { // it stays in memory
+			if err := r.segs[i].close(); err != nil { // the index then stays in memory
 				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
 			}
 		}
@@ -55,8 +56,9 @@ func (r *recovery) recoverFromCrash() error {
 	return r.checkRecovered()
 }
 
-// resumeRolls does the part of finishRolls that reading from point on does not. It syncs the names of the segments before they
-// get index files, and trims a segment that ends exactly at point.
+// resumeRolls finishes rolls that the crash interrupted, as far as the scan from the recovery point
+// does not; see finishRolls. It syncs the directory before any segment gets index files, and
+// removes the padding of a segment that ends exactly at the recovery point.
 func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	i := segmentOf(r.segs, recoveryPoint)
 	if i+1 < len(r.segs) && !r.o.Durable {
@@ -69,7 +71,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	}
 	s := r.segs[i-1]
 	t, err := s.findEnd(recoveryPoint)
-	if files.IsCorrupt(err) { // checkClosed has accepted it
+	if files.IsCorrupt(err) { // checkClosed has already decided that this is no damage
 		return nil
 	} else if err != nil {
 		return err
@@ -89,10 +91,11 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 		}
 		s.size.Store(t.pos)
 	}
-	return r.health.syncDirFailed(f.Sync()) // also if the killed process has trimmed it
+	return r.health.syncDirFailed(f.Sync()) // sync even if the killed process has done the trim
 }
 
-// recoverSegment checks the batches of segment i from point on, truncates a torn tail and loads the index.
+// recoverSegment verifies the batches of segment i from the recovery point on, truncates a torn
+// tail and loads the index.
 func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	s := r.segs[i]
 	f, err := s.file.acquire()
@@ -117,8 +120,10 @@ func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	if files.IsCorrupt(err) && !r.o.SyncFollows {
 		err = r.truncateTornTail(i, f, t, err)
 	} else if err == nil && size >= reserveFrom {
-		err = files.IgnoreDiskFull(s.truncateToSize(f))            // reserved blocks do not show in the size
-		_ = r.dir.fs.SetModTime(s.path, time.UnixMilli(s.created)) // retention may use it
+		// Frees reserved blocks, which the file's size does not show.
+		err = files.IgnoreDiskFull(s.truncateToSize(f))
+		// Retention may need the old modification time.
+		_ = r.dir.fs.SetModTime(s.path, time.UnixMilli(s.created))
 	}
 	if err != nil {
 		return tail{}, err
@@ -127,8 +132,9 @@ func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	return t, nil
 }
 
-// bypassCache makes the next reads of a segment come from the disk, if it has anything from offset point on. After a
-// failed sync the page cache shows bytes that the disk never got. Only clean pages can be dropped, so a sync comes first.
+// bypassCache drops the segment's pages from the recovery point on, so that recovery reads them
+// from the disk. After a failed sync the page cache shows bytes that the disk never got. Only clean
+// pages can be dropped, so it syncs the file first, unless the caller says that it is synced.
 func (s *segment) bypassCache(f vfs.File, pos, recoveryPoint int64, synced bool) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
@@ -136,7 +142,7 @@ func (s *segment) bypassCache(f vfs.File, pos, recoveryPoint int64, synced bool)
 		if created := s.mem.Load() != nil; synced || created {
 			return nil
 		}
-		return f.Sync() // the killed process may have truncated it
+		return f.Sync() // the killed process may have truncated the file without a sync
 	}
 	drop := func(f vfs.File, from int64) (err error) {
 		if !synced {
@@ -167,12 +173,13 @@ func (s *scan) skipBelow(offset int64) error {
 // errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
-// maxRewriteBytes bounds the bytes of rewriteTail.
+// maxRewriteBytes is the longest tail that rewriteTail writes again.
 const maxRewriteBytes = 16 << 10
 
-// rewriteTail has the aim of bypassCache: what recovery reads must be on the disk. It writes the
-// cached bytes from offset point on over themselves, so that the following sync writes them or
-// fails. Most of them are unsynced anyway, and reading the disk costs as much as that sync.
+// rewriteTail ensures, like bypassCache, that the bytes that recovery reads are on the disk. It
+// overwrites the cached bytes above the recovery point with themselves, so that the following sync
+// either writes them or fails. That is cheaper than bypassCache: most of these bytes are unsynced
+// anyway, and reading the disk costs as much as that sync.
 func (s *segment) rewriteTail(f vfs.File, pos, recoveryPoint int64) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
@@ -189,7 +196,8 @@ func (s *segment) rewriteTail(f vfs.File, pos, recoveryPoint int64) error {
 	return err
 }
 
-// checkBatches walks a segment from pos on, with checksums from offset point on, and indexes what it finds.
+// checkBatches walks a segment from file position pos on and adds its batches to the index x. It
+// verifies the checksums of the batches above the recovery point.
 func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recoveryPoint int64) (tail, error) {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
@@ -217,7 +225,8 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recove
 	}
 }
 
-// checkBatch checks the current batch: its checksum, and what that does not cover.
+// checkBatch verifies the current batch: its checksum, and its base offset and leader epoch, which
+// the checksum does not cover.
 func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
 	b, err := sc.whole(h)
 	if err == nil {
@@ -228,8 +237,9 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 	}
 	r.compacted = r.compacted || wasCompacted(b)
 	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.mayHaveGaps() {
-		// Compaction shifts all batches that follow a gap. Damage to a base offset shifts one.
-		b = slices.Clone(b[:batch.HeaderSize]) // peek moves the buffer
+		// The batch has an unexplained gap before it. After a real gap, the next batch follows this
+		// one. If this batch's base offset is damaged instead, the next batch has a lower offset.
+		b = slices.Clone(b[:batch.HeaderSize]) // peek overwrites the buffer that b points into
 		next, ok, err := sc.peek(b)
 		if i := segmentOf(r.segs, t.next) + 1; !ok && i < len(r.segs) {
 			next.base, ok = r.segs[i].base, true
@@ -257,8 +267,9 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 // wasCompacted reports whether compaction has removed records from b.
 func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverBoundary handles a gap after segment i. After a power cut, and above the recovery point, it is the tail of a file
-// that did not reach the disk although the next file did.
+// recoverBoundary handles a gap after segment i. Above the recovery point, a power cut can explain
+// the gap: the end of this file did not reach the disk, although the next file did. The later
+// segments are then removed. Any other unexplained gap is damage.
 func (r *recovery) recoverBoundary(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
 	bad := r.checkBoundary(r.segs[i].base, r.tail, next, r.mayHaveGaps() || next-end > files.MaxRelOffset)
@@ -274,8 +285,9 @@ func (r *recovery) recoverBoundary(i int) error {
 	return r.dropSegments(i + 1)
 }
 
-// truncateTornTail truncates segment i after its last valid batch and drops all later segments, if the rest was never written
-// completely. Otherwise it returns bad, the error of the batch at t.
+// truncateTornTail truncates segment i after its last valid batch and drops all later segments, if
+// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns bad, the
+// error of the batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
 	rest, err := s.readBadTail(f, t)
@@ -301,7 +313,8 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 	return nil
 }
 
-// mayTruncate returns nil if rest and the later segments may be removed.
+// mayTruncate returns nil if the bad tail and the later segments may be removed. Otherwise it
+// returns the damage, which is usually bad.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	var c *files.CorruptError
 	if rest.next < r.scannedFrom || errors.As(bad, &c) && c.Intact {

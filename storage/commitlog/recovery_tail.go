@@ -11,17 +11,23 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// badTail is the part of a segment from its first bad batch on. It distinguishes an incomplete write, which may be
-// truncated, from damage. Truncating at the first bad checksum would drop all acknowledged records after one damaged byte
-// (Protocol-Aware Recovery, FAST 18).
+// badTail is the part of a segment from its first bad batch on. Its methods distinguish an
+// incomplete write, which may be truncated, from damage. Truncating at the first bad checksum would
+// drop all acknowledged records after one damaged byte (Protocol-Aware Recovery, FAST 18).
+//
+// They ask what the crash can have left. A killed process leaves at most one incomplete batch at
+// the end of the file (interrupted). A power cut can also leave holes: sectors that were never
+// written and read as zeros, perhaps with valid batches after them (lostInPowerCut). If the
+// checksum shows that a batch was once written whole, it is damage (written).
 type badTail struct {
 	tail
 	s         *segment
-	size      int64  // of the file
-	zeros     int64  // from here to its end the file holds only zeros
+	size      int64  // size of the file
+	zeros     int64  // the position from which the file holds only zeros
 	nextValid int64  // position of the next valid batch, or size
 	p         []byte // the bytes from pos to nextValid, with at most two pages of trailing zeros
-	// sectors is p with the rest of its last sector: a hole may cover the leading zeros of the next valid batch.
+	// sectors is p, extended to the end of its last disk sector. A hole that begins in p may also
+	// cover the leading zeros of the next valid batch.
 	sectors []byte
 }
 
@@ -69,7 +75,8 @@ func (b *badTail) endsAtPage() bool {
 	return b.zeros%pageSize == 0 || b.size%pageSize == 0 && b.size < b.batchEnd()
 }
 
-// batchEnd is where the bad batch ends according to its length, and at least after its header.
+// batchEnd returns the position at which the bad batch ends according to its length field, but at
+// least the end of its header.
 func (b *badTail) batchEnd() int64 {
 	if len(b.p) < batch.HeaderSize {
 		return b.pos + batch.HeaderSize
@@ -82,8 +89,9 @@ func (b *badTail) hasHeader() bool {
 	return len(b.p) >= batch.HeaderSize && batch.Batch(b.p).Magic() == 2
 }
 
-// written reports whether the checksum proves that the whole batch was written: it matches, so that the damage lies in
-// front of it, or it differs by one flipped bit.
+// written reports whether the checksum proves that the whole batch was written. That is so if the
+// checksum matches, so that the damage lies in the header fields before it, or if one flipped bit
+// explains the difference.
 func (b *badTail) written() bool {
 	if len(b.p) < batch.MinSize {
 		return false
@@ -112,8 +120,9 @@ func (b *badTail) inEmptySector(i int) bool {
 	return from >= 0 && files.AllZero(b.sectors[from:min(from+sectorSize, int64(len(b.sectors)))])
 }
 
-// incomplete reports whether the bad batch is the file's last and lacks its end: the file ends inside it, or zeros reach
-// from a multiple of unit inside it to the end of the file.
+// incomplete reports whether the bad batch is the file's last and lacks its end. Either the file
+// ends inside the batch, or it has only zeros from some position inside the batch on. That position
+// must be a multiple of unit.
 func (b *badTail) incomplete(unit int64) bool {
 	end := min(b.size, roundUp(b.zeros, unit))
 	return b.nextValid == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
@@ -122,8 +131,8 @@ func (b *badTail) incomplete(unit int64) bool {
 // interrupted reports whether a killed process can have left the tail.
 func (b *badTail) interrupted() bool { return b.unused() || b.incomplete(pageSize) && !b.written() }
 
-// lostInPowerCut reports whether a power cut can have left the tail. Nothing after a hole was synced, so valid batches
-// may go with it.
+// lostInPowerCut reports whether a power cut can have left the tail. Nothing after a hole was
+// synced, so valid batches that follow a hole may be removed too.
 func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 	switch {
 	case b.unused() || b.beginsWithHole():
@@ -143,9 +152,10 @@ func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 	return true, nil // no batch at all: some file systems expose old blocks at the end of a file
 }
 
-// tornInSector reports whether the disk may have read the batch's last sector while the append was filling it: zeros reach
-// from inside the batch to the end of the file. Most batches end with a zero or two of their own, so that few count only if
-// other bytes in their place would give the right checksum.
+// tornInSector reports whether the disk may have stored the batch's last sector while the append
+// was still filling it. The file then has zeros from inside the batch to its end. Most batches end
+// with one or two zeros of their own, so that few zeros count only if other bytes in their place
+// would give the right checksum.
 func (b *badTail) tornInSector() bool {
 	if !b.incomplete(1) {
 		return false
@@ -163,8 +173,9 @@ func (b *badTail) tornInSector() bool {
 	return false
 }
 
-// beginsWithHole reports whether the sector in which the batch begins is still as it was before the batch was appended.
-// Such a hole may be only a few bytes long. The leading zeros of a small offset are none.
+// beginsWithHole reports whether the sector in which the batch begins still has the zeros from
+// before the append. Such a hole may be only a few bytes long, so the leading zero bytes of the
+// expected base offset do not count as a hole.
 func (b *badTail) beginsWithHole() bool {
 	head := b.p[:min(int64(len(b.p)), roundUp(b.pos+1, sectorSize)-b.pos)]
 	return files.AllZero(head) && !bytes.HasPrefix(binary.BigEndian.AppendUint64(nil, uint64(b.next)), head)
@@ -190,19 +201,21 @@ func (b *badTail) hasHole() bool {
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// bitRot reports whether p would be a valid batch if its length were right, or one of its bits were
-// not flipped. at is that bit's byte, or 0 if the checksum does not cover it.
+// bitRot reports whether p would be a valid batch but for a wrong length field or one flipped bit.
+// at is the index of the byte with that bit, or 0 if the fault lies outside the bytes that the
+// checksum covers.
 func bitRot(p []byte) (at int, ok bool) {
 	if len(p) < batch.MinSize {
 		return 0, false
 	}
 	b := batch.Batch(p)
 	diff := b.CRC() ^ crc32.Checksum(p[21:], castagnoli)
-	if bits.OnesCount32(diff) <= 1 { // none: length or magic; one: in the checksum itself
+	if bits.OnesCount32(diff) <= 1 { // 0 bits: the length or magic is damaged; 1 bit: the checksum itself is
 		return 0, true
 	}
-	// A flipped bit shows in the checksum as the polynomial's remainder at its distance from the end. Going back from
-	// the difference bit by bit, the remainder becomes 1 where that bit is. For CRC-32C no two distances have the same.
+	// A flipped bit changes the checksum by a value that depends only on the bit's distance from
+	// the end. Run the CRC backwards from that difference, one bit at a time: it becomes 1 at the
+	// flipped bit. For CRC-32C no two distances give the same difference.
 	const poly = crc32.Castagnoli
 	for n := range 8 * len(p[21:]) {
 		if diff&(1<<31) != 0 {
@@ -222,8 +235,8 @@ const (
 	sectorSize = 512  // the disk's unit of writing
 )
 
-// nextValidBatch looks at every byte from pos on for the beginning of a batch with an offset of at least next and a right
-// checksum. It returns where that is, or end.
+// nextValidBatch searches byte by byte, from pos on, for a batch with a correct checksum and a base
+// offset of at least next. It returns the position of that batch, or end.
 func nextValidBatch(f vfs.File, path string, pos, end, next int64) (int64, error) {
 	buf := make([]byte, 1<<20)
 	for pos+batch.MinSize <= end {
@@ -233,7 +246,7 @@ func nextValidBatch(f vfs.File, path string, pos, end, next int64) (int64, error
 		}
 		last := len(p) - batch.HeaderSize
 		for i := 0; i <= last; i++ {
-			k := bytes.IndexByte(p[i+16:last+17], 2) // the magic byte: rare enough to skip to
+			k := bytes.IndexByte(p[i+16:last+17], 2) // jump to the next possible magic byte
 			if k < 0 {
 				break
 			}
@@ -247,7 +260,8 @@ func nextValidBatch(f vfs.File, path string, pos, end, next int64) (int64, error
 	return end, nil
 }
 
-// validBatchAt reports whether a valid batch begins at pos, where p are the first bytes.
+// validBatchAt reports whether a valid batch begins at pos. p holds at least a header's worth of
+// the bytes at pos.
 func validBatchAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, error) {
 	base, size := int64(binary.BigEndian.Uint64(p)), 12+int64(int32(binary.BigEndian.Uint32(p[8:])))
 	if base < next || base-next > files.MaxRelOffset || size < batch.MinSize || pos+size > end {

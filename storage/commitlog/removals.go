@@ -12,60 +12,64 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// suffixRemoved ends the name of the empty file that stores Removals' offset in place of a base
-// offset. It ends in .tmp on purpose: earlier versions compact without raising the offset, and they
-// delete such files when they load a log. So the file is never out of date, only missing.
+// suffixRemoved is the suffix of the empty file whose name stores Removals.below, as a segment's
+// name stores its base offset. It ends in .tmp on purpose: earlier versions compact without raising
+// the offset, and they delete .tmp files when they load a log. So the file is never out of date,
+// only missing.
 const suffixRemoved = ".removed" + files.SuffixTmp
 
 // Removals records how far compaction has removed tombstones and transaction markers from a log.
 //
 // A replica that has a record and never receives its tombstone or marker keeps a deleted key, or an
-// open transaction, for ever. So a leader sends this record with every fetch response, and package
-// partition decides whether the follower must start again.
+// open transaction, for ever. So a leader sends the offset and the version from Get with every
+// fetch response, and package partition decides whether the follower must copy the log again. The
+// offset is durable before anything is removed, so a restart cannot hide a removal.
 type Removals struct {
 	log *Log
 
-	// below is one past the highest removed offset. It is durable before the removal, or the gap
-	// that a follower copies, is. It lies above the log's end while a follower is still copying.
+	// below is one past the highest offset of a removed tombstone or marker. A follower inherits it
+	// from its leader before it appends the records around the gap. So it lies above the log's end
+	// while the follower is still copying.
 	below atomic.Int64
 	// copiedAt is the leader's version in the last response that this log has copied; 0 for none.
 	copiedAt atomic.Int64
 	keepFrom atomic.Pointer[func() int64]
 
-	// version changes with every removal, also with one below the highest. It is random, so that
-	// no other replica and no other run has the same. The lock makes it change together with the
-	// list of segments.
+	// version changes with every removal, even if below stays the same. It is random, so that no
+	// other replica and no other run of the process has the same value. The lock makes it change
+	// together with the list of segments.
 	version struct {
 		sync.Mutex
 		n int64
 	}
 	file struct {
 		sync.Mutex
-		stored bool // otherwise below is an estimate
+		stored bool // the file has the value of below; otherwise below is an estimate
 	}
 }
 
 // Removals returns the log's record of removed tombstones and markers.
 func (l *Log) Removals() *Removals { return l.removals }
 
-// Get returns one past the highest offset from which a tombstone or marker may be missing, and a
-// positive version that changes with each removal. A read between two calls with the same result
-// has seen the log in that version. below is 0 until the log is loaded.
+// Get returns one past the highest offset at which a tombstone or marker may be missing, and a
+// positive version that changes with each removal. If two calls return the same result, nothing was
+// removed during a read between them. below is 0 until the log is loaded.
 func (r *Removals) Get() (below, version int64) {
 	r.version.Lock()
 	defer r.version.Unlock()
 	return min(r.below.Load(), r.log.End()), r.version.n
 }
 
-// Inherit must be called before a follower appends a response. below is the leader's offset if the
-// follower copies from under it, or 0. version is kept for CopiedAt.
+// Inherit must be called before a follower appends a fetch response. If the response has records
+// from below the leader's removal offset (see Get), below is that offset, and otherwise 0. version
+// is the leader's version, which CopiedAt returns later.
 func (r *Removals) Inherit(below, version int64) error {
 	if below > 0 {
 		l := r.log
 		if err := l.readyToWrite(); err != nil {
 			return err
 		}
-		l.writer.mu.Lock() // excludes the end of a move
+		l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
 		err := l.health.writeFailed(r.raise(below))
 		l.writer.mu.Unlock()
 		l.health.report()
@@ -81,8 +85,8 @@ func (r *Removals) Inherit(below, version int64) error {
 // CopiedAt returns the version of the last Inherit; 0 after a start or a truncation.
 func (r *Removals) CopiedAt() int64 { return r.copiedAt.Load() }
 
-// Compacted returns the offset below which this log may lack records because later ones replaced
-// them, here or on the leader that it copied. The log must be loaded.
+// Compacted returns the offset below which this log may lack records because later records replaced
+// them, by compaction here or on the leader from which it was copied. The log must be loaded.
 func (r *Removals) Compacted() int64 {
 	l := r.log
 	// Only committed records are compacted, but a log that Kafka wrote is marked up to its end.
@@ -101,7 +105,8 @@ func (r *Removals) keptFrom() int64 {
 	return noLimit
 }
 
-// change begins a new version, together with what publish shows to readers.
+// change calls publish and picks a new version, both under the version's lock. Get therefore never
+// returns the old version once readers can see what publish has changed.
 func (r *Removals) change(publish func()) {
 	r.version.Lock()
 	defer r.version.Unlock()
@@ -109,8 +114,9 @@ func (r *Removals) change(publish func()) {
 	r.version.n = 1 + rand.Int64N(noLimit)
 }
 
-// load takes the offset that recovery found in a file's name; -1 for none. Without one, another
-// program may have removed tombstones wherever it compacted. Kafka does so and leaves the file.
+// load sets the offset to found, which recovery took from the file's name, or -1 if there was no
+// file. Without the file, another program may have removed tombstones wherever it compacted. The
+// same holds for a log that is not tracked, because Kafka compacts and leaves the file as it is.
 func (r *Removals) load(found int64, tracked bool) error {
 	r.file.Lock()
 	defer r.file.Unlock()
@@ -125,15 +131,17 @@ func (r *Removals) load(found int64, tracked bool) error {
 	return nil
 }
 
-// raise stores an offset, unless a higher one is known. raise(0) must precede anything that
-// changes Compacted, or the next start would estimate the offset from it.
+// raise stores a new removal offset, unless a higher one is known. raise(0) only ensures that the
+// file exists. It must precede anything that changes the result of Compacted, or the next start
+// would estimate the offset from that result.
 func (r *Removals) raise(below int64) error {
 	r.file.Lock()
 	defer r.file.Unlock()
 	return r.setLocked(max(below, r.below.Load()))
 }
 
-// lowerTo limits the offset to end. The offsets from there on get new records, which lack nothing.
+// lowerTo lowers the removal offset to end, if it is higher. New records will be written from there
+// on, and nothing has been removed from those.
 func (r *Removals) lowerTo(end int64) error {
 	if r.below.Load() <= end {
 		return nil
@@ -143,7 +151,7 @@ func (r *Removals) lowerTo(end int64) error {
 	return r.setLocked(min(end, r.below.Load()))
 }
 
-// truncated is called after the log has lost its end or all its records.
+// truncated updates the record after a truncation of the log.
 func (r *Removals) truncated() error {
 	r.copiedAt.Store(0)
 	r.change(func() {})

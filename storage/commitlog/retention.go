@@ -15,13 +15,22 @@ import (
 )
 
 // retention deletes old segments: by age, by size, or because the log start offset has passed them.
+//
+// Segments are deleted whole, oldest first, and never at or above the high watermark. What must
+// outlive them is made durable first: the producer snapshot at the new first segment, and the gap
+// mark that tells recovery that the deletion was intended. Then the segments leave the list, and
+// their files go to the Trash. Readers that hold a file open finish their read.
+//
+// Retention must also work on a full disk, where it cannot create those two files. It then renames
+// an index file to get the mark, and writes the snapshot once the space is free.
 type retention struct {
 	*state
 	writer    *writer
 	trash     *Trash
 	compactor *Compactor
-	unlisted  []*segment // removed from the list, but their files are not renamed yet; guarded by state.syncing
-	blocked   atomic.Pointer[Blockage]
+	// Segments that have left the list, but are not in the trash yet; guarded by state.syncing.
+	unlisted []*segment
+	blocked  atomic.Pointer[Blockage]
 }
 
 // AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords). ApplyRetention deletes the
@@ -104,7 +113,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 		r.writer.mu.Unlock()
 	}
 	limits := r.limits()
-	if limits.local { // from now on a repair must not raise the start either
+	if limits.local { // mark the log as tiered, so that a repair does not raise its start either
 		if err := files.IgnoreDiskFull(r.gaps.archived.raise(r.fs(), r.path(), 1)); err != nil {
 			return err
 		}
@@ -119,7 +128,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	}
 	segs := r.segments.all()
 	r.writer.mu.Unlock()
-	n := min(x.segments, segmentOf(segs, x.end)) // not a segment that was appended to meanwhile
+	n := min(x.segments, segmentOf(segs, x.end)) // spare a segment that has got new records meanwhile
 	if err != nil || n == 0 {
 		return err
 	}
@@ -132,10 +141,12 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	return r.deleteOldest(segs, n, x.reasons, now)
 }
 
-// deleteArchived deletes the first n segments and keeps the log start. Unlike deleteOldest it needs
-// room for what stands in for them. The disk's reserve is for that.
+// deleteArchived deletes the first n segments and keeps the log start offset. Unlike deleteOldest,
+// it needs disk space first, for the snapshot, the epochs and the marks that describe those
+// segments. The disk's reserve provides that space.
 func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now time.Time) error {
-	for _, s := range segs[1 : n+1] { // a crash may leave any of them as the first
+	// After a crash, any of these may be the first segment and need its snapshot.
+	for _, s := range segs[1 : n+1] {
 		if err := r.writeSnapshot(segs, s.base); err != nil {
 			return err
 		}
@@ -151,7 +162,7 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 		return err
 	}
 	r.writer.mu.Lock()
-	r.segments.replace(slices.Clone(r.segments.all()[n:])) // it may have grown
+	r.segments.replace(slices.Clone(r.segments.all()[n:])) // reread the list: a roll may have added a segment
 	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
 		s.retireFully()
@@ -159,7 +170,8 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 	return r.discard(segs[:n], reasons, now)
 }
 
-// writeSnapshot is syncSnapshot, and writes a snapshot that is missing.
+// writeSnapshot makes the producer snapshot at offset base durable. It rebuilds a snapshot that is
+// missing or damaged.
 func (r *retention) writeSnapshot(segs []*segment, base int64) error {
 	snapshot, err := r.syncSnapshot(segs, base)
 	if snapshot != nil {
@@ -168,10 +180,11 @@ func (r *retention) writeSnapshot(segs []*segment, base int64) error {
 	return err
 }
 
-// deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
-// and a missing snapshot is written when their space is free.
+// deleteOldest deletes the first n segments and raises the log start offset. On a full disk it
+// renames one of their time indexes to get the gap mark, and writes a missing snapshot only after
+// their space is free.
 func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
-	for _, s := range segs[1:n] { // a crash may leave any of them as the first
+	for _, s := range segs[1:n] { // after a crash, any of these may be the first segment and need its snapshot
 		if err := r.writeSnapshot(segs, s.base); files.IsDiskFull(err) {
 			break
 		} else if err != nil && !files.IsCorrupt(err) { // damaged segments must still expire
@@ -181,7 +194,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	base := segs[n].base
 	snapshot, err := r.syncSnapshot(segs, base)
 	if err == nil {
-		err = r.dir().sync() // the snapshots' names
+		err = r.dir().sync() // makes the names of the snapshots durable
 	}
 	if err != nil {
 		return err
@@ -198,13 +211,13 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 		return err
 	}
 	r.writer.mu.Lock()
-	left := slices.Clone(r.segments.all()[n:]) // it may have grown
+	left := slices.Clone(r.segments.all()[n:]) // reread the list: a roll may have added a segment
 	r.writer.raiseStartLocked(base)
 	r.segments.replace(left)
 	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
 		s.retireFully()
-		if noRoom != nil { // if this fails too, record reports it below
+		if noRoom != nil { // if this fails too, the second call of record reports the error
 			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
@@ -214,8 +227,9 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
 }
 
-// syncSnapshot syncs the producer snapshot at base before the batches below it are deleted, because producers expire
-// only by time. If the file is missing or damaged, it returns the content for the caller to write.
+// syncSnapshot syncs the producer snapshot at base before the batches below it are deleted. Their
+// producers must outlive them, because producers expire only by time. If the file is missing or
+// damaged, it returns the content for the caller to write.
 func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
 	if intact, err := snapshotIntact(r.fs(), path); err != nil {
@@ -237,16 +251,16 @@ func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 // expired describes the segments at the front of a log that may be deleted.
 type expired struct {
 	segments int
-	end      int64 // offset after them
+	end      int64 // the offset after the last of these segments
 	reasons  []string
 }
 
 // limits are the bounds that retention enforces in one round.
 type limits struct {
 	bytes int64         // negative for no bound
-	age   time.Duration // likewise
-	below int64         // they delete only segments that end here or earlier
-	local bool          // they are local.retention.*, and the log start stays
+	age   time.Duration // negative for no bound
+	below int64         // the limits delete only segments that end at or below this offset
+	local bool          // the limits are local.retention.*, which keep the log start offset
 }
 
 func (r *retention) limits() limits {
@@ -259,8 +273,9 @@ func (r *retention) limits() limits {
 	case !c.Delete:
 		return limits{}
 	case r.start.Load() < r.localStart():
-		// The settings may be those of an old image. Only AdvanceStart and Dropped give up
-		// archived records.
+		// The log has archived offsets although its settings do not say that it is tiered. They may
+		// come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped
+		// give up archived records.
 		return limits{}
 	default:
 		return limits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
@@ -276,7 +291,7 @@ func (l limits) name() string {
 
 // findExpired selects the oldest segments that lie below the log start or exceed the limits.
 func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) {
-	logEnd := r.end.Load() // first: it must not include records that are not looked at
+	logEnd := r.end.Load() // read before the segments, so that it covers no record that the loop does not see
 	segs := r.segments.all()
 	excess := int64(-1)
 	if l.bytes >= 0 {
@@ -328,8 +343,8 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// discard moves the files of segments that have left the list to the trash. If descriptors run out, the next round does
-// the rest.
+// discard moves the files of segments that have left the list to the trash. If file descriptors run
+// out, the next round of retention does the rest.
 func (r *retention) discard(segs []*segment, reasons []string, now time.Time) error {
 	size := totalSize(segs)
 	r.segments.bytes.Add(-size)
@@ -357,8 +372,9 @@ func (r *retention) trashUnlisted(now time.Time) error {
 	return r.dropOldSnapshots()
 }
 
-// dropOldSnapshots removes snapshots before the first segment: no replay can begin there. They go last, because a
-// segment that survives a power cut needs its snapshot.
+// dropOldSnapshots removes the producer snapshots below the first segment, which are of no use
+// without the batches after them. They are removed last, because a segment that comes back after a
+// power cut needs its snapshot.
 func (r *retention) dropOldSnapshots() error {
 	names, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
 	for _, f := range names {

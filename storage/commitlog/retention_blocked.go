@@ -8,9 +8,9 @@ import (
 type Blockage struct {
 	Reason   BlockReason
 	From, To int64     // offsets of the affected segments
-	Bytes    int64     // their size
+	Bytes    int64     // bytes of those segments
 	Until    time.Time // expected time of deletion; zero if unknown
-	Err      error     // with BlockedByFailure
+	Err      error     // the failure, if Reason is BlockedByFailure
 }
 
 // BlockReason is what retention or compaction waits for.
@@ -39,7 +39,7 @@ func (r *retention) updateBlockage(now time.Time) {
 	c, segs := r.config.Load(), r.segments.all()
 	var h *Blockage
 	var err error
-	if c.Delete && !c.Archive.Tiered { // there the lag of the uploads says why a log does not shrink
+	if c.Delete && !c.Archive.Tiered { // a tiered log waits for its uploads, whose lag is reported elsewhere
 		h, err = r.blockage(segs, now)
 	}
 	if h == nil && err == nil && c.Compact {

@@ -10,17 +10,28 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// A roll closes the active segment and starts a new one, when the active segment is too large or
+// too old or its index is full. It has two halves, so that an append need not wait for a sync.
+// rollLocked runs under the append lock: it writes the producer snapshot and creates the new file.
+// finishRolls does the slow rest later, at the next sync or from FinishRolls: it syncs the
+// directory, and then writes the old segment's index files.
+//
+// Between the two halves, the old segment's index stays in memory, and the recovery point does not
+// move into the new segment. A power cut may lose that whole segment, like any unsynced bytes.
+
 // rollLocked starts a new segment at base. It leaves syncs and index files to finishRolls. Failure to write the
 // snapshot is only logged, because it can be rebuilt.
 func (w *writer) rollLocked(base int64, now time.Time) error {
 	old := w.segments.active()
-	if base == old.base { // empty, and its name is taken
+	if base == old.base { // the active segment is empty and has this base offset already
 		return nil
 	}
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
 	}
-	if old.prealloc.padded.Load() > old.size.Load() { // after a kill, Kafka and earlier versions would drop all that follows the zeros
+	// Remove the padding now: after a kill, Kafka and earlier versions would drop all segments that
+	// follow the zeros.
+	if old.prealloc.padded.Load() > old.size.Load() {
 		if err := old.trim(); err != nil {
 			return w.health.writeFailed(err)
 		}
@@ -41,7 +52,8 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	return nil
 }
 
-// markWideGap allows a gap between old and base, when a follower copies one that is wider than a segment can be. It syncs
+// markWideGap records a gap between the old segment and a new one at base. A follower needs that
+// when its leader's log skips more offsets than one segment can span. It syncs the old segment
 // first: recovery accepts no zeros before a gap, and would not notice a lost file below the mark.
 func (w *writer) markWideGap(old *segment, base int64) error {
 	if err := errors.Join(files.Sync(w.fs(), old.path), w.dir().sync()); err != nil {
@@ -50,7 +62,8 @@ func (w *writer) markWideGap(old *segment, base int64) error {
 	return w.health.writeFailed(w.gaps.compacted.raise(w.fs(), w.path(), base))
 }
 
-// FinishRolls completes the closed segments of a log that may not be synced for a long time. It does nothing during a sync.
+// FinishRolls writes the index files of newly closed segments, which a sync would otherwise do. It
+// is for logs that may not be synced for a long time, and does nothing during a sync.
 func (l *Log) FinishRolls() error {
 	if !l.segments.loaded() || len(unfinishedRolls(l.segments.all())) == 0 || !l.syncing.TryLock() {
 		return nil
@@ -73,9 +86,10 @@ func unfinishedRolls(segs []*segment) []*segment {
 	return segs[first:last]
 }
 
-// finishRolls makes the names of new segments durable, then writes the indexes of their predecessors. In that
-// order, because recovery takes an index without its segment for damage. Until then a power cut may take a whole new
-// segment, like any unsynced bytes. The caller holds syncing, and calls this before it syncs or removes any of segs.
+// finishRolls makes the names of new segments durable, and then writes the index files of the
+// segments before them. The order matters, because recovery takes an index without its segment for
+// damage. The caller holds state.syncing, and calls finishRolls before it syncs or removes any of
+// segs.
 func (s *state) finishRolls(segs []*segment) error {
 	rolled := unfinishedRolls(segs)
 	if len(rolled) == 0 {
@@ -85,9 +99,12 @@ func (s *state) finishRolls(segs []*segment) error {
 		return s.health.syncDirFailed(err)
 	}
 	for _, old := range rolled {
-		_ = old.trim()                                              // only reserved blocks are left
-		old.unsynced.Store(true)                                    // or trimmed zeros could return below the recovery point, where recovery does not look
-		if old.base < segs[segmentOf(segs, s.synced.Load())].base { // no later sync includes it
+		// Frees reserved blocks; rollLocked has removed the padding.
+		_ = old.trim()
+		// Sync the trim too, or a power cut could bring the zeros back below the recovery point,
+		// where recovery does not look.
+		old.unsynced.Store(true)
+		if old.base < segs[segmentOf(segs, s.synced.Load())].base { // later syncs begin after this segment
 			if err := old.sync(); err != nil {
 				return s.health.syncDirFailed(err)
 			}
@@ -117,8 +134,8 @@ func (s *segment) close() error {
 	return nil
 }
 
-// fits reports whether a batch with that last offset can go to the active segment, after pending bytes that are about to
-// be written. Kafka: LogSegment.shouldRoll.
+// fits reports whether batch b, whose last offset will be last, can go into the active segment s.
+// pending is the number of bytes that will be written before it. Kafka: LogSegment.shouldRoll.
 func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
 	c, have := w.config.Load(), s.size.Load()+int64(pending)
 	if last-s.base > files.MaxRelOffset {
@@ -131,8 +148,9 @@ func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now ti
 		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 
-// aged reports whether the active segment is older than segment.ms: by record time when its first batch and the next one
-// have one, by the clock otherwise.
+// aged reports whether the active segment is older than segment.ms. It compares the timestamp of
+// the segment's first batch with maxTime, that of the next batch. If either is missing, it goes by
+// the clock.
 func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
 	c := w.config.Load()
 	limit := c.segmentAge(s).Milliseconds()
@@ -152,8 +170,9 @@ func (c *Config) segmentAge(s *segment) time.Duration {
 	return age
 }
 
-// jitter spreads the rolls of segments that began at the same time. It depends on the file's name alone, so that every
-// replica and every run agree.
+// jitter returns how much earlier than segment.ms this segment is rolled, which spreads the rolls
+// of segments that began at the same time. It depends on the file's path alone, so it is the same
+// in every run.
 func (s *segment) jitter(maximum time.Duration) time.Duration {
 	if maximum <= 0 {
 		return 0
@@ -173,8 +192,9 @@ func (w *writer) rollAged(now time.Time) error {
 	return w.rollAgedLocked(now)
 }
 
-// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record timestamps do not
-// make it older: a replay of history would get a new segment with every check.
+// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record
+// timestamps do not make it older: a producer that writes historical records would otherwise get a
+// new segment at every check.
 func (w *writer) rollAgedLocked(now time.Time) error {
 	s := w.segments.active()
 	if s.size.Load() == 0 {

@@ -8,6 +8,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// Scrubbing finds damage before a client needs the records. Reads verify no checksums, and recovery
+// verifies only the batches above the recovery point, so a flipped bit in an old segment could
+// otherwise go unnoticed until the last good replica is gone.
+//
+// The scrubber only reads. It takes no lock of the log, so it can be throttled freely, and it skips
+// a segment that is replaced under it. It leaves the remedy to the log's owner. Checksums cannot
+// show that two replicas hold different batches, so it also hands out a Sum of each intact range
+// for comparison.
+
 // Damage is a range of a log whose bytes have changed since they were written.
 type Damage struct {
 	From, To int64 // offsets that cannot be trusted; To is the end of the segment

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// segment is one file of a log, from offset base on. Its bytes below size never change, so a reader may hold the file
-// indefinitely. A truncation replaces the segment.
+// segment is one .log file of a log, with the batches from offset base on. Its bytes below size
+// never change, so a reader may hold the file for as long as it likes. A truncation therefore
+// replaces the segment with a new one, and retires the old one.
 type segment struct {
 	dir  *partitionDir
 	base int64
@@ -28,24 +29,27 @@ type segment struct {
 	// The index is in mem while the segment is active and in disk once it is closed. disk is loaded on first use.
 	mem  atomic.Pointer[memIndex]
 	disk atomic.Pointer[diskIndex]
-	mu   sync.Mutex // loading disk, and writing index files
+	mu   sync.Mutex // held while disk is loaded, and while index files are written
 
-	unsynced        atomic.Bool                      // bytes of the log file
-	unsyncedBytes   atomic.Int64                     // an estimate of how many
-	indexDirty      atomic.Bool                      // entries that are only in memory, or written and not synced
-	hasAborted      atomic.Bool                      // there is a transaction index
-	abortedDirty    atomic.Bool                      // which has unsynced entries
-	abortedVerified atomic.Bool                      // which was verified against the log
-	abortedSum      atomic.Uint32                    // checksum of the entries that this process appended to it
-	swapAborted     atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
+	unsynced      atomic.Bool  // the .log file has unsynced bytes
+	unsyncedBytes atomic.Int64 // an estimate of how many bytes are unsynced
+	// The index has entries that are only in memory, or written and not synced.
+	indexDirty      atomic.Bool
+	hasAborted      atomic.Bool // there is a transaction index
+	abortedDirty    atomic.Bool // the transaction index has unsynced entries
+	abortedVerified atomic.Bool // the transaction index was verified against the log
+	// Checksum of the entries that this process appended to the transaction index.
+	abortedSum atomic.Uint32
+	// The entries of the transaction index while compaction swaps its file in; otherwise nil.
+	swapAborted atomic.Pointer[[]files.TxnEntry]
 
 	auxSyncs auxSyncs
 	prealloc preallocation
-	rolled   atomic.Bool // it has a successor, and finishRolls has not seen it yet
+	rolled   atomic.Bool // the segment is closed, but finishRolls has not processed it yet
 
 	// Only the writer uses these.
 	firstTime int64 // largest timestamp of the first batch, -1 while there is none
-	created   int64 // wall clock, ms
+	created   int64 // when the segment was created, or last modified if it was found on disk: wall clock, ms
 }
 
 // diskIndex is the index of a closed segment: mapped files and the numbers of entries in them.
@@ -101,7 +105,7 @@ func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
 	return s, nil
 }
 
-// located is a batch that was found in a segment.
+// located is the file position and the main header fields of a batch that was found in a segment.
 type located struct {
 	pos, size  int64
 	base, next int64
@@ -109,7 +113,7 @@ type located struct {
 	producerID int64
 	epoch      int32
 	control    bool
-	emptied    bool // by compaction
+	emptied    bool // compaction has removed all its records
 }
 
 func locate(h batch.Batch, pos int64) located {
@@ -119,8 +123,8 @@ func locate(h batch.Batch, pos int64) located {
 	}
 }
 
-// find returns the first batch that ends after offset, among the bytes below limit. An index that contradicts the log
-// is rebuilt on the way.
+// find returns the batch that holds offset, or else the next batch. It searches only below file
+// position limit. If the index contradicts the log, find rebuilds it.
 func (s *segment) find(offset, limit int64) (located, bool, error) {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -142,7 +146,8 @@ var errIndexWrong = errors.New("index contradicts the log")
 
 func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error) {
 	e, indexed, err := s.lookup(offset - s.base)
-	for err == nil && indexed && int64(e.Pos) >= limit { // appended since the caller chose its limit
+	// The entry is for a batch that was appended after the caller chose its limit.
+	for err == nil && indexed && int64(e.Pos) >= limit {
 		e, indexed, err = s.lookup(int64(e.Rel) - 1)
 	}
 	if err != nil {
@@ -185,8 +190,9 @@ func (s *segment) lookupTime(timestamp int64) (e files.TimeEntry, ok bool, err e
 	return e, ok, err
 }
 
-// searchIndex searches the index wherever it is. Files that are missing, too short or fault under their mapping are rebuilt.
-// The rebuild reads them with pread, so that a failing disk reports its error.
+// searchIndex calls inMemory or onDisk, depending on where the index is. It rebuilds index files
+// that are missing or too short, or whose mapping faults. The rebuild reads them with pread, so
+// that a failing disk reports its error.
 func (s *segment) searchIndex(inMemory func(*memIndex), onDisk func(*diskIndex) error) error {
 	for rebuilt := false; ; {
 		if x := s.mem.Load(); x != nil {
@@ -255,7 +261,7 @@ func (s *segment) maxTime() (timestamp, offset int64, err error) {
 	return t.Timestamp, s.base + int64(t.Rel), nil
 }
 
-// modified is when the log file was written last, ms.
+// modified returns the modification time of the .log file, in ms.
 func (s *segment) modified() (int64, error) {
 	i, err := s.dir.fs.Stat(s.path)
 	if err != nil {
@@ -264,7 +270,8 @@ func (s *segment) modified() (int64, error) {
 	return i.ModTime().UnixMilli(), nil
 }
 
-// retire releases the segment's files and reports whether they are idle. Readers keep them open until they finish.
+// retire takes the segment's files out of use, and reports whether no reader holds the .log file.
+// Readers keep the files open until they finish.
 func (s *segment) retire() (idle bool) {
 	if d := s.disk.Load(); d != nil {
 		d.offsets.retire()

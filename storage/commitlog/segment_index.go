@@ -11,6 +11,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// A segment has two sparse indexes in Kafka's format, by offset and by time. The active segment
+// keeps them in memory (memIndex), so an append writes no index file; syncs write the new entries.
+// A closed segment searches the files through mappings (diskIndex), which are opened on first use.
+//
+// An index is only a cache of the log. Its files have no checksum and are not always synced, so
+// they are never trusted: loading compares their last entries with the log and adds what is
+// missing, and a search by offset checks its entry against the batch that it points to. A wrong
+// index is rebuilt, and is never damage. If the files cannot be written, the index stays in memory.
+
 var errShortIndex = errors.New("index file is shorter than it was")
 
 // diskIndex returns the index of a closed segment. The first call verifies the files against the log. A nil result means
@@ -68,8 +77,8 @@ func (s *segment) rebuildIndex(f vfs.File) error {
 	return nil
 }
 
-// indexRetired builds an index in memory for the remaining readers of a replaced segment. The index files may already
-// belong to its successor.
+// indexRetired builds an index in memory for the remaining readers of a replaced segment. It leaves
+// the index files alone, because they may already belong to the replacement.
 func (s *segment) indexRetired(f vfs.File) error {
 	x := newMemIndex()
 	_, err := s.extend(x, f, 0, s.base, s.size.Load())
@@ -79,8 +88,9 @@ func (s *segment) indexRetired(f vfs.File) error {
 	return err
 }
 
-// rebuildMemLocked replaces the entries of an active segment, of which the older ones were read from files and may be
-// wrong. An entry that the writer adds at the same moment may be lost: the index is sparse anyway.
+// rebuildMemLocked rebuilds the index of an active segment, whose older entries were read from
+// files and may be wrong. An entry that the writer adds at the same moment may be lost, which is
+// harmless in a sparse index.
 func (s *segment) rebuildMemLocked(f vfs.File) error {
 	x := s.mem.Load()
 	for range 8 {
@@ -112,8 +122,9 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 // readIndex reads the valid entries of the index files and returns the position from which the log must be scanned for the
 // rest.
 //
-// Either file may have lost its end, so only their common part is used, unless they are sealed.
-// After a crash only entries below point, the recovery point, are used; otherwise point is noLimit.
+// Either file may have lost its end, so only the part that both cover is used, unless they are
+// sealed (see segment_seal.go). Only entries below offset trustBelow are used. That is the recovery
+// point after a crash, the new end after a truncation, and otherwise noLimit.
 func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int64, error) {
 	x := newMemIndex()
 	if trustBelow <= s.base || s.tooSmallForEntry(size) {
@@ -137,7 +148,7 @@ func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int6
 	if len(times) == 0 && !sealed {
 		return x, 0, nil
 	}
-	t := x.maxTime() // none
+	t := x.maxTime() // x is still empty, so this means "no timestamp"
 	if len(times) > 0 {
 		t = times[len(times)-1]
 	}
@@ -162,7 +173,8 @@ func (s *segment) tooSmallForEntry(size int64) bool {
 	return size <= int64(s.dir.log.config.Load().IndexIntervalBytes)
 }
 
-// matchesLog verifies the last offset entry and a time entry, if there is one, against the log.
+// matchesLog verifies the last offset entry against the log, and also the time entry t unless its
+// timestamp is negative.
 func (s *segment) matchesLog(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
@@ -188,8 +200,9 @@ func (s *segment) matchesLog(f vfs.File, offsets []files.OffsetEntry, size int64
 	}
 }
 
-// extend adds the batches from pos on to x. The batch at pos has an entry already, unless pos is 0. It returns the tail
-// that it reached, also with an error.
+// extend adds the batches between the file positions pos and size to the index x. The batch at pos
+// has an entry already, unless pos is 0, and its base offset is at least next. extend returns how
+// far it came, even with an error.
 func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, error) {
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
@@ -243,7 +256,8 @@ func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 	return d
 }
 
-// ensureFile makes the file hold exactly p. It replaces the file, because a reader may have it mapped.
+// ensureFile makes the index file with that suffix hold exactly p. It replaces the file and does
+// not overwrite it, because a reader may have it mapped.
 func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) {
 	old, err := files.ReadIfExists(s.dir.fs, s.stem+suffix)
 	if err != nil {
@@ -265,7 +279,7 @@ func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
 		if err != nil {
 			return nil, err
 		}
-		defer func() { _ = f.Close() }() // the mapping stays
+		defer func() { _ = f.Close() }() // the mapping outlives the descriptor
 		if n, err := f.Size(); err != nil || n < int64(size) {
 			return nil, errors.Join(err, errShortIndex)
 		}
@@ -277,7 +291,9 @@ func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
 type writtenEntries struct {
 	offsets, times int
 	made           bool
-	found          bool // the files are from an earlier run, and are not read while it is small
+	// The files exist from an earlier run; they need no update while the segment is too small for
+	// an entry.
+	found bool
 }
 
 // flushIndex writes the entries of the active segment that are only in memory. The files are not synced: after a crash
@@ -321,7 +337,8 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 	return nil
 }
 
-// writeEntries writes p at pos and ends the file there.
+// writeEntries writes p at position pos of the index file with that suffix, and truncates the file
+// after p.
 func (s *segment) writeEntries(suffix string, p []byte, pos int) error {
 	f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {

@@ -9,8 +9,9 @@ import (
 // The slice is immutable and is replaced under the append lock.
 type segmentList struct {
 	list  atomic.Pointer[[]*segment] // nil until the log is loaded
-	bytes atomic.Int64               // of all segments; known before the log is loaded
-	base  atomic.Int64               // of the first segment; likewise, and it changes before the list
+	bytes atomic.Int64               // total size of the segments; known before the log is loaded
+	// base offset of the first segment; also known before loading, and set before list.
+	base atomic.Int64
 }
 
 func (sl *segmentList) loaded() bool    { return sl.list.Load() != nil }
@@ -56,7 +57,8 @@ func segmentOf(segs []*segment, offset int64) int {
 	return max(0, lo-1)
 }
 
-// findAt looks for the first batch that ends after offset in a list of segments that nobody writes to.
+// findAt returns the batch that holds offset, or else the next batch, in a list of segments that
+// nobody writes to.
 func findAt(segs []*segment, offset int64) (located, bool, error) {
 	for i := segmentOf(segs, offset); i < len(segs); i++ {
 		b, ok, err := segs[i].find(offset, segs[i].size.Load())
@@ -67,7 +69,7 @@ func findAt(segs []*segment, offset int64) (located, bool, error) {
 	return located{}, false, nil
 }
 
-// indexOfRun returns the index at which run occurs in segs, or -1.
+// indexOfRun returns the index in segs at which the segments of run occur consecutively, or -1.
 func indexOfRun(segs, run []*segment) int {
 	at := slices.Index(segs, run[0])
 	if at < 0 || at+len(run) > len(segs) || !slices.Equal(segs[at:at+len(run)], run) {

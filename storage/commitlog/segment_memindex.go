@@ -8,13 +8,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// appendOnly is an array that one goroutine extends while others read it: what was added never changes.
+// appendOnly is an array that one goroutine extends while others read it without a lock. An item
+// never changes once it is added.
 type appendOnly[T any] struct {
 	cur atomic.Pointer[appendBlock[T]]
 }
 
 type appendBlock[T any] struct {
-	items []T // its length is the capacity
+	items []T // allocated in full; only the first n items are in use
 	n     atomic.Int32
 }
 
@@ -65,12 +66,12 @@ type memIndex struct {
 	times   appendOnly[files.TimeEntry]
 	aborted appendOnly[files.TxnEntry]
 
-	max struct { // held for a moment only, so readers may take it
+	max struct { // its lock is held only for a moment, so readers may take it
 		sync.Mutex
 		entry files.TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
 	}
 
-	sinceEntry int            // log bytes since the last offset entry; for the writer alone
+	sinceEntry int            // log bytes since the last offset entry; only the writer uses it
 	written    writtenEntries // guarded by segment.mu
 }
 
@@ -87,7 +88,8 @@ func (x *memIndex) maxTime() files.TimeEntry {
 	return x.max.entry
 }
 
-// add extends the index by a batch at pos. Kafka: LogSegment.append.
+// add updates the index for a batch at file position pos, whose last offset is rel, relative to the
+// segment's base. It adds an entry only after every interval bytes. Kafka: LogSegment.append.
 func (x *memIndex) add(rel int32, pos int64, size int, maxTime int64, interval int) {
 	x.max.Lock()
 	if maxTime > x.max.entry.Timestamp {
@@ -116,8 +118,8 @@ func (x *memIndex) full(maxBytes int32) bool {
 	return (len(x.offsets.view())+1)*files.OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeEntrySize > int(maxBytes)
 }
 
-// searchOffsets returns the position of the last batch that ends at or before rel, and that end. ok is false when the
-// search has to begin at the start of the segment.
+// searchOffsets returns the last entry whose batch ends at or before the relative offset rel. The
+// result is false if there is none, and the search must begin at the start of the segment.
 func searchOffsets(es []files.OffsetEntry, rel int64) (files.OffsetEntry, bool) {
 	i := sort.Search(len(es), func(i int) bool { return int64(es[i].Rel) > rel })
 	if i == 0 {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	headerChunk  = 256       // read ahead when a single header is wanted
+	headerChunk  = 256       // read size when a single header is wanted
 	lookupChunk  = 256       // first read of a lookup; each further read is larger
 	lookupMax    = 16 << 10  // largest read of a lookup
 	recoverChunk = 256 << 10 // read size for a whole segment
@@ -24,8 +24,8 @@ const (
 type scan struct {
 	f    vfs.File
 	path string
-	pos  int64 // of the current batch
-	end  int64 // nothing at or after it is read
+	pos  int64 // file position of the current batch
+	end  int64 // file position at which the scan ends
 	next int64 // smallest base offset that the next batch may have
 
 	buf   []byte
@@ -33,14 +33,15 @@ type scan struct {
 	have  int   // bytes of buf that are filled
 	chunk int
 
-	// sparse reads only the headers of large batches.
+	// sparse makes the scan read only the header after a large batch, and not a whole chunk.
 	sparse bool
-	stride int64 // size of the batch before
+	stride int64 // size of the previous batch
 }
 
 var scanPool = sync.Pool{New: func() any { return new(scan) }}
 
-// newScan starts at pos, where the batch has a base offset of at least next. The user calls close.
+// newScan returns a scan of the file positions [pos, end), whose first batch must have a base
+// offset of at least next. chunk is the size of its first read. The caller closes the scan.
 func newScan(f vfs.File, path string, pos, end, next int64, chunk int) *scan {
 	s := scanPool.Get().(*scan)
 	buf := s.buf
@@ -155,7 +156,8 @@ func (s *scan) checked() (batch.Batch, error) {
 	return b, err
 }
 
-// checkedBelow is checked for a segment whose successor begins at offset end.
+// checkedBelow returns the verified batch at pos, like checked. It also refuses a batch that
+// reaches offset end, where the next segment begins.
 func (s *scan) checkedBelow(end int64) (batch.Batch, error) {
 	b, err := s.checked()
 	if err == nil && b.NextOffset() > end {
@@ -164,7 +166,8 @@ func (s *scan) checkedBelow(end int64) (batch.Batch, error) {
 	return b, err
 }
 
-// peek describes the batch after b, the batch at pos, if a valid header follows. It invalidates the bytes of b.
+// peek describes the batch that follows b, the current batch, if a valid header follows. The scan
+// does not advance, but the bytes of b become invalid.
 func (s *scan) peek(b batch.Batch) (located, bool, error) {
 	defer func(pos int64) { s.pos = pos }(s.pos)
 	s.pos += s.size(b)

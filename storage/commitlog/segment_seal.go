@@ -18,7 +18,7 @@ import (
 // file, and leaves the files as Kafka writes them. If either file changes in any way, or is copied
 // without its times, or if the file system rounds them, the segment is walked again.
 
-// minSealBytes is the length of a walk, in bytes, that is worth a seal.
+// minSealBytes is the least length of the walk, in bytes, for which an index gets a seal.
 const minSealBytes = 256 << 10
 
 // sealOf returns the seal of an index, and false if it needs none.
@@ -42,7 +42,8 @@ func sealOf(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, ne
 func (s *segment) seal(x *memIndex) {
 	if nanos, needed := sealOf(x.offsets.view(), x.times.view()); needed {
 		at := time.Unix(s.dir.log.o.Wall().Unix()-1, int64(nanos))
-		_ = s.dir.fs.SetModTime(s.stem+files.SuffixTime, at) // a failure costs a walk
+		// Without the seal, the next load only walks the segment.
+		_ = s.dir.fs.SetModTime(s.stem+files.SuffixTime, at)
 	}
 }
 

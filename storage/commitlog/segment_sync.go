@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// syncIfDirty runs do if the flag is set. Writers set it after they write, and it is reset before the sync, so no write
-// is missed. A failure sets it again, because a sync that lacked a descriptor is retried.
+// syncIfDirty calls do if the dirty flag is set. Writers set the flag after they write, and it is
+// cleared before the sync, so no write is missed. A failure sets it again, because a sync that
+// failed for lack of a descriptor is retried.
 func syncIfDirty(dirty *atomic.Bool, do func() error) error {
 	if !dirty.Swap(false) {
 		return nil
@@ -44,7 +45,9 @@ func (s *segment) syncIn(steps *SyncSteps) error {
 	})
 }
 
-// syncIndex syncs the index files of a closed segment, once. Recovery does not complete them below the recovery point.
+// syncIndex syncs the index files of a closed segment, if they have changed. That must happen
+// before the recovery point passes the segment, because recovery does not complete the indexes
+// below that point.
 func (s *segment) syncIndex() error {
 	if s.mem.Load() != nil {
 		return nil
@@ -55,8 +58,9 @@ func (s *segment) syncIndex() error {
 	})
 }
 
-// auxSyncs are the syncs of a log file that may run beside the log's own: before an eviction and after a failed write.
-// Linux reports a write-back error once per descriptor, so the log's sync must learn of theirs.
+// auxSyncs records the errors of the syncs of a .log file that run outside Log.Sync: before the
+// file cache closes the file, and after a failed write. Linux reports a write-back error only once
+// per descriptor, so Log.Sync must ask here for errors that it would not see itself.
 type auxSyncs struct {
 	mu  sync.Mutex
 	err error
@@ -69,7 +73,7 @@ func (ss *auxSyncs) sync(f vfs.File) error {
 	return ss.err
 }
 
-// failure waits for a running sync and returns the first error of any.
+// failure waits for a running sync, and returns the first error that any of the syncs had.
 func (ss *auxSyncs) failure() error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()

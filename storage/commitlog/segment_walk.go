@@ -13,7 +13,7 @@ import (
 // walked is the current batch of a walk.
 type walked struct {
 	segment *segment
-	index   int // of segment in the list
+	index   int // index of the segment in the list
 	pos     int64
 	header  batch.Batch // valid until the next batch
 	sc      *scan
@@ -66,7 +66,9 @@ func (s *segment) walkBatches(index int, from, to int64, visit func(*walked) err
 	}
 }
 
-// WalkFile visits the batches of a .log file. bad is set for a wrong checksum, and without a batch for an unreadable rest.
+// WalkFile visits the batches of a .log file. For a batch with a wrong checksum, visit gets the
+// batch and the error bad. If the rest of the file cannot be parsed, visit gets only bad, and the
+// walk ends.
 func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {

@@ -6,23 +6,26 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Slice is a range of bytes in a segment's file. It holds the file open: a segment that is deleted or truncated meanwhile
-// stays readable until Release. The zero Slice is empty. A Slice may be copied, but only one copy released.
+// Slice is a range of bytes in a segment's file, as a read returns it. It holds the file open: a
+// segment that is deleted or truncated meanwhile stays readable until Release. The zero Slice is
+// empty. A Slice may be copied, but only one copy may be released.
 //
 // A Slice of archived records refers to memory instead.
 type Slice struct {
-	file   *resource[vfs.File] // nil for an empty one
-	memory *[]byte             // replaces file
-	view   *mapping            // held since Mapped
+	file   *resource[vfs.File] // nil if the Slice is empty or in memory
+	memory *[]byte             // set in place of file for a Slice in memory
+	view   *mapping            // the mapping that Mapped has acquired, or nil
 	pos    int64
 	n      int
-	cold   bool // its reader loads records from the disk
+	cold   bool // the bytes are probably not in the page cache
 }
 
-// MemorySlice returns n bytes of a buffer that nobody changes any more, from at on.
+// MemorySlice returns a Slice of the n bytes of buffer that begin at index at. The buffer must not
+// change any more.
 func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer, pos: int64(at), n: n} }
 
-// Held is the memory that the Slice keeps from being collected. It is 0 for a range of a file.
+// Held returns how many bytes of memory the Slice keeps from being garbage-collected. It is 0 for a
+// range of a file.
 func (s *Slice) Held() int {
 	if s.memory == nil {
 		return 0
@@ -67,8 +70,9 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// SliceEnd returns an offset that no record in s reaches, for a slice that was read from offset from and below before. It
-// is as exact as the sparse offset index, and never above before.
+// SliceEnd returns an upper bound, exclusive, for the offsets of the records in s. from and before
+// are the offsets with which s was read. The bound is as exact as the sparse offset index, and
+// never exceeds before.
 func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
 	segs := l.segments.all()
 	for i := segmentOf(segs, from); i < len(segs); i++ {
@@ -83,7 +87,8 @@ func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
 	return before
 }
 
-// offsetAfter returns an offset in [from, before] that no batch before pos reaches.
+// offsetAfter returns an offset in the range [from, before] that lies above all batches that begin
+// before file position pos.
 func (s *segment) offsetAfter(pos, from, before int64) int64 {
 	size := s.size.Load()
 	if pos >= size {

@@ -5,8 +5,9 @@ import (
 	"io"
 )
 
-// Part returns n bytes of s from offset at on. The result holds the file open by itself, and must be
-// released too. A part of memory is a copy, so that it holds no more than its own bytes.
+// Part returns the n bytes of s that begin at index at. The result holds the file open by itself,
+// and must be released too. A part of a Slice in memory is a copy, so that it does not keep the
+// whole buffer alive.
 func (s *Slice) Part(at, n int) Slice {
 	if s.memory != nil {
 		return MemorySlice(new(bytes.Clone(s.bytes()[at:at+n])), 0, n)
@@ -15,8 +16,9 @@ func (s *Slice) Part(at, n int) Slice {
 	return Slice{file: s.file, pos: s.pos + int64(at), n: n}
 }
 
-// Extend adds the n bytes at offset at of o to s, which Part has made. They must follow s in the
-// same file, or both must be in memory.
+// Extend appends to s the n bytes of o that begin at index at. s must come from Part. Extend
+// returns false and does nothing unless these bytes directly follow s in the same file, or both
+// slices are in memory.
 func (s *Slice) Extend(o *Slice, at, n int) bool {
 	if s.memory != nil && o.memory != nil {
 		*s.memory = append(*s.memory, o.bytes()[at:at+n]...)

@@ -46,7 +46,9 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 	switch c := w.(type) {
 	case *net.TCPConn:
 		sent, err = s.writeTCP(c)
-	case *tls.Conn: // not any writer: a pipe would read the mapping on another goroutine, unguarded
+	case *tls.Conn:
+		// Only TLS: another writer, such as a pipe, could read the mapping on a goroutine that is
+		// not guarded against faults.
 		sent, err = s.writeTLS(c)
 	}
 	if err != nil || sent == int64(s.n) {
@@ -58,7 +60,8 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 // SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
 type SendfileDisabler interface{ DisableSendfile(cause error) }
 
-// writeTCP stops early without an error if the rest should be copied.
+// writeTCP sends the bytes with sendfile. If it returns early without an error, the caller must
+// send the rest through a buffer.
 func (s *Slice) writeTCP(c *net.TCPConn) (int64, error) {
 	f := s.file.v.Sendfile()
 	if f == nil {
@@ -77,8 +80,8 @@ func (s *Slice) writeTCP(c *net.TCPConn) (int64, error) {
 	return n, err
 }
 
-// writeTLS stops early without an error if the rest should be copied. It holds no mapping for longer
-// than a piece takes.
+// writeTLS sends the bytes from the file's mapping, which it holds for only one chunk at a time. If
+// it returns early without an error, the caller must send the rest through a buffer.
 func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 	for sent < int64(s.n) && err == nil {
 		pos, n := s.pos+sent, min(tlsChunkBytes, s.n-int(sent))
@@ -95,7 +98,8 @@ func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 			sent += int64(n)
 		})
 		m.release()
-		if fault != nil { // nobody knows how much has left, so pread can only name the cause
+		// It is unknown how much was sent, so the write has failed; pread only finds the cause.
+		if fault != nil {
 			_, err = s.copyTo(io.Discard, sent)
 			err = cmp.Or(err, fault)
 		}
@@ -105,7 +109,8 @@ func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 
 var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
-// copyTo sends the rest after the first sent bytes, and returns the sum.
+// copyTo sends the bytes after the first sent ones through a buffer. It returns the total number of
+// bytes sent, including those first ones.
 func (s *Slice) copyTo(w io.Writer, sent int64) (int64, error) {
 	buf := copyBuffers.Get().(*[64 << 10]byte)
 	defer copyBuffers.Put(buf)

@@ -12,6 +12,16 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
+// The producer state (sequences, epochs and open transactions) follows from the log's batches, but
+// reading the whole log at each start would take too long. A producer snapshot stores the state as
+// of one offset. One is written at each roll, at Close, and by a sync once the active segment has
+// grown by snapshotBytes. Recovery and truncation load the newest usable snapshot and apply the
+// batches after it.
+//
+// A snapshot is a cache, so it is not synced, and a damaged one is skipped for an older one. The
+// exception is the snapshot at the first segment, whose batches are gone: retention syncs it before
+// it deletes them.
+
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {
 	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeSnapshot(w.mu.producers))
@@ -76,8 +86,9 @@ func (d *partitionDir) snapshotFiles(from, to int64) ([]string, error) {
 	return found, err
 }
 
-// dropSnapshots removes the snapshots above end. They predate a truncation and would look valid once the log has grown
-// past them.
+// dropSnapshots removes the snapshots above offset end, and returns the offsets of the others. at
+// lists the offsets of all snapshots, ascending. A snapshot above the end predates a truncation,
+// and would look valid once the log has grown past it.
 func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 	n := len(at)
 	for n > 0 && at[n-1] > end {
@@ -97,8 +108,10 @@ func (d *partitionDir) dropAllSnapshots() error {
 	return err
 }
 
-// replayProducers rebuilds the producer state as of offset to, from the newest valid snapshot at or below atMost and the
-// batches after it. It calls each with every aborted transaction and the index of the segment that holds its marker.
+// replayProducers rebuilds the producer state as of offset to. It begins with the newest valid
+// snapshot at or below atMost, whose offset it returns as from, and applies the batches after it.
+// The callback each, unless nil, gets every aborted transaction and the index of the segment that
+// holds its marker.
 func (d *partitionDir) replayProducers(
 	segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry),
 ) (ps *producer.State, from int64, err error) {
@@ -132,8 +145,9 @@ func (d *partitionDir) replayProducers(
 	return ps, from, err
 }
 
-// newestSnapshot reads the newest snapshot at or below atMost from which a replay up to offset to can
-// begin; without one the state is empty, as of the start of the first segment.
+// newestSnapshot returns the state and the offset of the newest snapshot at or below atMost from
+// which the producer state can be rebuilt up to offset to. Without such a snapshot it returns an
+// empty state and the base offset of the first segment.
 func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost, to int64,
 ) (*producer.State, int64, error) {
 	for _, at := range slices.Backward(snapshots) {

@@ -26,14 +26,17 @@ type state struct {
 	syncing sync.Mutex // serializes syncs, Close and everything that removes segments
 }
 
-// offsets are the positions of a log.
+// offsets holds the offsets that describe a log: its start, its end, and how far it is replicated,
+// synced and compacted.
 type offsets struct {
-	start      atomic.Int64
-	end        atomic.Int64 // as readers see it
-	pendingEnd atomic.Int64 // set before the active segment's size changes; equal to end when size and end agree
+	start atomic.Int64
+	end   atomic.Int64 // the log end offset as readers see it
+	// Changes before the active segment's size does, and end after it; they are equal between
+	// appends.
+	pendingEnd atomic.Int64
 	hw         atomic.Int64
-	synced     atomic.Int64 // also the recovery point
-	cleaned    atomic.Int64 // compaction has processed everything below
+	synced     atomic.Int64 // the end of the synced records, which is also the recovery point
+	cleaned    atomic.Int64 // compaction has processed all offsets below this one
 }
 
 func (o *offsets) setEnd(end int64) {
@@ -46,7 +49,7 @@ func (s *state) fs() vfs.FS         { return s.dir().fs }
 func (s *state) path() string       { return s.dir().path }
 
 func (s *state) stableOffset() int64 {
-	hw := s.hw.Load() // first: a transaction that begins after this lies above it
+	hw := s.hw.Load() // read first, so that a transaction that begins meanwhile lies above it
 	if first := s.txns.Load().FirstUndecided(); first >= 0 && first < hw {
 		return max(first, s.start.Load())
 	}

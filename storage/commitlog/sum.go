@@ -12,7 +12,7 @@ import (
 // Sum is a checksum of a range of batches, for comparing replicas. It covers the batch headers, which contain the
 // checksums of the records.
 type Sum struct {
-	From, To int64 // offsets; batches begin at From and end before To
+	From, To int64 // the range of offsets; To is exclusive
 	CRC      uint32
 	// Whole says that the range has no gap and no rewritten batch. Otherwise replicas may differ, because each compacts on its
 	// own.
@@ -24,7 +24,7 @@ const sumBytes = 8 << 20
 
 func newSum(from int64) Sum { return Sum{From: from, To: from, Whole: true} }
 
-// add adds the next batch. It needs only the header.
+// add extends the checksum by the next batch. h need only hold its header.
 func (s *Sum) add(h batch.Batch) {
 	s.CRC = crc32.Update(s.CRC, castagnoli, h[:batch.HeaderSize])
 	_, horizon := h.DeleteHorizon()
@@ -69,7 +69,8 @@ func (r *reader) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
 	return sum, nil
 }
 
-// sum adds the batches of a segment, from the one that holds sum.To on, as far as they lie below position limit.
+// sum adds a segment's batches to the checksum, from the batch that holds offset sum.To up to file
+// position limit.
 func (s *segment) sum(ctx context.Context, sum *Sum, limit int64) error {
 	b, ok, err := s.find(sum.To, limit)
 	if err != nil || !ok {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// retainedOptions is the part of Options that a log needs for as long as it is open. The rest is
-// dropped once the log is loaded, because a broker may have 100,000 logs.
+// retainedOptions is the part of Options that a log needs for as long as it is open. The other
+// options are dropped once the log is loaded, to save memory: a broker may have 100,000 logs.
 type retainedOptions struct {
 	Topic     string
 	Partition int32
@@ -20,12 +20,12 @@ type retainedOptions struct {
 	OnDamaged func(l *Log, d Damage)
 }
 
-// ConfigPool lets logs with equal settings share one copy. It remembers only the last one: the logs
-// of a topic are opened and configured together.
+// ConfigPool lets logs with equal settings share one copy of their Config. It remembers only the
+// last Config, which is enough because the logs of a topic are opened and configured together.
 type ConfigPool struct {
 	mu      sync.Mutex
 	last    *Config
-	scratch Config // here, so that a comparison leaves no garbage
+	scratch Config // the argument of get; kept here so that comparing it allocates nothing
 }
 
 // get returns c with its defaults. The result must not be changed. A nil pool shares nothing.
@@ -35,14 +35,15 @@ func (p *ConfigPool) get(c Config) *Config {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.scratch = c.withDefaults(); !reflect.DeepEqual(p.last, &p.scratch) { // never equal with Archive.Owned
+	// A Config with Archive.Owned is never equal, because that is a func.
+	if p.scratch = c.withDefaults(); !reflect.DeepEqual(p.last, &p.scratch) {
 		p.last = new(p.scratch)
 	}
 	return p.last
 }
 
-// partitionNameHandler adds a log's topic and partition to each message. Logger.With would keep them
-// formatted, in 300 bytes.
+// partitionNameHandler adds a log's topic and partition to each log message. Logger.With would do
+// the same, but would keep them formatted, which costs 300 bytes for each log.
 type partitionNameHandler struct {
 	slog.Handler
 	options *retainedOptions

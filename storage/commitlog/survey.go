@@ -13,19 +13,24 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
-// fixes exactly what Verify reports.
+// Survey reads every batch of a log that is not in use, and lists the damage. The offline tools
+// Verify and Repair of package inspect share it, so that Repair fixes exactly what Verify reports.
+//
+// Recovery stops at the first damage and trusts what lies below the recovery point. A survey does
+// neither: after damage it searches for the next valid batch and goes on, so that a repair gives up
+// only the records that cannot be read. Use NewSurvey, then Segment for each segment, then Finish.
+// Only MarkGaps changes files.
 type Survey struct {
 	completeness
 	Entries  []fs.DirEntry
 	absent   bool       // the directory is missing
 	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
-	stored   *epochList // from the epoch file; may be empty
+	stored   *epochList // the epochs in the epoch file; may be empty
 
 	Visit func(b batch.Batch, base, pos int64) // called with each valid batch; may be nil
 
-	end            tail  // after the last valid batch or damage; the epoch is that of the last valid batch
-	compacted      bool  // compaction has left traces
+	end            tail  // how far the survey has come; its epoch is that of the last valid batch
+	compacted      bool  // the log shows signs of compaction
 	lastSegmentGap int64 // base of the last segment with a legitimate gap before it
 	Found          []Finding
 }
@@ -39,12 +44,12 @@ type DamagedRange struct {
 	Reason   string
 }
 
-// Finding is one damaged place.
+// Finding is one damaged range, with what a repair needs to know about it.
 type Finding struct {
 	DamagedRange
-	Segment int64 // base of the segment that is rewritten for it; -1 for none
+	Segment int64 // base offset of the segment that a repair must rewrite; -1 for none
 	At      int64 // position in that segment
-	Epoch   int32 // of the batch before it
+	Epoch   int32 // leader epoch of the batch before the damage
 }
 
 // NewSurvey lists the partition's directory. absent says that it is known to be missing.
@@ -56,7 +61,8 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	}
 	s.gaps.read(s.Entries)
 	swaps, _ := swapsIn(s.Entries)
-	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile)) // it only helps to tell which batch is damaged
+	// optional: it only helps to tell which batch is damaged.
+	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, current: files.EpochStart{Epoch: -1}}
 	if s.layout, err = readLayout(s.Entries); err != nil {
 		return nil, err
@@ -71,7 +77,8 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	return s, err
 }
 
-// add records damage of n bytes at t in the segment at base. The log continues at offset to.
+// add records n damaged bytes that begin at t, in the segment with that base offset. to is the
+// offset at which the log continues.
 func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
 	r := DamagedRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
@@ -198,7 +205,7 @@ func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bo
 	}
 	after = located{base: s.Bases[i+1], epoch: -1}
 	err = s.scan(i+1, headerChunk, func(next *scan) error {
-		if h, err := next.header(); err == nil { // its own turn reports errors
+		if h, err := next.header(); err == nil { // an error is reported when that segment is surveyed
 			after.epoch = h.LeaderEpoch()
 		}
 		return nil
@@ -243,11 +250,14 @@ func (s *Survey) Finish() {
 	}
 }
 
-// MarkGaps makes Open accept the gaps that remain.
+// MarkGaps writes gap marks, so that Open accepts the gaps that remain after a repair. first is the
+// base offset of the first segment.
 func (s *Survey) MarkGaps(first int64) error {
 	mark := &s.gaps.deleted
 	var err error
-	if s.gaps.archived.get() > 0 { // a higher start would expire the archive, which may have the records
+	// The log is tiered: keep its start, or the archive would delete records that it may still
+	// have.
+	if s.gaps.archived.get() > 0 {
 		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
 		if first > s.requiredStart() {
 			err = errors.Join(err, s.gaps.lost.set(s.o.FS, s.o.Dir, first))
@@ -261,7 +271,8 @@ func (s *Survey) MarkGaps(first int64) error {
 	return err
 }
 
-// ensureSnapshot gives up the producers below offset first, unless their snapshot is intact.
+// ensureSnapshot writes an empty producer snapshot at offset first, unless an intact one is there.
+// The producers of the earlier records are then forgotten.
 func (s *Survey) ensureSnapshot(first int64) error {
 	path := files.SegmentPath(s.o.Dir, first, files.SuffixSnapshot)
 	if intact, err := snapshotIntact(s.o.FS, path); intact || err != nil {

@@ -7,6 +7,12 @@ import (
 )
 
 // syncer makes appends durable and moves the recovery point. Its methods need state.syncing.
+//
+// A sync holds the append lock only for a moment, to note the log's end, so appends go on while it
+// waits for the disk. It then finishes rolls, syncs the segments from the recovery point on, and
+// writes the epoch file. Only after all that does the recovery point move to the noted end, because
+// recovery trusts everything below it without reading it. When to sync is mostly the caller's
+// decision; see also SharedSync and SyncSteps.
 type syncer struct {
 	*state
 	writer       *writer
@@ -17,7 +23,7 @@ type syncer struct {
 // directory offline and is never retried: the kernel may have dropped the dirty pages, and a second sync would succeed
 // without them.
 func (l *Log) Sync() error {
-	if !l.segments.loaded() { // not used since it was closed cleanly
+	if !l.segments.loaded() { // the log was not used since its clean shutdown, so nothing is unsynced
 		return l.health.check()
 	}
 	l.syncing.Lock()
@@ -33,7 +39,8 @@ func (l *Log) Sync() error {
 	return nil
 }
 
-// syncLocked holds syncing, but not the append lock while it waits for the disk.
+// syncLocked runs one sync and reports whether the recovery point has moved. The caller holds
+// state.syncing.
 func (sy *syncer) syncLocked() (moved bool, err error) {
 	if err := sy.health.check(); err != nil {
 		return false, err
@@ -65,7 +72,8 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	return true, nil
 }
 
-// syncFailed takes the log offline. After a lack of descriptors it leaves the work to the next sync.
+// syncFailed takes the log offline. But if the error is a lack of file descriptors, it leaves the
+// work to the next sync.
 func (sy *syncer) syncFailed(since int64, err error) error {
 	if files.IsOutOfDescriptors(err) {
 		return sy.syncLater(since, err)
@@ -86,7 +94,8 @@ func (sy *syncer) syncSegments(segs []*segment) error {
 		steps = nil
 	}
 	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
-		if err := s.flushIndex(); err != nil { // a cache: it stays in memory, and is completed after a crash
+		// Not fatal: the index stays in memory, and recovery can rebuild it.
+		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
 		if err := s.syncIn(steps); err != nil {

@@ -7,18 +7,24 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// SharedSync is one log's part in a sync of the whole file system. The steps are NewSharedSync, SyncTogether, Finish and
-// Notify. It holds state.syncing until Finish.
+// SharedSync is one log's part in a sync of the whole file system. With hundreds of dirty logs, one
+// such sync is much cheaper than a sync of each file. The result is the same as that of Log.Sync:
+// the recovery point moves only to the end that the log had before the sync began.
+//
+// The caller calls NewSharedSync for each log, SyncTogether once, and then Finish for each log.
+// Each log's state.syncing is held until then. Notify comes last, when no log is locked, because it
+// runs callbacks.
 type SharedSync struct {
 	l          *Log
 	end, since int64
 	snapshot   []byte
 	epochs     bool  // a new epoch file waits under its temporary name
-	err        error // why the recovery point stays where it is
+	err        error // the error that keeps the recovery point from moving
 }
 
-// NewSharedSync writes the indexes and epochs of the log in dir. It returns nil if the log needs no sync or needs
-// Log.Sync: during a truncation, close or move, or if a file cannot be written.
+// NewSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
+// partition directory in which the caller expects the log. The result is nil if the log needs no
+// sync, or needs Log.Sync: during a truncation, close or move, or if a file cannot be written.
 func NewSharedSync(l *Log, dir string) *SharedSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
@@ -62,7 +68,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
-		// Reset before the sync: a concurrent write sets them again.
+		// Clear the dirty flags before the sync, so that a concurrent write sets them again.
 		s.unsynced.Store(false)
 		s.unsyncedBytes.Store(0)
 		s.abortedDirty.Store(false)
@@ -97,7 +103,7 @@ func (p *SharedSync) Finish(err error) {
 	case err == nil && p.err == nil:
 		l.synced.Store(p.end)
 		l.writer.writeInterimSnapshot(p.end, p.snapshot)
-	case err == nil && files.IsDiskFull(p.err): // as in syncLocked
+	case err == nil && files.IsDiskFull(p.err): // the recovery point waits for disk space, as in syncLocked
 		l.syncer.postpone(p)
 	default:
 		p.err = l.health.fail(errors.Join(err, p.err))

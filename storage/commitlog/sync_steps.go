@@ -4,7 +4,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// maxSyncSteps bounds the flushes that one sync of a file adds. The steps therefore grow when the disk falls behind.
+// maxSyncSteps limits the number of steps in one sync of a file. The steps therefore get larger
+// when the disk falls behind.
 const maxSyncSteps = 16
 
 // SyncSteps splits the large syncs of one disk into steps that take turns. A disk may serve nothing else while it
@@ -14,18 +15,23 @@ type SyncSteps struct {
 	semaphore chan struct{}
 }
 
-// NewSyncSteps returns steps of that many bytes, of which atOnce may run at a time.
+// NewSyncSteps returns a SyncSteps whose steps have the given size in bytes. At most atOnce steps
+// run at a time.
 func NewSyncSteps(bytes int64, atOnce int) *SyncSteps {
 	return &SyncSteps{bytes: bytes, semaphore: make(chan struct{}, atOnce)}
 }
 
-// sync makes all earlier writes to f durable. Each step covers a prefix of the file, and the last one all of it, so the
-// estimate [from, to) of the unsynced bytes only places the steps. A nil SyncSteps syncs at one go.
+// sync makes all earlier writes to f durable. Each step syncs a prefix of the file, and the last
+// step all of it. So [from, to), an estimate of the unsynced bytes, only decides where the steps
+// end. With a nil SyncSteps the file is synced in one call.
 func (st *SyncSteps) sync(f vfs.File, from, to int64) error {
-	if st == nil || to-from <= st.bytes/4 { // small syncs run side by side and share flushes
+	// Small syncs need no steps: they run in parallel and share the disk's flushes.
+	if st == nil || to-from <= st.bytes/4 {
 		return f.Sync()
 	}
-	size, err := f.Size() // a final Sync would include all that is appended during the steps
+	// The last step ends here, because a plain Sync would also wait for all that is appended
+	// meanwhile.
+	size, err := f.Size()
 	if err != nil {
 		return err
 	}

@@ -10,19 +10,23 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Table is a log at one moment, as a consumer at read_committed would sum it up: the last value of
-// each key. Replicas compact at different times, so their bytes differ while their tables must not.
+// Table is a compacted log seen as a key-value table: the last value of each key, as a consumer at
+// read_committed would get it. It serves to compare replicas. They compact at different times, so
+// their bytes differ and a Sum of their batches cannot be compared, but their tables must be equal.
 //
-// A Table holds its segments' files open, so compaction and retention go on while it is read.
+// A Table is a snapshot of one moment. It holds its segments' files open, so compaction and
+// retention go on while it is read. Its checksum does not depend on the order of the keys. If the
+// keys do not fit into memory, the caller divides them by their hash (TablePart) and sums each
+// part.
 type Table struct {
 	Progress
 	Start int64
-	// Compacted is the lowest offset at which the table can be taken. Records from below it may have
-	// been dropped in favour of any record up to there.
+	// Compacted is the lowest offset at which a range to be summed may end. Compaction may have
+	// dropped a record in favour of any later record below that offset.
 	Compacted int64
 
 	segs    []*segment
-	held    []vfs.File // of the first segments
+	held    []vfs.File // the open files of the first segments of segs
 	aborted []files.TxnEntry
 }
 
@@ -40,10 +44,11 @@ func ProgressOf(l *Log) Progress {
 	return Progress{Stable: stable, HighWatermark: hw, Undecided: l.txns.Load().FirstUndecided()}
 }
 
-// maxTableFiles bounds the files that a Table holds. Sum fails if a later one is replaced.
+// maxTableFiles limits the files that a Table holds open. Sum fails if a segment beyond those is
+// replaced meanwhile.
 const maxTableFiles = 256
 
-// OpenTable takes a log's table. The caller closes it.
+// OpenTable takes a snapshot of a log as a Table. The caller closes it.
 //
 // Errors: ErrReplaced if a segment was replaced at that moment, and those of Read.
 func OpenTable(l *Log) (*Table, error) {
@@ -79,7 +84,8 @@ func (t *Table) Close() {
 	t.held = nil
 }
 
-// TablePart selects the records in [From, To) whose key has a hash of Part modulo Parts.
+// TablePart selects the records with offsets in [From, To) whose key's hash, modulo Parts, equals
+// Part.
 type TablePart struct {
 	From, To    int64
 	Part, Parts uint32
@@ -102,10 +108,11 @@ type TableSum struct {
 	TooLarge bool
 }
 
-// Sum reads the log once, with at most maxBytes for keys. p must lie between Start and Stable, and
-// must not end below Compacted. pace is called with the size of each batch.
+// Sum reads the log once and returns the checksum of part p, using at most maxBytes of memory for
+// keys. p must lie between Start and Stable, and must not end below Compacted. throttle is called
+// with the size of each batch.
 //
-// Errors: ErrReplaced, *files.CorruptError, I/O errors and those of ctx and pace.
+// Errors: ErrReplaced, *files.CorruptError, I/O errors and those of ctx and throttle.
 func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, throttle func(bytes int64) error) (TableSum, error) {
 	const minRecordBytes = 7
 	keys := newKeyMap(min(p.To-p.From, totalSize(t.segs)/minRecordBytes)/int64(p.Parts), maxBytes, 0)
@@ -166,8 +173,8 @@ func (t *Table) batches(i int, end int64, visit func(batch.Batch) error) (err er
 	}
 }
 
-// deletedKey stands in the key map for a tombstone. Any other record gets a positive checksum of its
-// offset and value there.
+// deletedKey is the value of a tombstone in a Table's key map. That map stores no offsets: for any
+// other record it has a positive checksum of the record's offset and value.
 const deletedKey = 0
 
 func addToTable(keys *keyMap, b batch.Batch, p TablePart) error {

@@ -29,7 +29,8 @@ type trashEntry struct {
 	due  time.Time
 }
 
-// put renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
+// put renames a file that is no longer needed to .deleted, and schedules it to be unlinked at the
+// time due. A missing file is no error.
 func (t *Trash) put(path string, due time.Time) error {
 	err := t.fs().Rename(path, path+files.SuffixDeleted)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -68,7 +69,8 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 	return due
 }
 
-// Unlink unlinks the files that are due, and on a full disk all. Those that fail stay due.
+// Unlink unlinks the files whose delay is over, or all files if the disk is full. A file that
+// cannot be unlinked stays in the trash for the next call.
 func (t *Trash) Unlink(now time.Time) error {
 	if t.dir().fullError() != nil {
 		now = time.Time{}

@@ -12,25 +12,34 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// truncator removes the end of a log. Its methods need state.syncing.
+// truncator removes the end of a log, or all of it. Its methods need state.syncing.
+//
+// The order of its steps makes a crash harmless. The checkpoints are lowered first; otherwise
+// recovery would take the shorter log for damage, and would not verify new records below the old
+// recovery point. Segments are removed newest first, so a crash leaves a prefix of the log. The
+// last segment is replaced by a new one, and its file is copied if readers hold it, because the
+// bytes of a Slice must not change. If a step fails, memory and disk may differ, so the log goes
+// offline.
 type truncator struct {
 	*state
-	writer        *writer
-	reader        *reader
-	retention     *retention
-	maxCheckpoint atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
+	writer    *writer
+	reader    *reader
+	retention *retention
+	// The limit for the offsets of Log.Checkpoint during a truncation; otherwise noLimit.
+	maxCheckpoint atomic.Int64
 }
 
-// TruncateTo removes the batches that reach offset to or beyond. A follower whose log has diverged from its leader's calls
-// it with the leader epoch that it follows. If SetEpoch has announced a newer one, the error is a *StaleEpochError.
+// TruncateTo removes the batches that have an offset at or above to. A follower whose log has
+// diverged from its leader's calls it with the leader epoch that it follows. If SetEpoch has
+// announced a newer epoch, the error is a *StaleEpochError.
 //
 // Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
 // starts at the end is removed (KAFKA-10706). An offset below LocalStart empties the log.
 // The result is durable on return.
 //
 // A reader that holds a Slice reads the old bytes until it releases it. Bytes that sendfile has
-// queued in a socket by then can still change, because it lends the file's pages; the receiver sees
-// a wrong checksum and fetches again.
+// queued in a socket by then can still change, because the socket refers to the file's pages. The
+// receiver then sees a wrong checksum and fetches again.
 func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if to < 0 {
 		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}
@@ -41,7 +50,8 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	if to < l.LocalStart() { // the producers there are unknown, and the start must not rise
+	// The producer state at that offset is unknown, so empty the log, without raising its start.
+	if to < l.LocalStart() {
 		return l.truncator.run(epoch, 0, func() error { return l.truncator.emptyLocked(min(to, l.Start())) })
 	}
 	c, err := l.truncator.findTruncationPoint(to)
@@ -59,13 +69,14 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 // truncationPoint is where a log is going to end.
 type truncationPoint struct {
 	to    int64 // the requested offset
-	end   int64 // of the last batch that stays
-	index int   // of the segment with it
-	size  int64 // of that segment
-	atEnd bool  // no batch was to be removed; index and size are not set
+	end   int64 // the offset after the last batch that stays
+	index int   // index of the segment that becomes the last one
+	size  int64 // new size of that segment
+	atEnd bool  // the offset is at or above the log's end; index and size are not set
 }
 
-// findTruncationPoint finds the first batch to remove. The caller holds syncing, so a batch that it found stays in place.
+// findTruncationPoint finds the first batch to remove. The caller holds state.syncing, so that
+// batch's segment cannot be replaced meanwhile.
 func (t *truncator) findTruncationPoint(to int64) (truncationPoint, error) {
 	segs, end := t.segments.all(), t.end.Load()
 	if to >= end {
@@ -84,8 +95,9 @@ func (t *truncator) findTruncationPoint(to int64) (truncationPoint, error) {
 	return c, err
 }
 
-// endBefore is the offset after the batch that ends at pos, which begins below offset; the segment's base if there is none.
-// Compaction may have left a gap between it and the next one.
+// endBefore returns the offset after the batch that ends at file position pos, or the segment's
+// base offset if there is no such batch. That batch begins below the given offset. The result can
+// be lower than the next batch's base offset, because compaction leaves gaps.
 func (s *segment) endBefore(pos, offset int64) (int64, error) {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -123,7 +135,8 @@ func (t *truncator) emptyLocked(start int64) error {
 	return t.removals.truncated()
 }
 
-// restartAt calls empty with the locks that a truncation needs.
+// restartAt runs empty, a function that removes all records and restarts the log at newStart, with
+// the locks and checks that a truncation needs.
 func (l *Log) restartAt(epoch int32, newStart int64, empty func(newStart int64) error) error {
 	if newStart < 0 {
 		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
@@ -134,12 +147,12 @@ func (l *Log) restartAt(epoch int32, newStart int64, empty func(newStart int64) 
 	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	// A crash may leave any prefix of the segments, or none: the checkpoints go down to 0.
+	// A crash may leave any prefix of the segments, or none, so the checkpoints are lowered to 0.
 	return l.truncator.run(epoch, 0, func() error { return empty(newStart) })
 }
 
-// run lowers the checkpoints to offset to and calls f with the append lock, unless epoch is stale. The caller holds
-// syncing.
+// run lowers the checkpoints to offset to, and then calls f under the append lock, unless epoch is
+// stale. The caller holds state.syncing.
 func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	t.maxCheckpoint.Store(to)
 	defer func() {
@@ -171,7 +184,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 }
 
 func (t *truncator) truncateLocked(c truncationPoint) (err error) {
-	if c.atEnd { // an append may have come before the lock
+	if c.atEnd { // look again: an append may have come before we took the append lock
 		if c, err = t.findTruncationPoint(c.to); err != nil {
 			return err
 		}
@@ -194,7 +207,7 @@ func (t *truncator) truncateLocked(c truncationPoint) (err error) {
 	return t.resumeLocked(append(slices.Clone(segs[:c.index]), s), c.end)
 }
 
-// lowerEnds hides the records that are about to be removed.
+// lowerEnds lowers the log's offsets to end, which hides the records that are about to be removed.
 func (t *truncator) lowerEnds(end int64) {
 	t.setEnd(end)
 	t.hw.Store(min(t.hw.Load(), end))
@@ -322,7 +335,8 @@ func (t *truncator) truncateEpochsLocked(end int64) error {
 	e := t.epochs.Load().truncateEnd(end)
 	t.epochs.Store(e)
 	err := files.WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
-	t.writer.mu.epochsDirty = files.IsDiskFull(err) // the recovery point then waits until there is space
+	// On a full disk a later sync writes the file, and the recovery point waits for that.
+	t.writer.mu.epochsDirty = files.IsDiskFull(err)
 	if t.writer.mu.epochsDirty {
 		return nil
 	}
@@ -347,7 +361,8 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	return t.truncateEpochsLocked(0)
 }
 
-// removeAllLocked removes all segments, the last one first. The next one will begin at next.
+// removeAllLocked removes all segments, the newest first. next is the offset at which the log will
+// restart.
 func (t *truncator) removeAllLocked(next int64) error {
 	old := append(slices.Clone(t.retention.unlisted), t.segments.all()...)
 	t.retention.unlisted = nil
@@ -365,7 +380,7 @@ func (t *truncator) removeAllLocked(next int64) error {
 func (t *truncator) beginLocked(s *segment, start int64, ps *producer.State) {
 	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, -1, 0
 	t.txns.Store(ps.Txns)
-	t.start.Store(start) // before the segments, or the offsets below s would look archived
+	t.start.Store(start) // before the segments change, or the offsets below s would look archived
 	t.segments.replace([]*segment{s})
 	t.damage.Store(nil)
 	t.segments.bytes.Store(0)

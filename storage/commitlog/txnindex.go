@@ -10,6 +10,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// A segment's transaction index lists the transactions whose abort marker it holds, so that a fetch
+// at read_committed can name them without reading the log. Unlike the other indexes it decides what
+// consumers see: a missing entry would make aborted records look committed. So an entry is written
+// before its marker, and the file is synced together with the log.
+//
+// Kafka's format has no checksum. Recovery therefore rebuilds the entries above the recovery point.
+// An older file is verified against the batches when it is first read, and rebuilt from them if it
+// disagrees.
+
 // abortedIn returns the entries of a segment's transaction index.
 func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	s := segs[i]
@@ -21,12 +30,13 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	}
 	entries, whole, err := s.readAborted()
 	if whole && err == nil && !s.abortedVerified.Load() {
-		if sumAborted(0, entries...) != s.abortedSum.Load() { // spares the readers at the tail a long check after each roll
+		// Entries that this process wrote itself need no long check against the log.
+		if sumAborted(0, entries...) != s.abortedSum.Load() {
 			whole, err = abortedMatch(entries, segs[:i+1])
 		}
 		s.abortedVerified.Store(whole)
 	}
-	if s.file.retired() { // the file may belong to the segment's successor
+	if s.file.retired() { // the file may belong to the segment's replacement
 		return nil, errRetired
 	}
 	if err != nil || whole {
@@ -51,8 +61,9 @@ func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error
 	return entries, whole && len(entries) > 0, nil
 }
 
-// abortedMatch verifies a transaction index against the log, because it has no checksum. It skips deleted and compacted
-// batches. An emptied marker must have no entry: to readers, that transaction would never end.
+// abortedMatch verifies the entries of a transaction index against the log, because the file has no
+// checksum. It skips batches that retention or compaction has removed. A marker that compaction has
+// emptied must have no entry: for readers, that transaction would never end.
 func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
@@ -99,7 +110,7 @@ func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, erro
 func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.file.retired() { // the file may belong to the segment's successor
+	if s.file.retired() { // the file may belong to the segment's replacement
 		return errRetired
 	}
 	p := files.EncodeTxns(nil, entries)
@@ -127,7 +138,8 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 			continue
 		}
 		entries, whole, err := s.readAborted()
-		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next { // its marker was never written, or it is wrong
+		// The entry's marker was never written, or the entry is wrong.
+		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next {
 			whole = false
 		}
 		if n := slices.IndexFunc(entries, func(e files.TxnEntry) bool { return e.Last >= from }); n >= 0 {
@@ -146,7 +158,8 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 	return from, nil
 }
 
-// rebuildTxnIndexes replaces the index entries from offset from on with those derived from the log.
+// rebuildTxnIndexes replaces the entries of the transaction indexes at or above offset from.
+// derived has the new entries, which were derived from the log, by the index of their segment.
 func (r *recovery) rebuildTxnIndexes(from int64, derived map[int][]files.TxnEntry) error {
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]

@@ -9,7 +9,13 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Source is a log as the uploader reads it. Offsets must lie in its local segments.
+// Source is the view of a log through which the archive's uploader reads it. All offsets passed to
+// its methods must lie in the log's local segments.
+//
+// The uploader cannot use Log.Read, which verifies nothing. The archive may become the only copy of
+// the records, so damage on a disk must never reach it. Verify therefore checks checksums and
+// offsets before it returns a Slice, which the uploader then streams from the file. The other
+// methods give what the archive stores beside the batches: times, leader epochs and producer state.
 type Source struct{ *Log }
 
 // Span is a range of offsets in one segment.
@@ -17,10 +23,10 @@ type Span struct {
 	Start, End int64
 	Bytes      int64
 	Millis     int64 // the time from which retention counts the segment's age
-	Closed     bool  // it reaches the end of a closed segment
+	Closed     bool  // the span reaches the end of a closed segment
 }
 
-// retried loads the log, and repeats read while segments are replaced under it.
+// retried loads the log and calls read. It calls read again if a segment was replaced meanwhile.
 func (l Source) retried(read func(segs []*segment) error) error {
 	if err := l.Load(); err != nil {
 		return err
@@ -33,8 +39,8 @@ func (l Source) retried(read func(segs []*segment) error) error {
 	}
 }
 
-// locateRange returns the positions in segment i of the batches from the one that holds from, as
-// far as they lie below before.
+// locateRange returns the file positions in segment i between which lie the batches of the offsets
+// [from, before). The batch that holds from is included whole.
 func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, limit int64, err error) {
 	if limit, err = l.reader.limit(segs, i, before, l.End()); err != nil || from <= segs[i].base {
 		return 0, limit, err
@@ -46,7 +52,8 @@ func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, li
 	return b.pos, limit, err
 }
 
-// Rolled reports whether a segment has closed at the log's end. It does not load the log.
+// Rolled reports whether the active segment is empty, so that all records lie in closed segments.
+// It does not load the log.
 func (l Source) Rolled() bool { return l.segments.loaded() && l.segments.active().size.Load() == 0 }
 
 // Spans divides [from, before) by segments. It reads a few headers at most.
@@ -74,9 +81,9 @@ func (l Source) Spans(from, before int64) (spans []Span, err error) {
 	return spans, err
 }
 
-// Verify passes whole batches of one segment to visit, from the one that holds o.From on, and
-// returns their bytes. It stops at o.Before, or once it has o.MaxBytes. The slice is empty only if
-// no batch is left. The caller releases it.
+// Verify verifies consecutive batches of one segment, passes each to visit, and returns them as a
+// Slice. It begins with the batch that holds o.From, and stops at o.Before or once it has
+// o.MaxBytes. The Slice is empty only if no batch is left. The caller releases it.
 //
 // A wrong checksum or an unexplained gap marks the log as damaged, and is a *files.CorruptError.
 func (l Source) Verify(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {

@@ -13,14 +13,20 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// writer appends to the active segment. It owns the append lock and the state that changes with each batch.
+// writer appends to the active segment. It owns the append lock and the state that changes with
+// each batch.
 //
-// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may roll the segment
-// (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step waits for a sync;
-// docs/performance.md lists the exceptions.
+// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may
+// roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step
+// waits for a sync; docs/performance.md lists the exceptions.
+//
+// The log has no write buffer. A batch goes to the page cache with one system call before its
+// offset is visible, so a killed process loses no appended record, and readers find every record in
+// the file. A failed write is truncated away before the lock is released, so the next batch never
+// follows a partial one.
 type writer struct {
 	*state
-	epochFence    atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
+	epochFence    atomic.Int32 // one more than the epoch of the last SetEpoch; older epochs may not write
 	unsyncedSince atomic.Int64 // wall clock, ns, of the oldest append that no sync has started to cover; 0 for none
 
 	mu struct { // the append lock
@@ -98,7 +104,9 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
 		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
 	}
-	if err := w.removals.lowerTo(w.end.Load()); err != nil { // it was elected before it had copied everything
+	// A replica that was elected while it was still copying may have a removal offset above its
+	// end.
+	if err := w.removals.lowerTo(w.end.Load()); err != nil {
 		return w.health.writeFailed(err)
 	}
 	return nil
@@ -111,8 +119,8 @@ func (w *writer) startEpochLocked() {
 	}
 }
 
-// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, a new one if necessary.
-// Nothing can be read of it before publishLocked.
+// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, after
+// a roll if necessary. Readers do not see the batch before publishLocked.
 func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	end := w.end.Load()
 	if err := w.makeRoomLocked(b, end, now); err != nil {
@@ -158,7 +166,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	if terr := s.truncateToSize(f); terr != nil {
 		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))
 	}
-	// Without a sync, a power cut could restore the remains in place of the next write.
+	// Without a sync, a power cut could bring the truncated bytes back in place of the next write.
 	if serr := s.auxSyncs.sync(f); serr != nil {
 		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
 	}
@@ -218,8 +226,8 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	return nil
 }
 
-// undoAborted removes an index entry whose marker was not written. The transaction may still commit, so the log goes
-// offline if this fails.
+// undoAborted removes a transaction index entry whose marker could not be written. If that fails,
+// the log goes offline: the transaction may still commit, and the entry would hide its records.
 func (w *writer) undoAborted(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
@@ -232,7 +240,7 @@ func (w *writer) undoAborted(s *segment) error {
 	return nil
 }
 
-// writeAborted writes an entry after those that the active segment's transaction index has.
+// writeAborted appends an entry to the file of the active segment's transaction index.
 func (s *segment) writeAborted(e files.TxnEntry) error {
 	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {

@@ -20,7 +20,8 @@ const doubtsFile = "karst.doubts"
 // maxDoubts bounds the reasons that are kept for a directory. One is enough to take effect.
 const maxDoubts = 16
 
-// Doubts are signs, short of proof, that a directory has lost records since the last confirmed start.
+// Doubts are signs, short of proof, that a log directory has lost records. They are stored until
+// the cluster has registered a later run of the broker.
 type Doubts struct {
 	writing sync.Mutex
 	reasons atomic.Pointer[[]string]

@@ -15,8 +15,9 @@ const ManifestFile = "karst.partitions"
 
 // Manifest is the content of that file.
 type Manifest struct {
-	// Runs are the run that wrote the file and the one before, since it is written ahead of karst.start. If karst.start
-	// names neither, a version that ignores the file has run since.
+	// Runs are the ids of the run that wrote the file and of the run before it. Both are needed,
+	// because the file is written before karst.start. If karst.start names neither, a version that
+	// ignores the manifest has run since, and the manifest is out of date.
 	Runs [2]uuid.UUID
 	Logs []ManifestEntry
 }
@@ -30,8 +31,8 @@ type ManifestEntry struct {
 
 // Trust says how strictly a log is checked when it is opened.
 type Trust struct {
-	Tracked  bool // see Options.Tracked
-	SameBoot bool // see Options.SameBoot
+	Tracked  bool // see commitlog.Options.Tracked
+	SameBoot bool // see commitlog.Options.SameBoot
 }
 
 // Encode returns the content of the file.

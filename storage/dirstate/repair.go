@@ -12,13 +12,14 @@ import (
 // BeginRepair records a doubt and removes the clean shutdown markers, before the log in dir is changed.
 func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(filepath.Join(s.path, files.MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil // a copy outside of any log directory
+		return nil // the log is a copy outside any log directory
 	}
 	var d Doubts
 	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+" was repaired"), RemoveShutdownMarkers(fsys, s.path))
 }
 
-// EndRepair writes the marker of a clean shutdown again for the other logs: it may be the only evidence of their damage.
+// EndRepair writes the clean shutdown marker again, without the repaired log. The marker's offsets
+// and sizes may be the only evidence that another log is damaged.
 func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
 	delete(logs, files.PartitionOf(dir))

@@ -8,11 +8,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// withChecksum appends a line with the CRC-32C of text. unseal verifies and removes it.
+// withChecksum appends a line with the CRC-32C of text.
 func withChecksum(text string) []byte {
 	return fmt.Appendf(nil, "%scrc %08x\n", text, files.Checksum([]byte(text)))
 }
 
+// verifyChecksum checks the last line, which withChecksum has added, and returns the text before
+// it.
 func verifyChecksum(b []byte) (string, error) {
 	const tail = len("crc 01234567\n")
 	if len(b) < tail {
@@ -25,7 +27,8 @@ func verifyChecksum(b []byte) (string, error) {
 	return text, nil
 }
 
-// lineParser parses lines of a keyword and a value, in order. It keeps the first error.
+// lineParser parses lines that each have a keyword and a value, in a fixed order. It keeps the
+// first error.
 type lineParser struct {
 	rest string
 	err  error

@@ -30,7 +30,8 @@ const kafkaStop = `{"version":0,"brokerEpoch":-1}`
 // Shutdown describes how the last run ended. The zero value means a crash.
 type Shutdown struct {
 	Clean bool
-	Logs  map[files.TopicPartition]ClosedLog // nil when only Kafka's marker is there: it covers all logs and names none
+	// Nil if only Kafka's marker is there, which covers all logs without listing them.
+	Logs map[files.TopicPartition]ClosedLog
 }
 
 // ClosedLog is one log as a clean shutdown left it.
@@ -41,9 +42,9 @@ type ClosedLog struct {
 
 // stopRecord is the content of Karst's marker.
 type stopRecord struct {
-	incarnation  uuid.UUID // of the run that stopped; another one in karst.start means that a later run crashed
+	incarnation  uuid.UUID // the run that stopped; if karst.start names another, a later run crashed
 	boot         string
-	rootFilesSum uint32 // checksum of the files beside it: they differ when Kafka ran here since
+	rootFilesSum uint32 // see rootFilesChecksum; it no longer matches if Kafka has run here since
 	logs         map[files.TopicPartition]ClosedLog
 }
 

@@ -18,16 +18,18 @@ import (
 // StartFile holds the StartRecord in the root of a log directory. Kafka has no such file and ignores it.
 const StartFile = "karst.start"
 
-// StartRecord is written to each directory at each start. It names the run, repeats meta.properties under a checksum, and
-// lists the other directories, so that an empty one is noticed.
+// StartRecord is written to each log directory at each start. It has the id of the run, and a
+// checksummed copy of meta.properties. It also lists the node's other log directories, so that a
+// start notices if one of them is empty or gone.
 type StartRecord struct {
 	Meta        files.MetaProperties
-	Incarnation uuid.UUID            // random, of this run
-	Boot        string               // id of the machine's boot, under which this run wrote
-	Siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
-	Known       []uuid.UUID          // earlier runs: the last one that was confirmed, and all since
-	Broken      bool                 // unsynced data may have been lost since the last confirmed run
-	Previous    *StartRecord         // of the previous run; not written
+	Incarnation uuid.UUID            // the random id of this run of the process
+	Boot        string               // the kernel's boot id during this run
+	Siblings    map[string]uuid.UUID // the ids of all log directories of the node, including this one, by path
+	// The ids of earlier runs: the last that the cluster registered, and all since.
+	Known    []uuid.UUID
+	Broken   bool         // unsynced data may have been lost since the last confirmed run
+	Previous *StartRecord // the record of the previous run; not stored in this one
 }
 
 const brokenLine = "broken yes"

@@ -19,14 +19,15 @@ import (
 // State is what the files in the root of a log directory record about its partitions.
 type State struct {
 	path        string
-	Start       *StartRecord // of the last run; nil if Karst never ran here
+	Start       *StartRecord // the start record of the last run; nil if Karst never ran here
 	Shutdown    Shutdown
 	Checkpoints map[files.TopicPartition]Offsets
 	Listed      map[files.TopicPartition]ManifestEntry // nil without a valid manifest
-	Absent      map[files.TopicPartition]uuid.UUID     // recorded, not deleted, and without a directory
-	Entries     []fs.DirEntry
-	sameBoot    bool // as the last run
-	Failed      bool // the last run had an I/O error here
+	// Topic ids of partitions that should have a directory and have none.
+	Absent   map[files.TopicPartition]uuid.UUID
+	Entries  []fs.DirEntry
+	sameBoot bool // the machine has not rebooted since the last run
+	Failed   bool // the last run had an I/O error here
 }
 
 // Read reads the state of a log directory that is not in use, and changes nothing.
@@ -34,7 +35,8 @@ func Read(fsys vfs.FS, path string) (*State, error) {
 	return Load(fsys, path, BootID(fsys), slog.New(slog.DiscardHandler))
 }
 
-// BootID identifies the boot of the machine, which a simulated file system may stand for.
+// BootID returns an id that changes with each boot of the machine. A simulated file system can
+// supply its own.
 func BootID(fsys vfs.FS) string { return cmp.Or(vfs.BootID(fsys), kernelBootID()) }
 
 // Load is Read with a given boot id. It logs damaged files.
@@ -72,7 +74,8 @@ func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 		logger.Warn("rewriting a damaged file", "file", filepath.Join(s.path, ManifestFile), "err", err)
 		return nil
 	}
-	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile} { // Kafka writes them without a checksum
+	// A checkpoint without Karst's checksum line means that Kafka has run here since.
+	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile} {
 		if b, err := files.ReadIfExists(fsys, filepath.Join(s.path, name)); err != nil || len(b) > 0 &&
 			!bytes.Contains(b, []byte(files.ChecksumName)) {
 			return err
@@ -87,8 +90,8 @@ func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 	return nil
 }
 
-// findMissing finds the recorded partitions without a directory. A deleted partition may still be listed while its
-// renamed directory waits for the reaper.
+// findMissing finds the recorded partitions that have no directory. It leaves out deleted
+// partitions, which may still be listed while their renamed directory waits to be unlinked.
 func (s *State) findMissing(fsys vfs.FS) {
 	s.Absent = map[files.TopicPartition]uuid.UUID{}
 	for tp, e := range s.Listed {
@@ -139,13 +142,14 @@ func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missin
 
 // Hints is all that is recorded about one partition.
 func (s *State) Hints(tp files.TopicPartition) Hints {
-	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil} // Kafka's marker covers all
+	// Kafka's marker covers all logs.
+	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}
 	if known, ok := s.Shutdown.Logs[tp]; ok {
 		h.Clean, h.Ends = true, &known.Ends
 		h.Offsets = Offsets{known.Ends.End, known.Ends.HighWatermark, known.Ends.Start, h.Offsets[CleanerPoint]}
 	}
 	e, ok := s.Listed[tp]
-	if !ok { // if the last run began after a power cut, it may have ended before it recovered this log
+	if !ok { // not in the manifest: after a power cut, the last run may have ended before it recovered this log
 		e.SameBoot = s.Start != nil && !s.Start.Broken
 	}
 	h.Trust = Trust{Tracked: e.Tracked, SameBoot: h.Clean || e.SameBoot && s.sameBoot && !s.Failed}
@@ -165,10 +169,10 @@ func (s *State) Offsets(tp files.TopicPartition) Offsets {
 type Hints struct {
 	Offsets Offsets
 	Clean   bool            // the last stop was clean
-	Ends    *commitlog.Ends // with clean, when the marker has them
+	Ends    *commitlog.Ends // the log's offsets in the clean shutdown marker, or nil
 	Trust
-	Missing bool // its directory is gone
-	Created bool // in this run
+	Missing bool // the partition's directory is gone
+	Created bool // the log was created in this run
 }
 
 // Apply copies the hints into the options of a log.

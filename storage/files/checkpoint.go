@@ -217,7 +217,7 @@ func parseEpochs(b []byte) ([]EpochStart, error) {
 type rows struct {
 	rest  string
 	line  string
-	at    int // number of line, from 1
+	at    int // line number, from 1
 	count int
 	read  int
 	err   error

@@ -18,7 +18,7 @@ type CorruptError struct {
 	Want   int64  // expected value, such as an offset or a checksum
 	Got    int64  // actual value; both are zero if Reason is enough
 
-	Intact bool // the bytes at Pos are whole, so this is no torn write
+	Intact bool // the batch at Pos is complete, so this is not a torn write
 }
 
 func (e *CorruptError) Error() string {
@@ -39,7 +39,7 @@ func (e *CorruptError) Detail() string {
 
 // IsCorrupt reports whether err wraps a *CorruptError.
 func IsCorrupt(err error) bool {
-	if err == nil { // avoids an allocation on every read
+	if err == nil { // spares every successful read the allocation in errors.As
 		return false
 	}
 	var c *CorruptError

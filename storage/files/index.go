@@ -68,7 +68,8 @@ func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
 	last := OffsetEntry{Rel: -1, Pos: -1}
 	for i := range n {
 		e := offsetAt(p, i)
-		if e == (OffsetEntry{}) && AllZero(p[i*OffsetEntrySize:]) { // an entry is never at position 0: the first comes after a batch
+		// Only zeros follow; no real entry has position 0.
+		if e == (OffsetEntry{}) && AllZero(p[i*OffsetEntrySize:]) {
 			return es, true
 		}
 		if e.Rel <= last.Rel || e.Pos <= last.Pos || int64(e.Pos) >= logSize {
@@ -80,7 +81,8 @@ func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
 	return es, len(p)%OffsetEntrySize == 0
 }
 
-// DecodeTimes is DecodeOffsets for a time index with relative offsets up to maxRel.
+// DecodeTimes reads a time index while its entries increase and their relative offsets do not
+// exceed maxRel. whole is as in DecodeOffsets.
 func DecodeTimes(p []byte, maxRel int64) (es []TimeEntry, whole bool) {
 	n := len(p) / TimeEntrySize
 	last := TimeEntry{Timestamp: math.MinInt64, Rel: -1}

@@ -95,7 +95,8 @@ func MakeDir(fsys vfs.FS, path string) error {
 	}
 }
 
-// isUnwritableParent reports whether err comes from a parent directory that this process cannot have changed.
+// isUnwritableParent reports whether err comes from syncing a parent directory that this process
+// cannot have changed, and so need not sync.
 func isUnwritableParent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 }

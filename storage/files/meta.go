@@ -64,8 +64,8 @@ func parsePartitionMetadata(s string) (PartitionMetadata, error) {
 	return PartitionMetadata{id}, nil
 }
 
-// ParseID reads an id in its one canonical form. The 22nd character has four bits that base64 ignores and a damaged byte
-// could hide in.
+// ParseID reads an id, and accepts only its canonical form. Base64 ignores four bits of the 22nd
+// character, so damage there would otherwise go unnoticed.
 func ParseID(text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
@@ -194,7 +194,8 @@ func escapeProperty(s string) string {
 // IsDamagedID reports whether got is want with one or two damaged characters. Two random ids differ in about half of their
 // bits. Without this check the log would be set aside as another topic's.
 func IsDamagedID(got, want uuid.UUID) bool {
-	random := want[6]>>4 == 4 && want[8]>>6 == 2 // version 4: not a made-up id that lies close to others
+	// Only random (version 4) ids: made-up ones may differ in few bits.
+	random := want[6]>>4 == 4 && want[8]>>6 == 2
 	differ := 0
 	for i := range got {
 		differ += bits.OnesCount8(got[i] ^ want[i])

@@ -74,7 +74,7 @@ func ParseSegmentName(name string) (base int64, suffix string, ok bool) {
 // Suffixes of the names of partition directories that are not in service, as in Apache Kafka.
 const (
 	SuffixDelete = "-delete" // to be unlinked
-	SuffixStray  = "-stray"  // of no partition that the cluster knows
+	SuffixStray  = "-stray"  // a log whose partition the cluster does not know
 	SuffixFuture = "-future" // being filled by a move between directories
 )
 
@@ -112,7 +112,8 @@ func PartitionOf(dir string) TopicPartition {
 	return tp
 }
 
-// PartitionAside is PartitionOf for a directory that has an AsideName. A long topic is cut short.
+// PartitionAside returns the partition of a directory that was renamed with AsideName. A very long
+// topic name may have been shortened.
 func PartitionAside(dir string) TopicPartition {
 	name := filepath.Base(dir)
 	return PartitionOf(name[:max(0, strings.LastIndexByte(name, '.'))])

@@ -18,7 +18,7 @@ type DumpEntry struct {
 	Pos int64 // byte position of batches and index entries
 
 	Batch    batch.Batch // valid until visit returns
-	Bad      error       // with Batch: its checksum is wrong. Alone: the rest of the file cannot be read
+	Bad      error       // with Batch, its checksum is wrong; without, the rest of the file cannot be read
 	Offset   *IndexEntry
 	Time     *TimeIndexEntry
 	Aborted  *files.AbortedTxn

@@ -87,7 +87,8 @@ func (c *importScan) dir(path string) error {
 	}
 	ends := map[files.TopicPartition]int64{}
 	if _, err := c.fs.Stat(filepath.Join(path, dirstate.KafkaShutdownFile)); err == nil {
-		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil { // after a clean shutdown these are the ends
+		// After a clean shutdown, the recovery points are the log end offsets.
+		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil {
 			return err
 		}
 	}

@@ -16,10 +16,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Repair discards the unreadable records of a log that has no other copy, so that the rest can be served. Empty batches
-// take the lost offsets, up to the recorded end of the log, so that they are not assigned twice. The original of a
-// rewritten file is kept with the suffix .damaged. The next start reads the whole log and rebuilds its indexes. With check
-// nothing is changed. The log must not be in use.
+// Repair discards the unreadable records of a log that has no other copy, so that the rest can be
+// served. Empty batches take the lost offsets, up to the recorded end of the log, so that they are
+// not assigned twice. The original of a rewritten file is kept with the suffix .damaged. The next
+// start reads the whole log and rebuilds its indexes. If check is true, Repair only reports the
+// damage. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
 	root := filepath.Join(dir, "..")
 	state, err := dirstate.Read(fsys, root)
@@ -60,9 +61,9 @@ type repair struct {
 	survey    *commitlog.Survey
 	state     *dirstate.State
 	o         commitlog.Options
-	bases     []int64 // of the segments
+	bases     []int64 // base offsets of the segments
 	fs        vfs.FS
-	dir, root string // of the partition, and the log directory
+	dir, root string // the partition's directory, and the log directory that contains it
 }
 
 func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
@@ -165,8 +166,9 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 	return r.fs.SyncDir(r.dir)
 }
 
-// keepCopy saves a file under another name. Renaming it would leave the log without the segment for a moment, and a
-// repair that is interrupted then would give up all of it.
+// keepCopy copies the file f to path. Renaming f instead would leave the log without that segment
+// for a moment, and if the repair were interrupted then, the next one would give up the whole
+// segment.
 func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
 	to, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
@@ -175,7 +177,7 @@ func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
 	return errors.Join(copyShifted(f, to, 0, size, 0), to.Sync(), to.Close())
 }
 
-// copyShifted copies [from, end) of a file to position at of another one.
+// copyShifted copies the bytes [from, end) of file f into the file to, beginning at position at.
 func copyShifted(f, to vfs.File, from, end, at int64) error {
 	buf := make([]byte, 256<<10)
 	for from < end {

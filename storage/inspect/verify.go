@@ -90,10 +90,10 @@ type verifier struct {
 	dir    string
 	o      VerifyOptions
 	r      Report
-	epochs []files.EpochStart // as the batches have them
+	epochs []files.EpochStart // the leader epochs found in the batches
 	open   map[int64]int64    // first offset of open transactions by producer id
 
-	// The current segment.
+	// These fields describe the current segment. Index entries are removed as batches confirm them.
 	name    string
 	offsets []files.OffsetEntry
 	times   []files.TimeEntry

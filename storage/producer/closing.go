@@ -6,10 +6,12 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// A log that was copied from another cluster remembers that cluster's producers. No coordinator
-// here will end their transactions. And a local producer may have one of their ids: its first batch
-// would be taken for a retry, acknowledged and dropped. So the leader closes the copied history
-// with markers. They are in the log, so followers and recovery arrive at the same state.
+// A log that was copied from another cluster remembers that cluster's producers, which causes two
+// problems. No coordinator here will end their open transactions. And a local producer may get one
+// of their ids: its first batch would be taken for a retry, acknowledged and dropped. So when the
+// copying ends, the leader appends markers that abort those transactions and make the log forget
+// those producers. Because the markers are in the log, followers and recovery arrive at the same
+// state.
 
 // ForgetID is the producer id of the abort marker that makes a log forget its producers. Clients
 // skip it like the marker of any producer that they have not seen.
@@ -34,8 +36,9 @@ func ClosingMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []bat
 	return markers
 }
 
-// forget applies the marker of ForgetID. An open transaction stays, because readers need its
-// outcome. Only a copy of a copy can have one here.
+// forget applies the marker of ForgetID: it drops all producers but those with an open transaction,
+// whose outcome readers still need. Only a log that was copied from another copy can have an open
+// transaction at this marker.
 func (ps *State) forget() {
 	for id, p := range ps.byID {
 		if p.txnFirst < 0 {

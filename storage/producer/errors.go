@@ -7,8 +7,8 @@ import "fmt"
 type OutOfOrderSequenceError struct {
 	ProducerID int64
 	Epoch      int16
-	Sequence   int32 // first of the batch
-	Last       int32 // last one stored, -1 when there is none in this epoch
+	Sequence   int32 // the batch's first sequence
+	Last       int32 // the last sequence that was stored, -1 if there is none in this epoch
 }
 
 func (e *OutOfOrderSequenceError) Error() string {
@@ -47,7 +47,8 @@ func (e *OpenTxnError) Error() string {
 		e.ProducerID, e.Epoch, e.OpenEpoch, e.First)
 }
 
-// CoordinatorEpochError refuses a transaction marker of a coordinator that has a successor (KAFKA-16352).
+// CoordinatorEpochError refuses a transaction marker from a coordinator that a newer one has
+// replaced (KAFKA-16352).
 type CoordinatorEpochError struct {
 	ProducerID    int64
 	Epoch, Newest int32

@@ -9,13 +9,15 @@ type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
-	// Ended is the decision that its last marker of Epoch names (batch.Marker.Decision): 0 if the
-	// log knows none, else possibly EndedUnknown. A transaction that is open began after that
-	// decision. It is derived from the log, and snapshots store it.
+	// Ended is the id of the coordinator's decision (batch.Marker.Decision) in the producer's last
+	// marker of Epoch. It is 0 if the log has had no such marker, and EndedUnknown if the id is not
+	// known. An open transaction began after that decision. The value is derived from the log, and
+	// snapshots store it.
 	Ended uint64
 }
 
-// EndedUnknown stands for a marker that names no decision, or one that the log may no longer have.
+// EndedUnknown is the value of TxnGuard.Ended if the last marker has no decision id, or if the log
+// may have lost that marker.
 const EndedUnknown = math.MaxUint64
 
 // Guard returns the current transaction state of a producer.

@@ -6,9 +6,10 @@ import (
 	"slices"
 )
 
-// KeepOnly forgets the producers that are not among known, which is ordered by id, unless they have
-// a transaction open. A state that is carried from snapshot to snapshot has no times to expire by,
-// so it follows the log's own state this way.
+// KeepOnly forgets the producers that are not in known, unless they have an open transaction. known
+// is ordered by id. Snapshots do not store when a producer last wrote, so a state that is only
+// carried from snapshot to snapshot cannot expire producers by time. It uses KeepOnly to follow the
+// log's own state instead.
 func (ps *State) KeepOnly(known []Info) {
 	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
 		_, found := slices.BinarySearchFunc(known, id, func(i Info, id int64) int { return cmp.Compare(i.ID, id) })

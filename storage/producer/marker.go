@@ -18,9 +18,10 @@ type Marker struct {
 	Decision         uint64 // see batch.Marker
 }
 
-// ParseMarker reads a commit or abort marker whose offset is stamped. An emptied one is none.
+// ParseMarker reads a commit or abort marker that already has its offset. It returns false for any
+// other batch, including a marker that compaction has emptied.
 func ParseMarker(b batch.Batch) (Marker, bool) {
-	kind, epoch, _ := batch.ParseControl(b) // a damaged one ends nothing
+	kind, epoch, _ := batch.ParseControl(b) // a damaged control batch ends no transaction
 	if !kind.EndsTxn() || !b.Transactional() || b.ProducerID() < 0 {
 		return Marker{}, false
 	}

@@ -66,7 +66,8 @@ func EncodeSnapshot(ps *State) []byte {
 	return p
 }
 
-// needsEndedBlock reports whether the producer uses transactions and ended says more than its absence would.
+// needsEndedBlock reports whether a snapshot must store p.ended: the producer uses transactions,
+// and the value is not EndedUnknown, which a snapshot without the block implies.
 func (p *entry) needsEndedBlock() bool {
 	return p.ended != EndedUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }
@@ -138,7 +139,8 @@ func decodeSequenced(p []byte) Batch {
 	return s
 }
 
-// firstSequence goes back from a batch's last sequence to its first, which may lie before the wrap.
+// firstSequence computes a batch's first sequence from its last sequence and its offset delta.
+// Sequences wrap around after the largest int32.
 func firstSequence(last, delta int32) int32 {
 	if last >= delta {
 		return last - delta

@@ -66,8 +66,9 @@ type State struct {
 	byID map[int64]*entry
 	Txns *Txns
 	max  int // maximum number of ids
-	// next is the offset after the last batch that was applied, -1 after a snapshot. skipped is set
-	// once a batch came later than that: retention or compaction has removed something before it.
+	// next is the offset after the last batch that was applied, or -1 if the state was just read
+	// from a snapshot. skipped is set once a batch began above next, which means that retention or
+	// compaction has removed batches before it.
 	next    int64
 	skipped bool
 }
@@ -143,12 +144,13 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 		return
 	}
 	p := ps.get(id, b.ProducerEpoch(), nowMs)
-	if !b.Transactional() { // as after a restart: a snapshot does not store it for such producers
+	if !b.Transactional() { // snapshots drop this field for producers without transactions, so do the same here
 		p.ended = EndedUnknown
 	}
 	if b.BaseSequence() >= 0 {
-		// Retention may have deleted markers along with the batches in a gap of the sequences. It takes
-		// the oldest, and compaction keeps the last one, so a marker that was applied is the right one.
+		// A gap in the sequences means that batches were deleted, and perhaps markers too. That
+		// matters only if no marker has been seen: retention deletes the oldest batches and
+		// compaction keeps the last marker, so a marker that was applied is the right one.
 		last, _ := p.last()
 		if ps.skipped && p.ended == 0 && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
 			p.ended = EndedUnknown
@@ -165,7 +167,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	}
 }
 
-// noteOffsets records the offsets of a batch.
+// noteOffsets records the offsets of an applied batch, and notices a gap before it.
 func (ps *State) noteOffsets(first, last int64) {
 	ps.skipped = ps.skipped || ps.next >= 0 && first > ps.next
 	ps.next = last + 1
@@ -193,9 +195,9 @@ func (ps *State) Touch(nowMs int64) {
 	}
 }
 
-// Expire forgets producers that did not write for age, unless they have a transaction open. Only time does this:
-// deleting the segments with a producer's data does not, since its retry may still be in flight.
-// Ids below keepBelow stay.
+// Expire forgets the producers that have not written for the duration age, unless they have an open
+// transaction or an id below keepBelow. Deleting a producer's segments does not expire it, because
+// a retry may still be in flight.
 func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) {
 	limit := now.UnixMilli() - age.Milliseconds()
 	for id, p := range ps.byID {
@@ -224,7 +226,7 @@ func (ps *State) evict() {
 	}
 }
 
-// sorted is all producers by id, the order of snapshots and answers.
+// sorted returns all producers ordered by id, as snapshots and Infos list them.
 func (ps *State) sorted() []*entry {
 	all := make([]*entry, 0, len(ps.byID))
 	for _, p := range ps.byID {

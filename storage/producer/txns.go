@@ -20,8 +20,8 @@ type Txns struct {
 	first atomic.Int64 // see FirstUndecided
 	mu    struct {
 		sync.Mutex
-		open []openTxn // by first offset
-		done []doneTxn // by marker
+		open []openTxn // ordered by first offset
+		done []doneTxn // ordered by the marker's offset
 	}
 }
 
@@ -68,8 +68,9 @@ func (t *Txns) Replicated(highWatermark int64) {
 	t.updateFirstLocked()
 }
 
-// stableAfter is the stable offset as an aborted transaction's index entry names it: the first offset of another open
-// transaction, or one past the marker (ProducerStateManager.lastStableOffset).
+// stableAfter returns the last stable offset to store in the index entry of a producer's aborted
+// transaction: the first offset of the oldest other open transaction, or else one past the marker
+// (ProducerStateManager.lastStableOffset).
 func (t *Txns) stableAfter(producerID, marker int64) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
