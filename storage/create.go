@@ -29,7 +29,8 @@ func (d *Dirs) create(j *openJob, many bool) error {
 		return stall
 	}
 	if d.unaccounted[r.TopicPartition] && !r.New {
-		if err := dir.recordPossibleLoss(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
+		reason := r.TopicPartition.String() + " is in a checkpoint and has no directory"
+		if err := dir.recordPossibleLoss(reason); err != nil {
 			return err
 		}
 	}

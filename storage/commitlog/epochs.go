@@ -38,14 +38,16 @@ func (e *epochList) with(epoch int32, offset int64) *epochList {
 		return e
 	}
 	n := len(e.starts)
-	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), current: e.current, last: epoch}
+	starts := append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset})
+	return &epochList{starts: starts, current: e.current, last: epoch}
 }
 
 // truncateEnd drops the epochs that start at or after end. That may be necessary even if no batch is removed
 // (KAFKA-10706).
 func (e *epochList) truncateEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
-	c := &epochList{starts: e.starts[:n:n], current: files.EpochStart{Epoch: e.current.Epoch, Start: min(e.current.Start, end)}, last: -1}
+	current := files.EpochStart{Epoch: e.current.Epoch, Start: min(e.current.Start, end)}
+	c := &epochList{starts: e.starts[:n:n], current: current, last: -1}
 	if n > 0 {
 		c.last = e.starts[n-1].Epoch
 	}

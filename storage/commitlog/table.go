@@ -113,7 +113,8 @@ type TableSum struct {
 // with the size of each batch.
 //
 // Errors: ErrReplaced, *files.CorruptError, I/O errors and those of ctx and throttle.
-func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, throttle func(bytes int64) error) (TableSum, error) {
+func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, throttle func(bytes int64) error,
+) (TableSum, error) {
 	const minRecordBytes = 7
 	keys := newKeyMap(min(p.To-p.From, totalSize(t.segs)/minRecordBytes)/int64(p.Parts), maxBytes, 0)
 	txns := newTxnTracker(t.aborted)

@@ -115,7 +115,8 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 // startEpochLocked starts the epoch of the last SetEpoch at the log end. Every write calls it first.
 func (w *writer) startEpochLocked() {
 	if e, epoch := w.epochs.Load(), w.epochFence.Load()-1; epoch > e.current.Epoch {
-		w.epochs.Store(&epochList{starts: e.starts, current: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
+		current := files.EpochStart{Epoch: epoch, Start: w.end.Load()}
+		w.epochs.Store(&epochList{starts: e.starts, current: current, last: e.last})
 	}
 }
 

@@ -50,7 +50,8 @@ func FuzzStopRecord(f *testing.F) {
 }
 
 func FuzzManifest(f *testing.F) {
-	text, _ := verifyChecksum(Manifest{Logs: []ManifestEntry{{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}}}.Encode())
+	entry := ManifestEntry{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}
+	text, _ := verifyChecksum(Manifest{Logs: []ManifestEntry{entry}}.Encode())
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {
 		m, err := parseManifest(withChecksum(text))

@@ -50,7 +50,8 @@ type stopRecord struct {
 
 func (r stopRecord) encode() []byte {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n", ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.rootFilesSum)
+	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n",
+		ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.rootFilesSum)
 	for _, tp := range slices.SortedFunc(maps.Keys(r.logs), files.TopicPartition.Compare) {
 		l := r.logs[tp]
 		fmt.Fprintf(&b, "log %s %d %s %d %d %d %d %d %d\n", tp.Topic, tp.Partition, l.ID,

@@ -149,7 +149,8 @@ func firstSequence(last, delta int32) int32 {
 }
 
 func decodeEarlier(p []byte, order []*entry) (rest []byte, ok bool) {
-	if len(p) < len(earlierMagic)+1 || string(p[:len(earlierMagic)]) != earlierMagic || p[len(earlierMagic)] != earlierVersion {
+	if len(p) < len(earlierMagic)+1 || string(p[:len(earlierMagic)]) != earlierMagic ||
+		p[len(earlierMagic)] != earlierVersion {
 		return nil, false
 	}
 	p = p[len(earlierMagic)+1:]
