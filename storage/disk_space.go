@@ -47,7 +47,8 @@ func (dir *directory) measureSpace() {
 	dir.watch.full.Store(full)
 	if full != dir.loggedFull {
 		dir.loggedFull = full
-		dir.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
+		dir.o.Logger.Warn("free disk space crossed the reserve",
+			"dir", dir.path, "reached", full, "free", free, "reserve", reserve)
 	}
 }
 

@@ -18,7 +18,7 @@ func withChecksum(text string) []byte {
 func verifyChecksum(b []byte) (string, error) {
 	const tail = len("crc 01234567\n")
 	if len(b) < tail {
-		return "", errors.New("no checksum")
+		return "", errors.New("the file is too short to have a checksum")
 	}
 	text := string(b[:len(b)-tail])
 	if string(withChecksum(text)) != string(b) {
@@ -48,7 +48,7 @@ func (f *lineParser) field(key string, take func(string) error) {
 
 func expect(got, want string) error {
 	if got != want {
-		return fmt.Errorf("%.40q instead of %q", got, want)
+		return fmt.Errorf("found %.40q, want %q", got, want)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func parseManifest(b []byte) (m Manifest, err error) {
 		f.field("log", func(line string) error {
 			w := strings.Split(line, " ")
 			if len(w) != 5 || !files.ValidTopic(w[0]) {
-				return fmt.Errorf("log line %.60q", line)
+				return fmt.Errorf("invalid entry for a log: %.60q", line)
 			}
 			partition, perr := files.ParseNumber(w[1], 32)
 			id, err := uuid.Parse(w[2])

@@ -84,7 +84,7 @@ func parseStopRecord(b []byte) (stopRecord, error) {
 func (r *stopRecord) addLog(line string) error {
 	w := strings.Split(line, " ")
 	if len(w) != 9 || !files.ValidTopic(w[0]) {
-		return fmt.Errorf("log line %.60q", line)
+		return fmt.Errorf("invalid entry for a log: %.60q", line)
 	}
 	id, err := uuid.Parse(w[2])
 	errs := []error{err}

@@ -231,7 +231,7 @@ func newRows(b []byte) (*rows, error) {
 	count, rest, ok := strings.Cut(rest, "\n")
 	n, err := ParseNumber(count, 32)
 	if !ok || err != nil {
-		return nil, fmt.Errorf("number of entries is %.20q", count)
+		return nil, fmt.Errorf("the number of entries is %.20q, which is not a number", count)
 	}
 	return &rows{rest: rest, at: 2, count: int(n)}, nil
 }
@@ -239,13 +239,13 @@ func newRows(b []byte) (*rows, error) {
 func (r *rows) next() bool {
 	if r.rest == "" {
 		if r.read != r.count {
-			r.err = fmt.Errorf("%d entries, %d announced", r.read, r.count)
+			r.err = fmt.Errorf("the file has %d entries, but its header says %d", r.read, r.count)
 		}
 		return false
 	}
 	line, rest, ok := strings.Cut(r.rest, "\n")
 	if !ok || r.read == r.count {
-		r.err = fmt.Errorf("%d bytes too many or the last line is cut off", len(r.rest))
+		r.err = fmt.Errorf("the last %d bytes are an incomplete line, or more entries than the header says", len(r.rest))
 		return false
 	}
 	r.line, r.rest = line, rest

@@ -55,7 +55,7 @@ func (m PartitionMetadata) Encode() []byte {
 func parsePartitionMetadata(s string) (PartitionMetadata, error) {
 	text, ok := strings.CutPrefix(strings.TrimSuffix(s, "\n"), "version: 0\ntopic_id: ")
 	if !ok {
-		return PartitionMetadata{}, fmt.Errorf("content is %.60q", s)
+		return PartitionMetadata{}, fmt.Errorf("unexpected content %.60q", s)
 	}
 	id, err := ParseID(text)
 	if err != nil {
@@ -157,7 +157,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 // parseProperties refuses what is not text, and a key that comes twice.
 func parseProperties(b []byte) (map[string]string, error) {
 	if !utf8.Valid(b) {
-		return nil, fmt.Errorf("not text")
+		return nil, fmt.Errorf("the file is not UTF-8 text")
 	}
 	list, err := properties.Parse(string(b))
 	if err != nil {
