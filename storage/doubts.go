@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -51,10 +52,7 @@ func (dir *directory) markFailed() {
 				}
 			}
 		}()
-		select {
-		case <-done:
-		case <-time.After(markTimeout):
-		}
+		tick.Sleep(done, markTimeout)
 	})
 }
 
