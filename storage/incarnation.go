@@ -34,7 +34,7 @@ type Start struct {
 	Doubts []string
 }
 
-// Start describes this run.
+// Start returns what the log directories record about this run of the process and earlier runs.
 func (d *Dirs) Start() Start {
 	s := Start{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true

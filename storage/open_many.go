@@ -52,7 +52,7 @@ func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, limits recoveryLimi
 	j.log, _ = limits.open(j.slot.dir, o) // after an error, finish tries again and reports it
 }
 
-// syncOpened requests a sync of the logs whose recovery has deferred one.
+// syncOpened schedules a sync for the logs whose recovery has left something unsynced.
 func (d *Dirs) syncOpened(jobs []openJob) {
 	for _, dir := range d.dirs {
 		var ask []*slot

@@ -87,7 +87,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Ends is recorded for a log at a clean shutdown, so that the next start need not open it.
+// Ends holds a log's offsets and size. It is recorded at a clean shutdown, so that the next start
+// need not open the log.
 type Ends struct {
 	Start, End    int64
 	HighWatermark int64

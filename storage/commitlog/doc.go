@@ -14,5 +14,12 @@
 //	segment*.go, filecache.go       segments, their indexes and their descriptors
 //	scrub.go, survey.go             searches for damage, online and offline
 //
-// Start with Log. Each mechanism is explained at its main type or at the top of its file.
+// Start with Log. Each mechanism is explained at its main type or at the top of its file. The
+// comments use these terms:
+//
+//   - An offset numbers records, and a position numbers the bytes of a file.
+//   - "The segment at base" is the segment whose file name has the offset base.
+//   - The recovery point is the offset below which all records are synced.
+//   - A torn tail is what an interrupted write has left at the end of a log, and may be truncated.
+//   - Damage is a change or loss of completely written bytes. Recovery never truncates it.
 package commitlog

@@ -75,7 +75,7 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	if t.next == next {
 		return nil
 	}
-	// The topic may once have been compacted, and nothing records that.
+	// Accept the gap: the topic may once have been compacted by a program that writes no gap marks.
 	r.lastSegmentGap = next
 	if r.o.Clean || r.mayHaveGaps() {
 		return nil

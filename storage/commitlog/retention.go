@@ -364,7 +364,7 @@ func (r *retention) trashUnlisted(now time.Time) error {
 				return r.health.fail(err)
 			}
 		}
-		// Oldest first, with a sync each, so that a power cut leaves no gap.
+		// Segments go oldest first, with a sync after each, so that a power cut leaves no gap.
 		if err := r.dir().sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}

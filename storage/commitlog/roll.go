@@ -182,7 +182,7 @@ func (s *segment) jitter(maximum time.Duration) time.Duration {
 	return time.Duration(h.Sum64() % uint64(maximum))
 }
 
-// rollAged is rollAgedLocked for a caller without the append lock.
+// rollAged takes the append lock, and rolls the active segment if it is older than segment.ms.
 func (w *writer) rollAged(now time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

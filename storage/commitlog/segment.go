@@ -91,7 +91,7 @@ func (d *partitionDir) createSegment(base int64) (*segment, error) {
 	return s, nil
 }
 
-// createFirstSegment is createSegment for an empty directory, which it syncs.
+// createFirstSegment creates the segment of a log that has none, and syncs the directory.
 func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
 	s, err := d.createSegment(base)
 	if err != nil {

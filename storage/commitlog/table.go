@@ -100,7 +100,8 @@ func (p TablePart) Halves() (a, b TablePart) {
 	return a, b
 }
 
-// TableSum is a checksum of the keys that have a value, with the offset and the value of each.
+// TableSum is a checksum of a table's keys, and of each key's last offset and value. It leaves out
+// keys whose last record is a tombstone.
 type TableSum struct {
 	Hash uint64
 	Keys int64
