@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// create makes the directory of a new partition. As one of many, it syncs nothing if syncDisks can
-// do that for all.
+// create makes the directory of a new partition. many says that many logs are created at once.
+// create then syncs nothing, if syncDisks can later sync the whole file system for all of them.
 func (d *Dirs) create(j *openJob, many bool) error {
 	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
 		return fmt.Errorf("%q is not a valid partition name", r.TopicPartition)
 	}
-	dir, err := d.place(r)
+	dir, err := d.chooseDir(r)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,8 @@ func (d *Dirs) create(j *openJob, many bool) error {
 		return stall
 	}
 	if d.unaccounted[r.TopicPartition] && !r.New {
-		if err := dir.doubt(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
+		reason := r.TopicPartition.String() + " is in a checkpoint and has no directory"
+		if err := dir.recordPossibleLoss(reason); err != nil {
 			return err
 		}
 	}
@@ -39,11 +40,11 @@ func (d *Dirs) create(j *openJob, many bool) error {
 	if err := dir.makePartitionDir(r); err != nil {
 		return err
 	}
-	together := many && dir.disk != nil
-	if err := dir.writeTopicID(r, together); err != nil {
+	sharesSync := many && dir.disk != nil
+	if err := dir.writeTopicID(r, sharesSync); err != nil {
 		return err
 	}
-	j.together = together
+	j.sharesSync = sharesSync
 	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
 	d.table.assign(s, dir, r.TopicID)
 	return nil
@@ -51,24 +52,25 @@ func (d *Dirs) create(j *openJob, many bool) error {
 
 // writeTopicID writes partition.metadata into a new directory. If a crash loses or tears the file
 // before the log is used, the next open writes it again.
-func (dir *directory) writeTopicID(r OpenRequest, together bool) error {
+func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
 	if r.TopicID.IsZero() {
 		return nil
 	}
 	path := filepath.Join(dir.path, r.TopicPartition.String(), files.PartitionMetadataFile)
 	content := files.PartitionMetadata{TopicID: r.TopicID}.Encode()
-	if !together {
-		return vfs.Replace(dir.fs, path, content) // the first segment makes the name durable
+	if !sharesSync {
+		return vfs.Replace(dir.fs, path, content) // creating the first segment syncs the directory
 	}
 	err := files.WriteUnsynced(dir.fs, path, content)
 	if err != nil {
-		_ = dir.fs.Remove(path) // or the next attempt would take it for that of an earlier log
+		_ = dir.fs.Remove(path) // or the next attempt would take the file for a leftover of an earlier log
 	}
 	return err
 }
 
-// place chooses the directory for a new log: the first writable one with the fewest logs.
-func (d *Dirs) place(r OpenRequest) (*directory, error) {
+// chooseDir chooses the directory for a new log: the one with the fewest logs among the writable
+// directories, or among all online ones if none is writable.
+func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
 	var best *directory
@@ -90,7 +92,8 @@ func (d *Dirs) place(r OpenRequest) (*directory, error) {
 	return best, nil
 }
 
-// candidates returns the directories that are not cordoned, or all if every online one is.
+// candidates returns the directories that may get new logs: those that are not in
+// cordoned.log.dirs. If that leaves no online directory, it returns all.
 func (d *Dirs) candidates() []*directory {
 	cordoned := d.limits.Load().Cordoned
 	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
@@ -104,12 +107,13 @@ func (d *Dirs) candidates() []*directory {
 	return d.dirs
 }
 
-// syncNames makes the names of new directories durable, one sync for all in a log directory.
+// syncNames makes the names of new partition directories durable, with one sync for each log
+// directory.
 func (d *Dirs) syncNames(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {
 		j := &jobs[i]
-		if !j.made || j.together || j.err != nil {
+		if !j.created || j.sharesSync || j.err != nil {
 			continue
 		}
 		dir := j.slot.dir
@@ -122,11 +126,11 @@ func (d *Dirs) syncNames(jobs []openJob) {
 	}
 }
 
-// makePartitionDir makes the directory of a new partition. It accepts an existing one only as the rest of an interrupted
-// creation of the same partition, and never empties one.
+// makePartitionDir makes the directory of a new partition. It accepts an existing directory only if
+// an interrupted creation of the same partition has left it, and never empties one.
 func (dir *directory) makePartitionDir(r OpenRequest) error {
-	dir.naming.Lock()
-	defer dir.naming.Unlock()
+	dir.createMu.Lock()
+	defer dir.createMu.Unlock()
 	name := r.TopicPartition.String()
 	path := filepath.Join(dir.path, name)
 	entries, err := dir.fs.ReadDir(path)

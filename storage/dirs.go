@@ -18,6 +18,11 @@ import (
 
 // Dirs keeps a broker's logs in one or more log directories. It places, opens and deletes logs and runs their background
 // work. A directory whose disk fails goes offline with its logs; the others continue. Appends take no lock of Dirs.
+//
+// Each directory has its own goroutines for syncs, checkpoints, retention, scrubbing and deletion,
+// so a slow disk does not hold up that work on the others. All file operations of its logs go
+// through its diskWatch, which notices errors, stalls and a full disk. The life cycle is OpenDirs,
+// OpenAll for the partitions that the cluster has assigned, Run, and Close.
 type Dirs struct {
 	env
 	cache   *commitlog.FileCache
@@ -35,7 +40,7 @@ type Dirs struct {
 type env struct {
 	o           DirsOptions
 	limits      atomic.Pointer[DirsLimits]
-	incarnation uuid.UUID // of this run
+	incarnation uuid.UUID // the random id of this run of the process
 	clock       *steadyClock
 	metrics     *dirsMetrics
 	dirs        []*directory
@@ -59,7 +64,7 @@ type DirInfo struct {
 	Device        string // identifies its file system; empty when unknown
 	Err           error  // not nil: offline, and why
 	Total, Usable int64  // bytes of the file system; -1 when unknown
-	StrayBytes    int64  // of the used bytes, those of logs that are set aside
+	StrayBytes    int64  // the part of the used bytes that strays take
 	Logs          []LogInfo
 }
 
@@ -90,12 +95,12 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
 	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
-	d.mover.pacer = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
+	d.mover.limiter = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
 	d.pages = newPageWindow(&d.env)
 	d.storeLimits(o.DirsLimits)
 	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1)}
-	d.cleaner.pacer = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
-	d.cleaner.configure(o.Cleaner.filled())
+	d.cleaner.limiter = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
+	d.cleaner.configure(o.Cleaner.withDefaults())
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))
 	}
@@ -155,7 +160,7 @@ func (d *Dirs) Describe() []DirInfo {
 			i.Logs = append(i.Logs, LogInfo{TopicPartition: s.tp, TopicID: s.id, Size: size})
 		}
 		d.table.mu.RUnlock()
-		i.Logs = append(i.Logs, d.mover.future(dir)...)
+		i.Logs = append(i.Logs, d.mover.futureLogs(dir)...)
 	}
 	return out
 }
@@ -184,7 +189,7 @@ func (d *Dirs) OnOffline(f func(path string, err error, lost []files.TopicPartit
 // takeOffline stops all I/O in a directory, calls the OnOffline callbacks and abandons its logs. It acts only once.
 func (d *Dirs) takeOffline(dir *directory, err error) {
 	dir.watch.fail(err)
-	if dir.gone.Swap(true) {
+	if dir.offlineHandled.Swap(true) {
 		return
 	}
 	dir.markFailed()

@@ -11,13 +11,19 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// unlimitedBudget is the budget of a disk whose size is unknown.
+// unlimitedBudget is the write budget of a disk whose size is unknown.
 const unlimitedBudget = 1 << 62
 
-// measureSpace reads the free space and sets the write budget. Appends stop at the reserve and resume slightly above it,
-// to avoid flapping.
+// measureSpace reads the disk's free space and sets the write budget: the bytes that may be written
+// before the reserve is reached.
+//
+// Appends stop at the reserve, and not when the disk is full, because checkpoints, the metadata log
+// and even retention need some space. Asking the file system at each append would be too slow, so
+// writes count the budget down between two measurements. Appends resume only slightly above the
+// reserve, to avoid flapping.
 func (dir *directory) measureSpace() {
-	strays := dir.strays.bytes() // first, so that deleted ones count until their space shows
+	// Read first, so that a stray that is deleted meanwhile counts until its space shows as free.
+	strays := dir.strays.bytes()
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
 		return
@@ -41,7 +47,8 @@ func (dir *directory) measureSpace() {
 	dir.watch.full.Store(full)
 	if full != dir.loggedFull {
 		dir.loggedFull = full
-		dir.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
+		dir.o.Logger.Warn("free disk space crossed the reserve",
+			"dir", dir.path, "reached", full, "free", free, "reserve", reserve)
 	}
 }
 
@@ -52,8 +59,8 @@ func (dir *directory) nextMeasure() time.Duration {
 	return min(max(left, 250*time.Millisecond), 2*time.Second)
 }
 
-// ballastFile holds spare disk space. It is deleted when the disk is full, so that checkpoints and the metadata log can
-// still be written.
+// ballastFile is a file that only occupies disk space (DirsOptions.Ballast). It is deleted when the
+// disk is full, so that checkpoints and the metadata log can still be written.
 const ballastFile = "karst.ballast"
 
 // updateBallast creates or deletes the ballast according to the free space. Only measureSpace calls it.
@@ -64,7 +71,7 @@ func (dir *directory) updateBallast(free, room int64) {
 	case dir.ballasted.Load() && free < size/2:
 		dir.dropBallast()
 	case !dir.ballasted.Load() && room > 4*size:
-		err := makeBallast(dir, size)
+		err := dir.makeBallast(size)
 		if err != nil && !dir.loggedNoBallast {
 			dir.o.Logger.Warn("cannot create the ballast file", "dir", dir.path, "err", err)
 		}
@@ -100,7 +107,7 @@ func MakeRoom(fsys vfs.FS, paths []string, logger *slog.Logger) {
 	}
 }
 
-func makeBallast(dir *directory, size int64) error {
+func (dir *directory) makeBallast(size int64) error {
 	f, err := dir.fs.OpenFile(filepath.Join(dir.path, ballastFile), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err

@@ -35,18 +35,22 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 
 // openJob is one request in progress.
 type openJob struct {
-	r        *OpenRequest
-	slot     *slot // claimed from prepare to the end
-	made     bool
-	together bool           // it was made without a sync
-	durable  bool           // syncDisks has synced the log's files
-	log      *commitlog.Log // if it is set before syncDisks, it must not be used until then
-	err      error
+	r          *OpenRequest
+	slot       *slot // acquired by prepare, and released by finish
+	created    bool
+	sharesSync bool           // the log was created without a sync, and relies on syncDisks
+	durable    bool           // syncDisks has synced the log's files
+	log        *commitlog.Log // may be set before syncDisks has run, but must not be used until then
+	err        error
 }
 
-// OpenAll opens logs in parallel and passes every log or its error to each, on the caller's goroutine. Recovery uses
-// RecoveryThreads per directory and leaves one processor free. OpenAll itself fails only if ctx ends; each is still called
-// for every request.
+// OpenAll opens logs in parallel, and calls the callback each with every log or its error, on the
+// caller's goroutine. OpenAll itself fails only if ctx ends, and even then it calls each for every
+// request.
+//
+// It works in phases, so that many logs can share their syncs: prepare makes the directories,
+// syncNames and syncDisks make them durable, and finish opens or recovers each log. Recovery uses
+// RecoveryThreads per directory and leaves one processor free.
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
@@ -64,13 +68,13 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
 	tasks.Each(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
 	d.syncNames(jobs)
-	gates := d.recoveryGates()
-	d.syncDisks(ctx, jobs, gates)
+	limits := d.newRecoveryLimits()
+	d.syncDisks(ctx, jobs, limits)
 	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		tasks.Each(workers, len(jobs), func(i int) {
-			d.finish(ctx, &jobs[i], gates)
+			d.finish(ctx, &jobs[i], limits)
 			done <- i
 		})
 	})
@@ -84,13 +88,13 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	return ctx.Err()
 }
 
-// prepare claims the slot and ensures that the partition's directory and partition.metadata exist. New ones are not
-// durable yet.
+// prepare acquires the slot, and ensures that the partition's directory and partition.metadata
+// exist. If it creates them, they are not durable yet.
 func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
 	}
-	if j.slot, j.err = d.table.claim(j.r.TopicPartition); j.err != nil {
+	if j.slot, j.err = d.table.acquire(j.r.TopicPartition); j.err != nil {
 		return
 	}
 	s := j.slot
@@ -118,9 +122,9 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	}
 	switch {
 	case s.dir == nil:
-		j.made = true
+		j.created = true
 		j.err = d.create(j, many)
-		if j.together {
+		if j.sharesSync {
 			o := d.logOptions(s, j.r.Config)
 			o.Empty = true
 			j.log, j.err = commitlog.Open(o)
@@ -156,26 +160,27 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// gates bound how many logs are recovered at a time: in each directory, and (nil) in all.
-type gates map[*directory]chan struct{}
+// recoveryLimits are semaphores that limit how many logs are recovered at a time: one for each
+// directory, and under the key nil one for all directories together.
+type recoveryLimits map[*directory]chan struct{}
 
-func (d *Dirs) recoveryGates() gates {
-	gates := gates{nil: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+func (d *Dirs) newRecoveryLimits() recoveryLimits {
+	limits := recoveryLimits{nil: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
 	for _, dir := range d.dirs {
-		gates[dir] = make(chan struct{}, d.o.RecoveryThreads)
+		limits[dir] = make(chan struct{}, d.o.RecoveryThreads)
 	}
-	return gates
+	return limits
 }
 
-// finish opens the log of a prepared job and gives the slot back.
-func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
+// finish opens the log of a prepared job and releases its slot.
+func (d *Dirs) finish(ctx context.Context, j *openJob, limits recoveryLimits) {
 	if j.slot == nil {
 		return
 	}
 	defer d.table.release(j.slot)
 	defer func() {
 		if j.err != nil && j.slot.dir != nil && ctx.Err() == nil && !d.confirmed.Load() {
-			j.slot.doubtUnopened(j.err)
+			j.slot.recordOpenFailure(j.err)
 		}
 	}()
 	s := j.slot
@@ -185,7 +190,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
 		j.log = s.log
 		return
 	case j.log == nil:
-		j.log, j.err = d.openLog(j, gates)
+		j.log, j.err = d.openLog(j, limits)
 	}
 	if j.err != nil {
 		if j.log != nil {
@@ -199,41 +204,43 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates gates) {
 	d.table.mu.Unlock()
 }
 
-// openLog opens or recovers the log of a job.
-func (d *Dirs) openLog(j *openJob, gates gates) (*commitlog.Log, error) {
+// logOwner opens or recovers the log of a job.
+func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error) {
 	s := j.slot
-	if err := s.doubtLateRecovery(); err != nil {
+	if err := s.recordLateRecovery(); err != nil {
 		return nil, err
 	}
 	if h := &s.hint; !h.Clean && !h.Tracked && !j.durable && !s.id.IsZero() {
-		// It may be one of many new logs, whose process was killed before their sync.
+		// The log may have been created without a sync, as one of many, by a process that was
+		// killed before their shared sync.
 		if err := files.Sync(s.dir.fs, filepath.Join(s.path(), files.PartitionMetadataFile)); err != nil {
 			return nil, err
 		}
 	}
 	o := d.logOptions(s, j.r.Config)
-	o.Named, o.Durable = j.made, j.durable
-	return gates.open(s.dir, o)
+	o.Named, o.Durable = j.created, j.durable
+	return limits.open(s.dir, o)
 }
 
-// open opens a log. One that is recovered waits for its turn, unless it is small and one of many.
-func (g gates) open(dir *directory, o commitlog.Options) (*commitlog.Log, error) {
-	var passed []chan struct{}
+// open opens a log. A log that needs recovery first waits for the semaphores, unless it is small
+// and its file system is synced as a whole.
+func (g recoveryLimits) open(dir *directory, o commitlog.Options) (*commitlog.Log, error) {
+	var held []chan struct{}
 	defer func() {
-		for _, gate := range passed {
-			<-gate
+		for _, semaphore := range held {
+			<-semaphore
 		}
 	}()
-	pass := func() {
-		passed = []chan struct{}{g[dir], g[nil]}
-		for _, gate := range passed {
-			gate <- struct{}{}
+	acquire := func() {
+		held = []chan struct{}{g[dir], g[nil]}
+		for _, semaphore := range held {
+			semaphore <- struct{}{}
 		}
 	}
 	if o.Durable {
-		o.BeforeLongRecovery = pass
+		o.BeforeLongRecovery = acquire
 	} else if !o.Clean {
-		pass()
+		acquire()
 	}
 	return commitlog.Open(o)
 }
@@ -249,6 +256,6 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
 		Offline:        dir.hooks.offline,
-		OnDoubt:        dir.doubt, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
+		OnDoubt:        dir.recordPossibleLoss, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
 	})
 }

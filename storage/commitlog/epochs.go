@@ -9,10 +9,17 @@ import (
 )
 
 // epochList is the immutable history of a log's leader epochs (KIP-101).
+//
+// A follower uses it to find where its log diverges from the leader's; see Log.EndOf. Epochs and
+// their start offsets both ascend. A change makes a new list, so readers need no lock. The epoch
+// file is only a cache of what the batch headers say. An append does not write it; the next sync
+// does, before the recovery point moves. Recovery verifies the file against the batches, and
+// rebuilds it if they disagree.
 type epochList struct {
 	starts []files.EpochStart // epochs with records, ascending
-	lead   files.EpochStart   // the current epoch and its start, -1 for none; it may have no records yet
-	last   int32              // of the last batch, -1 for none; known without starts after a clean shutdown
+	// The current leader epoch (-1 for none) and its start; it may have no records yet.
+	current files.EpochStart
+	last    int32 // epoch of the last batch, -1 for none; known even before the log is loaded
 }
 
 // EpochEnd says where a leader epoch ends in a log.
@@ -22,35 +29,39 @@ type EpochEnd struct {
 }
 
 // newest is the newest epoch that is known, with data or without.
-func (e *epochList) newest() int32 { return max(e.last, e.lead.Epoch) }
+func (e *epochList) newest() int32 { return max(e.last, e.current.Epoch) }
 
-// with returns the list after a batch of epoch at offset. A batch without an epoch (-1) leaves it as it is.
+// with returns the list as it is after a batch of the given epoch was appended at offset. A batch
+// without an epoch (-1) changes nothing.
 func (e *epochList) with(epoch int32, offset int64) *epochList {
 	if epoch <= e.last {
 		return e
 	}
 	n := len(e.starts)
-	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
+	starts := append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset})
+	return &epochList{starts: starts, current: e.current, last: epoch}
 }
 
 // truncateEnd drops the epochs that start at or after end. That may be necessary even if no batch is removed
 // (KAFKA-10706).
 func (e *epochList) truncateEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
-	c := &epochList{starts: e.starts[:n:n], lead: files.EpochStart{Epoch: e.lead.Epoch, Start: min(e.lead.Start, end)}, last: -1}
+	current := files.EpochStart{Epoch: e.current.Epoch, Start: min(e.current.Start, end)}
+	c := &epochList{starts: e.starts[:n:n], current: current, last: -1}
 	if n > 0 {
 		c.last = e.starts[n-1].Epoch
 	}
 	return c
 }
 
-// truncateStart drops the epochs that end at or before start; the first one that stays begins there.
+// truncateStart drops the epochs that end at or before start, and moves the beginning of the first
+// remaining epoch up to start.
 func (e *epochList) truncateStart(start int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start > start })
 	if n == 0 || n == 1 && e.starts[0].Start == start {
 		return e
 	}
-	c := &epochList{starts: append([]files.EpochStart(nil), e.starts[n-1:]...), lead: e.lead, last: e.last}
+	c := &epochList{starts: append([]files.EpochStart(nil), e.starts[n-1:]...), current: e.current, last: e.last}
 	c.starts[0].Start = start
 	return c
 }
@@ -60,8 +71,8 @@ func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	if epoch < 0 || epoch > e.newest() {
 		return EpochEnd{-1, -1}
 	}
-	if epoch >= e.lead.Epoch && e.lead.Epoch > e.last {
-		return EpochEnd{e.lead.Epoch, logEnd}
+	if epoch >= e.current.Epoch && e.current.Epoch > e.last {
+		return EpochEnd{e.current.Epoch, logEnd}
 	}
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Epoch > epoch })
 	if n == 0 {
@@ -70,8 +81,8 @@ func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	switch {
 	case n < len(e.starts):
 		return EpochEnd{e.starts[n-1].Epoch, e.starts[n].Start}
-	case e.lead.Epoch > e.last:
-		return EpochEnd{e.starts[n-1].Epoch, e.lead.Start}
+	case e.current.Epoch > e.last:
+		return EpochEnd{e.starts[n-1].Epoch, e.current.Start}
 	}
 	return EpochEnd{e.starts[n-1].Epoch, logEnd}
 }
@@ -108,15 +119,15 @@ func (l *Log) SetEpoch(epoch int32) error {
 		return err
 	}
 	for {
-		floor := l.writer.floor.Load()
+		floor := l.writer.epochFence.Load()
 		if newest := max(floor-1, l.epochs.Load().newest()); epoch < newest {
 			return &StaleEpochError{Epoch: epoch, Newest: newest}
 		}
-		if l.writer.floor.CompareAndSwap(floor, max(floor, epoch+1)) {
+		if l.writer.epochFence.CompareAndSwap(floor, max(floor, epoch+1)) {
 			break
 		}
 	}
-	if l.writer.mu.TryLock() { // otherwise the next holder of the lock does it
+	if l.writer.mu.TryLock() { // if the lock is busy, the next write starts the epoch
 		l.writer.startEpochLocked()
 		l.writer.mu.Unlock()
 	}
@@ -125,8 +136,8 @@ func (l *Log) SetEpoch(epoch int32) error {
 
 func (d *partitionDir) epochPath() string { return filepath.Join(d.path, files.EpochFile) }
 
-// writeEpochs updates the epoch file. It must run before the recovery point moves, because recovery reads no epochs below
-// that point. The caller holds syncing.
+// writeEpochs updates the epoch file. It must run before the recovery point moves, because recovery
+// takes the epochs below that point from the file. The caller holds state.syncing.
 func (w *writer) writeEpochs() error {
 	w.mu.Lock()
 	dirty := w.mu.epochsDirty
@@ -144,8 +155,8 @@ func (w *writer) writeEpochs() error {
 	return err
 }
 
-// epochsMatch verifies the epoch file against the batches. It has no checksum, and a wrong digit would cause a wrong
-// truncation.
+// epochsMatch verifies es, the content of the epoch file, against the batches. The file has no
+// checksum, and a wrong digit would cause a wrong truncation.
 func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch int32) (bool, error) {
 	if len(es) == 0 {
 		return lastEpoch < 0, nil
@@ -182,7 +193,7 @@ func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch 
 // epochsFromHeaders reads the epochs from every batch: the last resort when the epoch file is missing or damaged
 // (KAFKA-16541).
 func epochsFromHeaders(segs []*segment, from int64) ([]files.EpochStart, error) {
-	e := &epochList{lead: files.EpochStart{Epoch: -1}, last: -1}
+	e := &epochList{current: files.EpochStart{Epoch: -1}, last: -1}
 	err := walk(segs, from, math.MaxInt64, func(w *walked) error {
 		e = e.with(w.header.LeaderEpoch(), max(from, w.header.BaseOffset()))
 		return nil

@@ -15,21 +15,28 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Move copies a log to another directory while it is in use. It blocks compaction, so that only retention and truncation
-// remove segments meanwhile. Appends wait while the last bytes are copied.
+// Move copies a log to another log directory while the log is in use, and then switches it over.
+// Copy fills a temporary directory in rounds, each with the bytes that were appended during the
+// last one. Complete copies the rest under the append lock, so appends wait only for that rest and
+// for the renames. The Log stays the same object, so its users need not reopen it.
+//
+// Files are copied byte by byte, which works because the bytes of a segment never change.
+// Compaction would replace segments, so it is blocked during the move. Retention and truncation go
+// on: Complete deletes the copies of removed segments, and fails if a copied segment was replaced.
 type Move struct {
-	l      *Log
-	to     vfs.FS
-	tmp    string // directory of the copy
-	copied map[*segment]int64
-	pace   func(n int64) error // throttle; nil for none
+	l        *Log
+	to       vfs.FS
+	tmp      string // directory of the copy
+	copied   map[*segment]int64
+	throttle func(n int64) error // limits the rate of the copy; nil for no limit
 }
 
 // moveRounds limits the attempts to catch up with a growing log before appends are blocked.
 const moveRounds = 20
 
-// moveSlack is how many bytes are copied while appends wait.
-const moveSlack = 1 << 20
+// finalCopyBytes is how many missing bytes Copy may leave to Complete, which copies them while
+// appends wait.
+const finalCopyBytes = 1 << 20
 
 // NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
 // calls Copy, Complete and, in any case, Close.
@@ -48,18 +55,18 @@ type MoveHooks struct {
 	Progress  func(lagOffsets, copiedBytes int64)
 }
 
-// Copy copies until little is missing or moveRounds have passed. A throttled move has no limit of rounds. A segment
-// that is deleted meanwhile is no error.
+// Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A
+// throttled move has no limit of rounds. A segment that is deleted meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
-	m.pace = h.Pace
-	defer func() { m.pace = nil }() // appends wait while the rest is copied
+	m.throttle = h.Pace
+	defer func() { m.throttle = nil }() // Complete must not be throttled, because appends wait for it
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
-		h.Progress(m.lag(), m.l.Size()-m.behind())
+		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
 		err := m.catchUp(ctx)
 		if errors.Is(err, errRetired) && m.l.Err() == nil {
 			continue
 		}
-		if err != nil || m.behind() <= moveSlack {
+		if err != nil || m.missingBytes() <= finalCopyBytes {
 			return err
 		}
 	}
@@ -76,15 +83,16 @@ func (m *Move) catchUp(ctx context.Context) error {
 	return m.to.SyncDir(m.tmp)
 }
 
-// behind is how many bytes the copy lacks.
-func (m *Move) behind() (n int64) {
+// missingBytes returns how many bytes of the log are not copied yet.
+func (m *Move) missingBytes() (n int64) {
 	for _, s := range m.l.segments.all() {
 		n += s.size.Load() - m.copied[s]
 	}
 	return n
 }
 
-// lag estimates the missing offsets, in whole segments.
+// lag estimates how many offsets are not copied yet. A segment that is copied in part counts as not
+// copied.
 func (m *Move) lag() int64 {
 	for _, s := range m.l.segments.all() {
 		if s.size.Load() > m.copied[s] {
@@ -155,10 +163,10 @@ func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 			return err
 		}
 		pos += int64(len(p))
-		if m.pace == nil {
+		if m.throttle == nil {
 			continue
 		}
-		if err := m.pace(int64(len(p))); err != nil {
+		if err := m.throttle(int64(len(p))); err != nil {
 			return err
 		}
 	}
@@ -189,7 +197,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.removeStaleCopies()); err != nil {
 		return err
 	}
 	err := errors.Join(m.snapshot(), m.copyHistory(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp))
@@ -203,8 +211,8 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	return nil
 }
 
-// dropOthers removes the copies of segments that the log does not have any more.
-func (m *Move) dropOthers() error {
+// removeStaleCopies removes the copies of segments that the log does not have any more.
+func (m *Move) removeStaleCopies() error {
 	segs := m.l.segments.all()
 	bases := map[int64]bool{}
 	for _, s := range segs {
@@ -214,7 +222,7 @@ func (m *Move) dropOthers() error {
 		if slices.Contains(segs, s) {
 			continue
 		}
-		if bases[s.base] { // the copy is of a replaced file and may be too long
+		if bases[s.base] { // the segment was replaced since it was copied, so the copy may be too long
 			return ErrReplaced
 		}
 		for _, suffix := range segmentSuffixes() {
@@ -231,7 +239,8 @@ func (m *Move) snapshot() error {
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
-// copyHistory copies what stands in for deleted segments: their producers and their leader epochs.
+// copyHistory copies the two files that describe deleted segments: the producer snapshot at the
+// first segment, and the archived leader epochs.
 func (m *Move) copyHistory() error {
 	from := m.l.dir()
 	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {
@@ -266,10 +275,10 @@ func (m *Move) switchTo(d *partitionDir) {
 		}
 		segs[i] = n
 	}
-	l.home.Store(d)
+	l.currentDir.Store(d)
 	l.segments.replace(segs)
 	l.writer.mu.epochsDirty = true
-	l.retention.leftover = nil
+	l.retention.unlisted = nil
 	_ = l.trash.take(time.Time{})
 	l.reader.hints.forget()
 	for _, s := range old {

@@ -43,13 +43,13 @@ func newLog(o *Options) *Log {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	l := &Log{state: state{gaps: newGapMarks()}}
-	o.Logger = slog.New(namingHandler{o.Logger.Handler(), &l.o})
-	l.o = surroundings{
+	o.Logger = slog.New(partitionNameHandler{o.Logger.Handler(), &l.o})
+	l.o = retainedOptions{
 		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Logger: o.Logger, Configs: o.Configs,
 		OnSynced: o.OnSynced, OnDamaged: o.OnDamaged,
 	}
 	st := &l.state
-	l.health.of = st
+	l.health.state = st
 	l.removals = &Removals{log: l}
 	l.removals.change(func() {})
 	l.loader = loader{log: l, o: o}
@@ -62,23 +62,24 @@ func newLog(o *Options) *Log {
 	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
 
 	l.gaps.tracked.Store(o.Tracked)
-	l.truncator.ceiling.Store(noLimit)
+	l.truncator.maxCheckpoint.Store(noLimit)
 	l.config.Store(o.Configs.get(o.Config))
-	l.home.Store(newPartitionDir(l, o))
-	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: -1})
+	l.currentDir.Store(newPartitionDir(l, o))
+	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: -1})
 	l.txns.Store(producer.NewTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
 }
 
-// loader fills a log's state from its files. After a clean shutdown that waits until the log is first used.
+// loader fills a log's state from its files. After a clean shutdown, loading is deferred until the
+// log is first used.
 type loader struct {
 	log *Log
 	mu  sync.Mutex // the first user loads; the others wait
 	o   *Options   // nil once the log is loaded
 }
 
-// restoreEnds takes the ends from the marker of a clean shutdown.
+// restoreEnds sets the offsets of a log that is not loaded to those in the clean shutdown marker.
 func (ld *loader) restoreEnds(e Ends) {
 	l := ld.log
 	l.start.Store(e.Start)
@@ -86,7 +87,7 @@ func (ld *loader) restoreEnds(e Ends) {
 	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
 	l.synced.Store(e.End)
 	l.segments.bytes.Store(e.Size)
-	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: e.Epoch})
+	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: e.Epoch})
 	l.txns.Store(producer.NewTxns(e.Stable))
 }
 
@@ -125,8 +126,10 @@ func (ld *loader) loadOnce() error {
 	}
 	if err := ld.load(); err != nil {
 		l.health.refuse(err)
-	} else if last, current := l.LastEpoch(), l.writer.floor.Load()-1; current >= 0 && last > current {
-		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
+	} else if last, current := l.LastEpoch(), l.writer.epochFence.Load()-1; current >= 0 && last > current {
+		// SetEpoch ran before the log was loaded, and could check only the epoch in the shutdown
+		// marker. The last epoch is read before the current one, because a newer leader may be
+		// appending already.
 		l.health.refuse(l.DisputeEpoch(current))
 	}
 	return l.health.check()
@@ -152,10 +155,12 @@ func (ld *loader) load() error {
 // install publishes the recovered state.
 func (ld *loader) install(r *recovery) error {
 	l, o := ld.log, ld.o
-	epochsDirty := r.epochsNew && o.Durable // left to the next sync, which many logs share
+	// Then the next sync writes the file, which is cheaper for many logs.
+	epochsDirty := r.epochsNew && o.Durable
 	if r.epochsNew && !epochsDirty {
 		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
-		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without space the recovery point stays where it was
+		// On a full disk the file waits, and so does the recovery point.
+		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty {
 			return err
 		}
 	}
@@ -167,7 +172,7 @@ func (ld *loader) install(r *recovery) error {
 	defer l.writer.mu.Unlock()
 	l.segments.bytes.Store(totalSize(r.segs))
 	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
-	l.epochs.Store(&epochList{starts: r.epochs, lead: l.epochs.Load().lead, last: r.tail.epoch})
+	l.epochs.Store(&epochList{starts: r.epochs, current: l.epochs.Load().current, last: r.tail.epoch})
 	if o.CleanEnd == nil || !o.Clean {
 		start := r.logStart()
 		l.start.Store(start)
@@ -175,7 +180,7 @@ func (ld *loader) install(r *recovery) error {
 		l.hw.Store(min(max(o.HighWatermark, start, r.segs[0].base), r.tail.next))
 		l.synced.Store(r.tail.next)
 		if epochsDirty {
-			l.synced.Store(min(r.fromPoint, r.tail.next))
+			l.synced.Store(min(r.scannedFrom, r.tail.next))
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}

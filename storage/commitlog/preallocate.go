@@ -12,55 +12,65 @@ const (
 	reserveFrom = 1 << 20
 	// reserveStep bounds one allocation, during which the kernel blocks writes to the file.
 	reserveStep = 16 << 20
-	// unpaddedEnd is the end of a segment, at most an eighth, that is not padded, so that a roll has no zeros to remove.
+	// unpaddedEnd is how many bytes before segment.bytes the padding stops, so that a roll has no
+	// zeros to remove. For small segments it is an eighth of segment.bytes.
 	unpaddedEnd = 2 << 20
 )
 
-// preallocation is the space that a busy segment has after its last batch. It has two forms. Reserved disk blocks spare
-// the sync an allocation, during which the kernel blocks writes to the file. Padding is zeros up to the end of a block of
-// the page cache: one large block costs half the CPU of the small ones that single batches would get.
+// preallocation is the space that a busy segment has after its last batch. It has two forms:
+//
+//   - Reserved disk blocks. Without them a sync must allocate blocks, and the kernel blocks writes
+//     to the file meanwhile.
+//   - Padding: zeros up to the end of a block of the page cache. One large block costs half the CPU
+//     time of the small blocks that single batches would get.
+//
+// Readers see neither, because they stop at the segment's size. A roll and Close remove both, and
+// recovery truncates the zeros that a crash has left.
 type preallocation struct {
-	used   atomic.Bool  // the segment has had such space, or the zeros of the topic setting preallocate
+	used   atomic.Bool  // the file may have reserved blocks or zeros after its last batch, and needs a trim
 	block  atomic.Int64 // writes are padded to a multiple of it; 0 for no padding
 	padded atomic.Int64 // end of the zeros
 
-	mu struct { // orders reserving and trimming; an ordinary append never takes it
+	mu struct { // serializes reserving and trimming; an ordinary append never takes it
 		sync.Mutex
 		reserved int64 // end of the reserved blocks
 	}
 }
 
-// Preallocate reserves one more step of disk space for the active segment, unless ahead bytes are reserved already. It
-// reports whether it did. Errors are ignored; a write will report them.
+// Preallocate reserves up to reserveStep more bytes of disk space for the active segment, unless
+// the given number of bytes is reserved ahead of its end already. It reports whether it reserved
+// any. Errors are ignored; a write will report them.
 func (l *Log) Preallocate(ahead int64) (added bool) {
 	l.withActiveFile(func(s *segment, f vfs.File) {
-		s.ahead.mu.Lock()
-		defer s.ahead.mu.Unlock()
+		s.prealloc.mu.Lock()
+		defer s.prealloc.mu.Unlock()
 		size, limit := s.size.Load(), int64(l.config.Load().SegmentBytes)
-		from := max(size, s.ahead.mu.reserved)
+		from := max(size, s.prealloc.mu.reserved)
 		if size < reserveFrom || from >= min(size+ahead, limit) || !f.GainsFromReserve() {
 			return
 		}
-		s.ahead.used.Store(true) // first: a roll or Close that the next line misses must trim
+		// Set before the check below, so that a concurrent roll or Close trims the file.
+		s.prealloc.used.Store(true)
 		if s != l.segments.active() || l.health.check() != nil {
 			return
 		}
 		if n := min(ahead, reserveStep, limit-from); f.Reserve(from, n) == nil {
-			s.ahead.mu.reserved, added = from+n, true
+			s.prealloc.mu.reserved, added = from+n, true
 		}
 	})
 	return added
 }
 
-// SetPadding pads writes to a multiple of block, a power of two, as far as the file system gains from it; 0 ends that. A log
-// that syncs every few batches is not padded, because it would write all the zeros to the disk.
+// SetPadding makes appends pad their writes to a multiple of block, a power of two, as far as the
+// file system gains from it. A block of 0 ends the padding. A log that syncs every few batches is
+// not padded, because it would write all the zeros to the disk.
 func (l *Log) SetPadding(block int64) {
 	if l.config.Load().acksAwaitSync() {
 		block = 0
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {
-		if block != s.ahead.block.Load() {
-			s.ahead.block.Store(min(block, f.CacheBlock(), int64(len(padding))))
+		if block != s.prealloc.block.Load() {
+			s.prealloc.block.Store(min(block, f.CacheBlock(), int64(len(padding))))
 		}
 	})
 }
@@ -76,8 +86,9 @@ func (s *state) withActiveFile(do func(*segment, vfs.File)) {
 	}
 }
 
-// ReleaseSpace undoes Preallocate and SetPadding. It returns false if it must be tried again, as during a sync: appends
-// wait for the truncation, and that would wait for the sync.
+// ReleaseSpace undoes Preallocate and SetPadding. It returns false if the caller must try again
+// later. That happens during a sync: shortening the file would wait for the sync, and appends would
+// wait meanwhile.
 func (l *Log) ReleaseSpace() (done bool) {
 	if !l.syncing.TryLock() {
 		return false
@@ -89,7 +100,7 @@ func (l *Log) ReleaseSpace() (done bool) {
 		return true
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {
-		s.ahead.block.Store(0)
+		s.prealloc.block.Store(0)
 		done = s.trim() == nil && s.extendToLimit(f) == nil
 	})
 	return done
@@ -99,22 +110,23 @@ var padding [128 << 10]byte
 
 // write writes p after the last batch and returns how much of it was written. The caller holds the append lock.
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
-	pos, block := s.size.Load(), s.ahead.block.Load()
+	pos, block := s.size.Load(), s.prealloc.block.Load()
 	end := pos + int64(len(p))
 	limit := int64(s.dir.log.config.Load().SegmentBytes)
-	if block == 0 || end <= s.ahead.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
+	if block == 0 || end <= s.prealloc.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
 		return f.WriteAt(p, pos)
 	}
 	padded := roundUp(end, block)
-	s.ahead.used.Store(true)
-	s.ahead.padded.Store(padded)
+	s.prealloc.used.Store(true)
+	s.prealloc.padded.Store(padded)
 	n, err := f.Writev([][]byte{p, padding[:padded-end]}, pos)
 	return min(n, len(p)), err
 }
 
-// trim releases the space after the last batch, if there may be any. No append may run.
+// trim releases the preallocated space after the last batch, if there may be any. No append to the
+// segment may run meanwhile.
 func (s *segment) trim() error {
-	if !s.ahead.used.Load() {
+	if !s.prealloc.used.Load() {
 		return nil
 	}
 	f, err := s.file.acquire()
@@ -126,13 +138,13 @@ func (s *segment) trim() error {
 }
 
 func (s *segment) truncateToSize(f vfs.File) error {
-	s.ahead.mu.Lock()
-	defer s.ahead.mu.Unlock()
+	s.prealloc.mu.Lock()
+	defer s.prealloc.mu.Unlock()
 	if err := f.Truncate(s.size.Load()); err != nil {
 		return err
 	}
-	s.ahead.mu.reserved = 0
-	s.ahead.padded.Store(0)
+	s.prealloc.mu.reserved = 0
+	s.prealloc.padded.Store(0)
 	return nil
 }
 
@@ -142,7 +154,7 @@ func (s *segment) extendToLimit(f vfs.File) error {
 	if !c.Preallocate || s.size.Load() >= int64(c.SegmentBytes) {
 		return nil
 	}
-	s.ahead.used.Store(true)
-	s.ahead.padded.Store(int64(c.SegmentBytes))
+	s.prealloc.used.Store(true)
+	s.prealloc.padded.Store(int64(c.SegmentBytes))
 	return f.Truncate(int64(c.SegmentBytes))
 }

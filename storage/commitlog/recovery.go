@@ -14,7 +14,18 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// recovery is the state of a log while recoverLog builds it. It is not shared.
+// recovery is the state of a log while recoverLog builds it from the files. Only one goroutine uses
+// it.
+//
+// After a clean shutdown, recovery reads only the tail of the last segment. After a crash it
+// verifies every batch from the recovery point on. In both cases it then restores the producers,
+// the transaction indexes and the leader epochs. What it has read is synced before the log is used,
+// so a second crash cannot take back records that were served in between.
+//
+// Recovery does not simply truncate at the first bad batch, because one damaged byte would then
+// drop all acknowledged records after it. It removes only what an interrupted write or a power cut
+// can have left above the recovery point (see badTail). Any other fault is damage: Open fails and
+// leaves the records as they are.
 type recovery struct {
 	completeness
 	dir    *partitionDir
@@ -22,43 +33,43 @@ type recovery struct {
 
 	segs      []*segment
 	snapshots []int64
-	tail      tail // of the last segment
+	tail      tail // the end of the last segment
 	producers *producer.State
 	epochs    []files.EpochStart
 
 	indexFiles      []int64 // the base of each offset index and each time index, ascending
-	strayTxnIndexes []int64 // bases of those whose segment a power cut has taken
+	strayTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power cut
 
-	removedBelow int64 // from the name of the file of Removals; -1 for none
+	removedBelow int64 // the stored offset of Removals; -1 if its file is missing
 
-	snapshotAt int64 // offset of the snapshot that was used
-	epochsNew  bool  // the epoch file has to be written
-	unsynced   bool  // the files hold bytes that may not be on disk
-	renamed    bool  // the directory's names may not be on disk
-	fromPoint  int64 // from now on the log was read batch by batch
+	snapshotAt  int64 // offset of the snapshot that was used
+	epochsNew   bool  // the epoch file has to be written
+	unsynced    bool  // the files hold bytes that may not be on disk
+	renamed     bool  // the directory has changed and must be synced
+	scannedFrom int64 // the offset from which recovery has verified every batch
 
-	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
+	// The base offsets of the last segment and of the last batch that have an accepted gap before
+	// them. If the log has no gap marks yet, markKnownGaps stores these offsets as its marks.
 	lastSegmentGap, lastJump int64
 	compacted                bool // a batch was shrunk by compaction or follows a gap
 }
 
-// recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
-// tail of the last segment; after a crash, everything from the recovery point on.
-// After an error the result has only the segments that may be open.
+// recoverLog reads from a partition's directory what is needed to append and read. After an error,
+// the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
 	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
 	if err := r.list(); err != nil {
 		return r, err
 	}
-	findEnd := r.recoverFromCrash
+	locateEnd := r.recoverFromCrash
 	if o.Clean {
-		findEnd = r.loadTail
+		locateEnd = r.loadTail
 	}
-	if err := findEnd(); err != nil {
+	if err := locateEnd(); err != nil {
 		return r, err
 	}
 	r.keepIndexFiles()
-	err := r.track()
+	err := r.markKnownGaps()
 	if files.IgnoreDiskFull(err) != nil {
 		return r, err
 	}
@@ -80,7 +91,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 // list finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
 func (r *recovery) list() error {
 	if r.o.Empty {
-		s, err := createSegment(r.dir, 0)
+		s, err := r.dir.createSegment(0)
 		if err == nil {
 			s.created, r.segs = r.dir.log.o.Wall().UnixMilli(), []*segment{s}
 		}
@@ -107,7 +118,7 @@ func (r *recovery) list() error {
 		case !ok:
 		case suffix == suffixRemoved:
 			r.removedBelow = max(r.removedBelow, base)
-		case leftover(suffix):
+		case isTemporary(suffix):
 			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
 			r.renamed = true
 		case suffix == files.SuffixSnapshot:
@@ -135,12 +146,12 @@ func (r *recovery) list() error {
 		if err := r.checkEmpty(); err != nil {
 			return err
 		}
-		if !r.o.Named { // nothing is in the directory before its own name is durable
+		if !r.o.Named { // make the new directory's name durable before it gets a segment
 			if err := r.dir.fs.SyncDir(filepath.Dir(r.dir.path)); err != nil {
 				return err
 			}
 		}
-		s, err := createFirstSegment(r.dir, max(0, r.o.LogStart))
+		s, err := r.dir.createFirstSegment(max(0, r.o.LogStart))
 		if err != nil {
 			return err
 		}
@@ -149,8 +160,8 @@ func (r *recovery) list() error {
 	return nil
 }
 
-// leftover reports whether a suffix belongs to a file from an interrupted change.
-func leftover(suffix string) bool {
+// isTemporary reports whether a suffix belongs to a file from an interrupted change.
+func isTemporary(suffix string) bool {
 	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) ||
 		strings.HasSuffix(suffix, files.SuffixCleaned)
 }
@@ -167,8 +178,8 @@ func (d *partitionDir) existingSegment(base int64, i fs.FileInfo) (*segment, err
 	return s, nil
 }
 
-// keepIndexFiles spares the syncs of a small log the opening of index files that exist and get no
-// entry.
+// keepIndexFiles notes whether both index files of the active segment exist. While that segment is
+// too small for an index entry, syncs then need not open them.
 func (r *recovery) keepIndexFiles() {
 	s, n := r.segs[len(r.segs)-1], len(r.indexFiles)
 	s.mem.Load().written.found = n >= 2 && r.indexFiles[n-2] == s.base && r.indexFiles[n-1] == s.base
@@ -176,8 +187,8 @@ func (r *recovery) keepIndexFiles() {
 
 // tail describes the end of a segment.
 type tail struct {
-	pos   int64 // after the last valid batch
-	next  int64 // offset after it
+	pos   int64 // file position after the last valid batch
+	next  int64 // offset after that batch
 	epoch int32 // leader epoch of the last batch that was walked, -1 for none
 }
 
@@ -199,7 +210,7 @@ func (r *recovery) loadTail() error {
 	if bad := cmp.Or(r.checkEnd(s.base, t), r.checkSize()); bad != nil {
 		return bad
 	}
-	r.tail, r.fromPoint = t, t.next
+	r.tail, r.scannedFrom = t, t.next
 	return nil
 }
 
@@ -250,8 +261,8 @@ func (r *recovery) loadProducers() error {
 	r.renamed = r.renamed || len(snapshots) < len(r.snapshots)
 	r.snapshots = snapshots
 	atMost := end
-	if r.fromPoint < end {
-		atMost = r.fromPoint
+	if r.scannedFrom < end {
+		atMost = r.scannedFrom
 	}
 	derived := map[int][]files.TxnEntry{}
 	from, err := r.txnRebuildStart()
@@ -270,15 +281,15 @@ func (r *recovery) loadProducers() error {
 	return r.rebuildTxnIndexes(from, derived)
 }
 
-// loadEpochs reads the epoch file and the epochs of the archived records, and brings them in line
-// with the batches.
+// loadEpochs reads the epoch file and the epochs of the archived records, and corrects them where
+// they disagree with the batches.
 func (r *recovery) loadEpochs() error {
 	last, err := r.lastEpoch()
 	if err != nil {
 		return err
 	}
 	stored, readErr := []files.EpochStart(nil), fs.ErrNotExist
-	if r.used {
+	if r.hasEpochFile {
 		stored, readErr = files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
 	}
 	if readErr != nil && !files.IsCorrupt(readErr) && !errors.Is(readErr, fs.ErrNotExist) {
@@ -306,12 +317,13 @@ func (r *recovery) loadEpochs() error {
 	return nil
 }
 
-// localEpochs returns the epochs from start on: the stored ones and those found during recovery, if
-// the batches agree. Otherwise, and after a readErr, they are rebuilt from the batch headers.
+// localEpochs returns the leader epochs from offset start on. It combines the stored epochs with
+// those that recovery has found, and verifies them against the batches. If they disagree, or if the
+// epoch file could not be read (readErr), it rebuilds them from the batch headers.
 func (r *recovery) localEpochs(stored []files.EpochStart, readErr error, start int64, last int32,
 ) ([]files.EpochStart, error) {
 	if readErr == nil {
-		list := (&epochList{starts: stored}).truncateEnd(min(r.fromPoint, r.tail.next))
+		list := (&epochList{starts: stored}).truncateEnd(min(r.scannedFrom, r.tail.next))
 		for _, e := range r.epochs {
 			list = list.with(e.Epoch, e.Start)
 		}
@@ -355,7 +367,7 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 	if ok {
 		from += int64(e.Rel)
 	}
-	return walkSegment(s, 0, from, 1<<62, func(w *walked) error {
+	return s.walkBatches(0, from, 1<<62, func(w *walked) error {
 		if w.pos < size {
 			visit(locate(w.header, w.pos))
 		}
@@ -379,10 +391,10 @@ func (r *recovery) logStart() int64 {
 // sync makes the recovered log durable before it is read. A second crash must not lose records that were served in
 // between.
 func (r *recovery) sync() error {
-	for _, s := range r.segs[segmentOf(r.segs, r.fromPoint):] {
+	for _, s := range r.segs[segmentOf(r.segs, r.scannedFrom):] {
 		s.unsynced.Store(r.unsynced)
-		if r.o.Durable { // the transaction index that was left as it is
-			s.abortedSync.Store(false)
+		if r.o.Durable { // the caller's sync of the file system covers an unchanged transaction index
+			s.abortedDirty.Store(false)
 		}
 		if err := errors.Join(s.sync(), s.syncIndex()); err != nil {
 			return err

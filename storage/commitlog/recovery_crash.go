@@ -13,28 +13,29 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// smallLog is the size up to which a recovery mostly waits for the disk.
-const smallLog = 1 << 20
+// smallLogBytes is the log size up to which recovery mostly waits for the disk and needs little CPU
+// time.
+const smallLogBytes = 1 << 20
 
 // recoverFromCrash reads the log from the recovery point on. Records below it were synced and are never truncated. Above
 // it, bytes that never reached the disk are truncated, and bytes that changed on the disk are damage; see badTail.
 func (r *recovery) recoverFromCrash() error {
-	if r.Size > smallLog && r.o.BeforeLongRecovery != nil {
+	if r.Size > smallLogBytes && r.o.BeforeLongRecovery != nil {
 		r.o.BeforeLongRecovery()
 	}
-	point := max(r.o.RecoveryPoint, r.segs[0].base)
-	r.fromPoint = point
-	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
+	recoveryPoint := max(r.o.RecoveryPoint, r.segs[0].base)
+	r.scannedFrom = recoveryPoint
+	if err := r.checkClosed(segmentOf(r.segs, recoveryPoint)); err != nil {
 		return err
 	}
-	if r.o.SyncFollows && point < r.segs[len(r.segs)-1].base {
+	if r.o.SyncFollows && recoveryPoint < r.segs[len(r.segs)-1].base {
 		return errSyncFirst
 	}
-	if err := r.resumeRolls(point); err != nil {
+	if err := r.resumeRolls(recoveryPoint); err != nil {
 		return err
 	}
-	for i := segmentOf(r.segs, point); i < len(r.segs); i++ {
-		t, err := r.recoverSegment(i, point)
+	for i := segmentOf(r.segs, recoveryPoint); i < len(r.segs); i++ {
+		t, err := r.recoverSegment(i, recoveryPoint)
 		if err != nil {
 			return err
 		}
@@ -46,30 +47,31 @@ func (r *recovery) recoverFromCrash() error {
 			return err
 		}
 		if i+1 < len(r.segs) {
-			if err := r.segs[i].close(); err != nil { // it stays in memory
+			if err := r.segs[i].close(); err != nil { // the index then stays in memory
 				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
 			}
 		}
 	}
-	r.fromPoint = min(point, r.tail.next)
+	r.scannedFrom = min(recoveryPoint, r.tail.next)
 	return r.checkRecovered()
 }
 
-// resumeRolls does the part of finishRolls that reading from point on does not. It syncs the names of the segments before they
-// get index files, and trims a segment that ends exactly at point.
-func (r *recovery) resumeRolls(point int64) error {
-	i := segmentOf(r.segs, point)
+// resumeRolls finishes rolls that the crash interrupted, as far as the scan from the recovery point
+// does not; see finishRolls. It syncs the directory before any segment gets index files, and
+// removes the padding of a segment that ends exactly at the recovery point.
+func (r *recovery) resumeRolls(recoveryPoint int64) error {
+	i := segmentOf(r.segs, recoveryPoint)
 	if i+1 < len(r.segs) && !r.o.Durable {
 		if err := r.dir.sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}
 	}
-	if i == 0 || r.segs[i].base != point {
+	if i == 0 || r.segs[i].base != recoveryPoint {
 		return nil
 	}
 	s := r.segs[i-1]
-	t, err := segmentEnd(s, point)
-	if files.IsCorrupt(err) { // checkClosed has accepted it
+	t, err := s.findEnd(recoveryPoint)
+	if files.IsCorrupt(err) { // checkClosed has already decided that this is no damage
 		return nil
 	} else if err != nil {
 		return err
@@ -89,11 +91,12 @@ func (r *recovery) resumeRolls(point int64) error {
 		}
 		s.size.Store(t.pos)
 	}
-	return r.health.syncDirFailed(f.Sync()) // also if the killed process has trimmed it
+	return r.health.syncDirFailed(f.Sync()) // sync even if the killed process has done the trim
 }
 
-// recoverSegment checks the batches of segment i from point on, truncates a torn tail and loads the index.
-func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
+// recoverSegment verifies the batches of segment i from the recovery point on, truncates a torn
+// tail and loads the index.
+func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	s := r.segs[i]
 	f, err := s.file.acquire()
 	if err != nil {
@@ -101,24 +104,26 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	}
 	defer s.file.release()
 	size := s.size.Load()
-	x, pos, err := s.readIndex(f, size, point)
+	x, pos, err := s.readIndex(f, size, recoveryPoint)
 	if err != nil {
 		return tail{}, err
 	}
 	if r.o.SyncFollows {
-		err = writeAgain(s, f, pos, point)
+		err = s.rewriteTail(f, pos, recoveryPoint)
 	} else {
-		err = r.health.syncDirFailed(bypassCache(s, f, pos, point, r.o.Durable))
+		err = r.health.syncDirFailed(s.bypassCache(f, pos, recoveryPoint, r.o.Durable))
 	}
 	if err != nil {
 		return tail{}, err
 	}
-	t, err := r.checkBatches(s, x, f, pos, point)
+	t, err := r.checkBatches(s, x, f, pos, recoveryPoint)
 	if files.IsCorrupt(err) && !r.o.SyncFollows {
 		err = r.truncateTornTail(i, f, t, err)
 	} else if err == nil && size >= reserveFrom {
-		err = files.IgnoreDiskFull(s.truncateToSize(f))            // reserved blocks do not show in the size
-		_ = r.dir.fs.SetModTime(s.path, time.UnixMilli(s.created)) // retention may use it
+		// Frees reserved blocks, which the file's size does not show.
+		err = files.IgnoreDiskFull(s.truncateToSize(f))
+		// Retention may need the old modification time.
+		_ = r.dir.fs.SetModTime(s.path, time.UnixMilli(s.created))
 	}
 	if err != nil {
 		return tail{}, err
@@ -127,16 +132,17 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	return t, nil
 }
 
-// bypassCache makes the next reads of a segment come from the disk, if it has anything from offset point on. After a
-// failed sync the page cache shows bytes that the disk never got. Only clean pages can be dropped, so a sync comes first.
-func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
+// bypassCache drops the segment's pages from the recovery point on, so that recovery reads them
+// from the disk. After a failed sync the page cache shows bytes that the disk never got. Only clean
+// pages can be dropped, so it syncs the file first, unless the caller says that it is synced.
+func (s *segment) bypassCache(f vfs.File, pos, recoveryPoint int64, synced bool) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
-	if sc.skipBelow(point) == io.EOF {
+	if sc.skipBelow(recoveryPoint) == io.EOF {
 		if created := s.mem.Load() != nil; synced || created {
 			return nil
 		}
-		return f.Sync() // the killed process may have truncated it
+		return f.Sync() // the killed process may have truncated the file without a sync
 	}
 	drop := func(f vfs.File, from int64) (err error) {
 		if !synced {
@@ -167,19 +173,20 @@ func (s *scan) skipBelow(offset int64) error {
 // errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
-// maxWrittenAgain bounds the bytes of writeAgain.
-const maxWrittenAgain = 16 << 10
+// maxRewriteBytes is the longest tail that rewriteTail writes again.
+const maxRewriteBytes = 16 << 10
 
-// writeAgain has the aim of bypassCache: what recovery reads must be on the disk. It writes the
-// cached bytes from offset point on over themselves, so that the following sync writes them or
-// fails. Most of them are unsynced anyway, and reading the disk costs as much as that sync.
-func writeAgain(s *segment, f vfs.File, pos, point int64) error {
+// rewriteTail ensures, like bypassCache, that the bytes that recovery reads are on the disk. It
+// overwrites the cached bytes above the recovery point with themselves, so that the following sync
+// either writes them or fails. That is cheaper than bypassCache: most of these bytes are unsynced
+// anyway, and reading the disk costs as much as that sync.
+func (s *segment) rewriteTail(f vfs.File, pos, recoveryPoint int64) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
-	switch err := sc.skipBelow(point); {
+	switch err := sc.skipBelow(recoveryPoint); {
 	case err == io.EOF:
 		return nil
-	case err != nil || sc.end-sc.pos > maxWrittenAgain || s.hasAborted.Load():
+	case err != nil || sc.end-sc.pos > maxRewriteBytes || s.hasAborted.Load():
 		return errSyncFirst
 	}
 	p, err := sc.fill(int(sc.end - sc.pos))
@@ -189,8 +196,9 @@ func writeAgain(s *segment, f vfs.File, pos, point int64) error {
 	return err
 }
 
-// checkBatches walks a segment from pos on, with checksums from offset point on, and indexes what it finds.
-func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point int64) (tail, error) {
+// checkBatches walks a segment from file position pos on and adds its batches to the index x. It
+// verifies the checksums of the batches above the recovery point.
+func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recoveryPoint int64) (tail, error) {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
@@ -201,7 +209,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 		if err == io.EOF {
 			return t, nil
 		}
-		if err == nil && h.NextOffset() > point {
+		if err == nil && h.NextOffset() > recoveryPoint {
 			sc.sparse = false
 			h, err = r.checkBatch(sc, h, t)
 		}
@@ -217,7 +225,8 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 	}
 }
 
-// checkBatch checks the current batch: its checksum, and what that does not cover.
+// checkBatch verifies the current batch: its checksum, and its base offset and leader epoch, which
+// the checksum does not cover.
 func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
 	b, err := sc.whole(h)
 	if err == nil {
@@ -228,8 +237,9 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 	}
 	r.compacted = r.compacted || wasCompacted(b)
 	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.mayHaveGaps() {
-		// Compaction shifts all batches that follow a gap. Damage to a base offset shifts one.
-		b = slices.Clone(b[:batch.HeaderSize]) // peek moves the buffer
+		// The batch has an unexplained gap before it. After a real gap, the next batch follows this
+		// one. If this batch's base offset is damaged instead, the next batch has a lower offset.
+		b = slices.Clone(b[:batch.HeaderSize]) // peek overwrites the buffer that b points into
 		next, ok, err := sc.peek(b)
 		if i := segmentOf(r.segs, t.next) + 1; !ok && i < len(r.segs) {
 			next.base, ok = r.segs[i].base, true
@@ -257,8 +267,9 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 // wasCompacted reports whether compaction has removed records from b.
 func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverBoundary handles a gap after segment i. After a power cut, and above the recovery point, it is the tail of a file
-// that did not reach the disk although the next file did.
+// recoverBoundary handles a gap after segment i. Above the recovery point, a power cut can explain
+// the gap: the end of this file did not reach the disk, although the next file did. The later
+// segments are then removed. Any other unexplained gap is damage.
 func (r *recovery) recoverBoundary(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
 	bad := r.checkBoundary(r.segs[i].base, r.tail, next, r.mayHaveGaps() || next-end > files.MaxRelOffset)
@@ -268,17 +279,18 @@ func (r *recovery) recoverBoundary(i int) error {
 		}
 		return nil
 	}
-	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.fromPoint {
+	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.scannedFrom {
 		return bad
 	}
 	return r.dropSegments(i + 1)
 }
 
-// truncateTornTail truncates segment i after its last valid batch and drops all later segments, if the rest was never written
-// completely. Otherwise it returns bad, the error of the batch at t.
+// truncateTornTail truncates segment i after its last valid batch and drops all later segments, if
+// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns bad, the
+// error of the batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
-	rest, err := readBadTail(s, f, t)
+	rest, err := s.readBadTail(f, t)
 	if err != nil {
 		return err
 	}
@@ -301,10 +313,11 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 	return nil
 }
 
-// mayTruncate returns nil if rest and the later segments may be removed.
+// mayTruncate returns nil if the bad tail and the later segments may be removed. Otherwise it
+// returns the damage, which is usually bad.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	var c *files.CorruptError
-	if rest.next < r.fromPoint || errors.As(bad, &c) && c.Intact {
+	if rest.next < r.scannedFrom || errors.As(bad, &c) && c.Intact {
 		return bad
 	}
 	if !r.o.SameBoot {
@@ -322,7 +335,7 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 	if rest.unused() || rest.endsAtPage() {
 		return nil
 	}
-	return r.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
+	return r.reportPossibleLoss("%s ends inside the batch at position %d", rest.s.path, rest.pos)
 }
 
 // dropSegments removes the segments from i on, the last one first, so that a crash in between leaves no gap.

@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// syncIfDirty runs do if the flag is set. Writers set it after they write, and it is reset before the sync, so no write
-// is missed. A failure sets it again, because a sync that lacked a descriptor is retried.
+// syncIfDirty calls do if the dirty flag is set. Writers set the flag after they write, and it is
+// cleared before the sync, so no write is missed. A failure sets it again, because a sync that
+// failed for lack of a descriptor is retried.
 func syncIfDirty(dirty *atomic.Bool, do func() error) error {
 	if !dirty.Swap(false) {
 		return nil
@@ -35,16 +36,18 @@ func (s *segment) syncIn(steps *SyncSteps) error {
 		defer s.file.release()
 		s.unsynced.Store(false)
 		size := s.size.Load()
-		if err := cmp.Or(steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.side.failure()); err != nil {
+		if err := cmp.Or(steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.auxSyncs.failure()); err != nil {
 			return err
 		}
 	}
-	return syncIfDirty(&s.abortedSync, func() error {
+	return syncIfDirty(&s.abortedDirty, func() error {
 		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	})
 }
 
-// syncIndex syncs the index files of a closed segment, once. Recovery does not complete them below the recovery point.
+// syncIndex syncs the index files of a closed segment, if they have changed. That must happen
+// before the recovery point passes the segment, because recovery does not complete the indexes
+// below that point.
 func (s *segment) syncIndex() error {
 	if s.mem.Load() != nil {
 		return nil
@@ -55,22 +58,23 @@ func (s *segment) syncIndex() error {
 	})
 }
 
-// sideSyncs are the syncs of a log file that may run beside the log's own: before an eviction and after a failed write.
-// Linux reports a write-back error once per descriptor, so the log's sync must learn of theirs.
-type sideSyncs struct {
+// auxSyncs records the errors of the syncs of a .log file that run outside Log.Sync: before the
+// file cache closes the file, and after a failed write. Linux reports a write-back error only once
+// per descriptor, so Log.Sync must ask here for errors that it would not see itself.
+type auxSyncs struct {
 	mu  sync.Mutex
 	err error
 }
 
-func (ss *sideSyncs) sync(f vfs.File) error {
+func (ss *auxSyncs) sync(f vfs.File) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	ss.err = cmp.Or(ss.err, f.Sync())
 	return ss.err
 }
 
-// failure waits for a running sync and returns the first error of any.
-func (ss *sideSyncs) failure() error {
+// failure waits for a running sync, and returns the first error that any of the syncs had.
+func (ss *auxSyncs) failure() error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	return ss.err

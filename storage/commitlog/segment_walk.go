@@ -13,7 +13,7 @@ import (
 // walked is the current batch of a walk.
 type walked struct {
 	segment *segment
-	index   int // of segment in the list
+	index   int // index of the segment in the list
 	pos     int64
 	header  batch.Batch // valid until the next batch
 	sc      *scan
@@ -25,14 +25,14 @@ func (w *walked) whole() (batch.Batch, error) { return w.sc.whole(w.header) }
 // walk visits the headers of the batches that overlap [from, to). The segments must not be truncated meanwhile.
 func walk(segs []*segment, from, to int64, visit func(*walked) error) error {
 	for i := segmentOf(segs, from); i < len(segs) && segs[i].base < to; i++ {
-		if err := walkSegment(segs[i], i, from, to, visit); err != nil {
+		if err := segs[i].walkBatches(i, from, to, visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func walkSegment(s *segment, index int, from, to int64, visit func(*walked) error) error {
+func (s *segment) walkBatches(index int, from, to int64, visit func(*walked) error) error {
 	size, pos := s.size.Load(), int64(0)
 	if from > s.base {
 		b, ok, err := s.find(from, size)
@@ -66,7 +66,9 @@ func walkSegment(s *segment, index int, from, to int64, visit func(*walked) erro
 	}
 }
 
-// WalkFile visits the batches of a .log file. bad is set for a wrong checksum, and without a batch for an unreadable rest.
+// WalkFile visits the batches of a .log file. For a batch with a wrong checksum, visit gets the
+// batch and the error bad. If the rest of the file cannot be parsed, visit gets only bad, and the
+// walk ends.
 func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {

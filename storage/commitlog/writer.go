@@ -13,14 +13,20 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// writer appends to the active segment. It owns the append lock and the state that changes with each batch.
+// writer appends to the active segment. It owns the append lock and the state that changes with
+// each batch.
 //
-// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may roll the segment
-// (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step waits for a sync;
-// docs/performance.md lists the exceptions.
+// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may
+// roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step
+// waits for a sync; docs/performance.md lists the exceptions.
+//
+// The log has no write buffer. A batch goes to the page cache with one system call before its
+// offset is visible, so a killed process loses no appended record, and readers find every record in
+// the file. A failed write is truncated away before the lock is released, so the next batch never
+// follows a partial one.
 type writer struct {
 	*state
-	floor         atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
+	epochFence    atomic.Int32 // one more than the epoch of the last SetEpoch; older epochs may not write
 	unsyncedSince atomic.Int64 // wall clock, ns, of the oldest append that no sync has started to cover; 0 for none
 
 	mu struct { // the append lock
@@ -98,7 +104,9 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
 		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
 	}
-	if err := w.removals.lowerTo(w.end.Load()); err != nil { // it was elected before it had copied everything
+	// A replica that was elected while it was still copying may have a removal offset above its
+	// end.
+	if err := w.removals.lowerTo(w.end.Load()); err != nil {
 		return w.health.writeFailed(err)
 	}
 	return nil
@@ -106,13 +114,14 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 
 // startEpochLocked starts the epoch of the last SetEpoch at the log end. Every write calls it first.
 func (w *writer) startEpochLocked() {
-	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
-		w.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
+	if e, epoch := w.epochs.Load(), w.epochFence.Load()-1; epoch > e.current.Epoch {
+		current := files.EpochStart{Epoch: epoch, Start: w.end.Load()}
+		w.epochs.Store(&epochList{starts: e.starts, current: current, last: e.last})
 	}
 }
 
-// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, a new one if necessary.
-// Nothing can be read of it before publishLocked.
+// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, after
+// a roll if necessary. Readers do not see the batch before publishLocked.
 func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	end := w.end.Load()
 	if err := w.makeRoomLocked(b, end, now); err != nil {
@@ -158,8 +167,8 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	if terr := s.truncateToSize(f); terr != nil {
 		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))
 	}
-	// Without a sync, a power cut could restore the remains in place of the next write.
-	if serr := s.side.sync(f); serr != nil {
+	// Without a sync, a power cut could bring the truncated bytes back in place of the next write.
+	if serr := s.auxSyncs.sync(f); serr != nil {
 		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
 	}
 	return w.health.writeFailed(err)
@@ -177,7 +186,7 @@ func (w *writer) publishLocked(b batch.Batch) {
 		w.epochs.Store(e)
 		w.mu.epochsDirty = true
 	}
-	w.ending.Store(b.NextOffset())
+	w.pendingEnd.Store(b.NextOffset())
 	s.size.Store(pos + int64(len(b)))
 	w.segments.bytes.Add(int64(len(b)))
 	w.end.Store(b.NextOffset())
@@ -218,13 +227,13 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	return nil
 }
 
-// undoAborted removes an index entry whose marker was not written. The transaction may still commit, so the log goes
-// offline if this fails.
+// undoAborted removes a transaction index entry whose marker could not be written. If that fails,
+// the log goes offline: the transaction may still commit, and the entry would hide its records.
 func (w *writer) undoAborted(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
-		s.abortedSync.Store(true) // a sync may have made the entry durable
+		s.abortedDirty.Store(true) // a sync may have made the entry durable
 	}
 	if err != nil {
 		return w.health.fail(fmt.Errorf("remove a transaction index entry: %w", err))
@@ -232,13 +241,13 @@ func (w *writer) undoAborted(s *segment) error {
 	return nil
 }
 
-// writeAborted writes an entry after those that the active segment's transaction index has.
+// writeAborted appends an entry to the file of the active segment's transaction index.
 func (s *segment) writeAborted(e files.TxnEntry) error {
 	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
-	s.abortedSync.Store(true) // after the write, as in writeLocked
+	s.abortedDirty.Store(true) // after the write, as in writeLocked
 	return errors.Join(err, f.Close())
 }

@@ -15,8 +15,9 @@ const ManifestFile = "karst.partitions"
 
 // Manifest is the content of that file.
 type Manifest struct {
-	// Runs are the run that wrote the file and the one before, since it is written ahead of karst.start. If karst.start
-	// names neither, a version that ignores the file has run since.
+	// Runs are the ids of the run that wrote the file and of the run before it. Both are needed,
+	// because the file is written before karst.start. If karst.start names neither, a version that
+	// ignores the manifest has run since, and the manifest is out of date.
 	Runs [2]uuid.UUID
 	Logs []ManifestEntry
 }
@@ -30,8 +31,8 @@ type ManifestEntry struct {
 
 // Trust says how strictly a log is checked when it is opened.
 type Trust struct {
-	Tracked  bool // see Options.Tracked
-	SameBoot bool // see Options.SameBoot
+	Tracked  bool // see commitlog.Options.Tracked
+	SameBoot bool // see commitlog.Options.SameBoot
 }
 
 // Encode returns the content of the file.
@@ -45,21 +46,21 @@ func (m Manifest) Encode() []byte {
 		b = append(strconv.AppendBool(b, e.Tracked), ' ')
 		b = append(strconv.AppendBool(b, e.SameBoot), '\n')
 	}
-	return seal(string(b))
+	return withChecksum(string(b))
 }
 
 func parseManifest(b []byte) (m Manifest, err error) {
-	text, err := unseal(b)
-	f := sealedFields{rest: text, err: err}
-	f.word(ManifestFile, func(s string) error { return expect(s, "1") })
+	text, err := verifyChecksum(b)
+	f := lineParser{rest: text, err: err}
+	f.field(ManifestFile, func(s string) error { return expect(s, "1") })
 	for i := range m.Runs {
-		f.word("run", func(s string) (err error) { m.Runs[i], err = uuid.Parse(s); return err })
+		f.field("run", func(s string) (err error) { m.Runs[i], err = uuid.Parse(s); return err })
 	}
 	for f.rest != "" && f.err == nil {
-		f.word("log", func(line string) error {
+		f.field("log", func(line string) error {
 			w := strings.Split(line, " ")
 			if len(w) != 5 || !files.ValidTopic(w[0]) {
-				return fmt.Errorf("log line %.60q", line)
+				return fmt.Errorf("invalid entry for a log: %.60q", line)
 			}
 			partition, perr := files.ParseNumber(w[1], 32)
 			id, err := uuid.Parse(w[2])

@@ -18,16 +18,18 @@ import (
 // StartFile holds the StartRecord in the root of a log directory. Kafka has no such file and ignores it.
 const StartFile = "karst.start"
 
-// StartRecord is written to each directory at each start. It names the run, repeats meta.properties under a checksum, and
-// lists the other directories, so that an empty one is noticed.
+// StartRecord is written to each log directory at each start. It has the id of the run, and a
+// checksummed copy of meta.properties. It also lists the node's other log directories, so that a
+// start notices if one of them is empty or gone.
 type StartRecord struct {
 	Meta        files.MetaProperties
-	Incarnation uuid.UUID            // random, of this run
-	Boot        string               // id of the machine's boot, under which this run wrote
-	Siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
-	Known       []uuid.UUID          // earlier runs: the last one that was confirmed, and all since
-	Broken      bool                 // unsynced data may have been lost since the last confirmed run
-	Previous    *StartRecord         // of the previous run; not written
+	Incarnation uuid.UUID            // the random id of this run of the process
+	Boot        string               // the kernel's boot id during this run
+	Siblings    map[string]uuid.UUID // the ids of all log directories of the node, including this one, by path
+	// The ids of earlier runs: the last that the cluster registered, and all since.
+	Known    []uuid.UUID
+	Broken   bool         // unsynced data may have been lost since the last confirmed run
+	Previous *StartRecord // the record of the previous run; not stored in this one
 }
 
 const brokenLine = "broken yes"
@@ -45,28 +47,28 @@ func (r StartRecord) encode() []byte {
 	for _, path := range slices.Sorted(maps.Keys(r.Siblings)) {
 		fmt.Fprintf(&b, "sibling %s %s\n", r.Siblings[path], strconv.Quote(path))
 	}
-	return seal(b.String())
+	return withChecksum(b.String())
 }
 
 func parseStartRecord(b []byte) (StartRecord, error) {
-	text, err := unseal(b)
+	text, err := verifyChecksum(b)
 	if err != nil {
 		return StartRecord{}, err
 	}
 	r := StartRecord{Meta: files.MetaProperties{Version: 1}, Siblings: map[string]uuid.UUID{}}
-	f := sealedFields{rest: text}
-	f.word(StartFile, func(s string) error { return expect(s, "1") })
-	f.word("cluster", func(s string) (err error) { r.Meta.ClusterID, err = strconv.Unquote(s); return err })
-	f.word("node", func(s string) error {
+	f := lineParser{rest: text}
+	f.field(StartFile, func(s string) error { return expect(s, "1") })
+	f.field("cluster", func(s string) (err error) { r.Meta.ClusterID, err = strconv.Unquote(s); return err })
+	f.field("node", func(s string) error {
 		n, err := files.ParseNumber(s, 32)
 		r.Meta.NodeID = int32(n)
 		return err
 	})
-	f.word("directory", func(s string) (err error) { r.Meta.DirectoryID, err = files.ParseID(s); return err })
-	f.word("incarnation", func(s string) (err error) { r.Incarnation, err = files.ParseID(s); return err })
-	f.word("boot", func(s string) (err error) { r.Boot, err = strconv.Unquote(s); return err })
+	f.field("directory", func(s string) (err error) { r.Meta.DirectoryID, err = files.ParseID(s); return err })
+	f.field("incarnation", func(s string) (err error) { r.Incarnation, err = files.ParseID(s); return err })
+	f.field("boot", func(s string) (err error) { r.Boot, err = strconv.Unquote(s); return err })
 	for strings.HasPrefix(f.rest, "known ") && f.err == nil {
-		f.word("known", func(s string) error {
+		f.field("known", func(s string) error {
 			id, err := files.ParseID(s)
 			r.Known = append(r.Known, id)
 			return err
@@ -76,7 +78,7 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 		f.rest, r.Broken = rest, true
 	}
 	for f.rest != "" && f.err == nil {
-		f.word("sibling", func(s string) error {
+		f.field("sibling", func(s string) error {
 			id, quoted, _ := strings.Cut(s, " ")
 			path, err := strconv.Unquote(quoted)
 			if err != nil {

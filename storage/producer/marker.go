@@ -18,9 +18,10 @@ type Marker struct {
 	Decision         uint64 // see batch.Marker
 }
 
-// ParseMarker reads a commit or abort marker whose offset is stamped. An emptied one is none.
+// ParseMarker reads a commit or abort marker that already has its offset. It returns false for any
+// other batch, including a marker that compaction has emptied.
 func ParseMarker(b batch.Batch) (Marker, bool) {
-	kind, epoch, _ := batch.ParseControl(b) // a damaged one ends nothing
+	kind, epoch, _ := batch.ParseControl(b) // a damaged control batch ends no transaction
 	if !kind.EndsTxn() || !b.Transactional() || b.ProducerID() < 0 {
 		return Marker{}, false
 	}
@@ -69,7 +70,7 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 
 // ApplyMarker ends the producer's transaction. first is where it began, -1 when none was open.
 func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
-	ps.passed(m.Offset, m.Offset)
+	ps.noteOffsets(m.Offset, m.Offset)
 	if p := ps.byID[m.ProducerID]; m.ProducerID == ForgetID && (p == nil || p.txnFirst < 0) {
 		ps.forget()
 		return -1
