@@ -281,6 +281,15 @@ func (s *site) create(topic, durability string, configs ...string) {
 	_, err := s.admin().CreateTopic(s.patience(), 1, int16(len(s.machines)), set, topic)
 	s.must(err)
 	s.awaitDurability(topic, durability)
+	// DescribeConfigs may show a topic that OffsetCommit still calls unknown. Metadata is
+	// answered from the same image as OffsetCommit: the one that the replicas have applied.
+	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+	for _, b := range s.client().SeedBrokers() {
+		testkit.Eventually(s, "all brokers serve "+topic, func() bool {
+			resp, err := req.RequestWith(s.patience(), b)
+			return err == nil && resp.Topics[0].ErrorCode == 0
+		})
+	}
 }
 
 func (s *site) setDurability(topic, durability string) {
