@@ -14,6 +14,13 @@ func Slow(t testing.TB) {
 	}
 }
 
+// SlowParallel is Slow for a test that runs in parallel with others.
+func SlowParallel(t *testing.T) {
+	t.Helper()
+	Slow(t)
+	t.Parallel()
+}
+
 // Unable skips a test that needs root or git history and lacks it. With KARST_NO_SKIP=1 the test
 // fails instead, so that a machine which should run everything cannot pass by running nothing.
 func Unable(t testing.TB, format string, args ...any) {

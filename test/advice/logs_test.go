@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -134,8 +135,8 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 	// In a compacted topic it also holds the cleaner, whose finding leads to the same commands.
 	s.kctl("topic create -c cleanup.policy=compact -c segment.ms=1 -- -table")
 	s.hang("-table", 2)
-	s.until("the transaction's segment is closed", func() (string, bool) {
-		return "", len(s.segments(s.Broker(1).Data, "-table")) > 1
+	testkit.Eventually(t, "the transaction's segment is closed", func() bool {
+		return len(s.segments(s.Broker(1).Data, "-table")) > 1
 	})
 	s.backdate("-table")
 	s.FollowAdviceBy("retention-held", func(f proc.Finding) {

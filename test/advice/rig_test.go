@@ -6,13 +6,11 @@ package advice
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -63,26 +61,10 @@ func (s site) kctl(line string) string {
 // await repeats a command until it succeeds and prints a text.
 func (s site) await(line, text string) {
 	s.t.Helper()
-	s.until(fmt.Sprintf("kctl %s prints %q", line, text), func() (string, bool) {
+	testkit.AwaitCostly(s.t, func() error {
 		out, said, status := s.Kctl(strings.Fields(line)...)
-		return out + said, status == 0 && strings.Contains(out, text)
-	})
-}
-
-// until is testkit.Eventually for a condition that starts a process. It logs what was seen last.
-func (s site) until(what string, look func() (seen string, ok bool)) {
-	s.t.Helper()
-	seen, ok := "", false
-	defer func() {
-		if !ok {
-			s.t.Log(seen)
-		}
-	}()
-	testkit.Eventually(s.t, what, func() bool {
-		if seen, ok = look(); !ok {
-			time.Sleep(100 * time.Millisecond)
-		}
-		return ok
+		ok := status == 0 && strings.Contains(out, text)
+		return testkit.Unless(ok, "kctl %s does not print %q:\n%s%s", line, text, out, said)
 	})
 }
 
@@ -106,9 +88,10 @@ func (s site) write(topic, words string) {
 // awaitRecords waits until the committed records of a topic are exactly these words.
 func (s site) awaitRecords(topic, words string) {
 	s.t.Helper()
-	s.until(fmt.Sprintf("%s has the records %q", topic, words), func() (string, bool) {
+	testkit.AwaitCostly(s.t, func() error {
 		out, said, status := s.Kctl("consume", "-s", "start", "--exit", "--isolation", "read_committed", "--", topic)
-		return out + said, status == 0 && slices.Equal(strings.Fields(out), strings.Fields(words))
+		ok := status == 0 && slices.Equal(strings.Fields(out), strings.Fields(words))
+		return testkit.Unless(ok, "the records of %s are not %q:\n%s%s", topic, words, out, said)
 	})
 }
 
@@ -118,13 +101,14 @@ var ofThisMachine = []string{"listener-loopback", "disk-filling", "clock-skew"}
 // awaitSound waits until doctor finds nothing but these ids, so a fix has caused no other finding.
 func (s site) awaitSound(but ...string) {
 	s.t.Helper()
-	s.until("doctor finds nothing else", func() (string, bool) {
+	testkit.AwaitCostly(s.t, func() error {
 		out, said, _ := s.Kctl("doctor", "-o", "json")
 		var found []proc.Finding
 		err := json.Unmarshal([]byte(out), &found)
-		return out + said, err == nil && !slices.ContainsFunc(found, func(f proc.Finding) bool {
+		ok := err == nil && !slices.ContainsFunc(found, func(f proc.Finding) bool {
 			return !slices.Contains(ofThisMachine, f.ID) && !slices.Contains(but, f.ID)
 		})
+		return testkit.Unless(ok, "doctor finds something else:\n%s%s", out, said)
 	})
 }
 

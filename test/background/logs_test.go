@@ -116,9 +116,9 @@ func TestLogThatCannotBeLoadedIsAFinding(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 	s.client(kgo.ConsumeTopics("t"))
-	await(t, "the cluster is unhealthy", func() bool {
+	testkit.AwaitCostly(t, func() error {
 		_, _, status := s.Kctl("cluster", "health")
-		return status == 10
+		return testkit.Unless(status == 10, "cluster health has the status %d, want 10", status)
 	})
 	s.stop()
 	s.boot()

@@ -29,7 +29,9 @@ func TestMemoryOverTheLimit(t *testing.T) {
 		groups = append(groups, fmt.Sprint("g", g))
 		s.must(admin.CommitAllOffsets(s.patience(), groups[g], offsets))
 	}
-	await(t, "the metric shows it", func() bool { return s.metric("karst_background_failures") == 1 })
+	testkit.AwaitCostly(t, func() error {
+		return testkit.Unless(s.metric("karst_background_failures") == 1, "the metric does not show one failure")
+	})
 	found, status, _ := s.Findings("memory-over-limit")
 	if status != 10 || len(found) != 1 || !strings.Contains(found[0].Evidence, "the largest owner is groups") {
 		t.Errorf("status %d: %+v", status, found)

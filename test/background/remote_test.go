@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func (s *site) startWithStore(extra ...string) *s3test.Server {
@@ -20,10 +21,7 @@ func (s *site) startWithStore(extra ...string) *s3test.Server {
 		all = append(all, name+"="+value)
 	}
 	s.start(1, append(all, extra...)...)
-	await(s.T, "the broker may upload", func() bool {
-		found, _, ok := s.Findings("store-halted")
-		return ok && len(found) == 0
-	})
+	s.AwaitNoFinding("store-halted")
 	return store
 }
 
@@ -55,10 +53,10 @@ func archiveCannotBeRead(s *site) {
 	s.produce("t", "old")
 	s.segments("t", 3)
 	admin := kadm.NewClient(s.client())
-	await(s.T, "the first record is only in the store", func() bool {
+	testkit.AwaitCostly(s.T, func() error {
 		starts, err := admin.ListLocalLogStartOffsets(s.patience(), "t")
 		start, _ := starts.Lookup("t", 0)
-		return err == nil && start.Offset > 0
+		return testkit.Unless(err == nil && start.Offset > 0, "the first record is still local: %v", err)
 	})
 	store.SetFaults(func(r objectstest.Request) objectstest.Fault {
 		if r.Op == objects.Get && r.Name != "owner" {

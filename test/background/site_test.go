@@ -202,7 +202,9 @@ func (s *site) findings() (found []proc.Finding, status int, ok bool) {
 // unhealthy.
 func (s *site) fails(cause string, clients effect) {
 	s.Helper()
-	await(s.T, "the metric shows the failure", func() bool { return s.metric("karst_background_failures") > 0 })
+	testkit.AwaitCostly(s.T, func() error {
+		return testkit.Unless(s.metric("karst_background_failures") > 0, "the metric shows no failure")
+	})
 	if s.metric("karst_background_failing_seconds") <= 0 {
 		s.Error("the failure has no age")
 	}
@@ -227,23 +229,12 @@ const stopped, working effect = true, false
 // recovers waits until nothing is reported as failing.
 func (s *site) recovers() {
 	s.Helper()
-	await(s.T, "the metric shows no failure", func() bool {
-		return s.metric("karst_background_failures")+s.metric("karst_background_failing_seconds") == 0
+	testkit.AwaitCostly(s.T, func() error {
+		sum := s.metric("karst_background_failures") + s.metric("karst_background_failing_seconds")
+		return testkit.Unless(sum == 0, "the metrics still show a failure")
 	})
-	await(s.T, "doctor exits with 0", func() bool {
+	testkit.AwaitCostly(s.T, func() error {
 		found, status, ok := s.Findings("background-failing")
-		return ok && status == 0 && len(found) == 0
-	})
-}
-
-// await is testkit.Eventually for conditions that are costly to check and take seconds.
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	testkit.Eventually(t, what, func() bool {
-		done := ok()
-		if !done {
-			time.Sleep(200 * time.Millisecond)
-		}
-		return done
+		return testkit.Unless(ok && status == 0 && len(found) == 0, "doctor exits with %d: %+v", status, found)
 	})
 }

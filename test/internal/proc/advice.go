@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
 )
@@ -47,22 +46,13 @@ func (c *Cluster) Findings(id string) (found []Finding, status int, ok bool) {
 	return found, status, ok
 }
 
-// awaitFindings asks doctor until ok accepts its answer, which is logged if that never happens.
+// awaitFindings asks doctor until ok accepts its answer, and returns that answer.
 func (c *Cluster) awaitFindings(id, what string, ok func(found []Finding, checked bool) bool) (found []Finding) {
 	c.t.Helper()
-	accepted := false
-	defer func() {
-		if !accepted {
-			c.t.Logf("the last findings: %+v", found)
-		}
-	}()
-	testkit.Eventually(c.t, what, func() bool {
+	testkit.AwaitCostly(c.t, func() error {
 		var checked bool
 		found, _, checked = c.Findings(id)
-		if accepted = ok(found, checked); !accepted {
-			time.Sleep(100 * time.Millisecond) // each poll starts a process
-		}
-		return accepted
+		return testkit.Unless(ok(found, checked), "%s; the last findings: %+v", what, found)
 	})
 	return found
 }

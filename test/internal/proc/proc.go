@@ -20,6 +20,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // patience is how long a broker may take to come up or to end. It is far more than it needs: the machine may be busy.
@@ -276,16 +278,16 @@ func (b *Broker) Start() time.Duration {
 // Await waits until ok, and fails the test when the broker ends before or takes too long.
 func (b *Broker) Await(what string, ok func() bool) {
 	b.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		select {
-		case <-b.run.ended:
+	testkit.Await(b.t, func() error {
+		ended := !b.Running() // asked first, because a broker may do what is awaited and then end
+		if ok() {
+			return nil
+		}
+		if ended {
 			b.t.Fatalf("the broker ended (%s) before it could %s", b.run.cmd.ProcessState, what)
-		default:
 		}
-		if time.Now().After(deadline) {
-			b.t.Fatalf("the broker did not %s within %s", what, patience)
-		}
-	}
+		return fmt.Errorf("the broker did not %s", what)
+	})
 }
 
 // PID is the process's id.

@@ -1,0 +1,60 @@
+package testkit
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// timeout is long, because only a failing test waits for it.
+const timeout = time.Minute
+
+// Eventually polls until ok returns true, and fails the test if that takes more than a minute.
+func Eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	unmet := errors.New(what)
+	Await(t, func() error {
+		if ok() {
+			return nil
+		}
+		return unmet
+	})
+}
+
+// Await polls until check returns nil. After a minute, check's last error fails the test.
+func Await(t testing.TB, check func() error) {
+	t.Helper()
+	Poll(t, 10*time.Millisecond, timeout, check)
+}
+
+// AwaitCostly is Await with longer pauses, for a check that starts a process or scrapes metrics.
+func AwaitCostly(t testing.TB, check func() error) {
+	t.Helper()
+	Poll(t, 200*time.Millisecond, timeout, check)
+}
+
+// Poll calls check until it returns nil. The pauses between calls grow from a tenth of maxPause to
+// maxPause. When the limit has passed, check's last error fails the test.
+func Poll(t testing.TB, maxPause, limit time.Duration, check func() error) {
+	t.Helper()
+	deadline := time.Now().Add(limit)
+	for pause := maxPause / 10; ; pause = min(pause+pause/4, maxPause) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("not within %v: %v", limit, err)
+		}
+		time.Sleep(pause)
+	}
+}
+
+// Unless returns a formatted error unless ok is true. It makes a check for Await of a condition.
+func Unless(ok bool, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf(format, args...)
+}
