@@ -32,11 +32,11 @@ type backup struct {
 }
 
 func (s *site) openBackup(name string) backup {
-	s.t.Helper()
+	s.T.Helper()
 	parsed, err := points.ParseName(name)
-	s.must(err)
-	p, err := points.Read(s.ctx(), s.store, parsed)
-	s.must(err)
+	s.Must(err)
+	p, err := points.Read(s.Ctx(), s.store, parsed)
+	s.Must(err)
 	return backup{s, p}
 }
 
@@ -47,7 +47,7 @@ type backedUpRecord struct {
 
 // committed returns what a read_committed consumer would get after a restore, in no order.
 func (b backup) committed(topic string, partition int32) (records []backedUpRecord, end int64) {
-	b.t.Helper()
+	b.T.Helper()
 	t, ok := b.Image.Topic(topic)
 	if !ok {
 		return nil, 0
@@ -60,7 +60,7 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 		switch {
 		case next.Control() && next.RecordCount() > 0:
 			kind, _, err := batch.ParseControl(next)
-			b.must(err)
+			b.Must(err)
 			if kind == batch.ControlCommit {
 				records = append(records, open[producer]...)
 			}
@@ -80,25 +80,25 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 }
 
 func (b backup) eachBatch(cut archive.Cut, each func(batch.Batch)) {
-	b.t.Helper()
+	b.T.Helper()
 	if cut.Start == cut.End {
 		return
 	}
-	ctx, p := b.ctx(), stored.Partition{Store: b.store, ID: cut.PartitionID}
+	ctx, p := b.Ctx(), stored.Partition{Store: b.store, ID: cut.PartitionID}
 	c, err := p.Catalog(ctx, cut.Pointer.Catalog)
-	b.must(err)
+	b.Must(err)
 	if c.End != cut.End {
-		b.t.Fatalf("the catalog ends at %d, and the cut is at %d", c.End, cut.End)
+		b.T.Fatalf("the catalog ends at %d, and the cut is at %d", c.End, cut.End)
 	}
 	for cursor := p.Open(c, cut.Start); ; {
 		batches, err := cursor.Next(ctx)
 		if errors.Is(err, io.EOF) {
 			return
 		}
-		for b.must(err); len(batches) > 0; {
+		for b.Must(err); len(batches) > 0; {
 			var next batch.Batch
 			next, batches, err = batch.Next(batches)
-			b.must(err)
+			b.Must(err)
 			each(next)
 		}
 	}
@@ -107,28 +107,28 @@ func (b backup) eachBatch(cut archive.Cut, each func(batch.Batch)) {
 func (b backup) recordsOf(of batch.Batch) (records []backedUpRecord) {
 	r := batch.NewReader(1 << 20)
 	defer r.Close()
-	for b.must(r.Reset(of)); r.Next(); {
+	for b.Must(r.Reset(of)); r.Next(); {
 		rec := r.Record()
 		records = append(records, backedUpRecord{rec.Offset, slices.Clone(rec.Key), slices.Clone(rec.Value)})
 	}
-	b.must(r.Err())
+	b.Must(r.Err())
 	return records
 }
 
 func (s *site) listBackups() []private.Point {
-	s.t.Helper()
+	s.T.Helper()
 	a, err := askController(s, private.ListBackups, private.Empty{})
-	s.must(err)
+	s.Must(err)
 	return a.Points
 }
 
 func (s *site) verifyBackup(name string) {
-	s.t.Helper()
+	s.T.Helper()
 	for q := (private.VerifyRequest{Point: name, Deep: true}); ; {
 		a, err := askController(s, private.VerifyBackup, q)
-		s.must(err)
+		s.Must(err)
 		if len(a.Problems) > 0 {
-			s.t.Fatalf("backup %s: %v", name, a.Problems)
+			s.T.Fatalf("backup %s: %v", name, a.Problems)
 		}
 		if q.Next = a.Next; q.Next == "" {
 			return
@@ -151,7 +151,7 @@ func (s *site) keepRunning(work ...func(context.Context)) (stop func()) {
 		cancel()
 		running.Wait()
 	}
-	s.t.Cleanup(stop)
+	s.T.Cleanup(stop)
 	return stop
 }
 
@@ -170,7 +170,7 @@ func compactedRecord(n int64) *kgo.Record {
 }
 
 func (b backup) checkTable() (records int, end int64) {
-	b.t.Helper()
+	b.T.Helper()
 	all, end := b.committed("table", 0)
 	got, want := map[string]string{}, map[string]string{}
 	for _, r := range all {
@@ -184,7 +184,7 @@ func (b backup) checkTable() (records int, end int64) {
 		maps.DeleteFunc(table, func(_, value string) bool { return value == "" })
 	}
 	if !maps.Equal(got, want) {
-		b.t.Fatalf("at offset %d the backup has the keys %v, want %v with the last values",
+		b.T.Fatalf("at offset %d the backup has the keys %v, want %v with the last values",
 			end, slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)))
 	}
 	return len(all), end
@@ -195,34 +195,34 @@ func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testi
 	t.Parallel()
 	s := startSite(t, 1, karsttest.Setting("karst.store.sweep.interval.ms", "200"),
 		karsttest.Setting("log.cleaner.backoff.ms", "10"))
-	s.createTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
+	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0", "karst.backup=true")
-	s.createTopic("dropped", 1, "karst.backup=true")
+	s.CreateTopic("dropped", 1, "karst.backup=true")
 	s.fill("dropped", 0, 0, 50)
 	var n int64
 	var names []string
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		// Each cut falls among the writes.
-		for ctx, end := s.ctx(), n+30; n < end; n++ {
-			s.client.Produce(ctx, compactedRecord(n), nil)
+		for ctx, end := s.Ctx(), n+30; n < end; n++ {
+			s.Client.Produce(ctx, compactedRecord(n), nil)
 		}
 		names = append(names, s.completePoint().Name)
-		s.must(s.client.Flush(s.ctx()))
+		s.Must(s.Client.Flush(s.Ctx()))
 		if records, end := s.openBackup(names[len(names)-1]).checkTable(); len(names) < 6 || int64(records) > end/2 {
 			return fmt.Errorf("the backup has %d of %d records: its compacted log was not uploaded", records, end)
 		}
 		return nil
 	})
-	_, err := s.admin.DeleteTopic(s.ctx(), "dropped")
-	s.must(err)
+	_, err := s.Admin.DeleteTopic(s.Ctx(), "dropped")
+	s.Must(err)
 	last := s.completePoint().Name
 	for _, name := range names { // each deletion moves the horizon
 		s.verifyBackup(name)
 		s.openBackup(name).checkTable()
 		_, err := askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: name})
-		s.must(err)
+		s.Must(err)
 	}
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		last = s.completePoint().Name
 		for _, p := range s.listBackups() {
 			if p.Name != last { // the sweep may be faster with an interim point
@@ -241,8 +241,8 @@ func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testi
 // objects returns the sorted keys that the point lists.
 func (b backup) objects() (keys []string) {
 	for id, p := range b.Pointers() {
-		c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.ctx(), p.Catalog)
-		b.must(err)
+		c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), p.Catalog)
+		b.Must(err)
 		keys = append(keys, archive.CatalogKey(id, p.Catalog))
 		for _, piece := range c.Pieces {
 			keys = append(keys, archive.PieceKey(id, piece.Name))
@@ -256,12 +256,12 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 	t.Parallel()
 	backedUp := karsttest.Setting("karst.backup", "true")
 	first := startSite(t, 1, backedUp)
-	first.createTopic("t", 1)
+	first.CreateTopic("t", 1)
 	first.fill("t", 0, 0, 30)
 	point, objects := first.completePoint().Name, first.list("")
 
 	second := startSiteOn(t, first.where, 1, backedUp, karsttest.Setting("karst.store.sweep.interval.ms", "10"))
-	second.createTopic("t", 1)
+	second.CreateTopic("t", 1)
 	second.fill("t", 0, 0, 30)
 	_, create := askController(second, private.CreateBackup, private.CreateBackupRequest{Ticket: "a"})
 	_, claim := askController(second, private.ClaimStore, private.ClaimRequest{})
@@ -271,7 +271,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 			t.Errorf("the second cluster said %v", err)
 		}
 	}
-	second.eventually(func() error {
+	second.Eventually(func() error {
 		if status := second.describe("")[0].Backups; !strings.Contains(fmt.Sprint(status), "belongs to cluster") {
 			return fmt.Errorf("its status is %+v", status)
 		}
@@ -287,22 +287,22 @@ func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
 	t.Parallel()
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
 	s := startSite(t, 1, karsttest.OnDisk(dir), karsttest.Setting("karst.store.sweep.interval.ms", "100"))
-	s.createTopic("t", 1, tiered, keepsNone)
+	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)
-	s.brokers[0].Stop()
-	s.must(os.CopyFS(old, os.DirFS(filepath.Join(dir, "raft"))))
-	s.brokers[0].Restart()
+	s.Brokers[0].Stop()
+	s.Must(os.CopyFS(old, os.DirFS(filepath.Join(dir, "raft"))))
+	s.Brokers[0].Restart()
 	s.fill("t", 0, 40, 100)
 	s.awaitTiered("t", 0, 100)
-	s.brokers[0].Stop()
-	s.must(os.RemoveAll(filepath.Join(dir, "raft")))
-	s.must(os.Rename(old, filepath.Join(dir, "raft")))
+	s.Brokers[0].Stop()
+	s.Must(os.RemoveAll(filepath.Join(dir, "raft")))
+	s.Must(os.Rename(old, filepath.Join(dir, "raft")))
 	if r, err := node.Recover(dir, false); err != nil || !r.ReleasesStore {
 		t.Fatalf("recover: %+v, %v", r, err)
 	}
-	s.brokers[0].Restart()
-	s.eventually(func() error {
+	s.Brokers[0].Restart()
+	s.Eventually(func() error {
 		if halted := s.describe("")[0].Halted; !strings.Contains(halted, "claim") {
 			return fmt.Errorf("the recovered broker says %q", halted)
 		}
@@ -314,7 +314,7 @@ func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
 	s.awaitOwner()
 	s.fill("t", 0, 100, 120)
 	s.awaitTiered("t", 0, 120)
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		if list := s.listBackups(); len(list) == 0 || list[len(list)-1].Generation != 2 {
 			return fmt.Errorf("no sweep has run since the claim: %+v", list)
 		}

@@ -39,7 +39,7 @@ const transferPartitions = 3
 
 func (w *teller) options(role string) []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(w.addresses()...), kgo.MaxVersions(w.versions), kgo.TransactionalID(w.name + role),
+		kgo.SeedBrokers(w.Addresses()...), kgo.MaxVersions(w.versions), kgo.TransactionalID(w.name + role),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(10 * time.Millisecond), kgo.ProducerLinger(0),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 	}
@@ -122,7 +122,7 @@ func (b backup) offsets(group string) map[int32]int64 {
 			var key kmsg.OffsetCommitKey
 			var value kmsg.OffsetCommitValue
 			if key.ReadFrom(r.key) == nil && key.Version <= 1 && key.Group == group {
-				b.must(value.ReadFrom(r.value))
+				b.Must(value.ReadFrom(r.value))
 				offsets[key.Partition] = value.Offset
 			}
 		}
@@ -132,7 +132,7 @@ func (b backup) offsets(group string) map[int32]int64 {
 
 // checkTransfers returns the transfers in the point, each of which must be whole.
 func (b backup) checkTransfers() map[string]int {
-	b.t.Helper()
+	b.T.Helper()
 	parts := map[string]int{}
 	for p := range int32(transferPartitions) {
 		records, _ := b.committed("transfers", p)
@@ -142,7 +142,7 @@ func (b backup) checkTransfers() map[string]int {
 	}
 	for value, n := range parts {
 		if n != transferPartitions || value == "aborted" {
-			b.t.Fatalf("%s has %d parts of transfer %s", archive.PointKey(b.Name), n, value)
+			b.T.Fatalf("%s has %d parts of transfer %s", archive.PointKey(b.Name), n, value)
 		}
 	}
 	return parts
@@ -150,7 +150,7 @@ func (b backup) checkTransfers() map[string]int {
 
 // checkCopies checks that the group would go on exactly where its copies end.
 func (b backup) checkCopies(group string) {
-	b.t.Helper()
+	b.T.Helper()
 	var got, want []string
 	copies, _ := b.committed(group, 0)
 	for _, r := range copies {
@@ -159,7 +159,7 @@ func (b backup) checkCopies(group string) {
 	for p, offset := range b.offsets(group) {
 		records, end := b.committed("transfers", p)
 		if offset > end {
-			b.t.Fatalf("group %s is at offset %d of partition %d, which ends at %d", group, offset, p, end)
+			b.T.Fatalf("group %s is at offset %d of partition %d, which ends at %d", group, offset, p, end)
 		}
 		for _, r := range records {
 			if r.offset < offset {
@@ -170,7 +170,7 @@ func (b backup) checkCopies(group string) {
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
-		b.t.Fatalf("group %s has copied %d records, and its offsets say %d", group, len(got), len(want))
+		b.T.Fatalf("group %s has copied %d records, and its offsets say %d", group, len(got), len(want))
 	}
 }
 
@@ -180,14 +180,14 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 		karsttest.Setting("group.initial.rebalance.delay.ms", "0"),
 		karsttest.Setting("karst.store.upload.interval.ms", "3600000"),
 		karsttest.Setting("karst.store.piece.bytes", "1048576"))
-	s.createTopic("transfers", transferPartitions)
+	s.CreateTopic("transfers", transferPartitions)
 	old := kversion.Stable()
 	old.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)
 	old.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 3)
 	old.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 3)
 	tellers := []*teller{{site: s, name: "old", versions: old}, {site: s, name: "new", versions: kversion.Stable()}}
 	for _, w := range tellers {
-		s.createTopic(w.name, 1)
+		s.CreateTopic(w.name, 1)
 	}
 	stop := s.keepRunning(tellers[0].transfer, tellers[0].copy, tellers[1].transfer, tellers[1].copy)
 
@@ -195,7 +195,7 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 	backUp := func(times int) {
 		for _, w := range tellers {
 			before := w.copies.Load()
-			s.eventually(func() error {
+			s.Eventually(func() error {
 				if w.copies.Load() == before {
 					return fmt.Errorf("group %s copies nothing", w.name)
 				}
@@ -252,7 +252,7 @@ func (s *site) stopControllerInACut() {
 		}
 		return f
 	})
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		_, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: rand.Text()})
 		select {
 		case <-uploading:

@@ -23,43 +23,45 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // operator is what kctl uses.
 func (s *site) operator() *archiveops.Client {
 	return &archiveops.Client{Client: ops.Client{
-		Kafka: s.client, Admin: s.admin, Timeout: patience, Now: time.Now, Warn: s.t.Logf,
+		Kafka: s.Client, Admin: s.Admin, Timeout: inproc.Timeout, Now: time.Now, Warn: s.T.Logf,
 	}}
 }
 
 // startGuarded starts a broker that asks for logins. The site's client is the super user.
 func startGuarded(t *testing.T, where map[string]string, pairs ...string) *site {
-	s := startSiteOn(t, where, 1, restorable(withSettings(append(pairs,
+	s := startSiteOn(t, where, 1, restorable(inproc.Options(append(pairs,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"karst.admin.user=root", "karst.admin.password=root-secret", "delegation.token.secret.key=key",
 		"karst.client.users=ann", "karst.client.passwords=ann-secret")...)...)...)
-	s.client = s.clientOf("root")
-	s.admin = kadm.NewClient(s.client)
+	s.Client = s.clientOf("root")
+	s.Admin = kadm.NewClient(s.Client)
 	return s
 }
 
 func (s *site) clientOf(user string) *kgo.Client {
-	return s.newClient(kgo.SASL(plain.Auth{User: user, Pass: user + "-secret"}.AsMechanism()))
+	return s.NewClient(kgo.SASL(plain.Auth{User: user, Pass: user + "-secret"}.AsMechanism()))
 }
 
 func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	t.Parallel()
 	old := startGuarded(t, directory(t))
-	old.createTopic("t", 1)
+	old.CreateTopic("t", 1)
 	old.completePoint() // the cluster has its level now
-	token, err := old.admin.CreateDelegationToken(old.ctx(), kadm.CreateDelegationToken{})
-	old.must(err)
+	token, err := old.Admin.CreateDelegationToken(old.Ctx(), kadm.CreateDelegationToken{})
+	old.Must(err)
 	point := old.completePoint()
 	old.lose()
 
@@ -67,12 +69,12 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	s := startGuarded(t, old.where, "karst.audit.log="+audit)
 	s.restore(private.RestoreRequest{TakeOver: true})
 	holder := scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
-	c := s.newClient(kgo.SASL(holder.AsSha256Mechanism()))
-	s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: "t"}).FirstErr())
+	c := s.NewClient(kgo.SASL(holder.AsSha256Mechanism()))
+	s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t"}).FirstErr())
 
 	// The audit log has the decision on the right, whether the request then succeeds or not.
 	for user, allowed := range map[string]bool{"root": true, "ann": false} {
-		b, ctx := s.clientOf(user).SeedBrokers()[0], s.ctx()
+		b, ctx := s.clientOf(user).SeedBrokers()[0], s.Ctx()
 		_, _ = private.CreateBackup.Call(ctx, b, private.CreateBackupRequest{Ticket: "ticket"})
 		_, _ = private.DeleteBackup.Call(ctx, b, private.DeleteBackupRequest{Point: point.Name})
 		_, _ = private.ClaimStore.Call(ctx, b, private.ClaimRequest{})
@@ -83,7 +85,7 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 			"StartRestore": "no-such-topic", "CancelRestore": "no-such-restore",
 		} {
 			who := fmt.Sprintf(`"allowed":%v,"principal":"User:%s"`, allowed, user)
-			s.eventually(func() error {
+			s.Eventually(func() error {
 				text, err := os.ReadFile(audit)
 				for line := range strings.Lines(string(text)) {
 					if strings.Contains(line, who) && strings.Contains(line, request) && strings.Contains(line, detail) {
@@ -102,25 +104,25 @@ func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
 	s := startSite(t, 1, restorable(karsttest.Setting("karst.store.key", key))...)
 	s.where["karst.store.key"] = key
 	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
-	s.createTopic("t", 1, tiered)
-	s.produce("t", 0, "a")
-	s.eventually(func() error {
+	s.CreateTopic("t", 1, tiered)
+	s.Produce("t", 0, "a")
+	s.Eventually(func() error {
 		status := fmt.Sprint(s.describe("t"))
-		return unless(strings.Contains(status, objects.ErrDenied.Error()), "the status is %s", status)
+		return testkit.Unless(strings.Contains(status, objects.ErrDenied.Error()), "the status is %s", status)
 	})
 
 	c, bundle := s.operator(), &ops.Bundle{}
-	cluster, err := c.Survey(s.ctx())
-	s.must(err)
-	snapshot, err := c.Gather(s.ctx(), cluster, health.Checks())
-	s.must(err)
-	c.BundleCluster(s.ctx(), bundle, snapshot)
+	cluster, err := c.Survey(s.Ctx())
+	s.Must(err)
+	snapshot, err := c.Gather(s.Ctx(), cluster, health.Checks())
+	s.Must(err)
+	c.BundleCluster(s.Ctx(), bundle, snapshot)
 	var packed bytes.Buffer
-	s.must(bundle.Write(&packed, time.Now()))
+	s.Must(bundle.Write(&packed, time.Now()))
 	r, err := gzip.NewReader(&packed)
-	s.must(err)
+	s.Must(err)
 	text, err := io.ReadAll(r)
-	s.must(err)
+	s.Must(err)
 	for _, name := range []string{"karst.store.key", "karst.store.access.key", "karst.store.secret.key"} {
 		if !bytes.Contains(text, []byte(name)) || bytes.Contains(text, []byte(s.where[name])) {
 			t.Errorf("the bundle lacks the name %s, or has its value:\n%s", name, text)
@@ -131,7 +133,7 @@ func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
 func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, restorable()...)
-	old.createTopic("t", 1)
+	old.CreateTopic("t", 1)
 	old.fill("t", 0, 0, 30)
 	old.completePoint()
 	old.lose()
@@ -148,25 +150,25 @@ func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 	s.checkFilled("t", 0, 0, 30)
 
 	plan, err := s.startRestore(private.RestoreRequest{From: from, Topic: "t", As: "u", DryRun: true})
-	s.must(errors.Join(err, s.operator().CheckRoom(s.ctx(), plan.Topics)))
-	s.alter("", "karst.disk.reserve=1024TiB")
-	s.eventually(func() error {
-		err := s.operator().CheckRoom(s.ctx(), plan.Topics)
-		return unless(strings.Contains(fmt.Sprint(err), "on broker 1, and only 0 B"), "without room: %v", err)
+	s.Must(errors.Join(err, s.operator().CheckRoom(s.Ctx(), plan.Topics)))
+	s.Alter("", "karst.disk.reserve=1024TiB")
+	s.Eventually(func() error {
+		err := s.operator().CheckRoom(s.Ctx(), plan.Topics)
+		return testkit.Unless(strings.Contains(fmt.Sprint(err), "on broker 1, and only 0 B"), "without room: %v", err)
 	})
 }
 
 func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
-	old := startSiteOn(t, settings("karst.store=file://"+root), 1, restorable()...)
-	old.createTopic("t", 1)
+	old := startSiteOn(t, inproc.Settings("karst.store=file://"+root), 1, restorable()...)
+	old.CreateTopic("t", 1)
 	old.fill("t", 0, 0, 30)
 	old.completePoint()
 	old.lose()
-	old.must(os.RemoveAll(filepath.Join(root, ".tmp")))
+	old.Must(os.RemoveAll(filepath.Join(root, ".tmp")))
 	chmod := func(mode fs.FileMode) {
-		old.must(filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+		old.Must(filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 			return errors.Join(err, os.Chmod(path, mode))
 		}))
 	}
@@ -174,11 +176,11 @@ func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	defer chmod(0o700)
 
 	store, err := config.StoreOf(old.where)
-	old.must(err)
+	old.Must(err)
 	direct, err := archiveops.OpenDirect(store)
-	old.must(err)
+	old.Must(err)
 	defer direct.Close()
-	v, err := archiveops.Verify(old.ctx(), direct, private.VerifyRequest{Deep: true}, func(archiveops.Progress) {})
+	v, err := archiveops.Verify(old.Ctx(), direct, private.VerifyRequest{Deep: true}, func(archiveops.Progress) {})
 	if err != nil || v.Objects == 0 || len(v.Problems) > 0 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
@@ -190,15 +192,15 @@ func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 	t.Parallel()
 	s := startSiteOn(t, directory(t), 1, restorable()...)
-	s.createTopic("t", 1, "karst.backup=false")
-	s.createTopic("other", 1)
-	s.produce("t", 0, "deleted", "a")
+	s.CreateTopic("t", 1, "karst.backup=false")
+	s.CreateTopic("other", 1)
+	s.Produce("t", 0, "deleted", "a")
 	s.dropBelow("t", 0, 1)
 	at := s.completePoint().TimeMs
-	s.alter("t", "karst.backup=true")
+	s.Alter("t", "karst.backup=true")
 	for i, value := range []string{"b", "c"} {
 		r := &kgo.Record{Topic: "t", Value: []byte(value), Timestamp: time.UnixMilli(at + int64(i))}
-		s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+		s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 	}
 	s.completePoint()
 	s.restore(private.RestoreRequest{Topic: "t", As: "u", AtMs: at, Exact: true})
@@ -209,29 +211,30 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	t.Parallel()
 	const recordBytes = 5 << 19
-	s := startSiteOn(t, directory(t), 1, restorable(withSettings("karst.memory.limit=128MiB",
+	s := startSiteOn(t, directory(t), 1, restorable(inproc.Options("karst.memory.limit=128MiB",
 		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",
 		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000")...)...)
-	s.createTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
-	c := s.newClient(kgo.ProducerBatchMaxBytes(4_000_000))
+	s.CreateTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
+	c := s.NewClient(kgo.ProducerBatchMaxBytes(4_000_000))
 	for i := range 3 {
 		r := &kgo.Record{Topic: "t", Value: bytes.Repeat([]byte{byte(i)}, recordBytes)}
-		s.must(c.ProduceSync(s.ctx(), r).FirstErr())
+		s.Must(c.ProduceSync(s.Ctx(), r).FirstErr())
 		if i == 0 {
 			readSite{site: s}.keepFrom("t", 1)
 		}
 	}
 	s.verifyBackup(s.completePoint().Name)
-	s.eventually(func() error { // a second round has begun
-		return unless(s.metricOf(0, "karst_storage_scrubbed_bytes_total", "") > 2*recordBytes, "nothing is scrubbed")
+	s.Eventually(func() error { // a second round has begun
+		scrubbed := s.Metric(0, "karst_storage_scrubbed_bytes_total", "")
+		return testkit.Unless(scrubbed > 2*recordBytes, "nothing is scrubbed")
 	})
-	logs, err := private.DescribeLogs.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
-	s.must(err)
+	logs, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+	s.Must(err)
 	if len(logs.Logs) > 0 {
 		t.Errorf("the scrubber has found %+v", logs.Logs)
 	}
 	s.restore(private.RestoreRequest{Topic: "t", As: "u"})
-	for i, r := range s.records("u", 0, 3) {
+	for i, r := range s.Records("u", 0, 3) {
 		if bytes.Count(r.Value, []byte{byte(i)}) != recordBytes {
 			t.Errorf("record %d differs", i)
 		}
@@ -242,10 +245,10 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 func TestPurgesLeaveNoClusterWithoutCompleteBackups(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, restorable(karsttest.Setting("karst.store.upload.interval.ms", "3600000"))...)
-	s.createTopic("repartition", 1, "retention.ms=-1")
-	s.produce("repartition", 0, "first")
+	s.CreateTopic("repartition", 1, "retention.ms=-1")
+	s.Produce("repartition", 0, "first")
 	var purging sync.WaitGroup
-	ctx, app := s.ctx(), s.newClient() // the site's client waits for the backup
+	ctx, app := s.Ctx(), s.NewClient() // the site's client waits for the backup
 	s.s3.SetFaults(func(q objectstest.Request) (none objectstest.Fault) {
 		if q.Op != objects.Put || !strings.HasSuffix(q.Name, ".piece") {
 			return none

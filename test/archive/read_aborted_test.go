@@ -11,6 +11,8 @@ import (
 
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // KAFKA-16780. The broker that writes the marker has never had the transaction's record: it began
@@ -18,16 +20,16 @@ import (
 func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *testing.T) {
 	t.Parallel()
 	s := startReadSite(t, 3)
-	s.createTopic("t", 1, tiered, keepsNone)
+	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.moveTo("t", 2)
-	producer := s.newClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*patience))
-	s.must(producer.BeginTransaction())
-	s.must(producer.ProduceSync(s.ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
+	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*inproc.Timeout))
+	s.Must(producer.BeginTransaction())
+	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)
 	s.awaitTiered("t", 0, 200)
 	s.moveTo("t", 1)
 	s.fill("t", 0, 200, 2500)
-	s.must(producer.EndTransaction(s.ctx(), kgo.TryAbort))
+	s.Must(producer.EndTransaction(s.Ctx(), kgo.TryAbort))
 	s.awaitTiered("t", 0, 2501)
 	if n := len(s.pieces()); n < 100 {
 		t.Fatalf("there are only %d pieces", n)
@@ -53,17 +55,17 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 
 // moveTo leaves a topic's first partition with one replica, and waits until all brokers know that.
 func (s readSite) moveTo(topic string, broker int32) {
-	s.t.Helper()
+	s.T.Helper()
 	var q kadm.AlterPartitionAssignmentsReq
 	q.Assign(topic, 0, []int32{broker})
-	answers, err := s.admin.AlterPartitionAssignments(s.ctx(), q)
-	s.must(err)
-	s.must(answers.Error())
-	s.eventually(func() error {
-		topics, err := s.admin.ListTopics(s.ctx(), topic)
+	answers, err := s.Admin.AlterPartitionAssignments(s.Ctx(), q)
+	s.Must(err)
+	s.Must(answers.Error())
+	s.Eventually(func() error {
+		topics, err := s.Admin.ListTopics(s.Ctx(), topic)
 		p := topics[topic].Partitions[0]
 		moved := p.Leader == broker && slices.Equal(p.Replicas, []int32{broker})
-		return unless(err == nil && moved, "the partition is %+v: %v", p, err)
+		return testkit.Unless(err == nil && moved, "the partition is %+v: %v", p, err)
 	})
-	s.awaitImage()
+	s.AwaitImage()
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // readSite is a site whose tests make their own Fetch and ListOffsets requests.
@@ -22,7 +23,7 @@ type readSite struct {
 }
 
 func startReadSite(t *testing.T, n int, pairs ...string) readSite {
-	return readSite{site: startSite(t, n, withSettings(pairs...)...)}.sub(t)
+	return readSite{site: startSite(t, n, inproc.Options(pairs...)...)}.sub(t)
 }
 
 // sub returns the site for a subtest, with a connection of its own.
@@ -37,14 +38,14 @@ func (s readSite) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.ListOffsets), 11)
 	versions.SetMaxKeyVersion(int16(key), version)
-	return s.newClient(append(opts, kgo.MaxVersions(versions))...)
+	return s.NewClient(append(opts, kgo.MaxVersions(versions))...)
 }
 
 // tier makes a topic whose records below archived are only in the store. Those up to end stay
 // local.
 func (s readSite) tier(topic string, archived, end int64) {
-	s.t.Helper()
-	s.createTopic(topic, 1, tiered, keepsNone)
+	s.T.Helper()
+	s.CreateTopic(topic, 1, tiered, keepsNone)
 	s.fill(topic, 0, 0, archived)
 	s.keepFrom(topic, archived)
 	s.fill(topic, 0, archived, end)
@@ -52,9 +53,9 @@ func (s readSite) tier(topic string, archived, end int64) {
 
 // keepFrom waits until a log has nothing local, and then ends its local retention.
 func (s readSite) keepFrom(topic string, end int64) {
-	s.t.Helper()
+	s.T.Helper()
 	s.awaitTiered(topic, 0, end)
-	s.alter(topic, "local.retention.ms=-2")
+	s.Alter(topic, "local.retention.ms=-2")
 }
 
 // holdPieces makes reads of the topics' objects hang until the result is called.
@@ -66,7 +67,7 @@ func (s readSite) holdPieces() (release func()) {
 		}
 		return objectstest.Fault{}
 	})
-	s.t.Cleanup(func() { s.s3.SetFaults(nil) })
+	s.T.Cleanup(func() { s.s3.SetFaults(nil) })
 	return func() { close(hold) }
 }
 
@@ -74,7 +75,7 @@ func (s readSite) holdPieces() (release func()) {
 // test.
 func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	q := kmsg.NewPtrFetchRequest()
-	q.MinBytes, q.MaxWaitMillis = 1, int32(2*patience/time.Millisecond)
+	q.MinBytes, q.MaxWaitMillis = 1, int32(2*inproc.Timeout/time.Millisecond)
 	for _, topic := range topics {
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20
@@ -84,9 +85,9 @@ func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 }
 
 func (s readSite) fetch(q *kmsg.FetchRequest) (all []kmsg.FetchResponseTopicPartition) {
-	s.t.Helper()
-	a, err := q.RequestWith(s.ctx(), s.raw)
-	s.must(err)
+	s.T.Helper()
+	a, err := q.RequestWith(s.Ctx(), s.raw)
+	s.Must(err)
 	for _, t := range a.Topics {
 		all = append(all, t.Partitions...)
 	}
@@ -112,20 +113,20 @@ func lookupOf(topic string, timestamp int64) *kmsg.ListOffsetsRequest {
 }
 
 func (s readSite) lookUp(q *kmsg.ListOffsetsRequest) kmsg.ListOffsetsResponseTopicPartition {
-	s.t.Helper()
-	a, err := q.RequestWith(s.ctx(), s.raw)
-	s.must(err)
+	s.T.Helper()
+	a, err := q.RequestWith(s.Ctx(), s.raw)
+	s.Must(err)
 	return a.Topics[0].Partitions[0]
 }
 
 // poll returns the next n records.
 func (s readSite) poll(c *kgo.Client, n int) (got []*kgo.Record) {
-	s.t.Helper()
-	for ctx := s.ctx(); len(got) < n; {
+	s.T.Helper()
+	for ctx := s.Ctx(); len(got) < n; {
 		fetches := c.PollRecords(ctx, n-len(got))
 		got = append(got, fetches.Records()...)
 		if fetches.Err() != nil {
-			s.t.Fatalf("after %d of %d records: %v", len(got), n, fetches.Err())
+			s.T.Fatalf("after %d of %d records: %v", len(got), n, fetches.Err())
 		}
 	}
 	return got
@@ -133,22 +134,22 @@ func (s readSite) poll(c *kgo.Client, n int) (got []*kgo.Record) {
 
 // pollFilled checks that a client gets the first n records that fill wrote.
 func (s readSite) pollFilled(c *kgo.Client, n int) []*kgo.Record {
-	s.t.Helper()
+	s.T.Helper()
 	got := s.poll(c, n)
 	for i, r := range got {
 		if r.Offset != int64(i) || string(r.Value) != valueAt(r.Offset) {
-			s.t.Fatalf("record %d has offset %d and the value %q", i, r.Offset, r.Value)
+			s.T.Fatalf("record %d has offset %d and the value %q", i, r.Offset, r.Value)
 		}
 	}
 	return got
 }
 
 // metric returns a counter or a gauge of the first broker, with the given value of its only label.
-func (s readSite) metric(name, label string) float64 { return s.metricOf(0, name, label) }
+func (s readSite) metric(name, label string) float64 { return s.Metric(0, name, label) }
 
 func (s readSite) awaitMetric(name, label string, ok func(float64) bool) {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		if v := s.metric(name, label); !ok(v) {
 			return fmt.Errorf("%s %s is %v", name, label, v)
 		}
@@ -157,9 +158,9 @@ func (s readSite) awaitMetric(name, label string, ok func(float64) bool) {
 }
 
 func (s readSite) equal(got, want any) {
-	s.t.Helper()
+	s.T.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		s.t.Errorf("got %v, want %v", got, want)
+		s.T.Errorf("got %v, want %v", got, want)
 	}
 }
 

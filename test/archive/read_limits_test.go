@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // KAFKA-14915 and KAFKA-19795. The store does not answer at all until the test lets it.
@@ -22,7 +23,7 @@ func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 	s := startReadSite(t, 1)
 	s.tier("a", 40, 45)
 	s.tier("b", 40, 40)
-	s.createTopic("local", 1)
+	s.CreateTopic("local", 1)
 	s.fill("local", 0, 0, 5)
 	release := s.holdPieces()
 
@@ -42,7 +43,7 @@ func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 	s.equal(s.lookUp(search).ErrorCode, kerr.RequestTimedOut.Code)
 
 	// A connection's next request is served while a search waits.
-	search.Version, search.TimeoutMillis = 10, int32(patience/time.Millisecond)
+	search.Version, search.TimeoutMillis = 10, int32(inproc.Timeout/time.Millisecond)
 	create := kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{
 		{Topic: "next", NumPartitions: 1, ReplicationFactor: 1},
 	}, TimeoutMillis: 60_000}
@@ -72,13 +73,13 @@ func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 
 // sendUnread sends requests on a new connection, and reads no response.
 func (s readSite) sendUnread(requests ...kmsg.Request) net.Conn {
-	s.t.Helper()
-	conn, err := net.Dial("tcp", s.addresses()[0])
-	s.must(err)
-	s.t.Cleanup(func() { _ = conn.Close() })
+	s.T.Helper()
+	conn, err := net.Dial("tcp", s.Addresses()[0])
+	s.Must(err)
+	s.T.Cleanup(func() { _ = conn.Close() })
 	for i, q := range requests {
 		_, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, q, int32(i)))
-		s.must(err)
+		s.Must(err)
 	}
 	return conn
 }
@@ -86,25 +87,25 @@ func (s readSite) sendUnread(requests ...kmsg.Request) net.Conn {
 func TestADamagedOrMissingPieceIsAStorageErrorUntilItIsBack(t *testing.T) {
 	t.Parallel()
 	s := startReadSite(t, 1)
-	s.createTopic("t", 1, tiered, keepsNone)
-	s.produce("t", 0, valueAt(0))
+	s.CreateTopic("t", 1, tiered, keepsNone)
+	s.Produce("t", 0, valueAt(0))
 	s.keepFrom("t", 1)
 	name := s.pieces()[0]
 	s.fill("t", 0, 1, 10)
-	whole, err := s.store.Get(s.ctx(), name)
-	s.must(err)
-	consumer := s.newClient(kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	whole, err := s.store.Get(s.Ctx(), name)
+	s.Must(err)
+	consumer := s.NewClient(kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
 
-	s.must(s.store.Put(s.ctx(), name, objects.Bytes([]byte(strings.Replace(string(whole), "000", "001", 1)))))
+	s.Must(s.store.Put(s.Ctx(), name, objects.Bytes([]byte(strings.Replace(string(whole), "000", "001", 1)))))
 	s.equal(s.fetch(fetchOf(0, "t"))[0].ErrorCode, kerr.KafkaStorageError.Code)
-	s.must(s.store.Delete(s.ctx(), name))
+	s.Must(s.store.Delete(s.Ctx(), name))
 	s.equal(s.lookUp(lookupOf("t", 0)).ErrorCode, kerr.KafkaStorageError.Code)
 	consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{"t": {0: kgo.NewOffset().At(0)}})
 	failures := s.metric("karst_archive_read_failures_total", "")
 	s.awaitMetric("karst_archive_read_failures_total", "", func(n float64) bool { return n > failures })
 	s.fill("t", 0, 10, 15) // the partition is not offline
 
-	s.must(s.store.Put(s.ctx(), name, objects.Bytes(whole)))
+	s.Must(s.store.Put(s.Ctx(), name, objects.Bytes(whole)))
 	s.pollFilled(consumer, 15)
 }
 
@@ -115,8 +116,8 @@ func TestArchivedRecordsCountInTheMemoryBudget(t *testing.T) {
 	s.equal(s.metric("karst_memory_size_bytes", "store_cache"), float64(8<<20))
 	topics := []string{"a", "b", "c"}
 	for _, topic := range topics {
-		s.createTopic(topic, 1, tiered, keepsNone)
-		s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: make([]byte, recordBytes)}).FirstErr())
+		s.CreateTopic(topic, 1, tiered, keepsNone)
+		s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: make([]byte, recordBytes)}).FirstErr())
 	}
 	for _, topic := range topics {
 		s.awaitTiered(topic, 0, 1)
@@ -135,7 +136,7 @@ func TestArchivedRecordsCountInTheMemoryBudget(t *testing.T) {
 	}
 	conn := s.sendUnread(many...)
 	s.awaitMetric("karst_memory_used_bytes", "responses", func(n float64) bool { return n > recordBytes })
-	s.must(conn.Close())
+	s.Must(conn.Close())
 	s.awaitMetric("karst_memory_used_bytes", "responses", func(n float64) bool { return n == 0 })
 }
 
@@ -159,7 +160,7 @@ func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 		if from == 100 {
 			t.Error("all records were loaded at 1 byte a second")
 		}
-		s.alter("", "remote.log.manager.fetch.max.bytes.per.second=1000000000")
+		s.Alter("", "remote.log.manager.fetch.max.bytes.per.second=1000000000")
 		s.checkFilled("rate", 0, 0, 100)
 	})
 	t.Run("a right that ends during the load", func(t *testing.T) {
@@ -173,7 +174,7 @@ func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 			s.awaitMetric("karst_archive_read_loads", "", func(n float64) bool { return n > 0 })
 			deny := kadm.NewACLs().Deny("User:ANONYMOUS").DenyHosts("*").Topics("secret").
 				ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll)
-			if _, err := s.admin.CreateACLs(s.ctx(), deny); err != nil {
+			if _, err := s.Admin.CreateACLs(s.Ctx(), deny); err != nil {
 				t.Error(err)
 			}
 		})
@@ -183,14 +184,14 @@ func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 	})
 	t.Run("a quota", func(t *testing.T) {
 		s := s.sub(t)
-		_, err := s.admin.AlterClientQuotas(s.ctx(), []kadm.AlterClientQuotaEntry{{
+		_, err := s.Admin.AlterClientQuotas(s.Ctx(), []kadm.AlterClientQuotaEntry{{
 			Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: new("greedy")}},
 			Ops:    []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 1000}},
 		}})
-		s.must(err)
+		s.Must(err)
 		greedy := s.upTo(kmsg.Fetch, 12, kgo.ClientID("greedy")).SeedBrokers()[0]
-		s.eventually(func() error {
-			a, err := fetchOf(0, "quota").RequestWith(s.ctx(), greedy)
+		s.Eventually(func() error {
+			a, err := fetchOf(0, "quota").RequestWith(s.Ctx(), greedy)
 			if err == nil && a.ThrottleMillis == 0 {
 				err = errors.New("not throttled")
 			}

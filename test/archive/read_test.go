@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // Each reader has a topic of its own, and finds nothing in the cache.
@@ -47,7 +48,7 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 
 func (s readSite) consumerInASession(topic string) {
 	s.tier(topic, 200, 220)
-	c := s.newClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*patience), kgo.FetchMaxPartitionBytes(1500))
+	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*inproc.Timeout), kgo.FetchMaxPartitionBytes(1500))
 	s.pollFilled(c, 220)
 }
 
@@ -63,12 +64,12 @@ func (s readSite) oldConsumers(topic string) {
 func (s readSite) fetchesWithoutWaiting(topic string) {
 	s.tier(topic, 60, 60)
 	from := int64(0)
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		q := fetchOf(from, topic)
 		q.MaxWaitMillis = 0
 		p := s.fetch(q)[0]
 		if first, end := spanOf(p); p.ErrorCode != 0 || p.HighWatermark != 60 || p.LogStartOffset != 0 || first > from {
-			s.t.Fatalf("at offset %d: %+v", from, p)
+			s.T.Fatalf("at offset %d: %+v", from, p)
 		} else if from = max(from, end); from < 60 {
 			return fmt.Errorf("stuck at offset %d", from)
 		}
@@ -77,7 +78,7 @@ func (s readSite) fetchesWithoutWaiting(topic string) {
 	q := fetchOf(0, topic)
 	q.MinBytes = 1 << 20 // no wait can bring more
 	if _, end := spanOf(s.fetch(q)[0]); end == 0 {
-		s.t.Error("no records")
+		s.T.Error("no records")
 	}
 }
 
@@ -85,15 +86,15 @@ func (s readSite) specialOffsets(topic string) {
 	all := func(topic string) (got []string) {
 		for _, timestamp := range []int64{-2, -4, -5, -6} {
 			p := s.lookUp(lookupOf(topic, timestamp))
-			s.must(kerr.ErrorForCode(p.ErrorCode))
+			s.Must(kerr.ErrorForCode(p.ErrorCode))
 			got = append(got, fmt.Sprintf("%d/%d", p.Offset, p.LeaderEpoch))
 		}
 		return got
 	}
-	s.createTopic("unsent", 1, tiered, "remote.log.copy.disable=true")
+	s.CreateTopic("unsent", 1, tiered, "remote.log.copy.disable=true")
 	s.fill("unsent", 0, 0, 5)
 	s.equal(all("unsent"), "[0/0 0/0 -1/-1 0/0]")
-	s.createTopic("backed-up", 1, "karst.backup=true")
+	s.CreateTopic("backed-up", 1, "karst.backup=true")
 	s.fill("backed-up", 0, 0, 5)
 	s.awaitArchived("backed-up", 0, 5)
 	s.equal(all("backed-up"), "[0/0 0/0 -1/-1 -1/-1]")
@@ -108,10 +109,10 @@ func (s readSite) specialOffsets(topic string) {
 }
 
 func (s readSite) deleteBefore(topic string, offset int64) {
-	s.t.Helper()
-	deleted, err := s.admin.DeleteRecords(s.ctx(), kadm.Offsets{topic: {0: {Topic: topic, At: offset}}})
-	s.must(err)
-	s.must(deleted.Error())
+	s.T.Helper()
+	deleted, err := s.Admin.DeleteRecords(s.Ctx(), kadm.Offsets{topic: {0: {Topic: topic, At: offset}}})
+	s.Must(err)
+	s.Must(deleted.Error())
 }
 
 func (s readSite) searchesByTime(topic string) {
@@ -119,15 +120,15 @@ func (s readSite) searchesByTime(topic string) {
 	write := func(times ...int64) {
 		for _, ms := range times {
 			r := &kgo.Record{Topic: topic, Value: make([]byte, 1500), Timestamp: time.UnixMilli(base + ms)}
-			s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+			s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 		}
 	}
 	find := func(timestamp int64) string {
 		p := s.lookUp(lookupOf(topic, timestamp))
-		s.must(kerr.ErrorForCode(p.ErrorCode))
+		s.Must(kerr.ErrorForCode(p.ErrorCode))
 		return fmt.Sprintf("%d@%d", p.Offset, max(p.Timestamp-base, -1))
 	}
-	s.createTopic(topic, 1, tiered, keepsNone)
+	s.CreateTopic(topic, 1, tiered, keepsNone)
 	write(10, 30, 20, 90, 40, 50, 60)
 	s.keepFrom(topic, 7)
 	write(70, 80)
@@ -138,28 +139,28 @@ func (s readSite) searchesByTime(topic string) {
 
 // One transaction is aborted in the archive, and one begins there and is aborted in the local log.
 func (s readSite) abortedTransactions(topic string) {
-	s.createTopic(topic, 1, tiered, keepsNone)
+	s.CreateTopic(topic, 1, tiered, keepsNone)
 	begin := func(id string) *kgo.Client {
-		c := s.newClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*patience))
-		s.must(c.BeginTransaction())
-		s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: []byte(id)}).FirstErr())
+		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*inproc.Timeout))
+		s.Must(c.BeginTransaction())
+		s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: []byte(id)}).FirstErr())
 		return c
 	}
 	early, kept, late := begin("early"), begin("kept"), begin("late")
 	s.fill(topic, 0, 3, 63)
-	s.must(early.EndTransaction(s.ctx(), kgo.TryAbort))
-	s.must(kept.EndTransaction(s.ctx(), kgo.TryCommit))
+	s.Must(early.EndTransaction(s.Ctx(), kgo.TryAbort))
+	s.Must(kept.EndTransaction(s.Ctx(), kgo.TryCommit))
 	s.keepFrom(topic, 65)
 
 	q := fetchOf(0, topic)
 	q.IsolationLevel = 1
 	if p := s.fetch(q)[0]; p.LastStableOffset != 2 || len(p.AbortedTransactions) != 1 {
-		s.t.Errorf("with an open transaction: %+v", p)
+		s.T.Errorf("with an open transaction: %+v", p)
 	} else if _, end := spanOf(p); end > 2 {
-		s.t.Errorf("a committed read reaches offset %d", end)
+		s.T.Errorf("a committed read reaches offset %d", end)
 	}
-	producers, err := s.admin.DescribeProducers(s.ctx(), kadm.TopicsSet{topic: {0: {}}})
-	s.must(err)
+	producers, err := s.Admin.DescribeProducers(s.Ctx(), kadm.TopicsSet{topic: {0: {}}})
+	s.Must(err)
 	var open []int64
 	producers.EachProducer(func(p kadm.DescribedProducer) {
 		if p.CurrentTxnStartOffset >= 0 {
@@ -168,34 +169,34 @@ func (s readSite) abortedTransactions(topic string) {
 	})
 	s.equal(open, "[2]")
 
-	s.alter(topic, "remote.log.copy.disable=true")
-	s.must(late.EndTransaction(s.ctx(), kgo.TryAbort))
+	s.Alter(topic, "remote.log.copy.disable=true")
+	s.Must(late.EndTransaction(s.Ctx(), kgo.TryAbort))
 	want := []string{"1:kept", "3:" + valueAt(3)}
-	s.equal(s.read(topic, 0, 2), want)
-	s.alter(topic, "remote.log.copy.disable=false", keepsNone)
+	s.equal(s.Read(topic, 0, 2), want)
+	s.Alter(topic, "remote.log.copy.disable=false", keepsNone)
 	s.awaitTiered(topic, 0, 66)
-	s.equal(s.read(topic, 0, 2), want)
-	s.equal(string(s.poll(s.newClient(kgo.ConsumeTopics(topic)), 3)[2].Value), "late")
+	s.equal(s.Read(topic, 0, 2), want)
+	s.equal(string(s.poll(s.NewClient(kgo.ConsumeTopics(topic)), 3)[2].Value), "late")
 }
 
 func (s readSite) shareGroupWithDeadLetters(topic string) {
 	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: topic}
-	for name, value := range settings("share.auto.offset.reset=by_duration:PT1H",
+	for name, value := range inproc.Settings("share.auto.offset.reset=by_duration:PT1H",
 		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true") {
 		group.Configs = append(group.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 	}
 	alter := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{group}}
-	altered, err := alter.RequestWith(s.ctx(), s.client)
-	s.must(err)
-	s.must(kerr.ErrorForCode(altered.Resources[0].ErrorCode))
+	altered, err := alter.RequestWith(s.Ctx(), s.Client)
+	s.Must(err)
+	s.Must(kerr.ErrorForCode(altered.Resources[0].ErrorCode))
 	s.tier(topic, 60, 70)
 	s.tier("filler", 300, 300)
 
-	worker := s.newClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*patience))
+	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*inproc.Timeout))
 	seen := map[int64]bool{}
-	for ctx := s.ctx(); len(seen) < 70; {
+	for ctx := s.Ctx(); len(seen) < 70; {
 		fetches := worker.PollFetches(ctx)
-		s.must(fetches.Err())
+		s.Must(fetches.Err())
 		for _, r := range fetches.Records() {
 			s.equal(string(r.Value), valueAt(r.Offset))
 			seen[r.Offset] = true
@@ -206,26 +207,26 @@ func (s readSite) shareGroupWithDeadLetters(topic string) {
 		}
 	}
 	worker.Close()
-	s.equal(string(s.poll(s.newClient(kgo.ConsumeTopics("dlq.jobs")), 1)[0].Value), valueAt(1))
+	s.equal(string(s.poll(s.NewClient(kgo.ConsumeTopics("dlq.jobs")), 1)[0].Value), valueAt(1))
 }
 
 func (s readSite) consolePages(topic string) {
 	get := func(path string) io.Reader {
-		address := "http://" + s.brokers[0].Broker().HTTPAddr() + path + "&name=" + topic
-		q, err := http.NewRequestWithContext(s.ctx(), http.MethodGet, address, nil)
-		s.must(err)
+		address := "http://" + s.Brokers[0].Broker().HTTPAddr() + path + "&name=" + topic
+		q, err := http.NewRequestWithContext(s.Ctx(), http.MethodGet, address, nil)
+		s.Must(err)
 		a, err := http.DefaultClient.Do(q)
-		s.must(err)
-		s.t.Cleanup(func() { _ = a.Body.Close() })
+		s.Must(err)
+		s.T.Cleanup(func() { _ = a.Body.Close() })
 		return a.Body
 	}
 	has := func(path string, offsets ...int64) {
-		s.t.Helper()
+		s.T.Helper()
 		page, err := io.ReadAll(get(path + "&format=json"))
-		s.must(err)
+		s.Must(err)
 		for _, offset := range offsets {
 			if !strings.Contains(string(page), valueAt(offset)) {
-				s.t.Errorf("%s lacks offset %d: %.300s", path, offset, page)
+				s.T.Errorf("%s lacks offset %d: %.300s", path, offset, page)
 			}
 		}
 	}
@@ -235,9 +236,9 @@ func (s readSite) consolePages(topic string) {
 	has("/topic/record?partition=0&offset=200", 200)
 	has("/topic/messages?from=time&at=-1h", 0)
 
-	s.alter(topic, keepsNone)
+	s.Alter(topic, keepsNone)
 	lines := bufio.NewScanner(get("/topic/tail?as=text"))
-	s.produce(topic, 0, "seen-live")
+	s.Produce(topic, 0, "seen-live")
 	for lines.Scan() && !strings.Contains(lines.Text(), "seen-live") {
 	}
 	s.equal(strings.Contains(lines.Text(), "seen-live"), true)
@@ -248,43 +249,43 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 	t.Parallel()
 	s := startReadSite(t, 1, "log.cleaner.backoff.ms=10")
 	target := startSiteOn(t, nil, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
-	s.createTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
+	s.CreateTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	for i := range 9 {
-		s.produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
+		s.Produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
 		time.Sleep(2 * time.Millisecond) // so that the next one rolls the segment
 	}
 	want := []string{"0:a", "4:c", "6:d", "7:b", "8:e"}
-	s.eventually(func() error {
-		if got := s.read("t", 0, len(want)); fmt.Sprint(got) != fmt.Sprint(want) {
+	s.Eventually(func() error {
+		if got := s.Read("t", 0, len(want)); fmt.Sprint(got) != fmt.Sprint(want) {
 			return fmt.Errorf("not compacted: %v", got)
 		}
 		return nil
 	})
 	change := func(action private.MirrorAction) {
-		a, err := private.ChangeMirror.Call(s.ctx(), target.client, private.ChangeMirrorRequest{Name: "m", Action: action})
-		s.must(err)
-		s.must(a.Err())
+		a, err := private.ChangeMirror.Call(s.Ctx(), target.Client, private.ChangeMirrorRequest{Name: "m", Action: action})
+		s.Must(err)
+		s.Must(a.Err())
 	}
-	s.eventually(func() error {
-		q := private.CreateMirrorRequest{Name: "m", Settings: settings("bootstrap.servers=" + s.addresses()[0])}
-		plan, err := private.CreateMirror.Call(s.ctx(), target.client, q)
-		s.must(err)
+	s.Eventually(func() error {
+		q := private.CreateMirrorRequest{Name: "m", Settings: inproc.Settings("bootstrap.servers=" + s.Addresses()[0])}
+		plan, err := private.CreateMirror.Call(s.Ctx(), target.Client, q)
+		s.Must(err)
 		return plan.Err()
 	})
-	s.equal(target.read("t", 0, len(want)), want)
+	s.equal(target.Read("t", 0, len(want)), want)
 
 	change(private.MirrorPause)
-	s.alter("t", "cleanup.policy=delete")
-	s.alter("t", tiered, keepsNone)
+	s.Alter("t", "cleanup.policy=delete")
+	s.Alter("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 9)
 	for from, next := range map[int64]int64{1: 4, 5: 6} {
 		if first, _ := spanOf(s.fetch(fetchOf(from, "t"))[0]); first != next {
 			t.Errorf("a fetch at offset %d begins at %d", from, first)
 		}
 	}
-	s.equal(s.read("t", 0, len(want)), want)
+	s.equal(s.Read("t", 0, len(want)), want)
 
-	s.produce("t", 0, "f")
+	s.Produce("t", 0, "f")
 	s.awaitTiered("t", 0, 10)
 	awaitMisses := func(more float64) {
 		before := s.metric("karst_archive_read_misses_total", "")
@@ -293,21 +294,21 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 	release := s.holdPieces()
 	change(private.MirrorResume)
 	awaitMisses(1)
-	s.produce("t", 0, "g") // a session answers for a partition only if it has changed
+	s.Produce("t", 0, "g") // a session answers for a partition only if it has changed
 	awaitMisses(10)        // two for each empty fetch; then the mirror has asked for the partition alone
 	release()
-	s.equal(target.read("t", 0, len(want)+1), append(want, "9:f"))
+	s.equal(target.Read("t", 0, len(want)+1), append(want, "9:f"))
 }
 
 func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) {
 	t.Parallel()
 	s := startReadSite(t, 3)
-	s.createTopic("t", 1, tiered, keepsNone)
+	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)
 	leaderNow := func() (leader int32) {
-		s.eventually(func() error {
-			topics, err := s.admin.ListTopics(s.ctx(), "t")
+		s.Eventually(func() error {
+			topics, err := s.Admin.ListTopics(s.Ctx(), "t")
 			if leader = topics["t"].Partitions[0].Leader; err == nil && leader < 1 {
 				err = kerr.LeaderNotAvailable
 			}
@@ -317,30 +318,30 @@ func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) 
 	}
 	leader := leaderNow()
 	follower := s.upTo(kmsg.Fetch, 12).SeedBrokers()[leader%3]
-	s.eventually(func() error { // until the follower, too, has the records only in the store
-		a, err := fetchOf(7, "t").RequestWith(s.ctx(), follower)
-		s.must(err)
+	s.Eventually(func() error { // until the follower, too, has the records only in the store
+		a, err := fetchOf(7, "t").RequestWith(s.Ctx(), follower)
+		s.Must(err)
 		p := a.Topics[0].Partitions[0]
-		served := s.metricOf(int(leader%3), "karst_archive_read_served_bytes_total", "")
+		served := s.Metric(int(leader%3), "karst_archive_read_served_bytes_total", "")
 		if first, end := spanOf(p); p.ErrorCode != 0 || first > 7 || end <= 7 || served == 0 {
 			return fmt.Errorf("offsets %d to %d, error %d", first, end, p.ErrorCode)
 		}
 		return nil
 	})
 
-	s.brokers[leaderNow()-1].Stop()
+	s.Brokers[leaderNow()-1].Stop()
 	s.fill("t", 0, 40, 60)
 	s.awaitTiered("t", 0, 60)
-	got := s.pollFilled(s.newClient(kgo.ConsumeTopics("t")), 60)
+	got := s.pollFilled(s.NewClient(kgo.ConsumeTopics("t")), 60)
 	first := got[0].LeaderEpoch
 	next := slices.IndexFunc(got, func(r *kgo.Record) bool { return r.LeaderEpoch > first })
-	s.eventually(func() error {
-		ends, err := s.admin.OffsetForLeaderEpoch(s.ctx(), kadm.OffsetForLeaderEpochRequest{"t": {0: first}})
+	s.Eventually(func() error {
+		ends, err := s.Admin.OffsetForLeaderEpoch(s.Ctx(), kadm.OffsetForLeaderEpochRequest{"t": {0: first}})
 		if e := ends["t"][0]; err != nil || e.Err != nil || e.LeaderEpoch != first || e.EndOffset != int64(next) {
 			return fmt.Errorf("epoch %d ends at offset %d, and the answer is %+v: %v", first, next, e, err)
 		}
 		return nil
 	})
 	resumed := map[string]map[int32]kgo.Offset{"t": {0: kgo.NewOffset().At(1).WithEpoch(first)}}
-	s.equal(s.poll(s.newClient(kgo.ConsumePartitions(resumed)), 1)[0].Offset, 1)
+	s.equal(s.poll(s.NewClient(kgo.ConsumePartitions(resumed)), 1)[0].Offset, 1)
 }

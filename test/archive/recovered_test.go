@@ -19,17 +19,17 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 	t.Parallel()
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	s := startSiteOn(t, where, 1, karsttest.OnDisk(original))
-	s.createTopic("clicks", 1, tiered, keepsNone)
-	s.createTopic("orders", 1, "karst.backup=true")
+	s.CreateTopic("clicks", 1, tiered, keepsNone)
+	s.CreateTopic("orders", 1, "karst.backup=true")
 	write := func(from, end int64) {
 		for _, topic := range []string{"clicks", "orders"} {
 			s.fill(topic, 0, from, end)
 			s.awaitArchived(topic, 0, end)
 		}
-		s.brokers[0].Stop()
+		s.Brokers[0].Stop()
 	}
 	write(0, 1)
-	s.must(os.CopyFS(saved, os.DirFS(original)))
+	s.Must(os.CopyFS(saved, os.DirFS(original)))
 	s = startSiteOn(t, where, 1, karsttest.OnDisk(original))
 	write(1, 3)
 
@@ -37,26 +37,26 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 	if halted := s.describe("")[0].Halted; !strings.Contains(halted, "karst.store is not set") {
 		t.Errorf("without its store, the broker reports %q", halted)
 	}
-	s.brokers[0].Stop()
+	s.Brokers[0].Stop()
 
 	_, err := node.Recover(saved, false)
-	s.must(err)
+	s.Must(err)
 	s = startSiteOn(t, where, 1, karsttest.OnDisk(saved))
-	s.produce("orders", 0, "new")
-	s.eventually(func() error {
-		a, err := private.DescribeLogs.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
+	s.Produce("orders", 0, "new")
+	s.Eventually(func() error {
+		a, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
 		if len(a.Logs) != 1 || !strings.Contains(a.Logs[0].Reason, "kctl store claim") {
 			return fmt.Errorf("the tiered partition does not wait for the claim: %+v, %v", a, err)
 		}
 		return nil
 	})
 	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
-	s.must(err)
+	s.Must(err)
 	s.fill("clicks", 0, 3, 4)
 	s.awaitTiered("clicks", 0, 4)
 	s.checkFilled("clicks", 0, 0, 4)
 	s.await("orders", 0, "a new archive", func(p private.ArchivedPartition) bool { return p.ArchivedEnd == 2 })
-	if diff := cmp.Diff([]string{"0:" + valueAt(0), "1:new"}, s.read("orders", 0, 2)); diff != "" {
+	if diff := cmp.Diff([]string{"0:" + valueAt(0), "1:new"}, s.Read("orders", 0, 2)); diff != "" {
 		t.Error(diff)
 	}
 }

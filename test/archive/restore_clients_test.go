@@ -13,37 +13,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
-
-// withSettings makes options of "name=value".
-func withSettings(pairs ...string) (opts []karsttest.Option) {
-	for name, value := range settings(pairs...) {
-		opts = append(opts, karsttest.Setting(name, value))
-	}
-	return opts
-}
 
 // joinConsumers waits until a new member of a KIP-848 group has the partition of the topic t.
 func (s *site) joinConsumers(member string) {
-	s.t.Helper()
-	q, ctx := kmsg.NewPtrConsumerGroupHeartbeatRequest(), s.ctx()
+	s.T.Helper()
+	q, ctx := kmsg.NewPtrConsumerGroupHeartbeatRequest(), s.Ctx()
 	q.Group, q.MemberID, q.RebalanceTimeoutMillis, q.SubscribedTopicNames = "consumers", member, 600_000, []string{"t"}
 	q.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-	s.eventually(func() error {
-		a, err := q.RequestWith(ctx, s.client)
+	s.Eventually(func() error {
+		a, err := q.RequestWith(ctx, s.Client)
 		if err != nil {
 			return err
 		}
-		return unless(a.Assignment != nil && len(a.Assignment.Topics) > 0, "%s is told %+v", member, a)
+		return testkit.Unless(a.Assignment != nil && len(a.Assignment.Topics) > 0, "%s is told %+v", member, a)
 	})
 }
 
 // joinStreams is joinConsumers for a streams group.
 func (s *site) joinStreams(member string) {
-	s.t.Helper()
-	q, ctx := kmsg.NewPtrStreamsGroupHeartbeatRequest(), s.ctx()
+	s.T.Helper()
+	q, ctx := kmsg.NewPtrStreamsGroupHeartbeatRequest(), s.Ctx()
 	q.Group, q.MemberID, q.ProcessID, q.RebalanceTimeoutMillis = "app", member, &member, 600_000
 	q.ActiveTasks, q.StandbyTasks, q.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
 	q.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
@@ -51,12 +44,12 @@ func (s *site) joinStreams(member string) {
 			SubtopologyID: "0", SourceTopics: []string{"t"}, StateChangelogTopics: []kmsg.TopicInfo{{Topic: "app-log"}},
 		}},
 	}
-	s.eventually(func() error {
-		a, err := q.RequestWith(ctx, s.client.SeedBrokers()[0])
+	s.Eventually(func() error {
+		a, err := q.RequestWith(ctx, s.Client.SeedBrokers()[0])
 		if err != nil {
 			return err
 		}
-		return unless(len(a.ActiveTasks) > 0, "%s is told %+v", member, a)
+		return testkit.Unless(len(a.ActiveTasks) > 0, "%s is told %+v", member, a)
 	})
 }
 
@@ -64,9 +57,9 @@ func (s *site) joinStreams(member string) {
 func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 	t.Parallel()
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
-	old := startSiteOn(t, directory(t), 1, restorable(withSettings(quick...)...)...)
-	old.createTopic("t", 1)
-	old.produce("t", 0, "a", "b")
+	old := startSiteOn(t, directory(t), 1, restorable(inproc.Options(quick...)...)...)
+	old.CreateTopic("t", 1)
+	old.Produce("t", 0, "a", "b")
 	old.commitOffset("consumers", "t", 1)
 	old.commitOffset("app", "t", 2)
 	old.joinConsumers("old")
@@ -78,7 +71,7 @@ func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 		quick = append(quick, kind+"min.heartbeat.interval.ms=50", kind+"heartbeat.interval.ms=50",
 			kind+"min.session.timeout.ms=300", kind+"session.timeout.ms=300")
 	}
-	s := old.successor(1, restorable(withSettings(quick...)...)...)
+	s := old.successor(1, restorable(inproc.Options(quick...)...)...)
 	s.restore(private.RestoreRequest{TakeOver: true})
 	s.joinConsumers("new")
 	s.joinStreams("new")
@@ -91,7 +84,7 @@ func TestProducersThatOutliveTheirClusterLoseAndDoubleNothing(t *testing.T) {
 	t.Parallel()
 	s := startSiteOn(t, directory(t), 1, restorable()...)
 	var address atomic.Pointer[string]
-	address.Store(&s.addresses()[0])
+	address.Store(&s.Addresses()[0])
 	follows := kgo.Dialer(func(ctx context.Context, network, _ string) (net.Conn, error) {
 		if to := address.Load(); to != nil {
 			return new(net.Dialer).DialContext(ctx, network, *to)
@@ -99,48 +92,48 @@ func TestProducersThatOutliveTheirClusterLoseAndDoubleNothing(t *testing.T) {
 		return nil, &net.OpError{Op: "dial", Err: errors.New("the cluster is lost")}
 	})
 	write := func(c *kgo.Client, value string) error {
-		return c.ProduceSync(s.ctx(), kgo.StringRecord(value)).FirstErr()
+		return c.ProduceSync(s.Ctx(), kgo.StringRecord(value)).FirstErr()
 	}
 	transact := func(c *kgo.Client, value string) {
-		s.must(errors.Join(c.BeginTransaction(), write(c, value), c.EndTransaction(s.ctx(), kgo.TryCommit)))
+		s.Must(errors.Join(c.BeginTransaction(), write(c, value), c.EndTransaction(s.Ctx(), kgo.TryCommit)))
 	}
 	transactor := func(id string, versions *kversion.Versions) *kgo.Client {
-		return s.newClient(follows, kgo.DefaultProduceTopic(id), kgo.TransactionalID(id), kgo.MaxVersions(versions),
+		return s.NewClient(follows, kgo.DefaultProduceTopic(id), kgo.TransactionalID(id), kgo.MaxVersions(versions),
 			kgo.TransactionTimeout(10*time.Minute))
 	}
 	protocols := map[string]*kversion.Versions{"v1": kversion.V3_5_0(), "v2": kversion.Stable()}
 	survivors := map[string]*kgo.Client{}
 	for id, versions := range protocols {
-		s.createTopic(id, 1)
+		s.CreateTopic(id, 1)
 		c := transactor(id, versions)
 		transact(c, "committed")
-		s.must(errors.Join(c.BeginTransaction(), write(c, "open")))
+		s.Must(errors.Join(c.BeginTransaction(), write(c, "open")))
 		survivors[id] = c
 	}
-	s.createTopic("plain", 1)
-	level, ahead := s.newClient(follows, kgo.DefaultProduceTopic("plain")),
-		s.newClient(follows, kgo.DefaultProduceTopic("plain"))
-	s.must(errors.Join(write(level, "a"), write(ahead, "b")))
+	s.CreateTopic("plain", 1)
+	level, ahead := s.NewClient(follows, kgo.DefaultProduceTopic("plain")),
+		s.NewClient(follows, kgo.DefaultProduceTopic("plain"))
+	s.Must(errors.Join(write(level, "a"), write(ahead, "b")))
 	s.completePoint()
-	s.must(write(ahead, "after the point"))
+	s.Must(write(ahead, "after the point"))
 	address.Store(nil)
 	s.lose()
 
 	s = s.successor(1, restorable()...)
 	s.restore(private.RestoreRequest{TakeOver: true})
-	address.Store(&s.addresses()[0])
-	s.produce("plain", 0, "c") // the first producer id of this cluster
-	s.must(errors.Join(write(level, "d"), write(ahead, "e")))
+	address.Store(&s.Addresses()[0])
+	s.Produce("plain", 0, "c") // the first producer id of this cluster
+	s.Must(errors.Join(write(level, "d"), write(ahead, "e")))
 	s.wantValues("plain", "a", "b", "c", "d", "e")
 
 	for id, survivor := range survivors {
 		successor := transactor(id, protocols[id])
-		s.must(errors.Join(successor.BeginTransaction(), write(successor, "new")))
-		err := errors.Join(write(survivor, "second half"), survivor.EndTransaction(s.ctx(), kgo.TryCommit))
+		s.Must(errors.Join(successor.BeginTransaction(), write(successor, "new")))
+		err := errors.Join(write(survivor, "second half"), survivor.EndTransaction(s.Ctx(), kgo.TryCommit))
 		if !errors.As(err, new(*kerr.Error)) {
 			t.Errorf("%s: the transaction of the old cluster ends with %v", id, err)
 		}
-		s.must(successor.EndTransaction(s.ctx(), kgo.TryCommit))
+		s.Must(successor.EndTransaction(s.Ctx(), kgo.TryCommit))
 		s.wantValues(id, "committed", "new")
 	}
 }

@@ -23,38 +23,39 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // successor starts a new, empty cluster on the store of s.
 func (s *site) successor(n int, opts ...karsttest.Option) *site {
-	s.t.Helper()
-	next := startSiteOn(s.t, s.where, n, opts...)
+	s.T.Helper()
+	next := startSiteOn(s.T, s.where, n, opts...)
 	next.s3 = s.s3
 	return next
 }
 
 // lose stops all brokers, whose data is in memory.
 func (s *site) lose() {
-	for _, b := range s.brokers {
+	for _, b := range s.Brokers {
 		b.Stop()
 	}
 }
 
 // imageAt returns the metadata in a point.
 func (s *site) imageAt(p private.Point) *metadata.Image {
-	s.t.Helper()
+	s.T.Helper()
 	name, _ := archive.ParseName(p.Name)
-	point, err := points.Read(s.ctx(), s.store, name)
-	s.must(err)
+	point, err := points.Read(s.Ctx(), s.store, name)
+	s.Must(err)
 	return point.Image
 }
 
 func (s *site) wantNoBackup() {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		a, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "refused"})
 		if a.Point != nil {
-			s.t.Fatalf("a cluster that does not own the store has made the backup %+v", a.Point)
+			s.T.Fatalf("a cluster that does not own the store has made the backup %+v", a.Point)
 		} else if err == nil {
 			return fmt.Errorf("the backup is not refused: %+v", a)
 		}
@@ -63,9 +64,9 @@ func (s *site) wantNoBackup() {
 }
 
 func (s *site) addUser(name, password string) {
-	s.t.Helper()
-	s.eventually(func() error { // a new cluster needs a moment for the level
-		altered, err := s.admin.AlterUserSCRAMs(s.ctx(), nil,
+	s.T.Helper()
+	s.Eventually(func() error { // a new cluster needs a moment for the level
+		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
 			[]kadm.UpsertSCRAM{{User: name, Password: password, Mechanism: kadm.ScramSha256, Iterations: 4096}})
 		return errors.Join(err, altered.Error())
 	})
@@ -74,19 +75,19 @@ func (s *site) addUser(name, password string) {
 func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, restorable(karsttest.Setting("log.retention.hours", "-1"))...)
-	old.createTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
-	old.createTopic("cold", 1, tiered, keepsNone)
-	old.createTopic("scratch", 1, "karst.backup=false")
+	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
+	old.CreateTopic("cold", 1, tiered, keepsNone)
+	old.CreateTopic("scratch", 1, "karst.backup=false")
 	old.fill("cold", 0, 0, 100)
 	old.awaitTiered("cold", 0, 100)
-	old.produce("hot", 0, "shared")
+	old.Produce("hot", 0, "shared")
 	old.takeShared("workers", "hot", 1)
-	old.produce("hot", 0, "plain")
+	old.Produce("hot", 0, "plain")
 	old.leaveOpen("hot", "undecided", 1)
 	old.leaveOpen("hot", "decided", 2)
 	old.leaveOpen("cold", "cold-undecided", 1)
 	old.commitOffset("billing", "cold", 70)
-	old.alter("", "log.segment.bytes=2000000", "message.max.bytes=1234")
+	old.Alter("", "log.segment.bytes=2000000", "message.max.bytes=1234")
 	old.addUser("ann", "old")
 	old.addUser("root", "old")
 	point := old.completePoint()
@@ -101,7 +102,8 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 				metadata.DelegationToken{ID: "token", Owner: "User:ann", ExpiresMillis: 1 << 50, MaxMillis: 1 << 50},
 			}},
 			metadata.SetConfigs{
-				Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}, Set: settings("message.max.bytes=99"),
+				Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"},
+				Set:      inproc.Settings("message.max.bytes=99"),
 			},
 		}
 	})
@@ -111,8 +113,8 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 
 	s := old.successor(3, restorable(karsttest.Setting("offsets.topic.num.partitions", "3"))...)
 	s.addUser("root", "new")
-	s.alter("", "message.max.bytes=4321")
-	s.createTopic("early", 1)
+	s.Alter("", "message.max.bytes=4321")
+	s.CreateTopic("early", 1)
 	s.commitOffset("early", "early", 0)
 	s.refusesRestore(private.RestoreRequest{TakeOver: true}, "such as early")
 	s.dropTopic("early")
@@ -123,8 +125,8 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 		t.Errorf("the plan is %+v", plan)
 	}
 	s.wantNote(plan.Notes, "scratch is not in the backup")
-	listed, err := points.List(s.ctx(), s.store)
-	s.must(err)
+	listed, err := points.List(s.Ctx(), s.store)
+	s.Must(err)
 	if listed[len(listed)-1].Generation != 2 {
 		t.Errorf("the new generation has no point: %+v", listed)
 	}
@@ -133,7 +135,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	if now.ID != hot.ID || s.idOf("cold") != cold || now.Partitions[0].LeaderEpoch < hot.Partitions[0].LeaderEpoch+10_000 {
 		t.Errorf("hot was %+v and is %+v", hot, now)
 	}
-	for name, want := range settings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
+	for name, want := range inproc.Settings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
 		"leader.replication.throttled.replicas=") {
 		if got := s.settingOf("hot", name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -145,7 +147,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	if got := s.takeShared("workers", "hot", 1); got[0] != "plain" {
 		t.Errorf("the share group goes on with %q", got)
 	}
-	s.produce("cold", 0, "new")
+	s.Produce("cold", 0, "new")
 	s.commitOffset("billing", "cold", 101)
 	s.leaveOpen("scratch", "decided", 0) // the transactional id is free
 	s.awaitTiered("cold", 0, s.offset("cold", 0, logEnd))
@@ -156,7 +158,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	third := old.successor(1, restorable()...)
 	third.restore(private.RestoreRequest{TakeOver: true})
 	third.checkFilled("cold", 0, 0, 100)
-	if got := third.records("cold", 0, 101)[100]; string(got.Value) != "new" {
+	if got := third.Records("cold", 0, 101)[100]; string(got.Value) != "new" {
 		t.Errorf("after the first cluster's records comes %q", got.Value)
 	}
 	third.wantValues("hot", "shared", "plain", "decided")
@@ -189,7 +191,7 @@ func TestRestoreOfAnOldPoint(t *testing.T) {
 	t.Parallel()
 	const age = 30 * 24 * time.Hour
 	old := startSiteOn(t, directory(t), 1, restorable()...)
-	old.createTopic("t", 1, "retention.ms=3600000")
+	old.CreateTopic("t", 1, "retention.ms=3600000")
 	old.fill("t", 0, 0, 30)
 	old.commitOffset("g", "t", 20)
 	old.completePoint()
@@ -206,11 +208,11 @@ func TestRestoreOfAnOldPoint(t *testing.T) {
 	s.awaitRetention()
 	for _, probe := range []string{"a", "b", "c", "d"} { // each partition has expired a group without offsets
 		s.commitOffset(probe, "t", 0)
-		_, err := s.admin.DeleteOffsets(s.ctx(), probe, kadm.TopicsSet{"t": {0: {}}})
-		s.must(err)
+		_, err := s.Admin.DeleteOffsets(s.Ctx(), probe, kadm.TopicsSet{"t": {0: {}}})
+		s.Must(err)
 	}
-	s.eventually(func() error {
-		groups, err := s.admin.ListGroups(s.ctx())
+	s.Eventually(func() error {
+		groups, err := s.Admin.ListGroups(s.Ctx())
 		delete(groups, "g")
 		if len(groups) > 0 {
 			return fmt.Errorf("the groups %v have not expired", groups.Groups())
@@ -232,7 +234,7 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 		return where
 	}
 	old := startSiteOn(t, sealed(directory(t), "1"), 1, restorable()...)
-	old.createTopic("t", 1, tiered, keepsNone)
+	old.CreateTopic("t", 1, tiered, keepsNone)
 	old.fill("t", 0, 0, 30)
 	point := old.completePoint()
 	old.lose()
@@ -251,7 +253,7 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	old := startSite(t, 1, restorable()...)
 	pieces := map[string]string{}
 	for topic, pairs := range map[string][]string{"cold": {tiered}, "hot": nil} {
-		old.createTopic(topic, 1, pairs...)
+		old.CreateTopic(topic, 1, pairs...)
 		old.fill(topic, 0, 0, 1)
 	}
 	old.commitOffset("g", "hot", 1)
@@ -263,12 +265,12 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 
 	s := old.successor(1, restorable()...)
 	fails := func(topic string) (id string, mend func()) {
-		whole, err := s.store.Get(s.ctx(), pieces[topic])
-		s.must(errors.Join(err, s.store.Delete(s.ctx(), pieces[topic])))
+		whole, err := s.store.Get(s.Ctx(), pieces[topic])
+		s.Must(errors.Join(err, s.store.Delete(s.Ctx(), pieces[topic])))
 		plan, err := s.startRestore(private.RestoreRequest{TakeOver: true})
-		s.must(err)
+		s.Must(err)
 		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, pieces[topic])
-		return plan.ID, func() { s.must(s.store.Put(s.ctx(), pieces[topic], objects.Bytes(whole))) }
+		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), pieces[topic], objects.Bytes(whole))) }
 	}
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) { // so it fails as the store's owner
 		if strings.HasSuffix(r.Name, ".catalog") && !s.isTakenOver() {
@@ -279,12 +281,12 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	id, mend := fails("cold")
 	q := kmsg.NewPtrOffsetFetchRequest()
 	q.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}
-	if a, err := q.RequestWith(s.ctx(), s.client.SeedBrokers()[0]); err != nil ||
+	if a, err := q.RequestWith(s.Ctx(), s.Client.SeedBrokers()[0]); err != nil ||
 		a.Groups[0].ErrorCode != kerr.CoordinatorLoadInProgress.Code {
 		t.Errorf("the coordinator has loaded before the topics: %+v, %v", a, err)
 	}
 	_, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
-	s.must(err)
+	s.Must(err)
 	s.wantNoBackup() // it would be the newest, and empty
 	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
 	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
@@ -301,7 +303,7 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 
 // isTakenOver reports whether the store has left its first generation.
 func (s *site) isTakenOver() bool {
-	owner, err := stored.ReadOwner(s.t.Context(), s.store)
+	owner, err := stored.ReadOwner(s.T.Context(), s.store)
 	return err == nil && owner.Generation > 1
 }
 
@@ -309,14 +311,14 @@ func (s *site) isTakenOver() bool {
 func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, restorable(karsttest.Setting("karst.backup.retention.ms", "1"))...)
-	old.createTopic("cold", 1, tiered, keepsNone)
-	old.createTopic("hot", 1)
+	old.CreateTopic("cold", 1, tiered, keepsNone)
+	old.CreateTopic("hot", 1)
 	old.fill("cold", 0, 0, 50)
-	old.produce("hot", 0, "early")
+	old.Produce("hot", 0, "early")
 	first := old.completePoint()
 	old.dropBelow("cold", 0, 50)
 	old.fill("cold", 0, 50, 80)
-	old.produce("hot", 0, "late")
+	old.Produce("hot", 0, "late")
 	old.completePoint()
 	pieces := old.piecesOf(old.idOf("cold"), 0)
 
@@ -324,15 +326,15 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 		karsttest.Setting("karst.backup.retention.ms", "2000"))...)
 	release := s.holdReads(old.idOf("hot"), 0, 0)
 	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Point: first.Name})
-	s.must(err)
+	s.Must(err)
 	s.awaitOwner()
-	old.produce("hot", 0, "fenced")
+	old.Produce("hot", 0, "fenced")
 	old.wantNoBackup()
 	release()
 	s.restoreEnds(plan.ID, private.RestoreDone)
-	s.produce("cold", 0, "new")
+	s.Produce("cold", 0, "new")
 	s.completePoint()
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		if last := pieces[len(pieces)-1]; slices.Contains(s.list(archive.TopicsPrefix), last) {
 			return fmt.Errorf("%s came after the restored point, and stays: %+v", last, s.describe("")[0].Backups)
 		}
@@ -347,14 +349,14 @@ func TestRestoreOfAClusterToAnExactTime(t *testing.T) {
 	old := startSiteOn(t, directory(t), 1, restorable()...)
 	write := func(topic, value string, at int64) {
 		r := &kgo.Record{Topic: topic, Value: []byte(value), Timestamp: time.UnixMilli(at)}
-		old.must(old.client.ProduceSync(old.ctx(), r).FirstErr())
+		old.Must(old.Client.ProduceSync(old.Ctx(), r).FirstErr())
 	}
-	old.createTopic("cold", 1, tiered, keepsNone)
-	old.createTopic("gone", 1)
-	old.produce("cold", 0, "a")
-	old.produce("gone", 0, "a")
+	old.CreateTopic("cold", 1, tiered, keepsNone)
+	old.CreateTopic("gone", 1)
+	old.Produce("cold", 0, "a")
+	old.Produce("gone", 0, "a")
 	at := old.completePoint().TimeMs
-	old.createTopic("young", 1)
+	old.CreateTopic("young", 1)
 	for _, topic := range []string{"cold", "young"} {
 		write(topic, "b", at)
 		write(topic, "c", at+1)

@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // restorable are the options of a site that backs everything up, and whose groups are quick.
@@ -35,9 +36,9 @@ func restorable(more ...karsttest.Option) []karsttest.Option {
 
 // completePoint makes a backup.
 func (s *site) completePoint() private.Point {
-	s.t.Helper()
+	s.T.Helper()
 	var p private.Point
-	s.eventually(func() error { // a partial one comes of an election, which the tests provoke
+	s.Eventually(func() error { // a partial one comes of an election, which the tests provoke
 		ticket := rand.Text()
 		for {
 			a, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket})
@@ -57,11 +58,11 @@ func (s *site) completePoint() private.Point {
 // askController sends a request to each running broker until one is the controller, at the level.
 func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q,
 ) (a A, err error) {
-	s.t.Helper()
-	s.eventually(func() error {
-		for _, i := range s.running() {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			a, err = m.Call(ctx, s.client.SeedBrokers()[i], q)
+	s.T.Helper()
+	s.Eventually(func() error {
+		for _, i := range s.Running() {
+			ctx, cancel := context.WithTimeout(context.Background(), inproc.Timeout)
+			a, err = m.Call(ctx, s.Client.SeedBrokers()[i], q)
 			cancel()
 			if err != nil {
 				continue
@@ -79,15 +80,15 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 }
 
 func (s *site) startRestore(q private.RestoreRequest) (private.RestorePlan, error) {
-	s.t.Helper()
+	s.T.Helper()
 	q.ID = rand.Text()
 	return askController(s, private.StartRestore, q)
 }
 
 // awaitRestore returns the controller's first status for which ok holds.
 func (s *site) awaitRestore(what string, ok func(private.Restore) bool) (r private.Restore) {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		for _, a := range s.describe("") {
 			if a.Restore != nil {
 				if r = *a.Restore; ok(r) {
@@ -102,57 +103,57 @@ func (s *site) awaitRestore(what string, ok func(private.Restore) bool) (r priva
 
 // restoreEnds waits until the restore with this id has stopped, which must be in the given state.
 func (s *site) restoreEnds(id, state string) private.Restore {
-	s.t.Helper()
+	s.T.Helper()
 	r := s.awaitRestore("the end", func(r private.Restore) bool { return r.ID == id && r.State != private.RestoreRunning })
 	if r.State != state {
-		s.t.Fatalf("the restore has ended as %+v, want %s", r, state)
+		s.T.Fatalf("the restore has ended as %+v, want %s", r, state)
 	}
-	s.awaitImage()
-	s.client.ForceMetadataRefresh()
+	s.AwaitImage()
+	s.Client.ForceMetadataRefresh()
 	return r
 }
 
 // restore returns the plan of a restore that is done, with the notes of its end.
 func (s *site) restore(q private.RestoreRequest) private.RestorePlan {
-	s.t.Helper()
+	s.T.Helper()
 	plan, err := s.startRestore(q)
-	s.must(err)
+	s.Must(err)
 	plan.Notes = append(plan.Notes, s.restoreEnds(plan.ID, private.RestoreDone).Notes...)
 	return plan
 }
 
 func (s *site) refusesRestore(q private.RestoreRequest, words string) {
-	s.t.Helper()
+	s.T.Helper()
 	if _, err := s.startRestore(q); err == nil || !strings.Contains(err.Error(), words) {
-		s.t.Errorf("%+v: %v, want a refusal with %q", q, err, words)
+		s.T.Errorf("%+v: %v, want a refusal with %q", q, err, words)
 	}
 }
 
 func (s *site) wantNote(notes []private.Note, words string) {
-	s.t.Helper()
+	s.T.Helper()
 	if !slices.ContainsFunc(notes, func(n private.Note) bool { return strings.Contains(n.Text, words) }) {
-		s.t.Errorf("no note has %q: %v", words, notes)
+		s.T.Errorf("no note has %q: %v", words, notes)
 	}
 }
 
 // editPoint applies commands to the image in a point. That makes states which last only a moment.
 func (s *site) editPoint(name string, commands func(*metadata.Image) []metadata.Command) {
-	s.t.Helper()
+	s.T.Helper()
 	parsed, _ := archive.ParseName(name)
-	p, err := points.Read(s.ctx(), s.store, parsed)
-	s.must(err)
+	p, err := points.Read(s.Ctx(), s.store, parsed)
+	s.Must(err)
 	for _, c := range commands(p.Image) {
 		p.Image, _, err = p.Image.Apply(p.Image.Index(), c)
-		s.must(err)
+		s.Must(err)
 	}
 	object, err := p.Encode()
-	s.must(err)
-	s.must(s.store.Put(s.ctx(), archive.PointKey(parsed), objects.Bytes(object)))
+	s.Must(err)
+	s.Must(s.store.Put(s.Ctx(), archive.PointKey(parsed), objects.Bytes(object)))
 }
 
 // decideCommit makes a point look as if its cut had come between a commit and the markers.
 func (s *site) decideCommit(point, transactionalID string) {
-	s.t.Helper()
+	s.T.Helper()
 	s.editPoint(point, func(im *metadata.Image) []metadata.Command {
 		t, _ := im.Txn(transactionalID)
 		return []metadata.Command{metadata.PrepareTxn{
@@ -164,20 +165,20 @@ func (s *site) decideCommit(point, transactionalID string) {
 // leaveOpen writes a value to partition 0, and an offset for the group, in a transaction that stays
 // open. Both the group and the transactional id have the value as their name.
 func (s *site) leaveOpen(topic, value string, offset int64) {
-	s.t.Helper()
-	c := s.newClient(kgo.TransactionalID(value), kgo.TransactionTimeout(10*time.Minute))
-	s.must(c.BeginTransaction())
-	s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
-	id, epoch, err := c.ProducerID(s.ctx())
-	s.must(err)
+	s.T.Helper()
+	c := s.NewClient(kgo.TransactionalID(value), kgo.TransactionTimeout(10*time.Minute))
+	s.Must(c.BeginTransaction())
+	s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+	id, epoch, err := c.ProducerID(s.Ctx())
+	s.Must(err)
 	q := kmsg.NewPtrTxnOffsetCommitRequest()
 	q.TransactionalID, q.Group, q.ProducerID, q.ProducerEpoch = value, value, id, epoch
 	q.Topics = []kmsg.TxnOffsetCommitRequestTopic{{
 		Topic: topic, TopicID: s.idOf(topic),
 		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}},
 	}}
-	s.eventually(func() error {
-		a, err := q.RequestWith(s.ctx(), c)
+	s.Eventually(func() error {
+		a, err := q.RequestWith(s.Ctx(), c)
 		if err != nil {
 			return err
 		}
@@ -186,11 +187,11 @@ func (s *site) leaveOpen(topic, value string, offset int64) {
 }
 
 func (s *site) detailOf(topic string) kadm.TopicDetail {
-	s.t.Helper()
+	s.T.Helper()
 	q := kmsg.NewPtrMetadataRequest()
 	q.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
-	a, err := q.RequestWith(s.ctx(), s.client)
-	s.must(err)
+	a, err := q.RequestWith(s.Ctx(), s.Client)
+	s.Must(err)
 	t := a.Topics[0]
 	d := kadm.TopicDetail{ID: t.TopicID, Err: kerr.ErrorForCode(t.ErrorCode), Partitions: kadm.PartitionDetails{}}
 	for _, p := range t.Partitions {
@@ -200,8 +201,8 @@ func (s *site) detailOf(topic string) kadm.TopicDetail {
 }
 
 func (s *site) idOf(topic string) (id uuid.UUID) {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		d := s.detailOf(topic)
 		id = uuid.UUID(d.ID)
 		return d.Err
@@ -211,7 +212,7 @@ func (s *site) idOf(topic string) (id uuid.UUID) {
 
 // piecesOf names the pieces of a partition.
 func (s *site) piecesOf(topic uuid.UUID, partition int32) []string {
-	s.t.Helper()
+	s.T.Helper()
 	names := s.list(archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition}))
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }
@@ -238,68 +239,68 @@ func (s *site) holdReads(topic uuid.UUID, partition int32, few int) (release fun
 		return f
 	})
 	release = sync.OnceFunc(func() { close(hold) })
-	s.t.Cleanup(release)
+	s.T.Cleanup(release)
 	return release
 }
 
 func (s *site) settingOf(topic, name string) string {
-	s.t.Helper()
-	described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
-	s.must(errors.Join(err, described[0].Err))
+	s.T.Helper()
+	described, err := s.Admin.DescribeTopicConfigs(s.Ctx(), topic)
+	s.Must(errors.Join(err, described[0].Err))
 	all := described[0].Configs
 	return all[slices.IndexFunc(all, func(c kadm.Config) bool { return c.Key == name })].MaybeValue()
 }
 
 // commitOffset commits in partition 0.
 func (s *site) commitOffset(group, topic string, offset int64) {
-	s.t.Helper()
+	s.T.Helper()
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: topic, At: offset, LeaderEpoch: -1, Metadata: "by " + group})
-	s.eventually(func() error { return s.admin.CommitAllOffsets(s.ctx(), group, offsets) })
+	s.Eventually(func() error { return s.Admin.CommitAllOffsets(s.Ctx(), group, offsets) })
 }
 
 // wantOffset checks the stable offset of a group in partition 0; -1 is none.
 func (s *site) wantOffset(group, topic string, want int64) {
-	s.t.Helper()
+	s.T.Helper()
 	var fetched kadm.OffsetResponses
-	s.eventually(func() (err error) {
-		if fetched, err = s.admin.FetchOffsets(kadm.RequireStable(s.ctx()), group); errors.Is(err, kerr.GroupIDNotFound) {
+	s.Eventually(func() (err error) {
+		if fetched, err = s.Admin.FetchOffsets(kadm.RequireStable(s.Ctx()), group); errors.Is(err, kerr.GroupIDNotFound) {
 			return nil
 		}
 		return errors.Join(err, fetched.Error())
 	})
 	if o, ok := fetched.Lookup(topic, 0); ok && o.At != want || !ok && want >= 0 {
-		s.t.Errorf("group %s is at %d of %s (found: %v), want %d", group, o.At, topic, ok, want)
+		s.T.Errorf("group %s is at %d of %s (found: %v), want %d", group, o.At, topic, ok, want)
 	}
 }
 
 // wantValues checks the committed values of partition 0, after writing one more. So the topic takes
 // records, no transaction is open in it, and it has no others.
 func (s *site) wantValues(topic string, want ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	last := "last-" + rand.Text()
-	c := s.newClient()
+	c := s.NewClient()
 	defer c.Close()
-	s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Key: []byte(last), Value: []byte(last)}).FirstErr())
+	s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Key: []byte(last), Value: []byte(last)}).FirstErr())
 	from := map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}
-	reader := s.newClient(kgo.ConsumePartitions(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	reader := s.NewClient(kgo.ConsumePartitions(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	defer reader.Close()
 	var got []string
-	for ctx := s.ctx(); !slices.Contains(got, last); {
+	for ctx := s.Ctx(); !slices.Contains(got, last); {
 		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
 		if ctx.Err() != nil {
-			s.t.Fatalf("%s is stuck after %q", topic, got)
+			s.T.Fatalf("%s is stuck after %q", topic, got)
 		}
 	}
 	if got = got[:len(got)-1]; !slices.Equal(got, want) {
-		s.t.Errorf("%s has %q, want %q", topic, got, want)
+		s.T.Errorf("%s has %q, want %q", topic, got, want)
 	}
 }
 
 // takeShared reads and accepts n records as the only member of a share group, which starts at the
 // beginning of a topic that is new to it.
 func (s *site) takeShared(group, topic string, n int) (values []string) {
-	s.t.Helper()
+	s.T.Helper()
 	q := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	q.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
@@ -307,29 +308,29 @@ func (s *site) takeShared(group, topic string, n int) (values []string) {
 			{Name: "share.auto.offset.reset", Value: new("earliest")},
 		},
 	}}
-	a, err := q.RequestWith(s.ctx(), s.client)
-	s.must(err)
-	s.must(kerr.ErrorForCode(a.Resources[0].ErrorCode))
-	c := s.newClient(kgo.ShareGroup(group), kgo.ConsumeTopics(topic))
+	a, err := q.RequestWith(s.Ctx(), s.Client)
+	s.Must(err)
+	s.Must(kerr.ErrorForCode(a.Resources[0].ErrorCode))
+	c := s.NewClient(kgo.ShareGroup(group), kgo.ConsumeTopics(topic))
 	defer c.Close()
-	for ctx := s.ctx(); len(values) < n; {
+	for ctx := s.Ctx(); len(values) < n; {
 		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			values = append(values, string(r.Value))
 			r.Ack(kgo.AckAccept)
 		})
-		s.must(ctx.Err())
+		s.Must(ctx.Err())
 	}
-	s.must(c.FlushAcks(s.ctx()))
+	s.Must(c.FlushAcks(s.Ctx()))
 	return values
 }
 
 // awaitRetention returns once retention has run on the one broker of a site.
 func (s *site) awaitRetention() {
-	s.t.Helper()
+	s.T.Helper()
 	topic := "probe-" + rand.Text()
-	s.createTopic(topic, 1, "retention.ms=1", "karst.backup=false")
+	s.CreateTopic(topic, 1, "retention.ms=1", "karst.backup=false")
 	for end := range int64(2) { // the second round began after the call
-		s.produce(topic, 0, "old")
+		s.Produce(topic, 0, "old")
 		s.awaitOffset(topic, 0, logStart, end+1)
 	}
 }

@@ -22,27 +22,28 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 func (s *site) dropTopic(topic string) {
-	s.t.Helper()
-	_, err := s.admin.DeleteTopic(s.ctx(), topic)
-	s.must(err)
-	s.awaitImage()
+	s.T.Helper()
+	_, err := s.Admin.DeleteTopic(s.Ctx(), topic)
+	s.Must(err)
+	s.AwaitImage()
 }
 
 func (s *site) dropBelow(topic string, partition int32, offset int64) {
-	s.t.Helper()
+	s.T.Helper()
 	var below kadm.Offsets
 	below.AddOffset(topic, partition, offset, -1)
-	deleted, err := s.admin.DeleteRecords(s.ctx(), below)
-	s.must(errors.Join(err, deleted.Error()))
+	deleted, err := s.Admin.DeleteRecords(s.Ctx(), below)
+	s.Must(errors.Join(err, deleted.Error()))
 }
 
 func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3, restorable()...)
-	s.createTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
+	s.CreateTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
 	s.fill("orders", 0, 0, 60)
 	s.fill("orders", 1, 0, 10)
 	s.dropBelow("orders", 0, 27) // inside a batch and a piece
@@ -56,13 +57,13 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.completePoint()
 
 	plan, err := s.startRestore(private.RestoreRequest{Topic: "orders", DryRun: true})
-	s.must(err)
+	s.Must(err)
 	if plan.Point.Name != point.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
 		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", point.Name, plan)
 	}
 	s.restore(private.RestoreRequest{Topic: "orders"})
 	s.refusesRestore(private.RestoreRequest{Topic: "orders"}, "from the last restore")
-	s.connect() // the old client keeps the old id
+	s.Connect() // the old client keeps the old id
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
 		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
 	}
@@ -92,7 +93,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 // restoreAcrossAnElection stops the controller when each partition has copied one piece. With as
 // many partitions as brokers, it leads one.
 func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
-	s.t.Helper()
+	s.T.Helper()
 	hold := make(chan struct{})
 	var first sync.Map // piece by partition
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
@@ -104,9 +105,9 @@ func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
 		return f
 	})
 	plan, err := s.startRestore(q)
-	s.must(err)
-	for p := range int32(len(s.brokers)) {
-		s.eventually(func() error {
+	s.Must(err)
+	for p := range int32(len(s.Brokers)) {
+		s.Eventually(func() error {
 			if s.offset(q.As, p, logEnd) == 0 {
 				return errors.New("nothing is copied")
 			}
@@ -144,7 +145,7 @@ func TestRestoreOfATopic(t *testing.T) {
 
 func restoreRefuses(s *site) {
 	s.refusesRestore(private.RestoreRequest{Topic: "t"}, "has no backup")
-	s.createTopic("plain", 1, "karst.backup=false")
+	s.CreateTopic("plain", 1, "karst.backup=false")
 	s.completePoint()
 	for words, q := range map[string]private.RestoreRequest{
 		"no backup has the topic plain": {Topic: "plain", As: "x"},
@@ -158,17 +159,17 @@ func restoreRefuses(s *site) {
 	} {
 		s.refusesRestore(q, words)
 	}
-	nowhere := filepath.Join(s.t.TempDir(), "typo")
+	nowhere := filepath.Join(s.T.TempDir(), "typo")
 	_, err := s.startRestore(private.RestoreRequest{Topic: "plain", As: "x", From: "file://" + nowhere})
 	if _, made := os.Stat(nowhere); err == nil || made == nil {
-		s.t.Errorf("--from with a directory that does not exist: %v; made it: %v", err, made == nil)
+		s.T.Errorf("--from with a directory that does not exist: %v; made it: %v", err, made == nil)
 	}
 }
 
 func restoreAtATime(s *site) {
-	s.createTopic("timed", 1)
+	s.CreateTopic("timed", 1)
 	write := func(value string, at time.Time) {
-		s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: "timed", Value: []byte(value), Timestamp: at}).FirstErr())
+		s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: "timed", Value: []byte(value), Timestamp: at}).FirstErr())
 	}
 	write("a", time.Now().Add(30*time.Minute)) // from a producer with a wrong clock
 	write("b", time.Now())
@@ -188,31 +189,31 @@ func restoreAtATime(s *site) {
 
 // A client has created the deleted topic anew, and the backups went on.
 func restoreNamesTheOlderTopic(s *site) {
-	s.createTopic("twice", 1)
-	s.produce("twice", 0, "old")
+	s.CreateTopic("twice", 1)
+	s.Produce("twice", 0, "old")
 	at := s.completePoint().TimeMs
 	s.dropTopic("twice")
-	s.createTopic("twice", 1)
+	s.CreateTopic("twice", 1)
 	s.completePoint()
 	s.completePoint()
 
 	q := private.RestoreRequest{Topic: "twice", As: "twice-2", DryRun: true}
 	plan, err := s.startRestore(q)
-	s.must(err)
+	s.Must(err)
 	s.wantNote(plan.Notes, "deleted and created again")
 	q.AtMs, q.DryRun = at, false
 	if notes := fmt.Sprint(s.restore(q).Notes); strings.Contains(notes, "created again") {
-		s.t.Errorf("the notes of the old topic are %s", notes)
+		s.T.Errorf("the notes of the old topic are %s", notes)
 	}
 	s.wantValues("twice-2", "old")
 }
 
 func restoreEndsTransactions(s *site) {
-	s.createTopic("txn", 1)
-	s.produce("txn", 0, "before")
+	s.CreateTopic("txn", 1)
+	s.Produce("txn", 0, "before")
 	s.leaveOpen("txn", "undecided", 1)
 	s.leaveOpen("txn", "decided", 1)
-	s.produce("txn", 0, "after")
+	s.Produce("txn", 0, "after")
 	s.decideCommit(s.completePoint().Name, "decided")
 
 	s.restore(private.RestoreRequest{Topic: "txn", As: "txn-2"})
@@ -223,16 +224,16 @@ func restoreEndsTransactions(s *site) {
 
 // A producer's first batch in the restored topic has the id and the sequence of one in the backup.
 func restoreForgetsProducers(s *site) {
-	s.createTopic("ids", 1)
+	s.CreateTopic("ids", 1)
 	s.completePoint()
 	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-0"}) // it moves the counter, if no other has
-	recent := s.newClient()
+	recent := s.NewClient()
 	write := func(topic, value string) {
-		for _, c := range []*kgo.Client{s.client, recent} {
-			s.must(c.ProduceSync(s.ctx(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+		for _, c := range []*kgo.Client{s.Client, recent} {
+			s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
 		}
 	}
-	s.must(recent.ProduceSync(s.ctx(), &kgo.Record{Topic: "ids-0", Value: []byte("old")}).FirstErr())
+	s.Must(recent.ProduceSync(s.Ctx(), &kgo.Record{Topic: "ids-0", Value: []byte("old")}).FirstErr())
 	write("ids", "old")
 	s.completePoint()
 	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-1"})
@@ -244,12 +245,12 @@ func restoreForgetsProducers(s *site) {
 }
 
 func restoreLeavesMembersAlone(s *site) {
-	s.createTopic("read", 1)
-	s.produce("read", 0, "a", "b")
+	s.CreateTopic("read", 1)
+	s.Produce("read", 0, "a", "b")
 	s.commitOffset("busy", "read", 1)
 	s.completePoint()
-	member := s.newClient(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
-	s.must(member.PollRecords(s.ctx(), 1).Err0())
+	member := s.NewClient(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
+	s.Must(member.PollRecords(s.Ctx(), 1).Err0())
 
 	s.wantNote(s.restore(private.RestoreRequest{Topic: "read", As: "read-2"}).Notes, `"busy" has members`)
 	s.wantOffset("busy", "read-2", -1)
@@ -257,45 +258,45 @@ func restoreLeavesMembersAlone(s *site) {
 }
 
 func restoreSharedOffsets(s *site) {
-	s.createTopic("jobs", 1)
-	s.produce("jobs", 0, "done")
+	s.CreateTopic("jobs", 1)
+	s.Produce("jobs", 0, "done")
 	s.takeShared("workers", "jobs", 1)
-	s.produce("jobs", 0, "waiting")
+	s.Produce("jobs", 0, "waiting")
 	s.completePoint()
 
 	s.restore(private.RestoreRequest{Topic: "jobs", As: "jobs-2"})
 	if got := s.takeShared("workers", "jobs-2", 1); !slices.Equal(got, []string{"waiting"}) {
-		s.t.Errorf("the share group goes on with %q", got)
+		s.T.Errorf("the share group goes on with %q", got)
 	}
 }
 
 func restoreCompacted(s *site) {
-	s.createTopic("table", 1, "cleanup.policy=compact", "segment.ms=20", "min.cleanable.dirty.ratio=0.01",
+	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=20", "min.cleanable.dirty.ratio=0.01",
 		"delete.retention.ms=1")
 	put := func(key string, value []byte) {
-		s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: "table", Key: []byte(key), Value: value}).FirstErr())
+		s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: "table", Key: []byte(key), Value: value}).FirstErr())
 	}
 	put("deleted", []byte("x"))
 	put("kept", []byte("1"))
 	s.awaitArchived("table", 0, 2)
 	put("deleted", nil)
 	n := 0
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		n++
 		put("counter", []byte(strconv.Itoa(n)))
-		if first := s.records("table", 0, 2); string(first[0].Key) != "kept" || string(first[1].Key) != "counter" {
+		if first := s.Records("table", 0, 2); string(first[0].Key) != "kept" || string(first[1].Key) != "counter" {
 			return errors.New("the tombstone is not compacted away")
 		}
 		return nil
 	})
 	put("end", []byte("."))
-	s.alter("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
+	s.Alter("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
 	s.completePoint()
 
 	s.restore(private.RestoreRequest{Topic: "table", As: "table-2"})
 	from := map[string]map[int32]kgo.Offset{"table-2": {0: kgo.NewOffset().AtStart()}}
-	table, reader := map[string]string{}, s.newClient(kgo.ConsumePartitions(from))
-	for ctx := s.ctx(); table["end"] == ""; s.must(ctx.Err()) {
+	table, reader := map[string]string{}, s.NewClient(kgo.ConsumePartitions(from))
+	for ctx := s.Ctx(); table["end"] == ""; s.Must(ctx.Err()) {
 		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			table[string(r.Key)] = string(r.Value)
 			if r.Value == nil {
@@ -304,13 +305,13 @@ func restoreCompacted(s *site) {
 		})
 	}
 	if got, want := fmt.Sprint(table), fmt.Sprintf("map[counter:%d end:. kept:1]", n); got != want {
-		s.t.Errorf("the restored table is %s, want %s", got, want)
+		s.T.Errorf("the restored table is %s, want %s", got, want)
 	}
 }
 
 func restoreTiered(s *site) {
-	s.createTopic("cold", 1, tiered, keepsNone)
-	s.createTopic("only-cold", 1, tiered, keepsNone, "karst.backup=false")
+	s.CreateTopic("cold", 1, tiered, keepsNone)
+	s.CreateTopic("only-cold", 1, tiered, keepsNone, "karst.backup=false")
 	for _, topic := range []string{"cold", "only-cold"} {
 		s.fill(topic, 0, 0, 50)
 		s.awaitTiered(topic, 0, 50)
@@ -322,39 +323,39 @@ func restoreTiered(s *site) {
 	s.checkFilled("only-cold-2", 0, 0, 50)
 	s.restore(private.RestoreRequest{Topic: "cold", As: "cold-2"})
 	s.dropTopic("cold")
-	s.produce("cold-2", 0, "new")
+	s.Produce("cold-2", 0, "new")
 	s.awaitTiered("cold-2", 0, s.offset("cold-2", 0, logEnd))
 	s.checkFilled("cold-2", 0, 0, 50)
 }
 
 func restoreHoldsRetention(s *site) {
-	s.createTopic("short", 2)
+	s.CreateTopic("short", 2)
 	s.fill("short", 0, 0, 30)
 	s.fill("short", 1, 0, 30)
 	s.editPoint(s.completePoint().Name, func(*metadata.Image) []metadata.Command {
 		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "short"}
-		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: settings("retention.ms=1")}}
+		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: inproc.Settings("retention.ms=1")}}
 	})
 	release := s.holdReads(s.idOf("short"), 1, 0)
 	q := private.RestoreRequest{Topic: "short", As: "short-2"}
 	plan, err := s.startRestore(q)
-	s.must(err)
+	s.Must(err)
 	r := s.awaitRestore("one partition", func(r private.Restore) bool {
 		return r.ID == plan.ID && r.Copying == 1 && r.LeftBytes > 0
 	})
 	if r.LeftBytes >= r.Bytes || r.Bytes != plan.Topics[0].CopyBytes {
-		s.t.Errorf("with one of two partitions copied, the status is %+v", r)
+		s.T.Errorf("with one of two partitions copied, the status is %+v", r)
 	}
-	s.alter("short-2", "retention.ms=1") // without the point's age
+	s.Alter("short-2", "retention.ms=1") // without the point's age
 	s.awaitRetention()
 	s.checkFilled("short-2", 0, 0, 30)
-	err = s.newClient().ProduceSync(s.ctx(), &kgo.Record{Topic: "short-2"}).FirstErr()
+	err = s.NewClient().ProduceSync(s.Ctx(), &kgo.Record{Topic: "short-2"}).FirstErr()
 	if !errors.Is(err, kerr.PolicyViolation) {
-		s.t.Errorf("a write during the restore: %v", err)
+		s.T.Errorf("a write during the restore: %v", err)
 	}
 	s.refusesRestore(private.RestoreRequest{Topic: "short", As: "other"}, "is under way")
 	if again, err := s.startRestore(q); err != nil || again.ID != plan.ID || !again.Resumed {
-		s.t.Errorf("the same request again: %+v, %v", again, err)
+		s.T.Errorf("the same request again: %+v, %v", again, err)
 	}
 	release()
 	s.restoreEnds(plan.ID, private.RestoreDone)
@@ -362,40 +363,40 @@ func restoreHoldsRetention(s *site) {
 }
 
 func restoreFailsByName(s *site) {
-	s.createTopic("frail", 1)
+	s.CreateTopic("frail", 1)
 	s.fill("frail", 0, 0, 10)
 	s.commitOffset("frail", "frail", 1)
 	s.completePoint()
 	piece := s.piecesOf(s.idOf("frail"), 0)[0]
-	whole, err := s.store.Get(s.ctx(), piece)
-	s.must(err)
+	whole, err := s.store.Get(s.Ctx(), piece)
+	s.Must(err)
 	flipped := slices.Clone(whole)
 	flipped[100] ^= 1
 	q := private.RestoreRequest{Topic: "frail", As: "frail-2"}
 	fails := func() string {
 		plan, err := s.startRestore(q)
-		s.must(err)
+		s.Must(err)
 		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, piece)
 		return plan.ID
 	}
 
-	s.must(s.store.Put(s.ctx(), piece, objects.Bytes(flipped)))
+	s.Must(s.store.Put(s.Ctx(), piece, objects.Bytes(flipped)))
 	cancelled, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: fails()})
-	s.must(err)
+	s.Must(err)
 	if !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
-		s.t.Errorf("the cancelled restore has deleted %v", cancelled.Topics)
+		s.T.Errorf("the cancelled restore has deleted %v", cancelled.Topics)
 	}
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		if s.detailOf("frail-2").Err == nil {
 			return errors.New("the cancelled restore has left its topic")
 		}
 		return nil
 	})
-	s.must(s.store.Delete(s.ctx(), piece))
+	s.Must(s.store.Delete(s.Ctx(), piece))
 	id := fails()
 
 	// An outage is no failure, and the mended restore goes on.
-	s.must(s.store.Put(s.ctx(), piece, objects.Bytes(whole)))
+	s.Must(s.store.Put(s.Ctx(), piece, objects.Bytes(whole)))
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
 		if strings.HasSuffix(r.Name, piece) {
 			f.Err = objectstest.ErrAway
@@ -403,7 +404,7 @@ func restoreFailsByName(s *site) {
 		return f
 	})
 	_, err = s.startRestore(q)
-	s.must(err)
+	s.Must(err)
 	s.awaitRestore("the outage", func(r private.Restore) bool {
 		return r.State == private.RestoreRunning && len(r.Errors) > 0
 	})
@@ -413,7 +414,7 @@ func restoreFailsByName(s *site) {
 
 	// Lost offsets of groups must not lock the records away.
 	groups := s.idOf(metadata.OffsetsTopic)
-	s.must(s.store.Delete(s.ctx(), slices.Concat(s.piecesOf(groups, 0), s.piecesOf(groups, 1))...))
+	s.Must(s.store.Delete(s.Ctx(), slices.Concat(s.piecesOf(groups, 0), s.piecesOf(groups, 1))...))
 	q.As, piece = "frail-3", "--partial goes on"
 	fails()
 	q.Partial = true

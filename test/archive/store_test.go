@@ -17,13 +17,14 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // storeCheck returns the steps of the first broker's check that did not succeed.
 func (s *site) storeCheck() string {
-	s.t.Helper()
-	a, err := private.CheckStore.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
-	s.must(err)
+	s.T.Helper()
+	a, err := private.CheckStore.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+	s.Must(err)
 	var failed []string
 	for _, step := range a.Steps {
 		switch {
@@ -36,7 +37,7 @@ func (s *site) storeCheck() string {
 		}
 	}
 	if len(a.Steps) != 6 {
-		s.t.Fatalf("%+v", a)
+		s.T.Fatalf("%+v", a)
 	}
 	return strings.Join(failed, "; ")
 }
@@ -44,12 +45,12 @@ func (s *site) storeCheck() string {
 func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
-	s.createTopic("clicks", 1, tiered)
-	s.produce("clicks", 0, "a")
+	s.CreateTopic("clicks", 1, tiered)
+	s.Produce("clicks", 0, "a")
 	s.awaitArchived("clicks", 0, 1)
 	says := func(want string) {
 		t.Helper()
-		s.eventually(func() error { // on a busy machine, any request may take a second
+		s.Eventually(func() error { // on a busy machine, any request may take a second
 			if got := s.storeCheck(); !strings.HasPrefix(got, want) || want == "" && got != "" {
 				return fmt.Errorf("the check says %q, want %q", got, want)
 			}
@@ -73,15 +74,15 @@ func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 	if left := s.list(objects.CheckDir); len(left) > 0 {
 		t.Errorf("the checks have left %v", left)
 	}
-	s.must(s.store.Delete(s.ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
+	s.Must(s.store.Delete(s.Ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
 	says("owner: the store has no owner object")
 }
 
 func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 	t.Parallel()
 	with, without := startSiteOn(t, directory(t), 1), startSiteOn(t, nil, 1)
-	with.createTopic("clicks", 1, tiered)
-	without.createTopic("clicks", 1)
+	with.CreateTopic("clicks", 1, tiered)
+	without.CreateTopic("clicks", 1)
 	for _, c := range []struct {
 		s                    *site
 		topic, setting, want string
@@ -98,36 +99,36 @@ func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 		var answers kadm.AlterConfigsResponses
 		var err error
 		if c.topic == "" {
-			answers, err = c.s.admin.AlterBrokerConfigs(c.s.ctx(), change)
+			answers, err = c.s.Admin.AlterBrokerConfigs(c.s.Ctx(), change)
 		} else {
-			answers, err = c.s.admin.AlterTopicConfigs(c.s.ctx(), change, c.topic)
+			answers, err = c.s.Admin.AlterTopicConfigs(c.s.Ctx(), change, c.topic)
 		}
-		c.s.must(err)
+		c.s.Must(err)
 		if !strings.Contains(answers[0].ErrMessage, c.want) {
 			t.Errorf("%s: %+v; want %s", c.setting, answers[0], c.want)
 		}
 	}
-	with.alter("clicks", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+	with.Alter("clicks", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
 }
 
 func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 	t.Parallel()
 	s := startSiteOn(t, directory(t), 1)
-	s.alter("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
-	s.createTopic("delayed", 1, tiered, "segment.ms=1")
+	s.Alter("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
+	s.CreateTopic("delayed", 1, tiered, "segment.ms=1")
 	s.fill("delayed", 0, 0, 50)
 	for topic, own := range map[string]string{"prompt": "remote.copy.lag.bytes=0", "soon": "remote.copy.lag.ms=1"} {
-		s.createTopic(topic, 1, tiered, own, "local.retention.bytes=1GiB")
+		s.CreateTopic(topic, 1, tiered, own, "local.retention.bytes=1GiB")
 		s.fill(topic, 0, 0, 50)
 		s.awaitArchived(topic, 0, 50)
 	}
 	if got := s.offset("delayed", 0, lastArchived); got != -1 {
 		t.Errorf("offset %d is uploaded before its time", got)
 	}
-	s.alter("", "log.remote.copy.lag.bytes=0", "log.local.retention.bytes=0")
+	s.Alter("", "log.remote.copy.lag.bytes=0", "log.local.retention.bytes=0")
 	s.fill("delayed", 0, 50, 51) // in a new segment
 	s.awaitTiered("delayed", 0, 50)
-	s.alter("", "log.local.retention.ms=1", "log.remote.copy.lag.ms=0")
+	s.Alter("", "log.local.retention.ms=1", "log.remote.copy.lag.ms=0")
 	s.awaitTiered("prompt", 0, 50)
 	s.checkFilled("delayed", 0, 0, 50)
 }
@@ -135,17 +136,18 @@ func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	t.Parallel()
 	s := startSiteOn(t, directory(t), 1)
-	s.createTopic("orders", 1, "karst.backup=true")
-	s.produce("orders", 0, "a")
-	s.alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
-	s.eventually(func() error {
-		a, err := private.ListBackups.Call(s.ctx(), s.client.SeedBrokers()[0], private.Empty{})
-		s.must(err)
+	s.CreateTopic("orders", 1, "karst.backup=true")
+	s.Produce("orders", 0, "a")
+	s.Alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
+	s.Eventually(func() error {
+		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+		s.Must(err)
 		if len(a.Points) < 2 {
 			return fmt.Errorf("the backups are %+v", a)
 		}
 		p := a.Points[len(a.Points)-1] // its retention counts from the end of its uploads
-		if lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond; lasts.Round(2*patience) != 3*time.Hour {
+		lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond
+		if lasts.Round(2*inproc.Timeout) != 3*time.Hour {
 			return fmt.Errorf("the last backup is %+v", p)
 		}
 		return nil
@@ -157,7 +159,7 @@ func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 	server, dir := s3test.Start(t), karsttest.OnDisk(t.TempDir())
 	start := func() *site {
 		opts := []karsttest.Option{dir, karsttest.Setting("remote.log.storage.system.enable", "true")}
-		for name, value := range settings(
+		for name, value := range inproc.Settings(
 			"storage.s3.bucket.name="+s3test.Bucket, "key.prefix=karst/", "storage.s3.endpoint.url="+server.Endpoint,
 			"storage.s3.region=us-east-1", "storage.aws.access.key.id=a", "storage.aws.secret.access.key=s",
 		) {
@@ -166,23 +168,23 @@ func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 		return startSiteOn(t, nil, 1, opts...)
 	}
 	s := start()
-	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 50)
 	s.awaitTiered("clicks", 0, 50)
-	s.brokers[0].Stop()
+	s.Brokers[0].Stop()
 	start().checkFilled("clicks", 0, 0, 50)
 }
 
 // takeOverAll takes the store over, and waits until it is done.
 func (s *site) takeOverAll() error {
-	s.t.Helper()
+	s.T.Helper()
 	q := private.RestoreRequest{ID: "layouts", TakeOver: true}
-	a, err := private.StartRestore.Call(s.ctx(), s.client.SeedBrokers()[0], q)
-	s.must(err)
+	a, err := private.StartRestore.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
+	s.Must(err)
 	if a.Code != 0 {
 		return errors.New(a.Reason)
 	}
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		if r := s.describe("")[0].Restore; r == nil || r.State != private.RestoreDone {
 			return fmt.Errorf("the restore is %+v", r)
 		}
@@ -193,10 +195,10 @@ func (s *site) takeOverAll() error {
 
 // verifyAll returns the problems that a deep verification of the newest point finds.
 func (s *site) verifyAll() (problems string) {
-	s.t.Helper()
+	s.T.Helper()
 	for q := (private.VerifyRequest{Deep: true}); ; {
-		a, err := private.VerifyBackup.Call(s.ctx(), s.client.SeedBrokers()[0], q)
-		s.must(err)
+		a, err := private.VerifyBackup.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
+		s.Must(err)
 		if a.Code != 0 {
 			return a.Reason
 		}
@@ -214,18 +216,18 @@ func (s *site) verifyAll() (problems string) {
 func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 	t.Parallel()
 	key, root := strings.Repeat("01", 32), t.TempDir()
-	old := startSiteOn(t, settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
+	old := startSiteOn(t, inproc.Settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
 	old.awaitOwner()
-	old.createTopic("orders", 1)
-	old.createTopic("clicks", 1, tiered, keepsNone)
+	old.CreateTopic("orders", 1)
+	old.CreateTopic("clicks", 1, tiered, keepsNone)
 	old.fill("orders", 0, 0, 50)
 	old.fill("clicks", 0, 0, 50)
 	old.awaitTiered("clicks", 0, 50)
 	old.completePoint()
-	old.brokers[0].Stop()
+	old.Brokers[0].Stop()
 
 	server, files := s3test.StartReal(t), map[string][]byte{".tmp/leftover": []byte("half")}
-	old.must(fs.WalkDir(os.DirFS(root), ".", func(name string, e fs.DirEntry, err error) error {
+	old.Must(fs.WalkDir(os.DirFS(root), ".", func(name string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
 			files[name], err = os.ReadFile(filepath.Join(root, name))
 		}
@@ -250,7 +252,7 @@ func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 		if got := s.verifyAll(); !strings.Contains(got, want.Error()) {
 			t.Errorf("verify: %s; want %v", got, want)
 		}
-		s.brokers[0].Stop()
+		s.Brokers[0].Stop()
 	}
 
 	s := startWithKey(key)
@@ -270,11 +272,11 @@ func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 	if s.verifyAll() != "" {
 		t.Errorf("verify says: %s", s.verifyAll())
 	}
-	s.must(s.takeOverAll())
+	s.Must(s.takeOverAll())
 	for _, topic := range []string{"orders", "clicks"} {
-		s.produce(topic, 0, "new")
+		s.Produce(topic, 0, "new")
 		s.checkFilled(topic, 0, 0, 50)
-		if got := s.read(topic, 0, 51)[50]; !strings.HasSuffix(got, ":new") {
+		if got := s.Read(topic, 0, 51)[50]; !strings.HasSuffix(got, ":new") {
 			t.Errorf("%s goes on with %s", topic, got)
 		}
 	}

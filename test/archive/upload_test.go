@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -24,9 +25,9 @@ func sweepsOften() karsttest.Option { return karsttest.Setting("karst.store.swee
 // awaitNoGarbage waits until topics/ has one catalog of that many bytes and its pieces, and nothing
 // else. With 0 bytes it may also be empty.
 func (s *site) awaitNoGarbage(bytes int64) {
-	s.t.Helper()
-	ctx := s.ctx()
-	s.eventually(func() error {
+	s.T.Helper()
+	ctx := s.Ctx()
+	s.Eventually(func() error {
 		names := s.list(archive.TopicsPrefix)
 		var want []string
 		var sum int64
@@ -50,9 +51,9 @@ func (s *site) awaitNoGarbage(bytes int64) {
 }
 
 func (s *site) leaderOf(topic string) int32 {
-	s.t.Helper()
+	s.T.Helper()
 	leader := int32(-1)
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		for _, a := range s.describe(topic) {
 			if len(a.Topics) > 0 && a.Topics[0].Led > 0 {
 				leader = a.Broker
@@ -67,7 +68,7 @@ func (s *site) leaderOf(topic string) int32 {
 func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3, sweepsOften())
-	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 100)
 	s.awaitTiered("clicks", 0, 100)
 
@@ -81,8 +82,8 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 		return objectstest.Fault{}
 	})
 	s.fill("clicks", 0, 100, 150)
-	s.eventually(func() error { return unless(len(held) == 1, "no catalog is being written") })
-	s.brokers[s.leaderOf("clicks")-1].Stop()
+	s.Eventually(func() error { return testkit.Unless(len(held) == 1, "no catalog is being written") })
+	s.Brokers[s.leaderOf("clicks")-1].Stop()
 	s.fill("clicks", 0, 150, 200)
 	bytes := s.awaitTiered("clicks", 0, 200).ArchivedBytes
 	s.awaitNoGarbage(bytes)
@@ -96,7 +97,9 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	})
 	close(release)
 	late := <-held
-	s.eventually(func() error { return unless(slices.Contains(s.list(archive.TopicsPrefix), late), "it has not landed") })
+	s.Eventually(func() error {
+		return testkit.Unless(slices.Contains(s.list(archive.TopicsPrefix), late), "it has not landed")
+	})
 	s.s3.SetFaults(nil)
 	s.awaitNoGarbage(bytes)
 	s.checkFilled("clicks", 0, 0, 200)
@@ -105,7 +108,7 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
-	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 200 && p.LagBytes > 20_000 })
@@ -127,29 +130,29 @@ func TestCopyRateChangesAtRunTime(t *testing.T) {
 	t.Parallel()
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
 	s := startSite(t, 1, karsttest.Setting(rate, "1")) // one piece passes, and the next takes an hour
-	s.createTopic("clicks", 1, tiered)
+	s.CreateTopic("clicks", 1, tiered)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 300 })
 	if written := s.s3.Bytes(objects.Put); written > 10_000 {
 		t.Errorf("%d bytes were written at one a second", written)
 	}
-	s.alter("", rate+"=100000000")
+	s.Alter("", rate+"=100000000")
 	s.awaitArchived("clicks", 0, 100)
 }
 
 func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, sweepsOften())
-	s.createTopic("clicks", 1, tiered, keepsNone)
+	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
 	s.awaitTiered("clicks", 0, 200)
 
-	deleted, err := s.admin.DeleteRecords(s.ctx(), kadm.Offsets{"clicks": {0: {Topic: "clicks", At: 52}}})
-	s.must(err)
-	s.must(deleted.Error())
+	deleted, err := s.Admin.DeleteRecords(s.Ctx(), kadm.Offsets{"clicks": {0: {Topic: "clicks", At: 52}}})
+	s.Must(err)
+	s.Must(deleted.Error())
 	s.checkFilled("clicks", 0, 52, 200)
 
-	s.alter("clicks", "retention.bytes=10000")
+	s.Alter("clicks", "retention.bytes=10000")
 	kept := s.await("clicks", 0, "retention", func(p private.ArchivedPartition) bool { return p.ArchivedBytes < 16_000 })
 	start := s.offset("clicks", 0, logStart)
 	if kept.ArchivedBytes < 10_000 || start <= 52 {
@@ -158,21 +161,21 @@ func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	s.awaitNoGarbage(kept.ArchivedBytes)
 	s.checkFilled("clicks", 0, start, 200)
 
-	s.alter("clicks", "retention.bytes=-1", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+	s.Alter("clicks", "retention.bytes=-1", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
 	s.awaitOffset("clicks", 0, logStart, 200)
 	s.awaitNoGarbage(0)
 	s.fill("clicks", 0, 200, 250)
-	s.alter("clicks", tiered)
+	s.Alter("clicks", tiered)
 	s.awaitNoGarbage(s.awaitTiered("clicks", 0, 250).ArchivedBytes)
 	s.checkFilled("clicks", 0, 200, 250)
 
-	_, err = s.admin.DeleteTopic(s.ctx(), "clicks")
-	s.must(err)
-	s.client.PurgeTopicsFromClient("clicks")
-	s.createTopic("clicks", 1, tiered, keepsNone)
-	s.produce("clicks", 0, "new")
+	_, err = s.Admin.DeleteTopic(s.Ctx(), "clicks")
+	s.Must(err)
+	s.Client.PurgeTopicsFromClient("clicks")
+	s.CreateTopic("clicks", 1, tiered, keepsNone)
+	s.Produce("clicks", 0, "new")
 	s.awaitNoGarbage(s.awaitTiered("clicks", 0, 1).ArchivedBytes)
-	if got := s.read("clicks", 0, 1); got[0] != "0:new" {
+	if got := s.Read("clicks", 0, 1); got[0] != "0:new" {
 		t.Errorf("the new topic has %v", got)
 	}
 }
@@ -191,10 +194,10 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	shared := karsttest.Setting("karst.store", where["karst.store"])
 	own := karsttest.Setting("karst.store", "file://"+elsewhere)
 	s := startSiteOn(t, where, 2, inTurn(shared, own))
-	s.createTopic("clicks", 2, tiered, keepsNone)
+	s.CreateTopic("clicks", 2, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 50)
 	s.fill("clicks", 1, 0, 50)
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		all := s.describe("clicks")
 		if len(all[0].Topics)+len(all[1].Topics) < 2 {
 			return fmt.Errorf("the status is %+v", all)
@@ -207,15 +210,15 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 		for _, p := range second.Partitions {
 			ok = ok && p.Error == all[1].Halted && p.LocalStart == 0
 		}
-		return unless(ok, "the status is %+v", all)
+		return testkit.Unless(ok, "the status is %+v", all)
 	})
 	if written, err := os.ReadDir(elsewhere); len(written) > 0 || err != nil {
 		t.Errorf("the second broker's directory has %v (%v)", written, err)
 	}
 
 	// It has kept its replica of the partition that the other broker has archived.
-	dirs, err := s.admin.DescribeBrokerLogDirs(s.ctx(), 2, nil)
-	s.must(err)
+	dirs, err := s.Admin.DescribeBrokerLogDirs(s.Ctx(), 2, nil)
+	s.Must(err)
 	for partition := range int32(2) {
 		if p, _ := dirs.LookupPartition("clicks", partition); p.Size < 10_000 {
 			t.Errorf("broker 2 has only %d bytes of partition %d", p.Size, partition)
@@ -226,7 +229,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"))
-	s.createTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
+	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	var want []string
 	for i := range 60 { // only every seventh key stays
 		key := "again"
@@ -236,15 +239,15 @@ func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 			want = append(want, fmt.Sprintf("%d:%s", i, valueAt(int64(i))))
 		}
 		r := &kgo.Record{Topic: "table", Key: []byte(key), Value: []byte(valueAt(int64(i)))}
-		s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+		s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 	}
 	compacted := func() error {
-		got := s.read("table", 0, len(want))
-		return unless(slices.Equal(got, want), "the topic has %v", got)
+		got := s.Read("table", 0, len(want))
+		return testkit.Unless(slices.Equal(got, want), "the topic has %v", got)
 	}
-	s.eventually(compacted)
-	s.alter("table", "cleanup.policy=delete")
-	s.alter("table", tiered, keepsNone)
+	s.Eventually(compacted)
+	s.Alter("table", "cleanup.policy=delete")
+	s.Alter("table", tiered, keepsNone)
 	s.awaitTiered("table", 0, 60)
-	s.must(compacted())
+	s.Must(compacted())
 }

@@ -21,11 +21,11 @@ import (
 // freshMetadata asks a broker about a topic, past the client's cache. Its first partition has a
 // leader.
 func (s *site) freshMetadata(topic string) (t kmsg.MetadataResponseTopic) {
-	s.t.Helper()
-	ctx := s.ctx()
-	s.eventually(func() error {
+	s.T.Helper()
+	ctx := s.Ctx()
+	s.Eventually(func() error {
 		req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
-		resp, err := req.RequestWith(ctx, s.client)
+		resp, err := req.RequestWith(ctx, s.Client)
 		if err != nil {
 			return err
 		}
@@ -39,10 +39,10 @@ func (s *site) freshMetadata(topic string) (t kmsg.MetadataResponseTopic) {
 
 // producerIDFrom takes a new producer id from one broker.
 func (s *site) producerIDFrom(broker int) (id int64) {
-	s.t.Helper()
-	ctx := s.ctx()
-	s.eventually(func() error {
-		resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, s.client.Broker(broker))
+	s.T.Helper()
+	ctx := s.Ctx()
+	s.Eventually(func() error {
+		resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, s.Client.Broker(broker))
 		if err != nil {
 			return err
 		}
@@ -54,18 +54,18 @@ func (s *site) producerIDFrom(broker int) (id int64) {
 
 // produceFirstAs writes the first batch of an idempotent producer, and retries as that would.
 func (s *site) produceFirstAs(id int64, topic, value string) {
-	s.t.Helper()
+	s.T.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: id})
-	s.must(w.Append(batch.Record{Timestamp: time.Now().UnixMilli(), Value: []byte(value)}))
+	s.Must(w.Append(batch.Record{Timestamp: time.Now().UnixMilli(), Value: []byte(value)}))
 	b, err := w.Build()
-	s.must(err)
-	ctx := s.ctx()
-	s.eventually(func() error {
+	s.Must(err)
+	ctx := s.Ctx()
+	s.Eventually(func() error {
 		t := s.freshMetadata(topic)
 		req := kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
 			Topic: topic, TopicID: t.TopicID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b}},
 		}}}
-		resp, err := req.RequestWith(ctx, s.client.Broker(int(t.Partitions[0].Leader)))
+		resp, err := req.RequestWith(ctx, s.Client.Broker(int(t.Partitions[0].Leader)))
 		if err != nil {
 			return err
 		}
@@ -75,13 +75,13 @@ func (s *site) produceFirstAs(id int64, topic, value string) {
 
 // recordsFrom reads n records of a topic's first partition. A refused position fails the test.
 func (s *site) recordsFrom(topic string, from kgo.Offset, n int) (got []*kgo.Record) {
-	s.t.Helper()
-	c := s.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: from}}),
+	s.T.Helper()
+	c := s.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: from}}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 	defer c.Close()
-	for ctx := s.ctx(); len(got) < n; {
+	for ctx := s.Ctx(); len(got) < n; {
 		fetches := c.PollRecords(ctx, n-len(got))
-		s.must(fetches.Err())
+		s.Must(fetches.Err())
 		got = append(got, fetches.Records()...)
 	}
 	return got
@@ -112,7 +112,7 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 	write(ids[0], "old producer")
 	write(ids[1], "old producer")
 	for broker := 1; broker <= 3; broker++ { // each had a block of ids from before the mirror
-		here.eventually(func() error {
+		here.Eventually(func() error {
 			if id := here.producerIDFrom(broker); id < 1<<40 {
 				return fmt.Errorf("broker %d gives out producer id %d", broker, id)
 			}
@@ -121,11 +121,11 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 		write(here.producerIDFrom(broker), "new producer")
 	}
 	here.produceFirstAs(ids[0], "other", "no marker")
-	if got := here.read("other", 0, 2); !slices.Equal(got, []string{"0:copied", "1:no marker"}) {
+	if got := here.Read("other", 0, 2); !slices.Equal(got, []string{"0:copied", "1:no marker"}) {
 		t.Errorf("a log without such ids has %v", got)
 	}
 
-	here.eventually(func() error {
+	here.Eventually(func() error {
 		if isr := here.freshMetadata("orders").Partitions[0].ISR; len(isr) < 3 {
 			return fmt.Errorf("only %v are in sync", isr)
 		}
@@ -134,7 +134,7 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 	here.takeDown(here.freshMetadata("orders").Partitions[0].Leader)
 	write(ids[2], "under a new leader")
 	write(ids[3], "under a new leader")
-	if got := here.read("orders", 0, len(want)); !slices.Equal(got, want) {
+	if got := here.Read("orders", 0, len(want)); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -145,16 +145,16 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	first, middle, last := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1), startSite(t, 1)
-	first.produce("orders", 0, "first")
+	first.Produce("orders", 0, "first")
 	middle.create("first", first)
 	middle.awaitEnd("first", "orders", 0, 1)
 	last.create("middle", middle)
-	first.produce("orders", 0, "through both")
+	first.Produce("orders", 0, "through both")
 	last.awaitEnd("middle", "orders", 0, 2)
 
 	middle.change("first", private.MirrorFailover)
 	middle.awaitState("first", private.Stopped)
-	middle.produce("orders", 0, "middle")
+	middle.Produce("orders", 0, "middle")
 	last.awaitEnd("middle", "orders", 0, 4) // with the marker that makes both copies forget the first ids
 	source, own := middle.freshMetadata("orders").Partitions[0], last.freshMetadata("orders").Partitions[0]
 	if source.LeaderEpoch < 10_000 || own.LeaderEpoch <= source.LeaderEpoch {
@@ -163,7 +163,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 
 	last.change("middle", private.MirrorFailover)
 	last.awaitState("middle", private.Stopped)
-	last.produce("orders", 0, "last")
+	last.Produce("orders", 0, "last")
 	start := kgo.NewOffset().At(0)
 	copied := last.recordsFrom("orders", start, 4)
 	if epoch := copied[3].LeaderEpoch; epoch < source.LeaderEpoch+10_000 {
@@ -184,25 +184,25 @@ func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
-	open := old.newClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
-	old.must(open.BeginTransaction())
-	old.must(open.ProduceSync(old.ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
-	id, epoch, err := open.ProducerID(old.ctx())
-	old.must(err)
-	old.produce("orders", 0, "after")
+	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	old.Must(open.BeginTransaction())
+	old.Must(open.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
+	id, epoch, err := open.ProducerID(old.Ctx())
+	old.Must(err)
+	old.Produce("orders", 0, "after")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
 
-	logs, err := private.DescribeLogs.Call(here.ctx(), here.client, private.Empty{})
+	logs, err := private.DescribeLogs.Call(here.Ctx(), here.Client, private.Empty{})
 	if err != nil || len(logs.Hanging) > 0 {
 		t.Errorf("hanging transactions: %+v, %v", logs.Hanging, err)
 	}
 	var below kadm.Offsets
 	below.AddOffset("orders", 0, 1, -1)
-	deleted, err := here.admin.DeleteRecords(here.ctx(), below)
-	here.must(err)
-	grown, err := here.admin.ValidateCreatePartitions(here.ctx(), 1, "orders")
-	here.must(err)
+	deleted, err := here.Admin.DeleteRecords(here.Ctx(), below)
+	here.Must(err)
+	grown, err := here.Admin.ValidateCreatePartitions(here.Ctx(), 1, "orders")
+	here.Must(err)
 	for _, err := range []error{deleted.Error(), grown.Error()} {
 		if !errors.Is(err, kerr.PolicyViolation) {
 			t.Errorf("DeleteRecords or CreatePartitions: %v", err)
@@ -212,19 +212,19 @@ func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
 		ProducerID: id, ProducerEpoch: epoch, Committed: true,
 		Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "orders", Partitions: []int32{0}}},
 	}}}
-	written, err := marker.RequestWith(here.ctx(), here.client)
-	here.must(err)
+	written, err := marker.RequestWith(here.Ctx(), here.Client)
+	here.Must(err)
 	if code := written.Markers[0].Topics[0].Partitions[0].ErrorCode; code != kerr.PolicyViolation.Code {
 		t.Errorf("an admin's marker: %v", kerr.ErrorForCode(code))
 	}
-	old.produce("orders", 0, "at the offset that the marker did not take")
+	old.Produce("orders", 0, "at the offset that the marker did not take")
 	here.awaitEnd("old", "orders", 0, 3)
 
 	here.change("old", private.MirrorFailover)
 	here.awaitState("old", private.Stopped)
-	here.produce("orders", 0, "local")
+	here.Produce("orders", 0, "local")
 	want := []string{"1:after", "2:at the offset that the marker did not take", "5:local"} // after two markers
-	if got := here.read("orders", 0, 3); !slices.Equal(got, want) {
+	if got := here.Read("orders", 0, 3); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

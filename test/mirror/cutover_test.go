@@ -22,13 +22,13 @@ var timed = flag.Bool("timed", false, "cut over 1,000 partitions, and require th
 // refusalOf returns the error of one write by a new producer.
 func (s *site) refusalOf(topic string) error {
 	r := &kgo.Record{Topic: topic, Value: []byte("more than fits into a frozen topic")}
-	return s.newClient(kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(s.ctx(), r).FirstErr()
+	return s.NewClient(kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(s.Ctx(), r).FirstErr()
 }
 
 func (s *site) wantRecords(topic string, partition int32, want ...string) {
-	s.t.Helper()
-	if got := s.read(topic, partition, len(want)); !slices.Equal(got, want) {
-		s.t.Fatalf("%s-%d has %v, want %v", topic, partition, got, want)
+	s.T.Helper()
+	if got := s.Read(topic, partition, len(want)); !slices.Equal(got, want) {
+		s.T.Fatalf("%s-%d has %v, want %v", topic, partition, got, want)
 	}
 }
 
@@ -43,26 +43,26 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	// No poll comes by itself, so the cut-over must find the new topics and partitions.
 	here := startSite(t, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"),
 		karsttest.Setting("mirror.num.replica.fetchers", "3"))
-	old.produce("orders", 0, "a", "b")
+	old.Produce("orders", 0, "a", "b")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
 	if err := here.refusalOf("orders"); !errors.Is(err, kerr.PolicyViolation) {
 		t.Fatalf("a write to the copy: %v", err)
 	}
 
-	holder := old.newClient(kgo.TransactionalID("holds the cut-over up"), kgo.TransactionTimeout(10*time.Minute))
-	old.must(holder.BeginTransaction())
-	old.must(holder.ProduceSync(old.ctx(), &kgo.Record{Topic: "orders", Value: []byte("c")}).FirstErr())
-	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
+	holder := old.NewClient(kgo.TransactionalID("holds the cut-over up"), kgo.TransactionTimeout(10*time.Minute))
+	old.Must(holder.BeginTransaction())
+	old.Must(holder.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("c")}).FirstErr())
+	here.Must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
 	here.await("old", "the transaction", func(m private.Mirror) bool { return mentions(m.Waiting, "transaction is open") })
-	_, err := old.admin.CreateTopic(old.ctx(), 1, 1, nil, "late")
-	old.must(err)
-	_, err = old.admin.CreatePartitions(old.ctx(), 1, "orders")
-	old.must(err)
-	old.produce("late", 0, "x")
+	_, err := old.Admin.CreateTopic(old.Ctx(), 1, 1, nil, "late")
+	old.Must(err)
+	_, err = old.Admin.CreatePartitions(old.Ctx(), 1, "orders")
+	old.Must(err)
+	old.Produce("late", 0, "x")
 	second := &kgo.Record{Topic: "orders", Partition: 1, Value: []byte("y")}
-	old.must(old.newClient().ProduceSync(old.ctx(), second).FirstErr())
-	old.must(holder.EndTransaction(old.ctx(), kgo.TryCommit))
+	old.Must(old.NewClient().ProduceSync(old.Ctx(), second).FirstErr())
+	old.Must(holder.EndTransaction(old.Ctx(), kgo.TryCommit))
 
 	m := here.awaitState("old", private.Stopped)
 	if orders := topicOf(m, "orders"); !slices.Equal(orders.Ends, []int64{4, 1}) || orders.ThawTo != "5000" {
@@ -86,21 +86,21 @@ func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
 	here.create("old", old)
-	open := old.newClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
-	old.must(open.BeginTransaction())
-	old.must(open.ProduceSync(old.ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
-	old.produce("orders", 0, "after")
+	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	old.Must(open.BeginTransaction())
+	old.Must(open.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
+	old.Produce("orders", 0, "after")
 	here.change("old", private.MirrorCutover)
 	here.await("old", "the transaction", func(m private.Mirror) bool { return mentions(m.Waiting, "transaction is open") })
 
-	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 1}).Err())
+	here.Must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 1}).Err())
 	if m := here.awaitState("old", private.Mirroring); !mentions(m.Waiting, "orders-0: a transaction is open") {
 		t.Fatalf("after the timeout: %+v", m.Waiting)
 	}
-	old.produce("orders", 0, "still copied")
+	old.Produce("orders", 0, "still copied")
 	here.awaitEnd("old", "orders", 0, 3)
 
-	old.brokers[0].Stop()
+	old.Brokers[0].Stop()
 	losses := here.change("old", private.MirrorFailover).Losses
 	if len(losses) != 1 || losses[0].LagRecords != 0 || len(losses[0].Aborted) != 1 || losses[0].Aborted[0].Start != 0 {
 		t.Errorf("the failover reports %+v", losses)
@@ -108,14 +108,14 @@ func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 	here.awaitState("old", private.Stopped)
 	here.wantRecords("orders", 0, "1:after", "2:still copied")
 	here.change("old", private.MirrorDelete)
-	here.must(here.refusalOf("orders"))
+	here.Must(here.refusalOf("orders"))
 }
 
 func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("moves", 1), karsttest.Topic("stays", 1)), startSite(t, 1)
-	old.produce("moves", 0, "a")
+	old.Produce("moves", 0, "a")
 	here.create("old", old)
 	q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Topics: []string{"moves,mvoes"}}
 	if refusal := here.try(q); !strings.Contains(refusal.Reason, `no topic that matches "mvoes"`) {
@@ -123,8 +123,8 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	}
 	here.change("old", private.MirrorCutover, "moves")
 	here.await("old", "the stop", func(m private.Mirror) bool { return topicOf(m, "moves").State == private.Stopped })
-	old.produce("moves", 0, "late", "later")
-	old.produce("stays", 0, "b")
+	old.Produce("moves", 0, "late", "later")
+	old.Produce("stays", 0, "b")
 	here.await("old", "late writes", func(m private.Mirror) bool { return topicOf(m, "moves").LateRecords == 2 })
 	here.awaitEnd("old", "stays", 0, 1)
 	if refusal := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorDelete}); refusal.Err() == nil {
@@ -139,15 +139,15 @@ func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Topic("own", 1, "max.message.bytes=5000"), karsttest.Topic("plain", 1))
 	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
-	old.produce("own", 0, "a")
+	old.Produce("own", 0, "a")
 	old.commitAt("wordy", "own", 1)
 	here.create("old", old)
 	q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}
-	here.must(here.try(q).Err())
+	here.Must(here.try(q).Err())
 	old.awaitSetting("own", "max.message.bytes", "78")
 	old.awaitSetting("plain", "max.message.bytes", "78")
 	q.TimeoutMs = 1
-	here.must(here.try(q).Err())
+	here.Must(here.try(q).Err())
 	here.await("old", "the thaw", func(m private.Mirror) bool {
 		return m.State == private.Mirroring && !topicOf(m, "own").Frozen && !topicOf(m, "plain").Frozen
 	})
@@ -162,17 +162,17 @@ func TestCutoverGoesOnUnderANewController(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 3)), startSite(t, 3)
-	old.produce("orders", 0, "a")
-	reader := old.newClient(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
-	old.must(reader.PollRecords(old.ctx(), 1).Err())
-	old.must(reader.CommitUncommittedOffsets(old.ctx()))
+	old.Produce("orders", 0, "a")
+	reader := old.NewClient(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	old.Must(reader.PollRecords(old.Ctx(), 1).Err())
+	old.Must(reader.CommitUncommittedOffsets(old.Ctx()))
 	here.create("old", old)
 	here.change("old", private.MirrorCutover)
 	here.await("old", "the group", func(m private.Mirror) bool { return mentions(m.Waiting, "billing") })
 
 	var c private.Cluster
-	here.eventually(func() (err error) {
-		if c, err = private.DescribeCluster.Call(here.ctx(), here.client, private.Empty{}); c.Controller < 1 {
+	here.Eventually(func() (err error) {
+		if c, err = private.DescribeCluster.Call(here.Ctx(), here.Client, private.Empty{}); c.Controller < 1 {
 			return fmt.Errorf("no controller: %w", err)
 		}
 		return nil
@@ -180,9 +180,9 @@ func TestCutoverGoesOnUnderANewController(t *testing.T) {
 	here.takeDown(c.Controller)
 	reader.Close()
 	here.awaitState("old", private.Stopped)
-	here.produce("orders", 0, "b")
-	here.eventually(func() error {
-		offsets, err := here.admin.FetchOffsets(here.ctx(), "billing")
+	here.Produce("orders", 0, "b")
+	here.Eventually(func() error {
+		offsets, err := here.Admin.FetchOffsets(here.Ctx(), "billing")
 		if o, _ := offsets.Lookup("orders", 0); o.At != 1 {
 			return fmt.Errorf("the group is at %d: %w", o.At, err)
 		}
@@ -199,16 +199,16 @@ func TestCutoverOfAThousandPartitions(t *testing.T) {
 	for i := range 1000 {
 		topic := fmt.Sprint("t", i/20)
 		if i%20 == 0 {
-			_, err := old.admin.CreateTopic(old.ctx(), 20, 1, nil, topic)
-			old.must(err)
+			_, err := old.Admin.CreateTopic(old.Ctx(), 20, 1, nil, topic)
+			old.Must(err)
 		}
 		records = append(records, &kgo.Record{Topic: topic, Partition: int32(i % 20), Value: []byte("v")})
 	}
-	old.must(old.client.ProduceSync(old.ctx(), records...).FirstErr())
+	old.Must(old.Client.ProduceSync(old.Ctx(), records...).FirstErr())
 	here.create("old", old)
 	here.await("old", "the copy", func(m private.Mirror) bool { return m.Records == 1000 && m.LagRecords == 0 })
 	began := time.Now()
-	here.must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
+	here.Must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
 	here.awaitState("old", private.Stopped)
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("it took %v", took)

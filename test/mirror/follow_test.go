@@ -23,21 +23,22 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // takeDown stops the nth broker, from 1. Its port refuses connections until start is called, and no
 // broker of another test can take it meanwhile.
 func (s *site) takeDown(n int32) (start func()) {
-	s.t.Helper()
-	b := s.brokers[n-1]
+	s.T.Helper()
+	b := s.Brokers[n-1]
 	addr := netip.MustParseAddrPort(b.Bootstrap()[0])
 	b.Stop()
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
-	s.must(err)
-	release := sync.OnceFunc(func() { s.must(syscall.Close(fd)) })
-	s.t.Cleanup(release)
-	s.must(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
-	s.must(syscall.Bind(fd, &syscall.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}))
+	s.Must(err)
+	release := sync.OnceFunc(func() { s.Must(syscall.Close(fd)) })
+	s.T.Cleanup(release)
+	s.Must(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
+	s.Must(syscall.Bind(fd, &syscall.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}))
 	return func() {
 		release()
 		b.Restart()
@@ -46,21 +47,21 @@ func (s *site) takeDown(n int32) (start func()) {
 
 // trim deletes the records of partition 0 below an offset.
 func (s *site) trim(topic string, to int64) {
-	s.t.Helper()
+	s.T.Helper()
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, to, -1)
-	s.eventually(func() error {
-		deleted, err := s.admin.DeleteRecords(s.ctx(), offsets)
+	s.Eventually(func() error {
+		deleted, err := s.Admin.DeleteRecords(s.Ctx(), offsets)
 		return cmp.Or(err, deleted.Error())
 	})
 }
 
 // awaitOffsets waits until a client sees that start and that end in partition 0.
 func (s *site) awaitOffsets(topic string, start, end int64) {
-	s.t.Helper()
-	s.eventually(func() error {
-		starts, errStart := s.admin.ListStartOffsets(s.ctx(), topic)
-		ends, errEnd := s.admin.ListEndOffsets(s.ctx(), topic)
+	s.T.Helper()
+	s.Eventually(func() error {
+		starts, errStart := s.Admin.ListStartOffsets(s.Ctx(), topic)
+		ends, errEnd := s.Admin.ListEndOffsets(s.Ctx(), topic)
 		first, ok := starts.Lookup(topic, 0)
 		last, _ := ends.Lookup(topic, 0)
 		if err := cmp.Or(errStart, errEnd, first.Err, last.Err); err != nil || !ok || first.Offset != start ||
@@ -73,7 +74,7 @@ func (s *site) awaitOffsets(topic string, start, end int64) {
 
 // awaitFirst waits for a state of a topic's partition 0.
 func (s *site) awaitFirst(topic, what string, ok func(private.MirrorPartition) bool) private.MirrorPartition {
-	s.t.Helper()
+	s.T.Helper()
 	return topicOf(s.await("old", what, func(m private.Mirror) bool {
 		all := topicOf(m, topic).Partitions
 		return len(all) > 0 && ok(all[0])
@@ -82,7 +83,7 @@ func (s *site) awaitFirst(topic, what string, ok func(private.MirrorPartition) b
 
 // awaitFailure returns when the leader of partition 0 reports it as failed.
 func (s *site) awaitFailure(topic, reason string) private.MirrorPartition {
-	s.t.Helper()
+	s.T.Helper()
 	return s.awaitFirst(topic, "the failure: "+reason, func(p private.MirrorPartition) bool {
 		return p.State == private.Failed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
 	})
@@ -90,9 +91,9 @@ func (s *site) awaitFailure(topic, reason string) private.MirrorPartition {
 
 // recoverOne recovers the one failed partition, and returns what it loses.
 func (s *site) recoverOne() (loss private.MirrorLoss) {
-	s.t.Helper()
-	s.eventually(func() error { // it is refused while a leader is changing
-		answer, err := private.ChangeMirror.Call(s.ctx(), s.client,
+	s.T.Helper()
+	s.Eventually(func() error { // it is refused while a leader is changing
+		answer, err := private.ChangeMirror.Call(s.Ctx(), s.Client,
 			private.ChangeMirrorRequest{Name: "old", Action: private.MirrorRecover})
 		if err = cmp.Or(err, answer.Err()); err != nil || len(answer.Losses) != 1 {
 			return fmt.Errorf("losses %+v: %v", answer.Losses, err)
@@ -105,29 +106,29 @@ func (s *site) recoverOne() (loss private.MirrorLoss) {
 
 // place creates a topic with one partition for each list of brokers.
 func (s *site) place(topic string, replicas [][]int32, configs ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	for i, r := range replicas {
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: r})
 	}
-	for name, value := range settings(configs...) {
+	for name, value := range inproc.Settings(configs...) {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
-	resp, err := req.RequestWith(s.ctx(), s.client)
-	s.must(err)
-	s.must(kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+	resp, err := req.RequestWith(s.Ctx(), s.Client)
+	s.Must(err)
+	s.Must(kerr.ErrorForCode(resp.Topics[0].ErrorCode))
 	s.awaitKnown(topic, true)
 }
 
 // awaitKnown waits until every broker has a topic, or none.
 func (s *site) awaitKnown(topic string, known bool) {
-	s.t.Helper()
-	for _, b := range s.client.SeedBrokers() {
-		s.eventually(func() error {
+	s.T.Helper()
+	for _, b := range s.Client.SeedBrokers() {
+		s.Eventually(func() error {
 			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
-			resp, err := req.RequestWith(s.ctx(), b)
+			resp, err := req.RequestWith(s.Ctx(), b)
 			if err == nil && known != (resp.Topics[0].ErrorCode == 0) {
 				err = fmt.Errorf("a broker answers code %d for %s", resp.Topics[0].ErrorCode, topic)
 			}
@@ -140,7 +141,7 @@ func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	source, local := startSite(t, 1, karsttest.Topic("empty", 1)), startSite(t, 3)
-	source.produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
+	source.Produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
 	source.trim("empty", 1000)
 	local.create("old", source)
 	m := local.awaitEnd("old", "empty", 0, 1000)
@@ -148,7 +149,7 @@ func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 	if p := topicOf(m, "empty").Partitions[0]; p.Missed != 0 || p.SourceEnd != 1000 {
 		t.Errorf("%+v", p)
 	}
-	source.produce("empty", 0, "a")
+	source.Produce("empty", 0, "a")
 	local.wantRecords("empty", 0, "1000:a")
 }
 
@@ -157,7 +158,7 @@ func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 	t.Parallel()
 	source := startSite(t, 1, karsttest.Topic("t", 1))
 	local := startSite(t, 3, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
-	source.produce("t", 0, "a", "b", "c", "d")
+	source.Produce("t", 0, "a", "b", "c", "d")
 	local.create("old", source)
 	leader := topicOf(local.awaitEnd("old", "t", 0, 4), "t").Partitions[0].Leader
 	source.trim("t", 1)
@@ -173,11 +174,11 @@ func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 	t.Parallel()
 	source := startSite(t, 1, karsttest.Topic("kept", 1))
 	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
-	source.produce("kept", 0, "a", "b")
+	source.Produce("kept", 0, "a", "b")
 	local.create("old", source, "topic.properties.exclude=retention.*")
 	local.awaitEnd("old", "kept", 0, 2)
 	source.trim("kept", 2)
-	source.produce("kept", 0, "c")
+	source.Produce("kept", 0, "c")
 	local.awaitEnd("old", "kept", 0, 3)
 	local.change("old", private.MirrorCutover)
 	local.awaitState("old", private.Stopped)
@@ -190,7 +191,7 @@ func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 	source, local := startSite(t, 1, karsttest.Topic("cut", 1), karsttest.Topic("t", 1)), startSite(t, 3)
 	local.create("old", source)
 	for _, topic := range []string{"cut", "t"} {
-		source.produce(topic, 0, "a", "b", "c")
+		source.Produce(topic, 0, "a", "b", "c")
 		local.awaitEnd("old", topic, 0, 3)
 		source.trim(topic, 2)
 	}
@@ -201,7 +202,7 @@ func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 		t.Fatalf("%+v", p)
 	}
 	local.takeDown(before.Partitions[0].Leader)
-	source.produce("t", 0, "d")
+	source.Produce("t", 0, "d")
 	if after := topicOf(local.awaitEnd("old", "t", 0, 4), "t"); !slices.Equal(after.Pending, before.Pending) {
 		t.Errorf("%+v is pending, and before the election %+v", after.Pending, before.Pending)
 	}
@@ -219,7 +220,7 @@ func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 	t.Parallel()
 	source := startSite(t, 1, karsttest.Topic("t", 1))
 	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "300"))
-	source.produce("t", 0, "a", "b")
+	source.Produce("t", 0, "a", "b")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 2)
 	source.trim("t", 1)
@@ -231,13 +232,13 @@ func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1, karsttest.OnDisk(t.TempDir()))
-	source.produce("t", 0, "a")
+	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
 	local.change("old", private.MirrorPause)
-	local.brokers[0].Restart() // no fetch is in flight afterwards
+	local.Brokers[0].Restart() // no fetch is in flight afterwards
 	local.awaitState("old", private.Paused)
-	source.produce("t", 0, "b", "c", "d")
+	source.Produce("t", 0, "b", "c", "d")
 	source.trim("t", 3)
 	if m := local.status("old"); m.LagRecords != -1 {
 		t.Errorf("the lag of a paused mirror is %d, want unknown", m.LagRecords)
@@ -253,22 +254,22 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 	source, dir := startSite(t, 5, karsttest.OnDisk(t.TempDir())), t.TempDir()
 	local := startSite(t, 3, karsttest.OnDisk(dir))
 	source.place("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
-	source.produce("t", 0, "both")
+	source.Produce("t", 0, "both")
 	startFifth := source.takeDown(5)
-	source.produce("t", 0, "doomed", "doomed")
+	source.Produce("t", 0, "doomed", "doomed")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 3)
 	source.takeDown(4)
-	source.produce("t", 1, "other") // a partition without a leader holds up no other
+	source.Produce("t", 1, "other") // a partition without a leader holds up no other
 	local.awaitEnd("old", "t", 1, 1)
 	startFifth()
-	source.produce("t", 0, "x", "y", "z")
+	source.Produce("t", 0, "x", "y", "z")
 
 	leader := local.awaitFailure("t", "from offset 1 on").Leader
 	local.wantRecords("t", 0, "0:both", "1:doomed", "2:doomed")
 	holds := func(broker int32, has, lacks string) {
 		t.Helper()
-		local.eventually(func() error {
+		local.Eventually(func() error {
 			logs, _ := filepath.Glob(filepath.Join(dir, fmt.Sprint(broker), "*", "t-0", "*0.log")) // a valid pattern
 			if len(logs) != 1 {
 				return fmt.Errorf("broker %d has the segments %v", broker, logs)
@@ -289,7 +290,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 	if loss := local.recoverOne(); loss.From != 1 || loss.To != 3 || loss.Anew {
 		t.Errorf("%+v", loss)
 	}
-	source.produce("t", 0, "after")
+	source.Produce("t", 0, "after")
 	local.awaitEnd("old", "t", 0, 5)
 	local.wantRecords("t", 0, "0:both", "1:x", "2:y", "3:z", "4:after")
 	startFollower()
@@ -305,15 +306,15 @@ func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
 	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
 	local.create("old", source)
 	for _, topic := range []string{"deleted", "replaced"} {
-		source.produce(topic, 0, "a", "b")
+		source.Produce(topic, 0, "a", "b")
 		local.awaitEnd("old", topic, 0, 2)
 	}
-	_, err := source.admin.DeleteTopic(source.ctx(), "replaced")
-	source.must(err)
+	_, err := source.Admin.DeleteTopic(source.Ctx(), "replaced")
+	source.Must(err)
 	source.awaitKnown("replaced", false)
 	source.place("replaced", [][]int32{{source.onlyBroker()}})
-	source.client = source.newClient()
-	source.produce("replaced", 0, "x", "y", "z")
+	source.Client = source.NewClient()
+	source.Produce("replaced", 0, "x", "y", "z")
 	local.awaitFailure("replaced", "deleted")
 	local.wantRecords("replaced", 0, "0:a", "1:b")
 	if loss := local.recoverOne(); !loss.Anew || loss.To != 2 {
@@ -322,15 +323,15 @@ func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
 	local.awaitEnd("old", "replaced", 0, 3)
 	local.wantRecords("replaced", 0, "0:x", "1:y", "2:z")
 
-	_, err = source.admin.DeleteTopic(source.ctx(), "deleted")
-	source.must(err)
+	_, err = source.Admin.DeleteTopic(source.Ctx(), "deleted")
+	source.Must(err)
 	local.awaitFailure("deleted", "was deleted at the source")
 	local.wantRecords("deleted", 0, "0:a", "1:b")
 }
 
 func (s *site) onlyBroker() int32 {
-	brokers, err := s.admin.ListBrokers(s.ctx())
-	s.must(err)
+	brokers, err := s.Admin.ListBrokers(s.Ctx())
+	s.Must(err)
 	return brokers[0].NodeID
 }
 
@@ -342,12 +343,12 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 	for range batches { // more than one large fetch
 		r := &kgo.Record{Topic: "t", Value: make([]byte, 300<<10)}
 		_, _ = rand.Read(r.Value) // it never fails
-		source.must(source.client.ProduceSync(source.ctx(), r).FirstErr())
+		source.Must(source.Client.ProduceSync(source.Ctx(), r).FirstErr())
 	}
 	alter := func(c kadm.AlterConfig) {
-		altered, err := local.admin.AlterBrokerConfigs(local.ctx(), []kadm.AlterConfig{c})
-		local.must(err)
-		local.must(altered[0].Err)
+		altered, err := local.Admin.AlterBrokerConfigs(local.Ctx(), []kadm.AlterConfig{c})
+		local.Must(err)
+		local.Must(altered[0].Err)
 	}
 	alter(kadm.AlterConfig{Name: rate, Value: new("100")})
 	local.create("old", source)
@@ -366,17 +367,17 @@ func TestLagIsUnknownUntilTheSourceAnswers(t *testing.T) {
 	t.Parallel()
 	source := startSite(t, 1, karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir()))
 	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
-	source.produce("t", 0, "a")
+	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
 	startSource := source.takeDown(1)
-	local.brokers[0].Restart()
+	local.Brokers[0].Restart()
 	p := local.awaitFirst("t", "an error", func(p private.MirrorPartition) bool { return p.Error != "" })
 	if p.LagRecords != -1 || p.LagMs != -1 || p.State != private.Mirroring {
 		t.Errorf("%+v", p)
 	}
 	startSource()
-	source.produce("t", 0, "b")
+	source.Produce("t", 0, "b")
 	local.awaitFirst("t", "the copy to go on", func(p private.MirrorPartition) bool {
 		return p.HighWatermark == 2 && p.LagRecords == 0 && p.Error == ""
 	})

@@ -15,25 +15,26 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 var tenValues = strings.Split("0123456789", "")
 
 // commitAt commits for partition 0, as a tool does.
 func (s *site) commitAt(group, topic string, at int64) {
-	s.t.Helper()
+	s.T.Helper()
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: topic, At: at, LeaderEpoch: 0, Metadata: fmt.Sprint("at ", at)})
-	ctx := s.ctx()
-	s.eventually(func() error { return s.admin.CommitAllOffsets(ctx, group, offsets) })
+	ctx := s.Ctx()
+	s.Eventually(func() error { return s.Admin.CommitAllOffsets(ctx, group, offsets) })
 }
 
 // positionOf returns a group's offset in partition 0; its At is -1 if there is none.
 func (s *site) positionOf(group, topic string) (o kadm.Offset) {
-	s.t.Helper()
-	ctx := s.ctx()
-	s.eventually(func() error {
-		all, err := s.admin.FetchOffsets(ctx, group)
+	s.T.Helper()
+	ctx := s.Ctx()
+	s.Eventually(func() error {
+		all, err := s.Admin.FetchOffsets(ctx, group)
 		found, ok := all.Lookup(topic, 0)
 		o = found.Offset
 		if !ok {
@@ -45,8 +46,8 @@ func (s *site) positionOf(group, topic string) (o kadm.Offset) {
 }
 
 func (s *site) awaitPosition(group, topic string, want int64) (o kadm.Offset) {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		if o = s.positionOf(group, topic); o.At != want {
 			return fmt.Errorf("group %s is at %d, want %d", group, o.At, want)
 		}
@@ -56,9 +57,9 @@ func (s *site) awaitPosition(group, topic string, want int64) (o kadm.Offset) {
 }
 
 func (s *site) wantPosition(group, topic string, want int64) {
-	s.t.Helper()
+	s.T.Helper()
 	if got := s.positionOf(group, topic).At; got != want {
-		s.t.Fatalf("group %s is at %d, want %d", group, got, want)
+		s.T.Fatalf("group %s is at %d, want %d", group, got, want)
 	}
 }
 
@@ -66,7 +67,7 @@ func (s *site) wantPosition(group, topic string, want int64) {
 // that copies the first commit may have read other groups earlier, and the last one may still
 // write.
 func (s *site) awaitGroupRound(from *site, topic string) {
-	s.t.Helper()
+	s.T.Helper()
 	for at := int64(1); at <= 3; at++ {
 		from.commitAt("witness", topic, at)
 		s.awaitPosition("witness", topic, at)
@@ -75,24 +76,24 @@ func (s *site) awaitGroupRound(from *site, topic string) {
 
 // member joins a group and reads n records, whose values it returns. It commits only when told to.
 func (s *site) member(group, topic string, n int, opts ...kgo.Opt) (c *kgo.Client, values string) {
-	s.t.Helper()
-	c = s.newClient(append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())...)
+	s.T.Helper()
+	c = s.NewClient(append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())...)
 	return c, s.pollValues(c, n)
 }
 
 func (s *site) pollValues(c *kgo.Client, n int) (values string) {
-	s.t.Helper()
-	for ctx := s.ctx(); len(values) < n; s.must(ctx.Err()) {
+	s.T.Helper()
+	for ctx := s.Ctx(); len(values) < n; s.Must(ctx.Err()) {
 		c.PollRecords(ctx, n-len(values)).EachRecord(func(r *kgo.Record) { values += string(r.Value) })
 	}
 	return values
 }
 
 func (s *site) awaitNoMembers(group string) {
-	s.t.Helper()
-	ctx := s.ctx()
-	s.eventually(func() error {
-		listed, err := s.admin.ListGroups(ctx)
+	s.T.Helper()
+	ctx := s.Ctx()
+	s.Eventually(func() error {
+		listed, err := s.Admin.ListGroups(ctx)
 		if state := listed[group].State; err != nil || state != "Empty" {
 			return fmt.Errorf("group %s is %q: %v", group, state, err)
 		}
@@ -112,8 +113,8 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	old := startSite(t, 1, karsttest.Topic("t", 1), karsttest.Topic("other", 1), karsttest.Topic("private", 1))
 	here := startSite(t, 3, karsttest.Setting("offsets.topic.num.partitions", "3"),
 		karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
-	old.produce("t", 0, tenValues...)
-	old.produce("other", 0, tenValues...)
+	old.Produce("t", 0, tenValues...)
+	old.Produce("other", 0, tenValues...)
 	for _, group := range []string{"a", "b", "c", "moved", "test-1"} { // on every coordinator
 		old.commitAt(group, "t", 4)
 	}
@@ -127,14 +128,14 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	}
 
 	here.awaitPosition("ahead", "t", 10)
-	old.produce("t", 0, "x", "y", "z")
+	old.Produce("t", 0, "x", "y", "z")
 	here.awaitPosition("ahead", "t", 12)
 
 	// A paused mirror sees nothing, and new settings make it forget what it has seen.
 	here.change("old", private.MirrorPause)
 	old.commitAt("a", "t", 1)
-	here.must(here.try(private.ChangeMirrorRequest{
-		Name: "old", Action: private.MirrorAlter, Settings: settings("groups.exclude=test-.*,nobody"),
+	here.Must(here.try(private.ChangeMirrorRequest{
+		Name: "old", Action: private.MirrorAlter, Settings: inproc.Settings("groups.exclude=test-.*,nobody"),
 	}).Err())
 	here.change("old", private.MirrorResume)
 	here.awaitPosition("a", "t", 1)
@@ -143,7 +144,7 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	if values != "4567" {
 		t.Fatalf("the group goes on with %q", values)
 	}
-	here.eventually(func() error { return reader.CommitUncommittedOffsets(here.ctx()) })
+	here.Eventually(func() error { return reader.CommitUncommittedOffsets(here.Ctx()) })
 	old.commitAt("moved", "t", 2)
 	here.awaitGroupRound(old, "other")
 	here.wantPosition("moved", "t", 8)
@@ -167,10 +168,10 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 
 // untilAccepted sends a request to the site's only broker, since franz-go does not route them all.
 func (s *site) untilAccepted(req kmsg.Request, code func(kmsg.Response) int16) {
-	s.t.Helper()
-	ctx := s.ctx()
-	s.eventually(func() error {
-		resp, err := s.client.SeedBrokers()[0].Request(ctx, req)
+	s.T.Helper()
+	ctx := s.Ctx()
+	s.Eventually(func() error {
+		resp, err := s.Client.SeedBrokers()[0].Request(ctx, req)
 		if err != nil {
 			return err
 		}
@@ -180,7 +181,7 @@ func (s *site) untilAccepted(req kmsg.Request, code func(kmsg.Response) int16) {
 
 // streamsBeat joins the streams group "streams" with epoch 0, and leaves it with -1.
 func (s *site) streamsBeat(epoch int32) {
-	s.t.Helper()
+	s.T.Helper()
 	req := kmsg.NewPtrStreamsGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = "streams", "member", epoch
 	if epoch == 0 {
@@ -196,7 +197,7 @@ func (s *site) streamsBeat(epoch int32) {
 }
 
 func (s *site) startShareGroupAt(group, topic string, at int64) {
-	s.t.Helper()
+	s.T.Helper()
 	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
 		{Topic: topic, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: at}}},
 	}}
@@ -205,7 +206,7 @@ func (s *site) startShareGroupAt(group, topic string, at int64) {
 
 // consumerBeat joins the group "consumer" of the new protocol with epoch 0, and leaves it with -1.
 func (s *site) consumerBeat(epoch int32) {
-	s.t.Helper()
+	s.T.Helper()
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = "consumer", "member", epoch
 	if epoch == 0 {
@@ -217,7 +218,7 @@ func (s *site) consumerBeat(epoch int32) {
 
 // shareBeat joins the share group "share" with epoch 0, and leaves it with -1.
 func (s *site) shareBeat(epoch int32) {
-	s.t.Helper()
+	s.T.Helper()
 	req := kmsg.NewPtrShareGroupHeartbeatRequest()
 	req.GroupID, req.MemberID, req.MemberEpoch = "share", "member", epoch
 	if epoch == 0 {
@@ -239,8 +240,8 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	old := startSite(t, 1, append(patient, karsttest.Topic("t", 1), karsttest.Topic("other", 1))...)
 	here := startSite(t, 1, small, prompt, karsttest.Setting("group.share.min.heartbeat.interval.ms", "100"),
 		karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
-	old.produce("t", 0, tenValues...)
-	old.produce("other", 0, "x")
+	old.Produce("t", 0, tenValues...)
+	old.Produce("other", 0, "x")
 	classic, _ := old.member("classic", "t", 3)
 	old.member("elsewhere", "other", 1)
 	old.member("excluded", "t", 1)
@@ -265,17 +266,17 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	old.commitAt("streams", "t", 6)
 	old.shareBeat(-1)
 	old.startShareGroupAt("share", "t", 8)
-	old.eventually(func() error { return classic.CommitUncommittedOffsets(old.ctx()) })
+	old.Eventually(func() error { return classic.CommitUncommittedOffsets(old.Ctx()) })
 	classic.Close()
 	here.awaitState("old", private.Stopped)
 
 	here.wantPosition("consumer", "t", 5)
 	here.wantPosition("streams", "t", 6)
-	here.produce("t", 0, "n")
+	here.Produce("t", 0, "n")
 	if _, values := here.member("classic", "t", 8); values != "3456789n" {
 		t.Errorf("the classic group goes on with %q", values)
 	}
-	if values := here.pollValues(here.newClient(kgo.ShareGroup("share"), kgo.ConsumeTopics("t")), 3); values != "89n" {
+	if values := here.pollValues(here.NewClient(kgo.ShareGroup("share"), kgo.ConsumeTopics("t")), 3); values != "89n" {
 		t.Errorf("the share group goes on with %q", values)
 	}
 }
@@ -285,15 +286,15 @@ func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Topic("t", 1))
 	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
-	old.produce("t", 0, "a")
+	old.Produce("t", 0, "a")
 	old.commitAt("wordy", "t", 1)
 	here.create("old", old)
 	here.change("old", private.MirrorCutover)
 	here.await("old", "the refusal", func(m private.Mirror) bool {
 		return notesName(m.Waiting, "wordy", "raise offset.metadata.max.bytes")
 	})
-	_, err := old.admin.DeleteGroup(old.ctx(), "wordy")
-	old.must(err)
+	_, err := old.Admin.DeleteGroup(old.Ctx(), "wordy")
+	old.Must(err)
 	here.awaitState("old", private.Stopped)
 }
 
@@ -302,9 +303,9 @@ func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Topic("t", 1))
 	here := startSite(t, 1, karsttest.Topic("moved", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
-	here.produce("moved", 0, "m")
+	here.Produce("moved", 0, "m")
 	reader, _ := here.member("both", "moved", 1)
-	old.produce("t", 0, tenValues...)
+	old.Produce("t", 0, tenValues...)
 	old.commitAt("both", "t", 4)
 	here.create("old", old)
 	here.change("old", private.MirrorCutover)

@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 const (
@@ -39,32 +40,29 @@ type guardedSource struct {
 func startGuardedSource(t *testing.T) guardedSource {
 	ca := certstest.NewCA("ca")
 	server, client := ca.Issue("broker"), ca.Issue("client")
-	var opts []karsttest.Option
-	for name, value := range settings(
+	opts := inproc.Options(
 		"listener.security.protocol.map=PLAINTEXT:SASL_SSL", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"listener.name.plaintext.plain.sasl.jaas.config="+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root";`,
 		"ssl.keystore.key="+server.KeyPEM, "ssl.keystore.certificate.chain="+server.CertPEM,
 		"ssl.truststore.certificates="+ca.CertPEM, "listener.name.plaintext.ssl.client.auth=required",
 		"authorizer.class.name="+authorizer, "super.users=User:root", "offsets.topic.num.partitions=1",
-	) {
-		opts = append(opts, karsttest.Setting(name, value))
-	}
-	s := guardedSource{site: &site{t: t, brokers: []*karsttest.Broker{karsttest.Start(t, opts...)}}}
+	)
+	s := guardedSource{site: &site{inproc.Start(t, 1, opts...)}}
 	s.login = dial.Settings{
 		dial.Bootstrap: s.address(), dial.Protocol: "SASL_SSL", dial.Mechanism: "PLAIN", dial.Username: "root",
 		dial.Password: "root", dial.Trusted: ca.CertPEM, dial.Chain: client.CertPEM, dial.Key: client.KeyPEM,
 	}
-	s.client = s.newClient(certstest.Must(s.login.Options())...)
-	s.admin = kadm.NewClient(s.client)
+	s.Login = certstest.Must(s.login.Options())
+	s.Connect()
 	s.login[dial.Mechanism], s.login[dial.Username], s.login[dial.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: mirrorPassword}
-	s.eventually(func() error {
-		altered, err := s.admin.AlterUserSCRAMs(s.ctx(), nil, []kadm.UpsertSCRAM{user})
+	s.Eventually(func() error {
+		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil, []kadm.UpsertSCRAM{user})
 		return cmp.Or(err, altered.Error())
 	})
-	certstest.Must(s.admin.CreateTopic(s.ctx(), 1, 1, nil, "t"))
-	s.produce("t", 0, "a", "b")
+	certstest.Must(s.Admin.CreateTopic(s.Ctx(), 1, 1, nil, "t"))
+	s.Produce("t", 0, "a", "b")
 	s.commitAt("app", "t", 1)
 	s.grant(allowing("mirror", kadm.OpRead, kadm.OpDescribeConfigs).Topics("t"))
 	return s
@@ -83,41 +81,41 @@ func allowing(user string, ops ...kadm.ACLOperation) *kadm.ACLBuilder {
 }
 
 func (s *site) grant(b *kadm.ACLBuilder) {
-	s.t.Helper()
-	for _, r := range certstest.Must(s.admin.CreateACLs(s.ctx(), b)) {
-		s.must(r.Err)
+	s.T.Helper()
+	for _, r := range certstest.Must(s.Admin.CreateACLs(s.Ctx(), b)) {
+		s.Must(r.Err)
 	}
 }
 
 func (s *site) revoke(b *kadm.ACLBuilder) {
-	s.t.Helper()
-	for _, r := range certstest.Must(s.admin.DeleteACLs(s.ctx(), b)) {
-		s.must(r.Err)
+	s.T.Helper()
+	for _, r := range certstest.Must(s.Admin.DeleteACLs(s.Ctx(), b)) {
+		s.Must(r.Err)
 	}
 }
 
 func (s *site) setQuota(op kadm.AlterClientQuotaOp) {
-	s.t.Helper()
+	s.T.Helper()
 	op.Key = "producer_byte_rate"
 	entry := kadm.AlterClientQuotaEntry{
 		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: new("alice")}}, Ops: []kadm.AlterClientQuotaOp{op},
 	}
-	s.must(certstest.Must(s.admin.AlterClientQuotas(s.ctx(), []kadm.AlterClientQuotaEntry{entry}))[0].Err)
+	s.Must(certstest.Must(s.Admin.AlterClientQuotas(s.Ctx(), []kadm.AlterClientQuotaEntry{entry}))[0].Err)
 }
 
 // awaitAccess waits until exactly these users may read t and these quotas are set.
 func (s *site) awaitAccess(want ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	readers := kadm.NewACLs().Allow().AllowHosts().Operations(kadm.OpRead).Topics("t").
 		ResourcePatternType(kadm.ACLPatternLiteral)
-	ctx := s.ctx()
-	s.eventually(func() error {
+	ctx := s.Ctx()
+	s.Eventually(func() error {
 		var got []string
-		for _, a := range certstest.Must(s.admin.DescribeACLs(ctx, readers))[0].Described {
+		for _, a := range certstest.Must(s.Admin.DescribeACLs(ctx, readers))[0].Described {
 			got = append(got, strings.TrimPrefix(a.Principal, "User:"))
 		}
 		slices.Sort(got)
-		for _, q := range certstest.Must(s.admin.DescribeClientQuotas(ctx, false, nil)) {
+		for _, q := range certstest.Must(s.Admin.DescribeClientQuotas(ctx, false, nil)) {
 			got = append(got, fmt.Sprint(q.Values[0].Value))
 		}
 		if !slices.Equal(got, want) {
@@ -145,7 +143,7 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 			t.Errorf("the missing rights lack %q: %s", want, missing)
 		}
 	}
-	if got := here.read("t", 0, 2); !slices.Equal(got, []string{"0:a", "1:b"}) {
+	if got := here.Read("t", 0, 2); !slices.Equal(got, []string{"0:a", "1:b"}) {
 		t.Fatal(got)
 	}
 	here.change("old", private.MirrorCutover)
@@ -175,7 +173,7 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	old.setQuota(kadm.AlterClientQuotaOp{Remove: true})
 	old.grant(onCluster)
 	here.awaitAccess("bob", "mirror")
-	here.eventually(func() error {
+	here.Eventually(func() error {
 		text, err := os.ReadFile(audit)
 		for line := range strings.Lines(string(text)) {
 			if strings.Contains(line, `"Mirror:old"`) && strings.Contains(line, "DeleteAcls") &&
@@ -215,8 +213,8 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 			karsttest.Setting("karst.audit.log", filepath.Join(dir, "audit.log")),
 			karsttest.Setting("offsets.topic.num.partitions", "1"),
 			karsttest.Setting("mirror.metadata.refresh.interval.ms", "200"))
-		s := &site{t: t, brokers: []*karsttest.Broker{b}}
-		s.client = s.newClient()
+		s := &site{inproc.Cluster{T: t, Brokers: []*karsttest.Broker{b}}}
+		s.Connect()
 		return s
 	}
 	refused := func(answer any, f private.Failure, want string) {
@@ -229,7 +227,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 
 	here := start("")
 	var plan private.MirrorPlan
-	here.eventually(func() error {
+	here.Eventually(func() error {
 		plan = here.tryCreate("old", old.site, false, old.loginPairs()...)
 		if strings.Contains(plan.Reason, "cluster level") {
 			return plan.Err()
@@ -237,7 +235,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 		return nil
 	})
 	refused(plan, plan.Failure, "openssl rand -base64 32")
-	here.brokers[0].Stop()
+	here.Brokers[0].Stop()
 
 	here = start(mirrorKey)
 	show(here.create("old", old.site, old.loginPairs()...))
@@ -247,25 +245,26 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	refused(plan, plan.Failure, "reads no files")
 	show(here.awaitEnd("old", "t", 0, 2))
 	for _, change := range []string{"bootstrap.servers=" + here.address(), "security.protocol=SASL_PLAINTEXT"} {
-		answer := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: settings(change)})
+		q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: inproc.Settings(change)}
+		answer := here.try(q)
 		refused(answer, answer.Failure, "give sasl.password and ssl.keystore.key again")
 	}
-	here.brokers[0].Stop()
+	here.Brokers[0].Stop()
 
 	// With another key the mirror says why it waits, and goes on once it has the secrets again.
 	here = start(strings.ToUpper(mirrorKey))
 	show(here.await("old", "the key", func(m private.Mirror) bool {
 		return strings.Contains(m.SourceError, "karst.mirror.key")
 	}))
-	old.produce("t", 0, "c")
+	old.Produce("t", 0, "c")
 	again := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: old.login})
-	here.must(again.Err())
+	here.Must(again.Err())
 	show(again)
 	show(here.awaitEnd("old", "t", 0, 3))
-	here.brokers[0].Stop()
+	here.Brokers[0].Stop()
 
 	shown["the log"] = log.text
-	here.must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // as a backup has them
+	here.Must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // as a backup has them
 		if err == nil && d.Type().IsRegular() {
 			shown[path], err = os.ReadFile(path)
 		}

@@ -15,10 +15,10 @@ import (
 
 // awaitPages waits until the answers of all brokers to a GET, joined, have some texts.
 func (s *site) awaitPages(path string, texts ...string) (all string) {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		all = ""
-		for _, b := range s.brokers {
+		for _, b := range s.Brokers {
 			resp, err := http.Get("http://" + b.Broker().HTTPAddr() + path)
 			if err != nil {
 				return err
@@ -45,15 +45,15 @@ func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 	if text := here.awaitPages("/metrics", "karst_ready 1"); strings.Contains(text, "karst_mirror_") {
 		t.Error("a cluster without mirrors has their metrics")
 	}
-	old.produce("lost", 0, "a")
+	old.Produce("lost", 0, "a")
 	here.create("old", old)
 	here.awaitEnd("old", "lost", 0, 1)
 	here.awaitPages("/metrics", `karst_mirror_lag_records{mirror="old",topic="lost"} 0`,
 		`karst_mirror_source_up{mirror="old"} 1`)
 	here.awaitPages("/mirrors?format=json", `"findings":[]`, `"state":"MIRRORING"`, `"copied":100`, `"lag":0`)
 
-	_, err := old.admin.DeleteTopic(old.ctx(), "lost")
-	old.must(err)
+	_, err := old.Admin.DeleteTopic(old.Ctx(), "lost")
+	old.Must(err)
 	here.awaitState("old", private.Failed)
 	text := here.awaitPages("/metrics", `karst_mirror_failed_partitions{mirror="old",topic="lost"} 1`)
 	if strings.Contains(text, `karst_mirror_lag_records{mirror="old",topic="lost"}`) {

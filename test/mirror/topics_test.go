@@ -8,26 +8,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
-func (s *site) setOnTopic(topic, name, value string) {
-	s.t.Helper()
-	answers, err := s.admin.AlterTopicConfigs(s.ctx(), []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
-	s.must(err)
-	s.must(answers[0].Err)
-}
-
 func (s *site) awaitSetting(topic, name, want string) {
-	s.t.Helper()
-	s.eventually(func() error {
-		described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
+	s.T.Helper()
+	s.Eventually(func() error {
+		described, err := s.Admin.DescribeTopicConfigs(s.Ctx(), topic)
 		for i := 0; err == nil && i < len(described[0].Configs); i++ {
 			if c := described[0].Configs[i]; c.Key == name && c.MaybeValue() == want {
 				return nil
@@ -40,14 +33,14 @@ func (s *site) awaitSetting(topic, name, want string) {
 // awaitRetention returns when retention has run on every log that exists now. It shows that by two
 // local topics, one after the other, whose old records go.
 func (s *site) awaitRetention() {
-	s.t.Helper()
+	s.T.Helper()
 	for i := range 2 {
 		topic := fmt.Sprint("local-", time.Now().UnixNano(), "-", i)
-		_, err := s.admin.CreateTopic(s.ctx(), 1, 1, nil, topic)
-		s.must(err)
+		_, err := s.Admin.CreateTopic(s.Ctx(), 1, 1, nil, topic)
+		s.Must(err)
 		s.produceYearOld(topic)
-		s.eventually(func() error {
-			starts, err := s.admin.ListStartOffsets(s.ctx(), topic)
+		s.Eventually(func() error {
+			starts, err := s.Admin.ListStartOffsets(s.Ctx(), topic)
 			if o, _ := starts.Lookup(topic, 0); o.Offset != 1 {
 				return fmt.Errorf("the local retention keeps a year-old record: %w", err)
 			}
@@ -57,9 +50,9 @@ func (s *site) awaitRetention() {
 }
 
 func (s *site) produceYearOld(topic string) {
-	s.t.Helper()
+	s.T.Helper()
 	r := &kgo.Record{Topic: topic, Value: []byte("old"), Timestamp: time.Now().AddDate(-1, 0, 0)}
-	s.must(s.client.ProduceSync(s.ctx(), r).FirstErr())
+	s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 }
 
 func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
@@ -72,8 +65,8 @@ func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 	here.awaitEnd("old", "ledger", 0, 1)
 	here.awaitSetting("ledger", "retention.ms", "-1")
 
-	old.setOnTopic("ledger", "retention.ms", "1000") // a mistake
-	old.setOnTopic("ledger", "segment.ms", "3600000")
+	old.Alter("ledger", "retention.ms=1000") // a mistake
+	old.Alter("ledger", "segment.ms=3600000")
 	here.awaitSetting("ledger", "segment.ms", "3600000")
 	here.await("old", "the pending retention", func(m private.Mirror) bool {
 		pending := topicOf(m, "ledger").Pending
@@ -93,7 +86,7 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Topic("orders", 2), karsttest.Topic("taken", 1))
 	here := startSite(t, 1, karsttest.Topic("taken", 1))
-	old.produce("orders", 1, "a", "b", "c")
+	old.Produce("orders", 1, "a", "b", "c")
 	here.create("empty", old, "topics.include=^$")
 
 	plan := here.tryCreate("old", old, true, "topics.include=orders,odrers")
@@ -102,7 +95,7 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 		t.Errorf("the dry run: %+v", plan)
 	}
 	notKafka, err := net.Listen("tcp", "127.0.0.1:0")
-	here.must(err)
+	here.Must(err)
 	hangsUp := make(chan struct{})
 	go func() {
 		defer close(hangsUp)
@@ -110,7 +103,7 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 			_ = c.Close() // that is all it does
 		}
 	}()
-	defer func() { here.must(notKafka.Close()); <-hangsUp }()
+	defer func() { here.Must(notKafka.Close()); <-hangsUp }()
 	elsewhere := "bootstrap.servers=" + notKafka.Addr().String()
 	for want, plan := range map[string]private.MirrorPlan{
 		"topic taken cannot be copied: another topic": here.tryCreate("old", old, false),
@@ -124,17 +117,17 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 			t.Errorf("got %q, want %q", plan.Reason, want)
 		}
 	}
-	all, err := private.DescribeMirrors.Call(here.ctx(), here.client, private.MirrorsRequest{})
+	all, err := private.DescribeMirrors.Call(here.Ctx(), here.Client, private.MirrorsRequest{})
 	if err != nil || len(all.Mirrors) != 1 || len(all.Mirrors[0].Topics) != 0 || all.Mirrors[0].Address != here.address() {
 		t.Fatalf("after dry runs and refusals: %+v, %v", all, err)
 	}
 
 	alter := private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorAlter}
-	alter.Settings = settings("bootstrap.servers=" + here.address())
+	alter.Settings = inproc.Settings("bootstrap.servers=" + here.address())
 	if refusal := here.try(alter); !strings.Contains(refusal.Reason, "and the mirror's source is") {
 		t.Errorf("the address of another cluster: %+v", refusal)
 	}
-	alter.Settings = settings("topics.include=.*")
+	alter.Settings = inproc.Settings("topics.include=.*")
 	if answer := here.try(alter); answer.Err() != nil || !mentions(answer.Notes, "topic taken cannot be copied") {
 		t.Errorf("more topics: %+v", answer)
 	}
@@ -149,15 +142,15 @@ func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
-	old.produce("orders", 0, "a")
+	old.Produce("orders", 0, "a")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 1)
-	_, err := here.admin.DeleteTopic(here.ctx(), "orders")
-	here.must(err)
-	_, err = old.admin.CreateTopic(old.ctx(), 2, 1, nil, "new")
-	old.must(err)
-	old.produce("new", 1, "x")
-	old.produce("orders", 0, "b")
+	_, err := here.Admin.DeleteTopic(here.Ctx(), "orders")
+	here.Must(err)
+	_, err = old.Admin.CreateTopic(old.Ctx(), 2, 1, nil, "new")
+	old.Must(err)
+	old.Produce("new", 1, "x")
+	old.Produce("orders", 0, "b")
 	here.awaitEnd("old", "new", 1, 1)
 	m := here.awaitEnd("old", "orders", 0, 2)
 	here.wantRecords("orders", 0, "0:a", "1:b")
@@ -170,18 +163,18 @@ func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	first, second := startSite(t, 1, karsttest.Topic("equal", 1), karsttest.Topic("ahead", 1)), startSite(t, 1)
-	first.client = first.newClient(kgo.DisableIdempotentWrite()) // so no marker forgets producer ids
-	first.produce("equal", 0, "a")
-	first.produce("ahead", 0, "a")
+	first.Client = first.NewClient(kgo.DisableIdempotentWrite()) // so no marker forgets producer ids
+	first.Produce("equal", 0, "a")
+	first.Produce("ahead", 0, "a")
 	second.create("there", first)
 	second.awaitEnd("there", "equal", 0, 1)
 	second.awaitEnd("there", "ahead", 0, 1)
 	second.change("there", private.MirrorFailover)
 	second.awaitState("there", private.Stopped)
-	first.produce("ahead", 0, "only at the first site")
-	first.setOnTopic("equal", "max.message.bytes", "78") // as a freeze leaves it
-	second.produce("equal", 0, "b")
-	second.produce("ahead", 0, "b")
+	first.Produce("ahead", 0, "only at the first site")
+	first.Alter("equal", "max.message.bytes=78") // as a freeze leaves it
+	second.Produce("equal", 0, "b")
+	second.Produce("ahead", 0, "b")
 
 	if plan := first.create("back", second); len(plan.Topics) != 2 || !plan.Topics[0].Adopted || !plan.Topics[1].Adopted {
 		t.Fatalf("the plan: %+v", plan)
@@ -197,12 +190,12 @@ func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	if lost := first.change("back", private.MirrorRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
 		t.Errorf("recover: %+v", lost)
 	}
-	second.produce("ahead", 0, "c")
+	second.Produce("ahead", 0, "c")
 	first.awaitEnd("back", "ahead", 0, 3)
 	first.awaitEnd("back", "equal", 0, 2)
 	first.change("back", private.MirrorFailover)
 	first.awaitState("back", private.Stopped)
-	first.must(first.refusalOf("equal"))
+	first.Must(first.refusalOf("equal"))
 	first.wantRecords("ahead", 0, "0:a", "1:b", "2:c")
 	first.wantRecords("equal", 0, "0:a", "1:b")
 }

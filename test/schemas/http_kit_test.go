@@ -15,14 +15,16 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 const ndjson = "application/x-ndjson"
 
 // withREST opens the port of the HTTP API, and sets "name=value".
 func withREST(pairs ...string) []karsttest.Option {
-	return options(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
+	return inproc.Options(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
 }
 
 // caller is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
@@ -34,11 +36,11 @@ type caller struct {
 }
 
 func (s *site) caller() caller {
-	addr, _ := s.brokers[s.via].Broker().APIAddrs()
+	addr, _ := s.Brokers[s.via].Broker().APIAddrs()
 	// A client that sends a refused body without waiting may get a reset instead of the answer.
-	transport := &http.Transport{ExpectContinueTimeout: patience}
+	transport := &http.Transport{ExpectContinueTimeout: inproc.Timeout}
 	c := caller{site: s, base: "http://" + addr, agent: &http.Client{Transport: transport}}
-	s.t.Cleanup(c.agent.CloseIdleConnections)
+	s.T.Cleanup(c.agent.CloseIdleConnections)
 	return c
 }
 
@@ -63,46 +65,46 @@ type httpAnswer struct {
 
 // open returns when the header has arrived. call is "METHOD URI".
 func (c caller) open(ctx context.Context, call string, body io.Reader) *http.Response {
-	c.t.Helper()
+	c.T.Helper()
 	method, uri, _ := strings.Cut(call, " ")
 	r, err := http.NewRequestWithContext(ctx, method, c.base+uri, body)
-	c.must(err)
+	c.Must(err)
 	for i := 0; i < len(c.headers); i += 2 {
 		r.Header.Set(c.headers[i], c.headers[i+1])
 	}
 	r.Host = r.Header.Get("Host")
 	resp, err := c.agent.Do(r)
-	c.must(err)
+	c.Must(err)
 	return resp
 }
 
 func (c caller) do(call, body string) httpAnswer {
-	c.t.Helper()
-	resp := c.open(c.ctx(), call, strings.NewReader(body))
+	c.T.Helper()
+	resp := c.open(c.Ctx(), call, strings.NewReader(body))
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	c.must(err)
+	c.Must(err)
 	a := httpAnswer{resp.StatusCode, resp.Header, strings.TrimSpace(string(text))}
 	if err := conforms(resp.Request, a); err != nil {
-		c.t.Errorf("%s: %d %.200s is not in openapi.json: %v", call, a.status, a.body, err)
+		c.T.Errorf("%s: %d %.200s is not in openapi.json: %v", call, a.status, a.body, err)
 	}
 	return a
 }
 
 // expect returns the body of an answer that has a status and all the words.
 func (c caller) expect(call, body string, status int, words ...string) string {
-	c.t.Helper()
+	c.T.Helper()
 	a := c.do(call, body)
 	if err := a.has(status, words...); err != nil {
-		c.t.Fatalf("%s: %v", call, err)
+		c.T.Fatalf("%s: %v", call, err)
 	}
 	return a.body
 }
 
 // expectSoon is expect for a change that a broker may not know yet.
 func (c caller) expectSoon(call, body string, status int, words ...string) {
-	c.t.Helper()
-	c.eventually(func() error { return c.do(call, body).has(status, words...) })
+	c.T.Helper()
+	c.Eventually(func() error { return c.do(call, body).has(status, words...) })
 }
 
 func (a httpAnswer) has(status int, words ...string) error {
@@ -110,14 +112,14 @@ func (a httpAnswer) has(status int, words ...string) error {
 	for _, word := range words {
 		ok = ok && strings.Contains(a.body, word)
 	}
-	return unless(ok, "%d %.600s\nwant %d with %q", a.status, a.body, status, words)
+	return testkit.Unless(ok, "%d %.600s\nwant %d with %q", a.status, a.body, status, words)
 }
 
 // newTopic returns the path of a new topic's records, once every broker can read them.
 func (c caller) newTopic(name string, partitions int32, pairs ...string) string {
-	c.t.Helper()
-	c.createTopic(name, partitions, pairs...)
-	for i := range c.brokers {
+	c.T.Helper()
+	c.CreateTopic(name, partitions, pairs...)
+	for i := range c.Brokers {
 		other := c.at(i).caller().sending(c.headers...)
 		other.expectSoon("GET /v1/topics/"+name, "", http.StatusOK)
 	}
@@ -137,16 +139,16 @@ type httpPage struct {
 }
 
 func (c caller) page(uri string) (p httpPage) {
-	c.t.Helper()
-	c.must(json.Unmarshal([]byte(c.expect("GET "+uri, "", http.StatusOK)), &p))
+	c.T.Helper()
+	c.Must(json.Unmarshal([]byte(c.expect("GET "+uri, "", http.StatusOK)), &p))
 	return p
 }
 
 // drain follows the cursor to the end, and joins the pages.
 func (c caller) drain(path, query string) httpPage {
-	c.t.Helper()
+	c.T.Helper()
 	values, err := url.ParseQuery(query)
-	c.must(err)
+	c.Must(err)
 	all := c.page(path + "?" + query)
 	for all.More {
 		values.Set("cursor", all.Cursor)
@@ -167,9 +169,9 @@ func (p httpPage) values() string {
 }
 
 func (c caller) wantValues(p httpPage, want string) httpPage {
-	c.t.Helper()
+	c.T.Helper()
 	if p.values() != want {
-		c.t.Fatalf("read %.300q, want %.300q", p.values(), want)
+		c.T.Fatalf("read %.300q, want %.300q", p.values(), want)
 	}
 	return p
 }
@@ -183,11 +185,11 @@ type eventReader struct {
 }
 
 func (c caller) events(uri string) *eventReader {
-	c.t.Helper()
-	ctx, cancel := context.WithCancel(c.ctx())
+	c.T.Helper()
+	ctx, cancel := context.WithCancel(c.Ctx())
 	resp := c.sending("Accept", "text/event-stream").open(ctx, "GET "+uri, nil)
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Accel-Buffering") != "no" {
-		c.t.Fatalf("%s: %s %v", uri, resp.Status, resp.Header)
+		c.T.Fatalf("%s: %s %v", uri, resp.Status, resp.Header)
 	}
 	e := &eventReader{c: c, lines: bufio.NewReader(resp.Body), close: cancel}
 	e.block()
@@ -215,13 +217,13 @@ func (e *eventReader) block() (name, data string) {
 
 // expect fails unless the next event has a name, "" for a record, and the words.
 func (e *eventReader) expect(wantName, words string) {
-	e.c.t.Helper()
+	e.c.T.Helper()
 	name, data := e.block()
 	for data == "" {
 		name, data = e.block()
 	}
 	if name != wantName || !strings.Contains(data, words) {
-		e.c.t.Fatalf("event %q with %s, want %q with %s", name, data, wantName, words)
+		e.c.T.Fatalf("event %q with %s, want %q with %s", name, data, wantName, words)
 	}
 }
 

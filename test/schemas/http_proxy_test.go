@@ -19,17 +19,17 @@ func (c caller) v3Path(topic string) string {
 			ID string `json:"cluster_id"`
 		}
 	}
-	c.must(json.Unmarshal([]byte(c.expect("GET /v3/clusters", "", 200)), &clusters))
+	c.Must(json.Unmarshal([]byte(c.expect("GET /v3/clusters", "", 200)), &clusters))
 	return "/v3/clusters/" + clusters.Data[0].ID + "/topics/" + topic + "/records"
 }
 
 func proxyV2(c caller) {
 	path := c.newTopic("v2", 2, "max.message.bytes=1000")
 	a := c.v2("json").do("POST /topics/v2", `{"records":[{"key":"k","value":{"a": 1},"partition":0},{"partition":0}]}`)
-	c.must(a.has(200, `{"offsets":[{"partition":0,"offset":0,"error_code":null,"error":null},`+
+	c.Must(a.has(200, `{"offsets":[{"partition":0,"offset":0,"error_code":null,"error":null},`+
 		`{"partition":0,"offset":1,"error_code":null,"error":null}],"key_schema_id":null,"value_schema_id":null}`))
 	if got := a.header.Get("Content-Type"); got != "application/vnd.kafka.v2+json" {
-		c.t.Errorf("the answer is %s", got)
+		c.T.Errorf("the answer is %s", got)
 	}
 	c.v2("binary").expect("POST /topics/v2/partitions/0", `{"records":[{"key":"","value":"/w=="}]}`, 200)
 	c.v2("text").expect("POST /topics/v2/partitions/0",
@@ -72,7 +72,7 @@ func proxyV2Schemas(c caller) {
 			ID int `json:"value_schema_id"`
 		}
 		text := c.v2(format).expect(post, body(fmt.Sprintf(`"value_schema":%q,`, r.schema), value), 200, `"offset":0`)
-		c.must(json.Unmarshal([]byte(text), &answer))
+		c.Must(json.Unmarshal([]byte(text), &answer))
 		byID := fmt.Sprintf(`"value_schema_id":%d,`, answer.ID)
 		c.v2(format).expect(post, body(byID, `{"key":1}`), 422, `"error_code":42201`)
 		c.v2(format).expect(post, body(byID, value+`,{"value":{"n":"seven"}}`), 422, `"error_code":42203`, "records[1]")
@@ -115,7 +115,7 @@ func proxyV3(c caller) {
 	// Each answer comes before the next record is sent.
 	in, out := io.Pipe()
 	defer func() { _ = out.Close() }() // a pipe
-	resp := c.open(c.ctx(), post, io.MultiReader(strings.NewReader(`{"partition_id":0}`), in))
+	resp := c.open(c.Ctx(), post, io.MultiReader(strings.NewReader(`{"partition_id":0}`), in))
 	defer resp.Body.Close()
 	lines := bufio.NewReader(resp.Body)
 	for _, step := range [][2]string{
@@ -134,13 +134,13 @@ func proxyV3(c caller) {
 		{`{]`, `{"error_code":400,`},
 	} {
 		_, err := io.WriteString(out, step[0]+" ")
-		c.must(err)
+		c.Must(err)
 		if line, err := lines.ReadString('\n'); !strings.Contains(line, step[1]) {
-			c.t.Fatalf("%.80s: %s %v, want %s", step[0], line, err, step[1])
+			c.T.Fatalf("%.80s: %s %v, want %s", step[0], line, err, step[1])
 		}
 	}
-	c.must(out.Close())
+	c.Must(out.Close())
 	if rest, _ := io.ReadAll(lines); len(rest) > 0 { // the connection is closed
-		c.t.Errorf("after broken JSON: %s", rest)
+		c.T.Errorf("after broken JSON: %s", rest)
 	}
 }

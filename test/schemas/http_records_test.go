@@ -13,6 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestHTTPRecords(t *testing.T) {
@@ -31,21 +33,21 @@ func TestHTTPRecords(t *testing.T) {
 
 // stored reads the first n records of a topic with a Kafka client.
 func (c caller) stored(topic string, n int) (records []*kgo.Record) {
-	c.t.Helper()
-	consumer, ctx := c.newClient(kgo.ConsumeTopics(topic)), c.ctx()
+	c.T.Helper()
+	consumer, ctx := c.NewClient(kgo.ConsumeTopics(topic)), c.Ctx()
 	for len(records) < n {
 		records = append(records, consumer.PollFetches(ctx).Records()...)
-		c.must(ctx.Err())
+		c.Must(ctx.Err())
 	}
 	return records
 }
 
 func (c caller) trim(topic string, partition int32, offset int64) {
-	c.t.Helper()
+	c.T.Helper()
 	before := kadm.Offsets{}
 	before.AddOffset(topic, partition, offset, -1)
-	c.eventually(func() error {
-		done, err := c.admin.DeleteRecords(c.ctx(), before)
+	c.Eventually(func() error {
+		done, err := c.Admin.DeleteRecords(c.Ctx(), before)
 		if err != nil {
 			return err
 		}
@@ -76,13 +78,13 @@ func everyByteSurvives(c caller) {
 		want = append(want, kgo.Record{Value: []byte{b}})
 	}
 	var page struct{ Records json.RawMessage }
-	c.must(json.Unmarshal([]byte(c.expect("GET "+path+"?max=1000", "", 200)), &page))
+	c.Must(json.Unmarshal([]byte(c.expect("GET "+path+"?max=1000", "", 200)), &page))
 	c.typed(ndjson).expect("POST "+copyPath, string(page.Records), 200)
 	for _, topic := range []string{"bytes", "bytes-copy"} {
 		for i, r := range c.stored(topic, len(want)) {
 			got := kgo.Record{Key: r.Key, Value: r.Value, Headers: append([]kgo.RecordHeader(nil), r.Headers...)}
 			if !reflect.DeepEqual(got, want[i]) {
-				c.t.Errorf("record %d of %s is %+v, want %+v", i, topic, got, want[i])
+				c.T.Errorf("record %d of %s is %+v, want %+v", i, topic, got, want[i])
 			}
 		}
 	}
@@ -141,13 +143,13 @@ func refusalsWriteNothing(c caller) {
 	c.sending("Content-Encoding", "gzip").expect("POST "+path, "x", 415, "gzip")
 	large := bytes.Repeat([]byte("x"), 8<<20+1)
 	c.sending("Expect", "100-continue").expect("POST "+path, string(large), 413, "8 MiB")
-	chunked := c.open(c.ctx(), "POST "+path, io.MultiReader(bytes.NewReader(large)))
+	chunked := c.open(c.Ctx(), "POST "+path, io.MultiReader(bytes.NewReader(large)))
 	if chunked.Body.Close() != nil || chunked.StatusCode != 413 {
-		c.t.Errorf("a large body without a length: %s", chunked.Status)
+		c.T.Errorf("a large body without a length: %s", chunked.Status)
 	}
 	c.expect("GET /v1/topics/refusals", "", 200, `[{"partition":0,"start":0,"end":0},{"partition":1,"start":0,"end":0}]`)
 	if list := c.expect("GET /v1/topics", "", 200, `"refusals"`); strings.Contains(list, "absent") {
-		c.t.Errorf("a topic was created: %s", list)
+		c.T.Errorf("a topic was created: %s", list)
 	}
 	c.expect("POST "+path+"?partition=0", "good", 200, `"offset":0`) // the refusals have left no gap
 	c.expect("GET /v1/openapi.json", "", 200, `"openapi": "3.1.0"`)
@@ -176,26 +178,26 @@ func pagesTakeTurnsAndHaveLimits(c caller) {
 	all, next := c.drain(path, ""), map[int32]int64{}
 	for i, r := range all.Records {
 		if r.Offset != next[r.Partition] || r.Partition != int32(i/100%3) {
-			c.t.Fatalf("record %d is %d of partition %d", i, r.Offset, r.Partition)
+			c.T.Fatalf("record %d is %d of partition %d", i, r.Offset, r.Partition)
 		}
 		next[r.Partition]++
 	}
 	if end := c.page(path + "?cursor=" + all.Cursor); len(all.Records) != 900 || end.Cursor != all.Cursor || end.More {
-		c.t.Errorf("%d records, and then %+v", len(all.Records), end)
+		c.T.Errorf("%d records, and then %+v", len(all.Records), end)
 	}
 
 	// Each control character takes six bytes of JSON, and the batch is compressed.
 	path = c.newTopic("large", 1)
-	producer := c.newClient(kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+	producer := c.NewClient(kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	for _, size := range []int{900_000, 300_000, 300_000, 300_000} {
-		c.must(producer.ProduceSync(c.ctx(), &kgo.Record{Topic: "large", Value: make([]byte, size)}).FirstErr())
+		c.Must(producer.ProduceSync(c.Ctx(), &kgo.Record{Topic: "large", Value: make([]byte, size)}).FirstErr())
 	}
 	var counts []int
 	for page := (httpPage{More: true}); page.More; counts = append(counts, len(page.Records)) {
 		page = c.page(path + "?cursor=" + page.Cursor)
 	}
 	if fmt.Sprint(counts) != "[1 2 1]" {
-		c.t.Errorf("the pages have %v records", counts)
+		c.T.Errorf("the pages have %v records", counts)
 	}
 }
 
@@ -218,22 +220,22 @@ func pagesWait(c caller) {
 	empty := c.wantValues(c.page(path+"?wait=20ms"), "")
 	done := make(chan error, 1)
 	go func() {
-		for c.metric("karst_http_readers") == 0 && c.t.Context().Err() == nil {
+		for c.Metric(c.via, "karst_http_readers", "") == 0 && c.T.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
-		done <- c.client.ProduceSync(c.t.Context(), &kgo.Record{Topic: "wait", Partition: 1, Value: []byte("now")}).FirstErr()
+		done <- c.Client.ProduceSync(c.T.Context(), &kgo.Record{Topic: "wait", Partition: 1, Value: []byte("now")}).FirstErr()
 	}()
 	c.wantValues(c.page(path+"?wait=60s&cursor="+empty.Cursor), "now")
-	c.must(<-done)
+	c.Must(<-done)
 }
 
 func abortedRecordsArePassed(c caller) {
 	path := c.newTopic("txn", 1)
-	producer := c.newClient(kgo.TransactionalID("http"))
+	producer := c.NewClient(kgo.TransactionalID("http"))
 	write := func(values ...string) {
-		c.must(producer.BeginTransaction())
+		c.Must(producer.BeginTransaction())
 		for _, v := range values {
-			c.must(producer.ProduceSync(c.ctx(), &kgo.Record{Topic: "txn", Value: []byte(v)}).FirstErr())
+			c.Must(producer.ProduceSync(c.Ctx(), &kgo.Record{Topic: "txn", Value: []byte(v)}).FirstErr())
 			c.expect("POST "+path, strings.ToUpper(v), 200)
 		}
 	}
@@ -241,11 +243,11 @@ func abortedRecordsArePassed(c caller) {
 	write("a", "b")
 	before := c.wantValues(c.page(path), "")
 	c.wantValues(c.drain(path, "isolation=read_uncommitted"), "a A b B")
-	c.must(producer.EndTransaction(c.ctx(), kgo.TryAbort))
+	c.Must(producer.EndTransaction(c.Ctx(), kgo.TryAbort))
 	write("c")
-	c.must(producer.EndTransaction(c.ctx(), kgo.TryCommit))
+	c.Must(producer.EndTransaction(c.Ctx(), kgo.TryCommit))
 	write("d")
-	c.must(producer.EndTransaction(c.ctx(), kgo.TryAbort))
+	c.Must(producer.EndTransaction(c.Ctx(), kgo.TryAbort))
 	for _, value := range []string{"A", "B", "c", "C", "D"} {
 		stream.expect("", `"value":"`+value+`"`)
 	}
@@ -258,13 +260,13 @@ func compactedRecordsArePassed(c caller) {
 	path := c.newTopic("table", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
 	c.typed(ndjson).expect("POST "+path+"?key=a", `{"value":1} {"value":2} {"value":3,"key":"b"} {"value":4}`, 200)
 	first := c.wantValues(c.page(path+"?max=1"), "1")
-	c.must(c.alter("table", "segment.ms=1"))
+	c.Alter("table", "segment.ms=1")
 	c.typed(ndjson).expect("POST "+path, `{"key":"a","value":5} {"value":"no key"}`, 422, "INVALID_RECORD",
 		`[{"partition":0,"error":"INVALID_RECORD","message":"not written, because another record`)
-	c.eventually(func() error {
+	c.Eventually(func() error {
 		c.expect("POST "+path+"?key=roll", "r", 200)
 		got := c.drain(path, "max=1000&cursor="+first.Cursor).values()
-		return unless(strings.HasPrefix(got, "3 4 r"), "read %s", got)
+		return testkit.Unless(strings.HasPrefix(got, "3 4 r"), "read %s", got)
 	})
 }
 
@@ -278,8 +280,8 @@ func cursorsNeverJump(c caller) {
 	c.sending("Accept", "text/event-stream", "Last-Event-ID", one.Cursor).expect("GET "+path, "", 410)
 	c.wantValues(c.page(path+"?cursor="+two.Cursor), "x c")
 	stream := c.events(path)
-	_, err := c.admin.DeleteTopic(c.ctx(), "gone")
-	c.must(err)
+	_, err := c.Admin.DeleteTopic(c.Ctx(), "gone")
+	c.Must(err)
 	stream.expect("error", "UNKNOWN_TOPIC_OR_PARTITION")
 	c.newTopic("gone", 2)
 	c.expect("POST "+path+"?partition=0", "new", 200, `"offset":0`)
@@ -296,14 +298,14 @@ func groupsKeepCursors(c caller) {
 	body := fmt.Sprintf(`{"topic":"groups","cursor":%q}`, c.wantValues(c.page(read+"&max=1"), "a").Cursor)
 	c.expect(commit, body, 200, `{"offsets":[{"partition":0,"offset":1}]}`)
 	c.wantValues(c.page(read+"&start=end"), "b")
-	member := c.newClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics("groups"), kgo.DisableAutoCommit())
-	if got := member.PollFetches(c.ctx()).Records(); len(got) != 1 || got[0].Offset != 1 {
-		c.t.Errorf("a member reads %v", got)
+	member := c.NewClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics("groups"), kgo.DisableAutoCommit())
+	if got := member.PollFetches(c.Ctx()).Records(); len(got) != 1 || got[0].Offset != 1 {
+		c.T.Errorf("a member reads %v", got)
 	}
 	c.expect(commit, body, 409, "NON_EMPTY_GROUP", "has members")
 
-	_, err := c.admin.UpdatePartitions(c.ctx(), 2, "groups")
-	c.must(err)
+	_, err := c.Admin.UpdatePartitions(c.Ctx(), 2, "groups")
+	c.Must(err)
 	c.expectSoon("POST "+path+"?partition=1", "in the new partition", 200)
 	stream := c.events(read + "&partitions=1")
 	defer stream.close()
@@ -319,8 +321,8 @@ func streamsResume(c caller) {
 	c.expect("POST "+path, "line\nbreak", 200)
 	stream = c.sending("Last-Event-ID", stream.id).events(path + "?start=start")
 	stream.expect("", `"value":"line\nbreak"`)
-	_, err := c.admin.UpdatePartitions(c.ctx(), 2, "streams")
-	c.must(err)
+	_, err := c.Admin.UpdatePartitions(c.Ctx(), 2, "streams")
+	c.Must(err)
 	c.expectSoon("POST "+path+"?partition=1", "added", 200)
 	stream.expect("", `"value":"added"`)
 	c.wantValues(c.page(path+"?cursor="+stream.id), "")
@@ -337,7 +339,7 @@ func schemasEncodeAndValidate(c caller) {
 		`line 2: value: field \"f\"`)
 	c.expect("POST "+path, `{"f":"raw"}`, 422, "INVALID_RECORD")
 	if r := c.stored("typed", 1)[0]; string(r.Value) != "\x00\x00\x00\x00"+string(rune(id))+"\x06one" {
-		c.t.Errorf("stored %q", r.Value)
+		c.T.Errorf("stored %q", r.Value)
 	}
 	c.expect("GET "+path+"?decode=true", "", 200, `"key":"k"`,
 		fmt.Sprintf(`"value":{"f":"one"},"value_schema_id":%d}]`, id))
@@ -358,7 +360,7 @@ func TestHTTPGoesOnWhenABrokerLeaves(t *testing.T) {
 		staying.expect("", `"value":"a"`)
 		leaving.expect("", `"value":"a"`)
 	}
-	s.brokers[2].Stop() // it does not wait for the stream
+	s.Brokers[2].Stop() // it does not wait for the stream
 	leaving.expect("closed", "")
 	c.typed(ndjson).expect("POST "+path, all("b"), 200)
 	for range 3 {
@@ -378,11 +380,11 @@ func TestHTTPReadsTieredRecords(t *testing.T) {
 	path := c.newTopic("tiered", 1, "remote.storage.enable=true", "local.retention.ms=1", "segment.ms=1")
 	c.typed(ndjson).expect("POST "+path, `{"value":"a"} {"value":"b"} {"value":"c"}`, 200)
 	first := c.wantValues(c.page(path+"?max=1"), "a")
-	c.eventually(func() error {
+	c.Eventually(func() error {
 		c.expect("POST "+path, "roll", 200)
-		local, err := c.admin.ListLocalLogStartOffsets(c.ctx(), "tiered")
+		local, err := c.Admin.ListLocalLogStartOffsets(c.Ctx(), "tiered")
 		start, _ := local.Lookup("tiered", 0)
-		return unless(err == nil && start.Offset > 3, "the local log starts at %d: %v", start.Offset, err)
+		return testkit.Unless(err == nil && start.Offset > 3, "the local log starts at %d: %v", start.Offset, err)
 	})
 	page := httpPage{More: true}
 	for len(page.Records) == 0 && page.More { // it is empty only if the store takes five seconds

@@ -11,7 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // httpRoute is a call that succeeds on the topic t.
@@ -43,16 +45,16 @@ func httpRoutes(root caller) []httpRoute {
 }
 
 func (s *site) allowGroup(user string) {
-	results, err := s.admin.CreateACLs(s.ctx(),
+	results, err := s.Admin.CreateACLs(s.Ctx(),
 		kadm.NewACLs().Allow("User:"+user).Groups("g").Operations(kadm.OpRead).ResourcePatternType(kadm.ACLPatternLiteral))
-	s.must(err)
-	s.must(results[0].Err)
+	s.Must(err)
+	s.Must(results[0].Err)
 }
 
 func (s *site) revokeAll(user string) {
-	_, err := s.admin.DeleteACLs(s.ctx(), kadm.NewACLs().Allow("User:"+user).AllowHosts().AnyResource().
+	_, err := s.Admin.DeleteACLs(s.Ctx(), kadm.NewACLs().Allow("User:"+user).AllowHosts().AnyResource().
 		Operations(kadm.OpAny).ResourcePatternType(kadm.ACLPatternAny))
-	s.must(err)
+	s.Must(err)
 }
 
 func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
@@ -102,10 +104,10 @@ func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 	root.expect("POST "+path, "hidden", 200)
 	stream.expect("error", "TOPIC_AUTHORIZATION_FAILED")
 	stream.expect("closed", "")
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		text, err := os.ReadFile(audit)
-		return unless(strings.Contains(string(text), `"karst-http"`) && strings.Contains(string(text), `"/topics/t"`),
-			"the audit log has %s %v", text, err)
+		ok := strings.Contains(string(text), `"karst-http"`) && strings.Contains(string(text), `"/topics/t"`)
+		return testkit.Unless(ok, "the audit log has %s %v", text, err)
 	})
 }
 
@@ -114,10 +116,10 @@ func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
 	s := startGuardedSite(t, 1, nil, withREST()...)
 	path := s.caller().loggedIn("root").newTopic("t", 1)
 	setPassword := func(password string) {
-		altered, err := s.admin.AlterUserSCRAMs(s.ctx(), nil,
+		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
 			[]kadm.UpsertSCRAM{{User: "ann", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: password}})
-		s.must(err)
-		s.must(altered.Error())
+		s.Must(err)
+		s.Must(altered.Error())
 	}
 	setPassword("ann")
 	s.grant("ann", "t", kadm.OpRead)
@@ -141,10 +143,10 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 		if key == "request_percentage" {
 			op.Value = 1e-12
 		}
-		done, err := s.admin.AlterClientQuotas(s.ctx(),
+		done, err := s.Admin.AlterClientQuotas(s.Ctx(),
 			[]kadm.AlterClientQuotaEntry{{Entity: entity, Ops: []kadm.AlterClientQuotaOp{op}}})
-		s.must(err)
-		s.must(done[0].Err)
+		s.Must(err)
+		s.Must(done[0].Err)
 		// The HTTP API reads quotas from the image that the replicas have applied, and the response
 		// does not wait for that image. Once the API knows a later topic, it knows the change too.
 		changes++
@@ -179,8 +181,8 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	own := s.caller()
 	path := own.newTopic("t", 1)
 	main, registry := own, own
-	_, addr := s.brokers[0].Broker().APIAddrs()
-	main.base, registry.base = "http://"+s.brokers[0].Broker().HTTPAddr(), "http://"+addr
+	_, addr := s.Brokers[0].Broker().APIAddrs()
+	main.base, registry.base = "http://"+s.Brokers[0].Broker().HTTPAddr(), "http://"+addr
 	schema := registration("", `"string"`)
 	for _, p := range []struct {
 		caller
@@ -218,8 +220,8 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	main.expect("GET /registry", "", 200, "{}")
 	main.expect("GET /v3/clusters", "", 404)
 
-	forwarded := startSite(t, 1, options("karst.http.addr=127.0.0.1:0", "karst.console=false")...)
-	main.base = "http://" + forwarded.brokers[0].Broker().HTTPAddr()
+	forwarded := startSite(t, 1, inproc.Options("karst.http.addr=127.0.0.1:0", "karst.console=false")...)
+	main.base = "http://" + forwarded.Brokers[0].Broker().HTTPAddr()
 	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
 
@@ -227,22 +229,22 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	t.Parallel()
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")
-	s := startGuardedSite(t, 1, nil, options("karst.http.addr=127.0.0.1:0",
+	s := startGuardedSite(t, 1, nil, inproc.Options("karst.http.addr=127.0.0.1:0",
 		"karst.rest.addr=https://127.0.0.1:0", "karst.registry.addr=https://127.0.0.1:0",
 		"listener.name.http.ssl.keystore.location="+certstest.File(t, server.KeyPEM+server.CertPEM),
 		"listener.name.http.ssl.truststore.location="+certstest.File(t, ca.CertPEM),
 		"listener.name.http.ssl.client.auth=requested")...)
-	s.createTopic("t", 1)
+	s.CreateTopic("t", 1)
 	s.grant("CN=ann", "t", kadm.OpWrite)
 	pair, err := tls.X509KeyPair([]byte(user.CertPEM), []byte(user.KeyPEM))
-	s.must(err)
+	s.Must(err)
 	at := func(addr string, certificates ...tls.Certificate) caller {
 		c := s.caller()
 		c.base = "https://" + addr
 		c.agent.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: ca.Pool(), Certificates: certificates}
 		return c
 	}
-	rest, registry := s.brokers[0].Broker().APIAddrs()
+	rest, registry := s.Brokers[0].Broker().APIAddrs()
 	at(rest, pair).expect("POST /v1/topics/t/records", "v", 200)
 	at(rest, pair).expect("GET /v1/topics/t/records", "", 403, "User:CN=ann")
 	at(rest).expect("POST /v1/topics/t/records", "v", 401)
@@ -252,7 +254,7 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	at(registry).expect("GET /subjects", "", 401, `"error_code":40101`)
 
 	plain := s.caller().loggedIn("root") // the HTTP port stays plain, and has no /v1 without the console
-	plain.base = "http://" + s.brokers[0].Broker().HTTPAddr()
+	plain.base = "http://" + s.Brokers[0].Broker().HTTPAddr()
 	plain.expect("GET /registry/subjects", "", 200, "t-value")
 	plain.expect("GET /v1/", "", 404, "page not found")
 }

@@ -14,9 +14,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // history registers schemas in two contexts, and returns those of the default one. The highest id
@@ -37,24 +39,24 @@ func (s *site) history() (texts map[int32]string, highest int32) {
 
 // goOn checks the old ids, and that new schemas get none up to highest.
 func (s *site) goOn(texts map[int32]string, highest int32) {
-	s.t.Helper()
+	s.T.Helper()
 	s.wantSchemas(texts)
 	if got := s.ok("GET", "/contexts/.test"+byID(1), ""); got != avroRecord("in_context") {
-		s.t.Errorf("id 1 of the context is %s", got)
+		s.T.Errorf("id 1 of the context is %s", got)
 	}
 	first, second := s.register("new", "", avroRecord("new")), s.register("newer", "", avroRecord("newer"))
 	if first <= highest || second != first+1 || s.register("again", "", avroRecord("t")) != 1 {
-		s.t.Errorf("new schemas get the ids %d and %d, and the old cluster gave out %d", first, second, highest)
+		s.T.Errorf("new schemas get the ids %d and %d, and the old cluster gave out %d", first, second, highest)
 	}
-	s.wantProduce(s.newClient(), &kgo.Record{Topic: "t", Value: framed(1)}, nil)
-	s.wantProduce(s.newClient(), &kgo.Record{Topic: "t", Value: framed(first)}, kerr.InvalidRecord)
+	s.wantProduce(s.NewClient(), &kgo.Record{Topic: "t", Value: framed(1)}, nil)
+	s.wantProduce(s.NewClient(), &kgo.Record{Topic: "t", Value: framed(first)}, kerr.InvalidRecord)
 }
 
 // ask repeats a private request of a site with one broker until it is not refused.
 func ask[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q) (a A) {
-	s.t.Helper()
-	s.eventually(func() (err error) {
-		a, err = m.Call(s.ctx(), s.client.SeedBrokers()[0], q)
+	s.T.Helper()
+	s.Eventually(func() (err error) {
+		a, err = m.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
 		return errors.Join(err, a.Refusal().Err())
 	})
 	return a
@@ -62,41 +64,42 @@ func ask[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Met
 
 // mirror returns once the copy of the registry gives the source's answers.
 func (s *site) mirror(old *site) {
-	s.t.Helper()
+	s.T.Helper()
 	ask(s, private.CreateMirror, private.CreateMirrorRequest{
-		Name: "old", Settings: map[string]string{"bootstrap.servers": old.addresses()[0]},
+		Name: "old", Settings: map[string]string{"bootstrap.servers": old.Addresses()[0]},
 	})
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		const all = "/schemas?deleted=true&subjectPrefix=:*:"
-		return unless(s.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
+		return testkit.Unless(s.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
 	})
 }
 
 // returnAsStandby makes a lost site the copy of its successor. Its broker has read the schema that
 // the successor never got, and must forget it when the log is truncated.
 func (s *site) returnAsStandby(successor *site, lost int32) {
-	s.t.Helper()
+	s.T.Helper()
 	s.ok("GET", byID(lost), "")
 	ask(s, private.CreateMirror, private.CreateMirrorRequest{
-		Name: "new", Settings: map[string]string{"bootstrap.servers": successor.addresses()[0]},
+		Name: "new", Settings: map[string]string{"bootstrap.servers": successor.Addresses()[0]},
 	})
-	s.eventually(func() error { // it has an effect once the partition has failed
+	s.Eventually(func() error { // it has an effect once the partition has failed
 		q := private.ChangeMirrorRequest{Name: "new", Action: private.MirrorRecover}
-		a, err := private.ChangeMirror.Call(s.ctx(), s.client.SeedBrokers()[0], q)
-		return unless(strings.Contains(s.ok("GET", "/subjects", ""), "again"), "recover says %v %v", a.Err(), err)
+		a, err := private.ChangeMirror.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
+		subjects := s.ok("GET", "/subjects", "")
+		return testkit.Unless(strings.Contains(subjects, "again"), "recover says %v %v", a.Err(), err)
 	})
 	if got, want := s.ok("GET", "/schemas", ""), successor.ok("GET", "/schemas", ""); got != want {
-		s.t.Errorf("the copy has %s, want %s", got, want)
+		s.T.Errorf("the copy has %s, want %s", got, want)
 	}
 	s.refused("POST", "/subjects/x/versions", registration("", avroRecord("x")), state.CodeNotPermitted, "while mirror")
 }
 
 // adopt waits for the end of the copy.
 func (s *site) adopt() {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		status, answer := s.call("POST", private.RegistryTopicPath, "")
-		return unless(status == 200, "adopt: %s", answer)
+		return testkit.Unless(status == 200, "adopt: %s", answer)
 	})
 }
 
@@ -105,9 +108,9 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
 		t.Run(string(action), func(t *testing.T) {
 			t.Parallel()
-			old, here := startSite(t, 1), startSite(t, 1, options("mirror.metadata.refresh.interval.ms=200")...)
+			old, here := startSite(t, 1), startSite(t, 1, inproc.Options("mirror.metadata.refresh.interval.ms=200")...)
 			texts, highest := old.history()
-			old.createTopic("t", 1, "confluent.value.schema.validation=true")
+			old.CreateTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
 			here.ownSettings("t") // waits until it is copied too
 			body := registration("", avroRecord("late"))
@@ -122,8 +125,8 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 			} else { // the copy never sees it
 				highest = old.register("late", "", avroRecord("late"))
 			}
-			here.eventually(func() error { // t may be the last whose copy ends
-				return here.newClient().ProduceSync(here.ctx(), &kgo.Record{Topic: "t"}).FirstErr()
+			here.Eventually(func() error { // t may be the last whose copy ends
+				return here.NewClient().ProduceSync(here.Ctx(), &kgo.Record{Topic: "t"}).FirstErr()
 			})
 			here.goOn(texts, highest)
 			if !freeze {
@@ -136,9 +139,9 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 // The source's registry is an idempotent producer, so the end of the copy leaves a marker.
 func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1), startSite(t, 1, options("mirror.metadata.refresh.interval.ms=200")...)
-	old.createTopic(schemasTopic, 1, "cleanup.policy=compact")
-	old.must(old.writeForeign("a", 1, avroRecord("a")))
+	old, here := startSite(t, 1), startSite(t, 1, inproc.Options("mirror.metadata.refresh.interval.ms=200")...)
+	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
+	old.Must(old.writeForeign("a", 1, avroRecord("a")))
 	here.mirror(old)
 	ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover})
 	here.adopt()
@@ -148,32 +151,32 @@ func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
 }
 
 func startWithStore(t *testing.T, dir string, pairs ...string) *site {
-	return startSite(t, 1, options(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
+	return startSite(t, 1, inproc.Options(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...)...)
 }
 
 // backUp makes a complete point.
 func (s *site) backUp() {
-	s.t.Helper()
+	s.T.Helper()
 	ticket := rand.Text()
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		p := ask(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket}).Point
 		if p != nil && p.Partial {
 			ticket = rand.Text()
 		}
-		return unless(p != nil && !p.Partial, "the point is %+v", p)
+		return testkit.Unless(p != nil && !p.Partial, "the point is %+v", p)
 	})
 }
 
 // restore returns the notes of a restore that is done.
 func (s *site) restore(q private.RestoreRequest) string {
-	s.t.Helper()
+	s.T.Helper()
 	q.ID = rand.Text()
 	plan := ask(s, private.StartRestore, q)
-	s.eventually(func() error {
-		a, err := private.DescribeArchive.Call(s.ctx(), s.client.SeedBrokers()[0], private.ArchiveRequest{})
+	s.Eventually(func() error {
+		a, err := private.DescribeArchive.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ArchiveRequest{})
 		done := err == nil && a.Restore != nil && a.Restore.ID == plan.ID && a.Restore.State == private.RestoreDone
-		return unless(done, "the restore is %+v (%v)", a.Restore, err)
+		return testkit.Unless(done, "the restore is %+v (%v)", a.Restore, err)
 	})
 	return fmt.Sprint(plan.Notes)
 }
@@ -184,15 +187,15 @@ func TestIDsOutliveARestore(t *testing.T) {
 	store := t.TempDir()
 	old := startWithStore(t, store)
 	texts, highest := old.history()
-	old.createTopic("t", 1, "karst.backup=true", "confluent.value.schema.validation=true")
-	old.createTopic("busy", 1, "karst.backup=true")
+	old.CreateTopic("t", 1, "karst.backup=true", "confluent.value.schema.validation=true")
+	old.CreateTopic("busy", 1, "karst.backup=true")
 	write := func() {
 		highest = old.register(fmt.Sprint("busy", highest), "", avroRecord(fmt.Sprint("busy", highest)))
-		old.wantProduce(old.client, &kgo.Record{Topic: "busy", Value: framed(highest)}, nil)
+		old.wantProduce(old.Client, &kgo.Record{Topic: "busy", Value: framed(highest)}, nil)
 	}
 	write()
 	other := old.at(0)
-	other.connect()
+	other.Connect()
 	var backup sync.WaitGroup
 	var done atomic.Bool
 	backup.Go(func() {
@@ -209,19 +212,19 @@ func TestIDsOutliveARestore(t *testing.T) {
 	if own := old.ownSettings("old-schemas"); own["karst.registry.owner"] != "" {
 		t.Errorf("a copy under another name has %v", own)
 	}
-	old.brokers[0].Stop()
+	old.Brokers[0].Stop()
 
 	here := startWithStore(t, store)
 	here.restore(private.RestoreRequest{TakeOver: true})
-	here.wantProduce(here.client, &kgo.Record{Topic: "busy", Key: []byte("end")}, nil)
-	c := here.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"busy": {0: kgo.NewOffset().AtStart()}}))
+	here.wantProduce(here.Client, &kgo.Record{Topic: "busy", Key: []byte("end")}, nil)
+	c := here.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"busy": {0: kgo.NewOffset().AtStart()}}))
 	var records []*kgo.Record
-	for ctx := here.ctx(); len(records) == 0 || records[len(records)-1].Key == nil; here.must(ctx.Err()) {
+	for ctx := here.Ctx(); len(records) == 0 || records[len(records)-1].Key == nil; here.Must(ctx.Err()) {
 		records = append(records, c.PollFetches(ctx).Records()...)
 	}
 	for _, r := range slices.DeleteFunc(records, func(r *kgo.Record) bool { return r.Key != nil }) {
 		f, err := schema.Split(nil, r.Value)
-		here.must(err)
+		here.Must(err)
 		if text := here.ok("GET", byID(f.ID), ""); text != avroRecord(fmt.Sprint("busy", f.ID-1)) {
 			t.Errorf("the schema of offset %d is %s", r.Offset, text)
 		}
@@ -234,11 +237,11 @@ func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
 	store := t.TempDir()
 	old := startWithStore(t, store, "karst.backup=true")
 	old.history()
-	old.must(old.alter(schemasTopic, "karst.backup=false"))
-	old.createTopic("t", 1)
-	old.wantProduce(old.client, &kgo.Record{Topic: "t", Value: framed(1)}, nil)
+	old.Alter(schemasTopic, "karst.backup=false")
+	old.CreateTopic("t", 1)
+	old.wantProduce(old.Client, &kgo.Record{Topic: "t", Value: framed(1)}, nil)
 	old.backUp()
-	old.brokers[0].Stop()
+	old.Brokers[0].Stop()
 
 	here := startWithStore(t, store)
 	plan := ask(here, private.StartRestore, private.RestoreRequest{ID: "one", Topic: "t", DryRun: true})
@@ -256,14 +259,14 @@ func TestRetentionQuotasAndTieringLeaveTheRegistryAlone(t *testing.T) {
 	t.Parallel()
 	s := startWithStore(t, t.TempDir(), "log.retention.ms=1", "log.roll.ms=1",
 		"log.retention.check.interval.ms=10", "message.max.bytes=100")
-	quotas, err := s.admin.AlterClientQuotas(s.ctx(), []kadm.AlterClientQuotaEntry{{
+	quotas, err := s.Admin.AlterClientQuotas(s.Ctx(), []kadm.AlterClientQuotaEntry{{
 		Entity: kadm.ClientQuotaEntity{{Type: "client-id"}},
 		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1}, {Key: "consumer_byte_rate", Value: 1}},
 	}})
-	s.must(errors.Join(err, quotas[0].Err))
+	s.Must(errors.Join(err, quotas[0].Err))
 	texts, _ := s.history()
 	s.wantSchemas(texts)
-	if err := s.alter(schemasTopic, "remote.storage.enable=true"); !errors.Is(err, kerr.InvalidConfig) {
+	if err := s.TryAlter(schemasTopic, "remote.storage.enable=true"); !errors.Is(err, kerr.InvalidConfig) {
 		t.Errorf("tiering the topic: %v", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/schema"
 )
@@ -20,23 +21,23 @@ func framed(id int32) []byte { return schema.Join(id, schema.Payload{Bytes: []by
 
 // send produces one batch to the leader without retries, and returns the partition's answer.
 func (s *site) send(topic string, codec batch.Codec, values ...[]byte) kmsg.ProduceResponseTopicPartition {
-	s.t.Helper()
+	s.T.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{Codec: codec, LeaderEpoch: -1})
 	for _, v := range values {
-		s.must(w.Append(batch.Record{Timestamp: -1, Value: v}))
+		s.Must(w.Append(batch.Record{Timestamp: -1, Value: v}))
 	}
 	b, err := w.Build()
-	s.must(err)
+	s.Must(err)
 	var answer kmsg.ProduceResponseTopicPartition
-	s.eventually(func() error { // a new topic may have no leader yet
-		topics, err := s.admin.ListTopics(kadm.WithAuthorizedOps(s.ctx()), topic)
+	s.Eventually(func() error { // a new topic may have no leader yet
+		topics, err := s.Admin.ListTopics(kadm.WithAuthorizedOps(s.Ctx()), topic)
 		if err != nil || topics[topic].Err != nil {
 			return errors.Join(err, topics[topic].Err)
 		}
 		q := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{{
 			Topic: topic, TopicID: topics[topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b}},
 		}}}
-		a, err := q.RequestWith(s.ctx(), s.client.Broker(int(topics[topic].Partitions[0].Leader)))
+		a, err := q.RequestWith(s.Ctx(), s.Client.Broker(int(topics[topic].Partitions[0].Leader)))
 		if err != nil {
 			return err
 		}
@@ -50,9 +51,9 @@ func (s *site) send(topic string, codec batch.Codec, values ...[]byte) kmsg.Prod
 }
 
 func (s *site) wantProduce(c *kgo.Client, r *kgo.Record, want error) {
-	s.t.Helper()
-	if err := c.ProduceSync(s.ctx(), r).FirstErr(); !errors.Is(err, want) {
-		s.t.Errorf("%s %q %q: %v, want %v", r.Topic, r.Key, r.Value, err, want)
+	s.T.Helper()
+	if err := c.ProduceSync(s.Ctx(), r).FirstErr(); !errors.Is(err, want) {
+		s.T.Errorf("%s %q %q: %v, want %v", r.Topic, r.Key, r.Value, err, want)
 	}
 }
 
@@ -60,11 +61,11 @@ func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3)
 	other := s.register("other-value", "", avroRecord("other"))
-	s.createTopic("t", 3, "confluent.value.schema.validation=true", "karst.record.validation=header")
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Value: framed(other + 1)}, kerr.InvalidRecord)
+	s.CreateTopic("t", 3, "confluent.value.schema.validation=true", "karst.record.validation=header")
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(other + 1)}, kerr.InvalidRecord)
 	id := s.register("t-value", "", avroRecord("a"))
 	for partition := range int32(3) { // each leader learns of the schema by itself
-		s.wantProduce(s.client, &kgo.Record{Topic: "t", Partition: partition, Key: []byte("free"), Value: framed(id)}, nil)
+		s.wantProduce(s.Client, &kgo.Record{Topic: "t", Partition: partition, Key: []byte("free"), Value: framed(id)}, nil)
 	}
 
 	for _, codec := range []batch.Codec{batch.None, batch.Zstd} {
@@ -78,22 +79,22 @@ func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
 		t.Errorf("after the refusals: %+v", a)
 	}
 
-	old := s.newClient(kgo.MaxVersions(kversion.V0_10_2()), kgo.DisableIdempotentWrite())
+	old := s.NewClient(kgo.MaxVersions(kversion.V0_10_2()), kgo.DisableIdempotentWrite())
 	s.wantProduce(old, &kgo.Record{Topic: "t", Value: framed(other)}, kerr.InvalidRecord)
 	s.wantProduce(old, &kgo.Record{Topic: "t", Value: framed(id)}, nil)
-	txn := s.newClient(kgo.TransactionalID("t"))
-	s.must(txn.BeginTransaction())
+	txn := s.NewClient(kgo.TransactionalID("t"))
+	s.Must(txn.BeginTransaction())
 	s.wantProduce(txn, &kgo.Record{Topic: "t", Value: framed(id)}, nil)
 	s.wantProduce(txn, &kgo.Record{Topic: "t", Value: framed(other)}, kerr.InvalidRecord)
-	s.must(txn.EndTransaction(s.ctx(), kgo.TryAbort))
+	s.Must(txn.EndTransaction(s.Ctx(), kgo.TryAbort))
 
 	// A deletion reaches a leader that has no other reason to ask.
 	s.ok("DELETE", "/subjects/t-value", "")
 	s.ok("DELETE", "/subjects/t-value?permanent=true", "")
 	for partition := range int32(3) {
-		s.eventually(func() error {
-			err := s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: "t", Partition: partition, Value: framed(id)}).FirstErr()
-			return unless(errors.Is(err, kerr.InvalidRecord), "a deleted schema: %v", err)
+		s.Eventually(func() error {
+			err := s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Partition: partition, Value: framed(id)}).FirstErr()
+			return testkit.Unless(errors.Is(err, kerr.InvalidRecord), "a deleted schema: %v", err)
 		})
 	}
 }
@@ -102,14 +103,14 @@ func TestKeysStrategiesAndPayloadsAreValidated(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1)
 	key, value := s.register("k", "", avroRecord("k")), s.register("t-v", "", avroRecord("v"))
-	s.createTopic("t", 1, "confluent.key.schema.validation=true", "confluent.value.schema.validation=true",
+	s.CreateTopic("t", 1, "confluent.key.schema.validation=true", "confluent.value.schema.validation=true",
 		"confluent.key.subject.name.strategy=io.confluent.kafka.serializers.subject.RecordNameStrategy",
 		"confluent.value.subject.name.strategy=TopicRecordNameStrategy")
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Key: framed(key), Value: framed(value)}, nil)
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Key: framed(value)}, kerr.InvalidRecord)
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Value: framed(key)}, kerr.InvalidRecord)
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Value: framed(value)[:6]}, nil)
-	s.must(s.alter("t", "karst.schema.validation=payload"))
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Value: framed(value)[:6]}, kerr.InvalidRecord)
-	s.wantProduce(s.client, &kgo.Record{Topic: "t", Value: framed(value)}, nil)
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Key: framed(key), Value: framed(value)}, nil)
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Key: framed(value)}, kerr.InvalidRecord)
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(key)}, kerr.InvalidRecord)
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(value)[:6]}, nil)
+	s.Alter("t", "karst.schema.validation=payload")
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(value)[:6]}, kerr.InvalidRecord)
+	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(value)}, nil)
 }

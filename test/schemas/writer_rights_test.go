@@ -10,22 +10,24 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema/registry/state"
 	"github.com/karstlog/karst/security/audit"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit.log")
-	root := startGuardedSite(t, 1, []string{"app"}, options("karst.audit.log="+log)...)
+	root := startGuardedSite(t, 1, []string{"app"}, inproc.Options("karst.audit.log="+log)...)
 	app := root.as("app")
 	body := registration("", avroRecord("own"))
 
 	// Another registry's topic shows nothing to a user who could not read it before.
-	root.createTopic(schemasTopic, 1, "cleanup.policy=compact")
-	root.must(root.writeForeign("orders-value", 1, avroRecord("order")))
-	root.must(root.writeForeign("secret-value", 2, avroRecord("secret")))
+	root.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
+	root.Must(root.writeForeign("orders-value", 1, avroRecord("order")))
+	root.Must(root.writeForeign("secret-value", 2, avroRecord("secret")))
 	root.grant("app", "orders", kadm.OpDescribe)
 	app.refused("GET", byID(1), "", state.CodeDenied, "Read on the topic _schemas")
 	app.refused("GET", "/subjects", "", state.CodeDenied, "Read on the topic _schemas")
@@ -62,9 +64,9 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 		"change true User:app Delete orders", `change true User:app AlterConfigs orders {"kind":"set-config"`,
 		`change true User:app Alter kafka-cluster {"kind":"set-mode","subject":"","mode":"READONLY"}`,
 	}
-	root.eventually(func() error {
+	root.Eventually(func() error {
 		text, err := os.ReadFile(log)
-		root.must(err)
+		root.Must(err)
 		for line := range strings.Lines(string(text)) {
 			var e audit.Event
 			if json.Unmarshal([]byte(line), &e) != nil || e.Request != "KarstSchemas" {
@@ -75,6 +77,6 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 			}, " ")
 			want = slices.DeleteFunc(want, func(w string) bool { return strings.HasPrefix(got, w) })
 		}
-		return unless(len(want) == 0, "the audit log lacks %q:\n%s", want, text)
+		return testkit.Unless(len(want) == 0, "the audit log lacks %q:\n%s", want, text)
 	})
 }

@@ -14,9 +14,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 const schemasTopic = "_schemas"
@@ -25,11 +27,11 @@ func byID(id int32) string { return fmt.Sprintf("/schemas/ids/%d/schema", id) }
 
 // wantSchemas checks that every broker gives each id its text.
 func (s *site) wantSchemas(texts map[int32]string) {
-	s.t.Helper()
-	for place := range s.brokers {
+	s.T.Helper()
+	for place := range s.Brokers {
 		for id, text := range texts {
 			if got := s.at(place).ok("GET", byID(id), ""); got != text {
-				s.t.Errorf("broker %d has %s for id %d, want %s", place+1, got, id, text)
+				s.T.Errorf("broker %d has %s for id %d, want %s", place+1, got, id, text)
 			}
 		}
 	}
@@ -37,20 +39,20 @@ func (s *site) wantSchemas(texts map[int32]string) {
 
 // awaitGone asks for an id alone. An older copy may answer that while the leader is slow.
 func (s *site) awaitGone(id int32) {
-	s.t.Helper()
-	s.eventually(func() error {
+	s.T.Helper()
+	s.Eventually(func() error {
 		status, answer := s.call("GET", byID(id), "")
-		return unless(status != 200, "id %d still has %s", id, answer)
+		return testkit.Unless(status != 200, "id %d still has %s", id, answer)
 	})
 	s.refused("GET", byID(id), "", state.CodeNoSchema, "")
 }
 
 // ownSettings returns those of a topic, once the broker that is asked knows the topic.
 func (s *site) ownSettings(topic string) map[string]string {
-	s.t.Helper()
+	s.T.Helper()
 	own := map[string]string{}
-	s.eventually(func() error {
-		described, err := s.admin.DescribeTopicConfigs(s.ctx(), topic)
+	s.Eventually(func() error {
+		described, err := s.Admin.DescribeTopicConfigs(s.Ctx(), topic)
 		if err != nil {
 			return err
 		}
@@ -66,11 +68,11 @@ func (s *site) ownSettings(topic string) map[string]string {
 
 // leaderOf returns the place of the broker that leads the registry's topic.
 func (s *site) leaderOf() (place int) {
-	s.t.Helper()
-	s.eventually(func() error {
-		topics, err := s.admin.ListTopics(s.ctx(), schemasTopic)
+	s.T.Helper()
+	s.Eventually(func() error {
+		topics, err := s.Admin.ListTopics(s.Ctx(), schemasTopic)
 		place = int(topics[schemasTopic].Partitions[0].Leader) - 1
-		return errors.Join(err, unless(place >= 0, "no leader"))
+		return errors.Join(err, testkit.Unless(place >= 0, "no leader"))
 	})
 	return place
 }
@@ -139,7 +141,7 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 	s = s.at((s.leaderOf() + 1) % 3)
 	s.ok("GET", byID(known), "")
 	unseen := s.at((s.via+1)%3).register("other", "", avroRecord("b"))
-	for place, b := range s.brokers {
+	for place, b := range s.Brokers {
 		if place != s.via {
 			b.Stop()
 		}
@@ -148,11 +150,11 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 	var calls sync.WaitGroup
 	for _, uri := range []string{byID(unseen + 1), "/subjects/none/versions", "/subjects"} {
 		calls.Go(func() {
-			own := s.newClient() // a connection serves one call at a time
+			own := s.NewClient() // a connection serves one call at a time
 			defer own.Close()
 			var a private.SchemaAnswer
-			s.eventually(func() (err error) {
-				a, err = private.Schemas.Call(s.ctx(), own.SeedBrokers()[s.via], private.SchemaCall{Method: "GET", URI: uri})
+			s.Eventually(func() (err error) {
+				a, err = private.Schemas.Call(s.Ctx(), own.SeedBrokers()[s.via], private.SchemaCall{Method: "GET", URI: uri})
 				return err
 			})
 			if !strings.Contains(string(a.Body), "50003") {
@@ -168,7 +170,7 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 
 func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, options("karst.registry.topic=ids")...)
+	s := startSite(t, 1, inproc.Options("karst.registry.topic=ids")...)
 	id := s.register("s", "", avroRecord("a"))
 	want := func(what string, err, code error) {
 		t.Helper()
@@ -177,41 +179,41 @@ func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 		}
 	}
 	record := func() *kgo.Record { return &kgo.Record{Topic: "ids", Key: []byte("k")} }
-	want("produce", s.client.ProduceSync(s.ctx(), record()).FirstErr(), kerr.PolicyViolation)
-	txn := s.newClient(kgo.TransactionalID("t"))
-	s.must(txn.BeginTransaction())
-	want("produce in a transaction", txn.ProduceSync(s.ctx(), record()).FirstErr(), kerr.PolicyViolation)
-	s.must(txn.EndTransaction(s.ctx(), kgo.TryAbort))
-	_, err := s.admin.DeleteTopic(s.ctx(), "ids")
+	want("produce", s.Client.ProduceSync(s.Ctx(), record()).FirstErr(), kerr.PolicyViolation)
+	txn := s.NewClient(kgo.TransactionalID("t"))
+	s.Must(txn.BeginTransaction())
+	want("produce in a transaction", txn.ProduceSync(s.Ctx(), record()).FirstErr(), kerr.PolicyViolation)
+	s.Must(txn.EndTransaction(s.Ctx(), kgo.TryAbort))
+	_, err := s.Admin.DeleteTopic(s.Ctx(), "ids")
 	want("delete", err, kerr.PolicyViolation)
-	grown, err := s.admin.CreatePartitions(s.ctx(), 1, "ids")
+	grown, err := s.Admin.CreatePartitions(s.Ctx(), 1, "ids")
 	want("add partitions", errors.Join(err, grown.Error()), kerr.PolicyViolation)
-	trimmed, err := s.admin.DeleteRecords(s.ctx(), kadm.Offsets{"ids": {0: {Topic: "ids", At: -1}}})
+	trimmed, err := s.Admin.DeleteRecords(s.Ctx(), kadm.Offsets{"ids": {0: {Topic: "ids", At: -1}}})
 	want("trim", errors.Join(err, trimmed.Error()), kerr.PolicyViolation)
-	want("retention", s.alter("ids", "cleanup.policy=compact,delete"), kerr.PolicyViolation)
-	want("the default policy", s.alter("ids", "cleanup.policy"), kerr.PolicyViolation)
+	want("retention", s.TryAlter("ids", "cleanup.policy=compact,delete"), kerr.PolicyViolation)
+	want("the default policy", s.TryAlter("ids", "cleanup.policy"), kerr.PolicyViolation)
 
 	// Tools that set all settings at once do not know the mark.
-	replaced, err := s.admin.AlterTopicConfigsState(s.ctx(),
+	replaced, err := s.Admin.AlterTopicConfigsState(s.Ctx(),
 		[]kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, "ids")
-	s.must(errors.Join(err, replaced[0].Err))
+	s.Must(errors.Join(err, replaced[0].Err))
 	s.wantSchemas(map[int32]string{id: avroRecord("a"), s.register("other", "", avroRecord("b")): avroRecord("b")})
 
-	s.createTopic("plain", 1, "cleanup.policy=compact")
-	want("the mark by hand", s.alter("plain", "karst.registry.owner=true"), kerr.InvalidConfig)
-	_, err = s.admin.CreateTopic(s.ctx(), 1, 1, map[string]*string{"karst.registry.owner": new("true")}, "marked")
+	s.CreateTopic("plain", 1, "cleanup.policy=compact")
+	want("the mark by hand", s.TryAlter("plain", "karst.registry.owner=true"), kerr.InvalidConfig)
+	_, err = s.Admin.CreateTopic(s.Ctx(), 1, 1, map[string]*string{"karst.registry.owner": new("true")}, "marked")
 	want("a new topic with the mark", err, kerr.InvalidConfig)
 
 	// A released topic can go, and its copy goes with it.
 	s.ok("DELETE", private.RegistryTopicPath, "")
-	_, err = s.admin.DeleteTopic(s.ctx(), "ids")
-	s.must(err)
+	_, err = s.Admin.DeleteTopic(s.Ctx(), "ids")
+	s.Must(err)
 	s.awaitGone(id)
 }
 
 // writeForeign writes a version as Confluent's registry does.
 func (s *site) writeForeign(subject string, id int32, text string) error {
-	return s.client.ProduceSync(s.ctx(), &kgo.Record{
+	return s.Client.ProduceSync(s.Ctx(), &kgo.Record{
 		Topic: schemasTopic, Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":%q,"version":1,"magic":1}`, subject),
 		Value: fmt.Appendf(nil, `{"subject":%q,"version":1,"id":%d,"schema":%q,"deleted":false}`, subject, id, text),
 	}).FirstErr()
@@ -219,11 +221,11 @@ func (s *site) writeForeign(subject string, id int32, text string) error {
 
 // joinAsRegistry makes a member of the group in which other registries elect their writer.
 func (s *site) joinAsRegistry() (leave func()) {
-	c := s.newClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
+	c := s.NewClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
 		kgo.DisableAutoCommit())
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), inproc.Timeout)
 	defer cancel()
-	s.must(c.PollFetches(ctx).Err())
+	s.Must(c.PollFetches(ctx).Err())
 	return c.Close
 }
 
@@ -231,17 +233,18 @@ func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3)
 	s.refused("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "no topic _schemas")
-	s.createTopic(schemasTopic, 1, "cleanup.policy=delete")
-	s.must(s.writeForeign("a-value", 7, avroRecord("a")))
-	s.must(s.client.ProduceSync(s.ctx(), &kgo.Record{Topic: schemasTopic, Key: []byte("junk")}).FirstErr())
+	s.CreateTopic(schemasTopic, 1, "cleanup.policy=delete")
+	s.Must(s.writeForeign("a-value", 7, avroRecord("a")))
+	s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: schemasTopic, Key: []byte("junk")}).FirstErr())
 	texts := map[int32]string{7: avroRecord("a")}
 	s.wantSchemas(texts)
-	if id := s.register("a-value", "", avroRecord("a")); id != 7 || s.metric("karst_registry_skipped_records") != 1 {
-		t.Errorf("a known schema has id %d, and %v records are skipped", id, s.metric("karst_registry_skipped_records"))
+	id := s.register("a-value", "", avroRecord("a"))
+	if skipped := s.Metric(s.via, "karst_registry_skipped_records", ""); id != 7 || skipped != 1 {
+		t.Errorf("a known schema has id %d, and %v records are skipped", id, skipped)
 	}
 	writeIsRefused := func() {
 		t.Helper()
-		for place := range s.brokers {
+		for place := range s.Brokers {
 			body := registration("", avroRecord("new"))
 			s.at(place).refused("POST", "/subjects/new/versions", body, state.CodeNotPermitted, "kctl schema adopt")
 		}
@@ -249,19 +252,19 @@ func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
 	writeIsRefused()
 
 	s.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "cleanup.policy=compact")
-	s.must(s.alter(schemasTopic, "cleanup.policy=compact"))
+	s.Alter(schemasTopic, "cleanup.policy=compact")
 	leave := s.joinAsRegistry()
-	for place := range s.brokers {
+	for place := range s.Brokers {
 		s.at(place).refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "group schema-registry")
 	}
 	leave()
 	s.refused("POST", private.RegistryTopicPath+"?dry_run=true", "", state.CodeBadRequest, "dryRun")
-	s.eventually(func() error { // the member has left
+	s.Eventually(func() error { // the member has left
 		_, answer := s.call("POST", private.RegistryTopicPath+"?dryRun=true", "")
-		return unless(strings.Contains(answer, `"owned":true,"changed":true`), "the dry run says %s", answer)
+		return testkit.Unless(strings.Contains(answer, `"owned":true,"changed":true`), "the dry run says %s", answer)
 	})
 	texts[8] = avroRecord("b")
-	s.must(s.writeForeign("b-value", 8, texts[8]))
+	s.Must(s.writeForeign("b-value", 8, texts[8]))
 
 	s.ok("POST", private.RegistryTopicPath, "")
 	if err := s.writeForeign("late", 9, avroRecord("late")); !errors.Is(err, kerr.PolicyViolation) {
@@ -273,8 +276,8 @@ func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
 	texts[9], texts[10] = avroRecord("c"), avroRecord("d")
 	s.at(2).ok("DELETE", private.RegistryTopicPath, "")
 	writeIsRefused()
-	s.connect()
-	s.must(s.writeForeign("d-value", 10, texts[10]))
+	s.Connect()
+	s.Must(s.writeForeign("d-value", 10, texts[10]))
 	s.wantSchemas(texts)
 }
 
@@ -296,9 +299,9 @@ func (s *site) answers(ids int32) (all []string) {
 
 // tombstones counts those that the registry's topic still has.
 func (s *site) tombstones(last string) (n int) {
-	c := s.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{schemasTopic: {0: kgo.NewOffset().AtStart()}}))
+	c := s.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{schemasTopic: {0: kgo.NewOffset().AtStart()}}))
 	defer c.Close()
-	for ctx := s.ctx(); ; s.must(ctx.Err()) {
+	for ctx := s.Ctx(); ; s.Must(ctx.Err()) {
 		for _, r := range c.PollFetches(ctx).Records() {
 			if strings.Contains(string(r.Key), last) {
 				return n
@@ -313,19 +316,19 @@ func (s *site) tombstones(last string) (n int) {
 // compacted log.
 func TestCompactionChangesNoAnswer(t *testing.T) {
 	t.Parallel()
-	compactHistory(startSite(t, 3, options("log.cleaner.backoff.ms=20")...), 1, func() {})
+	compactHistory(startSite(t, 3, inproc.Options("log.cleaner.backoff.ms=20")...), 1, func() {})
 }
 
 func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"), karsttest.OnDisk(t.TempDir()))
-	compactHistory(s, 2, s.brokers[0].Restart)
+	compactHistory(s, 2, s.Brokers[0].Restart)
 }
 
 func compactHistory(s *site, seed uint64, afterwards func()) {
 	s.ok("PUT", "/config", `{"compatibility":"NONE"}`)
 	s = s.at(s.leaderOf())
-	sleeper := s.at((s.via + 1) % len(s.brokers))
+	sleeper := s.at((s.via + 1) % len(s.Brokers))
 	r, highest := rand.New(rand.NewPCG(seed, 0)), int32(0)
 	for step := range 120 {
 		subject := fmt.Sprint("/subjects/s", r.IntN(6))
@@ -354,35 +357,35 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 	s.ok("DELETE", "/subjects/doomed", "")
 	s.ok("DELETE", "/subjects/doomed?permanent=true", "")
 
-	s.must(s.alter(schemasTopic, "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0"))
+	s.Alter(schemasTopic, "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0")
 	round := 0
-	s.eventually(func() error {
+	s.Eventually(func() error {
 		round++
 		last := fmt.Sprint("roll", round) // a write ends the segment
 		s.ok("PUT", "/config/"+last, `{"normalize":true}`)
 		n := s.tombstones(last)
-		return unless(n == 0, "%d tombstones are left", n)
+		return testkit.Unless(n == 0, "%d tombstones are left", n)
 	})
 	want := s.answers(highest)
 	afterwards()
-	for place := range s.brokers {
+	for place := range s.Brokers {
 		s.at(place).awaitRegistry()
 		if got := s.at(place).answers(highest); !slices.Equal(got, want) {
-			s.t.Fatalf("broker %d says\n%s\nwant\n%s", place+1, strings.Join(got, "\n"), strings.Join(want, "\n"))
+			s.T.Fatalf("broker %d says\n%s\nwant\n%s", place+1, strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
 	if id := sleeper.register("next", "", avroRecord("next")); id != highest+1 {
-		s.t.Errorf("after id %d comes %d", highest, id)
+		s.T.Errorf("after id %d comes %d", highest, id)
 	}
 }
 
 func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, options("karst.memory.limit=128MiB")...)
+	s := startSite(t, 1, inproc.Options("karst.memory.limit=128MiB")...)
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
-	s.createTopic(schemasTopic, 1, "cleanup.policy=compact")
+	s.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	for i := range 6 { // nearly all that fits; to register them would take several times as long
-		s.must(s.writeForeign(fmt.Sprint("old", i), int32(i+1), large(915_000+i)))
+		s.Must(s.writeForeign(fmt.Sprint("old", i), int32(i+1), large(915_000+i)))
 	}
 	s.adopt()
 	s.register("s0", "JSON", large(150_000))
@@ -391,5 +394,7 @@ func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	s.ok("DELETE", "/subjects/s0", "")
 	s.ok("DELETE", "/subjects/s0?permanent=true", "")
 	s.register("more", "JSON", "{}")
-	s.eventually(func() error { return unless(s.metric("karst_memory_used_bytes") < 1<<20, "memory stays claimed") })
+	s.Eventually(func() error {
+		return testkit.Unless(s.Metric(s.via, "karst_memory_used_bytes", "") < 1<<20, "memory stays claimed")
+	})
 }
