@@ -8,119 +8,54 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// kctl is the binary under test: $KCTL, or what `make build` leaves beside this module.
-func kctl(t *testing.T) string {
+// kctl is the binary under test; see TestMain.
+func kctl(t *testing.T) string { return proc.Binary(t) }
+
+// serve starts a broker process on free addresses, with further flags, until the test ends.
+func serve(t *testing.T, flags ...string) *proc.Broker {
 	t.Helper()
-	path := os.Getenv("KCTL")
-	if path == "" {
-		path = filepath.Join("..", "..", "bin", "kctl")
-	}
-	path, err := filepath.Abs(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(path); err != nil {
-		t.Fatalf("no binary to test: %v (run `make build`, or name one in KCTL)", err)
-	}
-	return path
+	return serveOn(t, "", flags...)
 }
 
-// server is one `kctl serve` process.
-type server struct {
-	addr string
-	data string
-	cmd  *exec.Cmd
-	log  *os.File
-}
-
-// serve starts a broker as a process of its own on a free port and stops it at the end of the test, gently: what is not
-// down thirty seconds after SIGTERM fails the test.
-func serve(t *testing.T, args ...string) *server {
+// serveOn is serve for flags that name the listeners; addr is one of them.
+func serveOn(t *testing.T, addr string, flags ...string) *proc.Broker {
 	t.Helper()
-	free := freeAddrs(t)
-	return serveOn(t, free[0], append([]string{"--listen", free[0], "--http-addr", free[1]}, args...)...)
+	b := proc.New(t, proc.Options{Addr: addr, Settings: []string{"num.partitions=4"}, Flags: flags})
+	b.Start()
+	t.Cleanup(func() { stop(t, b) })
+	return b
 }
 
-// serveOn is serve for arguments that name the listeners; addr is one of them.
-func serveOn(t *testing.T, addr string, args ...string) *server {
+// stop fails the test unless the broker ends with status 0 within 30 seconds of SIGTERM, or has
+// already ended with that status.
+func stop(t *testing.T, b *proc.Broker) {
 	t.Helper()
-	dir := t.TempDir()
-	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
+	if b.Running() && b.Stop() > 30*time.Second {
+		t.Error("the broker took more than 30 seconds to stop")
 	}
-	s := &server{addr: addr, data: filepath.Join(dir, "data"), log: log}
-	s.cmd = exec.Command(kctl(t), append([]string{"serve", "--data", s.data, "--set", "num.partitions=4"}, args...)...)
-	s.cmd.Stdout, s.cmd.Stderr = log, log
-	if err := s.cmd.Start(); err != nil {
-		t.Fatal(err)
+	if status := b.Status(); status != 0 {
+		t.Errorf("the broker ended with status %d", status)
 	}
-	t.Cleanup(func() { s.stop(t) })
-	waitFor(t, s.addr)
-	return s
 }
 
-func (s *server) stop(t *testing.T) {
-	if s.cmd.ProcessState != nil {
-		return
-	}
-	_ = s.cmd.Process.Signal(syscall.SIGTERM)
-	done := make(chan error, 1)
-	go func() { done <- s.cmd.Wait() }()
-	select {
-	case err := <-done:
-		if err != nil {
-			t.Errorf("the broker stopped with %v", err)
-		}
-	case <-time.After(30 * time.Second):
-		t.Error("the broker did not stop on SIGTERM")
-		_ = s.cmd.Process.Kill()
-		<-done
-	}
-	if t.Failed() {
-		text, _ := os.ReadFile(s.log.Name())
-		t.Logf("broker log:\n%s", text)
-	}
-	s.log.Close()
-}
-
-// hosts counts the processes that got addresses.
-var hosts atomic.Uint32
-
-// freeAddrs gives a process addresses on a host of its own in 127.0.0.0/8: no client's socket is given a port there, so
-// they are free again after each kill. Each is held until all are there, or the system might give one twice.
-func freeAddrs(t *testing.T) (addrs [4]string) {
-	t.Helper()
-	pid := os.Getpid()
-	host := fmt.Sprintf("127.%d.%d.%d", 16+pid%200, pid/200%256, 1+hosts.Add(1)%250)
-	for i := range addrs {
-		l, err := net.Listen("tcp", host+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		addrs[i] = l.Addr().String()
-	}
-	return addrs
-}
-
+// waitFor waits until a server accepts connections.
 func waitFor(t *testing.T, addr string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		if c, err := net.Dial("tcp", addr); err == nil {
-			c.Close()
-			return
+	testkit.Await(t, func() error {
+		conn, err := net.Dial("tcp", addr)
+		if err != nil {
+			return err
 		}
-	}
-	t.Fatalf("nothing listens on %s", addr)
+		return conn.Close()
+	})
 }
 
 // run executes a program with stdin and returns what it printed; anything but success fails the test.

@@ -24,9 +24,9 @@ func TestClientsPage(t *testing.T) {
 		language, file, source, command := p[1], p[2], p[3], p[4]
 		t.Run(language, func(t *testing.T) {
 			s := serve(t, "--set", "group.initial.rebalance.delay.ms=0", "--set", "offsets.topic.num.partitions=1")
-			run(t, nil, kctl(t), "topic", "create", "greetings", "-b", s.addr)
+			run(t, nil, kctl(t), "topic", "create", "greetings", "-b", s.Addr)
 			dir := clientProject(t)
-			source = strings.ReplaceAll(source, "localhost:9092", s.addr)
+			source = strings.ReplaceAll(source, "localhost:9092", s.Addr)
 			if err := os.WriteFile(filepath.Join(dir, file), []byte(source), 0o644); err != nil {
 				t.Fatal(err)
 			}
@@ -35,7 +35,7 @@ func TestClientsPage(t *testing.T) {
 				t.Errorf("%s printed %q", command, out)
 			}
 			group := "hello-" + strings.ToLower(language)
-			offsets := run(t, nil, kctl(t), "group", "export", group, "-o", "csv", "--no-headers", "-b", s.addr)
+			offsets := run(t, nil, kctl(t), "group", "export", group, "-o", "csv", "--no-headers", "-b", s.Addr)
 			if !regexp.MustCompile(`,greetings,\d+,1,`).MatchString(offsets) {
 				t.Errorf("the record is not committed: %s", offsets)
 			}

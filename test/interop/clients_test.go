@@ -91,7 +91,7 @@ func saramaRoundTrip(t *testing.T, version sarama.KafkaVersion, codec sarama.Com
 	cfg.Producer.RequiredAcks = sarama.WaitForAll
 	cfg.Metadata.Retry.Backoff, cfg.Metadata.Retry.Max = 20*time.Millisecond, 500 // until the topic is there
 	headers := version.IsAtLeast(sarama.V0_11_0_0)
-	producer, err := sarama.NewAsyncProducer([]string{s.addr}, cfg)
+	producer, err := sarama.NewAsyncProducer([]string{s.Addr}, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func saramaRoundTrip(t *testing.T, version sarama.KafkaVersion, codec sarama.Com
 	}
 	producer.Close()
 
-	consumer, err := sarama.NewConsumer([]string{s.addr}, cfg)
+	consumer, err := sarama.NewConsumer([]string{s.Addr}, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func TestKafkaGo(t *testing.T) {
 	topic := topicName(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	admin, err := kafkago.DialContext(ctx, "tcp", s.addr)
+	admin, err := kafkago.DialContext(ctx, "tcp", s.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +181,7 @@ func TestKafkaGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := &kafkago.Writer{
-		Addr: kafkago.TCP(s.addr), Topic: topic, Balancer: &kafkago.Hash{},
+		Addr: kafkago.TCP(s.Addr), Topic: topic, Balancer: &kafkago.Hash{},
 		RequiredAcks: kafkago.RequireAll, // by default nobody knows when the records are there
 		BatchTimeout: 5 * time.Millisecond, Compression: kafkago.Snappy, MaxAttempts: 50, WriteBackoffMin: 10 * time.Millisecond,
 	}
@@ -197,7 +197,7 @@ func TestKafkaGo(t *testing.T) {
 	}
 	w.Close()
 	var records []got
-	conn, err := kafkago.DialContext(ctx, "tcp", s.addr)
+	conn, err := kafkago.DialContext(ctx, "tcp", s.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +207,7 @@ func TestKafkaGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range partitions {
-		leader, err := kafkago.DialLeader(ctx, "tcp", s.addr, topic, p.ID)
+		leader, err := kafkago.DialLeader(ctx, "tcp", s.Addr, topic, p.ID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -216,7 +216,7 @@ func TestKafkaGo(t *testing.T) {
 			t.Fatal(err)
 		}
 		leader.Close()
-		r := kafkago.NewReader(kafkago.ReaderConfig{Brokers: []string{s.addr}, Topic: topic, Partition: p.ID, MaxWait: 100 * time.Millisecond})
+		r := kafkago.NewReader(kafkago.ReaderConfig{Brokers: []string{s.Addr}, Topic: topic, Partition: p.ID, MaxWait: 100 * time.Millisecond})
 		for r.Offset() < end {
 			m, err := r.ReadMessage(ctx)
 			if err != nil {
@@ -238,7 +238,7 @@ func TestConfluentKafkaGo(t *testing.T) {
 		t.Run(codec, func(t *testing.T) {
 			s := serve(t)
 			topic := topicName(t)
-			p, err := kafka.NewProducer(&kafka.ConfigMap{"bootstrap.servers": s.addr, "compression.codec": codec, "enable.idempotence": true, "linger.ms": 5})
+			p, err := kafka.NewProducer(&kafka.ConfigMap{"bootstrap.servers": s.Addr, "compression.codec": codec, "enable.idempotence": true, "linger.ms": 5})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -258,7 +258,7 @@ func TestConfluentKafkaGo(t *testing.T) {
 					t.Fatal(m.TopicPartition.Error)
 				}
 			}
-			c, err := kafka.NewConsumer(&kafka.ConfigMap{"bootstrap.servers": s.addr, "group.id": "none", "enable.auto.commit": false, "check.crcs": true})
+			c, err := kafka.NewConsumer(&kafka.ConfigMap{"bootstrap.servers": s.Addr, "group.id": "none", "enable.auto.commit": false, "check.crcs": true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -321,8 +321,8 @@ func TestKcat(t *testing.T) {
 	}
 	kcat := tool(t, "KCAT")
 	// kcat sets the same headers on all records of a run
-	run(t, strings.NewReader(in.String()), kcat, "-P", "-b", s.addr, "-t", topic, "-K", "\t", "-H", "h1=same", "-H", "h2=fixed")
-	out := run(t, nil, kcat, "-C", "-b", s.addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%h\t%k\t%s\n")
+	run(t, strings.NewReader(in.String()), kcat, "-P", "-b", s.Addr, "-t", topic, "-K", "\t", "-H", "h1=same", "-H", "h2=fixed")
+	out := run(t, nil, kcat, "-C", "-b", s.Addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%h\t%k\t%s\n")
 	records := parseTable(t, out)
 	sort.Slice(records, func(i, j int) bool { return records[i].key < records[j].key })
 	if len(records) != count {
@@ -338,15 +338,15 @@ func TestKcat(t *testing.T) {
 func TestKafkaPython(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
-	run(t, nil, tool(t, "PYTHON"), filepath.Join("clients", "kafka_python.py"), s.addr, topicName(t), strconv.Itoa(count))
+	run(t, nil, tool(t, "PYTHON"), filepath.Join("clients", "kafka_python.py"), s.Addr, topicName(t), strconv.Itoa(count))
 }
 
 func TestKafkaJS(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
 	topic := topicName(t)
-	run(t, nil, "node", filepath.Join(tool(t, "NODE_CLIENTS"), "kafkajs_produce.js"), s.addr, topic, strconv.Itoa(count))
-	out := run(t, nil, tool(t, "KCAT"), "-C", "-b", s.addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%h\t%k\t%s\n")
+	run(t, nil, "node", filepath.Join(tool(t, "NODE_CLIENTS"), "kafkajs_produce.js"), s.Addr, topic, strconv.Itoa(count))
+	out := run(t, nil, tool(t, "KCAT"), "-C", "-b", s.Addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%h\t%k\t%s\n")
 	compare(t, parseTable(t, out))
 }
 
@@ -355,12 +355,12 @@ func TestApacheConsoleTools(t *testing.T) {
 	topic := topicName(t)
 	jars := tool(t, "KAFKA_JARS")
 	java := func(stdin, class string, args ...string) string {
-		tool := javaArgs(jars, class, "--bootstrap-server", s.addr, "--topic", topic)
+		tool := javaArgs(jars, class, "--bootstrap-server", s.Addr, "--topic", topic)
 		return run(t, strings.NewReader(stdin), "java", append(tool, args...)...)
 	}
 	java(table(), "org.apache.kafka.tools.ConsoleProducer", "--reader-property", "parse.key=true", "--reader-property", "parse.headers=true")
 	var records []got
-	admin := orPanic(kadm.NewOptClient(kgo.SeedBrokers(s.addr)))
+	admin := orPanic(kadm.NewOptClient(kgo.SeedBrokers(s.Addr)))
 	defer admin.Close()
 	for p, end := range orPanic(admin.ListEndOffsets(t.Context(), topic))[topic] {
 		out := java("", "org.apache.kafka.tools.consumer.ConsoleConsumer", "--partition", fmt.Sprint(p),
@@ -380,12 +380,12 @@ func TestApacheReadsOurFiles(t *testing.T) {
 		fmt.Fprintf(&in, "%s\t%s%s\n", key(i), value(i), strings.Repeat("x", 200))
 	}
 	for _, codec := range []string{"none", "lz4", "zstd", "snappy", "gzip"} {
-		run(t, strings.NewReader(in.String()), tool(t, "KCAT"), "-P", "-b", s.addr, "-t", topic, "-K", "\t", "-z", codec, "-X", "enable.idempotence=true")
+		run(t, strings.NewReader(in.String()), tool(t, "KCAT"), "-P", "-b", s.Addr, "-t", topic, "-K", "\t", "-z", codec, "-X", "enable.idempotence=true")
 	}
-	s.stop(t)
+	stop(t, s)
 	var files []string
 	for _, ext := range []string{"log", "index", "timeindex", "snapshot"} {
-		found, _ := filepath.Glob(filepath.Join(s.data, "log", topic+"-*", "*."+ext))
+		found, _ := filepath.Glob(filepath.Join(s.Data, "log", topic+"-*", "*."+ext))
 		if len(found) == 0 {
 			t.Fatalf("no .%s file was written", ext)
 		}
@@ -401,7 +401,7 @@ func TestApacheReadsOurFiles(t *testing.T) {
 	if n := strings.Count(out, "isvalid: true"); n == 0 {
 		t.Error("the dump saw no batch")
 	}
-	if _, err := os.Stat(s.data); err != nil {
+	if _, err := os.Stat(s.Data); err != nil {
 		t.Error(err)
 	}
 }

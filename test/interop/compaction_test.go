@@ -14,6 +14,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // TestApacheReadsOurCompactedFiles lets Kafka's own log dump tool walk what compaction left of batches of every codec,
@@ -33,9 +36,9 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 			fmt.Fprintf(&in, "key-%d\t%s\n", i%keys, v)
 		}
 		codec := []string{"none", "lz4", "zstd", "snappy", "gzip", "none"}[round]
-		run(t, strings.NewReader(in.String()), tool(t, "KCAT"), "-P", "-Z", "-b", s.addr, "-t", topic, "-K", "\t", "-z", codec, "-X", "enable.idempotence=true")
+		run(t, strings.NewReader(in.String()), tool(t, "KCAT"), "-P", "-Z", "-b", s.Addr, "-t", topic, "-K", "\t", "-z", codec, "-X", "enable.idempotence=true")
 	}
-	logs := filepath.Join(s.data, "log", topic+"-0", "*.log")
+	logs := filepath.Join(s.Data, "log", topic+"-0", "*.log")
 	size := func() (n int64) {
 		files, _ := filepath.Glob(logs)
 		for _, f := range files {
@@ -45,13 +48,9 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 		}
 		return n
 	}
-	for deadline := time.Now().Add(time.Minute); size() > 3<<20; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d bytes are left", size())
-		}
-	}
+	testkit.AwaitCostly(t, func() error { return testkit.Unless(size() <= 3<<20, "%d bytes are left", size()) })
 	last := map[string]string{}
-	out := run(t, nil, tool(t, "KCAT"), "-C", "-b", s.addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%k\t%s\n")
+	out := run(t, nil, tool(t, "KCAT"), "-C", "-b", s.Addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%k\t%s\n")
 	for line := range strings.Lines(out) {
 		k, v, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
 		last[k] = v
@@ -61,9 +60,9 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 			t.Fatalf("key %d: %.30q, want %q", i, got, want)
 		}
 	}
-	s.stop(t)
-	apacheConsumesCompacted(t, s.data, topic, last)
-	files, _ := filepath.Glob(filepath.Join(s.data, "log", topic+"-0", "0*"))
+	stop(t, s)
+	apacheConsumesCompacted(t, s.Data, topic, last)
+	files, _ := filepath.Glob(filepath.Join(s.Data, "log", topic+"-0", "0*"))
 	var named []string
 	for _, f := range files {
 		switch filepath.Ext(f) {
@@ -88,11 +87,11 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 func apacheConsumesCompacted(t *testing.T, data, topic string, last map[string]string) {
 	t.Helper()
 	s := serve(t, "--data", data, "--set", "log.cleaner.enable=false", "--set", "log.cleanup.policy=compact")
-	defer s.stop(t)
-	all := lines(run(t, nil, tool(t, "KCAT"), "-C", "-b", s.addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%k\t%s\n"))
+	defer stop(t, s)
+	all := lines(run(t, nil, tool(t, "KCAT"), "-C", "-b", s.Addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%k\t%s\n"))
 	java := func(class string, args ...string) string {
 		return run(t, nil, "java", append(javaArgs(tool(t, "KAFKA_JARS"), "org.apache.kafka.tools."+class,
-			"--topic", topic, "--bootstrap-server", s.addr, "--max-messages", strconv.Itoa(len(all))), args...)...)
+			"--topic", topic, "--bootstrap-server", s.Addr, "--max-messages", strconv.Itoa(len(all))), args...)...)
 	}
 	seen, next, n := map[string]string{}, int64(0), 0
 	for _, line := range lines(java("VerifiableConsumer", "--group-id", "compacted", "--verbose", "--reset-policy", "earliest")) {
@@ -137,7 +136,7 @@ func TestOldJavaClients(t *testing.T) {
 			topic := topicName(t)
 			java := func(class string, args ...string) string {
 				return run(t, nil, "java", append(javaArgs(filepath.Join(tool(t, "OLD_KAFKA_JARS"), version),
-					"org.apache.kafka.tools."+class, "--topic", topic, "--broker-list", s.addr), args...)...)
+					"org.apache.kafka.tools."+class, "--topic", topic, "--broker-list", s.Addr), args...)...)
 			}
 			sent := java("VerifiableProducer", "--max-messages", "1000", "--acks", "-1")
 			if n := strings.Count(sent, `"producer_send_success"`); n != 1000 {
@@ -157,12 +156,12 @@ func TestOldJavaClients(t *testing.T) {
 
 // readUntilTold reads n records with the verifiable consumer of a release in which it never looks at --max-messages again
 // once it polls, but ends well when it is told to: leaving its group and closing take no time.
-func readUntilTold(t *testing.T, s *server, version, topic string, n int) {
+func readUntilTold(t *testing.T, s *proc.Broker, version, topic string, n int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "java", javaArgs(filepath.Join(tool(t, "OLD_KAFKA_JARS"), version),
-		"org.apache.kafka.tools.VerifiableConsumer", "--topic", topic, "--broker-list", s.addr, "--group-id", "g",
+		"org.apache.kafka.tools.VerifiableConsumer", "--topic", topic, "--broker-list", s.Addr, "--group-id", "g",
 		"--verbose", "--reset-policy", "earliest")...)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -210,5 +209,5 @@ func readUntilTold(t *testing.T, s *server, version, topic string, n int) {
 func TestOldKafkaPython(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
-	run(t, nil, tool(t, "OLD_PYTHON"), filepath.Join("clients", "kafka_python_old.py"), s.addr, topicName(t))
+	run(t, nil, tool(t, "OLD_PYTHON"), filepath.Join("clients", "kafka_python_old.py"), s.Addr, topicName(t))
 }

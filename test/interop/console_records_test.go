@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // recordsConsole is a broker whose console clients/console_records.js uses.
@@ -19,9 +21,8 @@ type recordsConsole struct {
 }
 
 func startRecordsConsole(t *testing.T) recordsConsole {
-	free := freeAddrs(t)
-	serveOn(t, free[0], "--listen", free[0], "--http-addr", free[1])
-	return recordsConsole{t, free[0], "http://" + free[1]}
+	s := serve(t)
+	return recordsConsole{t, s.Addr, "http://" + s.HTTP}
 }
 
 func (c recordsConsole) kctl(stdin, line string) {
@@ -56,7 +57,7 @@ func TestRecordsInChromium(t *testing.T) {
 			[]string{"PAID", "SHIPPED", "REFUNDED"}[i%3], i, i%5 == 0, i)
 	}
 	c.kctl(orders.String(), "produce orders --input jsonl")
-	await(t, func() error { // until the cluster has its level
+	testkit.Await(t, func() error { // until the cluster has its level
 		const schema = `{"type":"record","name":"Payment","fields":[{"name":"id","type":"long"},` +
 			`{"name":"method","type":"string"}]}`
 		resp, err := http.Post(c.url+"/registry/subjects/payments-value/versions", "application/json",

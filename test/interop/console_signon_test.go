@@ -10,13 +10,14 @@ import (
 
 	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/security/sso/ssotest"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // TestSingleSignOnInChromium runs clients/console_signon.js. The console and the provider have
 // different loopback addresses, so the browser treats them as two sites.
 func TestSingleSignOnInChromium(t *testing.T) {
 	script, chromium := filepath.Join(tool(t, "NODE_CLIENTS"), "console_signon.js"), tool(t, "CHROMIUM")
-	free, provider, own := freeAddrs(t), ssotest.Start(t), certstest.NewCA("ca").Issue("broker")
+	free, provider, own := proc.FreeAddrs(t), ssotest.Start(t), certstest.NewCA("ca").Issue("broker")
 	args := []string{"--listen", free[0], "--http-addr", "https://" + free[1]}
 	for _, set := range append(provider.Settings(t), "authorizer.class.name=karst", "super.users=User:ANONYMOUS;User:ann",
 		"ssl.keystore.location="+certstest.File(t, own.KeyPEM+own.CertPEM)) {
@@ -29,7 +30,7 @@ func TestSingleSignOnInChromium(t *testing.T) {
 	if out, err := exec.CommandContext(ctx, "node", script, chromium, console, provider.URL).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if log := run(t, nil, "cat", s.log.Name()); !strings.Contains(log, "console   "+console) {
+	if log := s.Log(); !strings.Contains(log, "console   "+console) {
 		t.Errorf("kctl serve did not print the console's address:\n%s", log)
 	}
 }

@@ -14,12 +14,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // TestConsoleInChromium runs clients/console_browser.js. With SCREENSHOTS=dir it saves each page at two widths.
 func TestConsoleInChromium(t *testing.T) {
 	script, chromium := filepath.Join(tool(t, "NODE_CLIENTS"), "console_browser.js"), tool(t, "CHROMIUM")
-	free := freeAddrs(t)
+	free := proc.FreeAddrs(t)
 	s := serveOn(t, free[0], "--listen", "PLAINTEXT://"+free[0]+",SASL_PLAINTEXT://"+free[2], "--http-addr", free[1],
 		"--set", "mirror.metadata.refresh.interval.ms=1000",
 		"--store", "file://"+t.TempDir(), "--set", "karst.backup=true",
@@ -27,25 +30,25 @@ func TestConsoleInChromium(t *testing.T) {
 		"--set", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"--set", `listener.name.sasl_plaintext.plain.sasl.jaas.config=`+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret";`)
-	mirrorForConsole(t, s.addr)
-	backupsForConsole(t, s.addr)
+	mirrorForConsole(t, s.Addr)
+	backupsForConsole(t, s.Addr)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, "node", script, chromium, s.addr, "http://"+free[1]).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "node", script, chromium, s.Addr, "http://"+free[1]).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if log := run(t, nil, "cat", s.log.Name()); !strings.Contains(log, "console   http://"+free[1]) {
+	if log := s.Log(); !strings.Contains(log, "console   http://"+free[1]) {
 		t.Error("kctl serve did not print the console's address")
 	}
 }
 
 // The commands that an empty cluster and one without security show are run as they are printed.
 func TestConsoleCommandsWorkAsPrinted(t *testing.T) {
-	free, dir := freeAddrs(t), t.TempDir()
+	free, dir := proc.FreeAddrs(t), t.TempDir()
 	s := serveOn(t, free[0], "--listen", "PLAINTEXT://"+free[0], "--http-addr", free[1])
 	shell := func(path string) *exec.Cmd {
 		var script []string
-		await(t, func() error {
+		testkit.Await(t, func() error {
 			resp, err := http.Get("http://" + free[1] + path)
 			if err != nil {
 				return err
@@ -70,12 +73,12 @@ func TestConsoleCommandsWorkAsPrinted(t *testing.T) {
 	if out, err := shell("/").CombinedOutput(); err != nil || !strings.Contains(string(out), "first record") {
 		t.Fatalf("%v: %s", err, out)
 	}
-	s.stop(t)
+	stop(t, s)
 	if err := secure.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = secure.Wait() }) // the test's context kills it
-	await(t, func() error {
+	testkit.Await(t, func() error {
 		password, _ := os.ReadFile(filepath.Join(dir, "admin.pw")) // not there at first
 		r, _ := http.NewRequest(http.MethodGet, "http://"+free[1]+"/users?format=csv", nil)
 		r.SetBasicAuth("admin", strings.TrimSpace(string(password)))
@@ -94,17 +97,15 @@ func TestConsoleCommandsWorkAsPrinted(t *testing.T) {
 // mirrorForConsole creates the mirror "old", with a pending deletion and a user whose name is
 // markup.
 func mirrorForConsole(t *testing.T, addr string) {
-	free := freeAddrs(t)
-	source := serveOn(t, free[0], "--listen", "PLAINTEXT://"+free[0], "--http-addr", free[1],
-		"--set", "super.users=User:ANONYMOUS",
-		"--set", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer").addr
+	source := serve(t, "--set", "super.users=User:ANONYMOUS",
+		"--set", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer").Addr
 	on := func(broker string, args ...string) {
 		run(t, strings.NewReader("a\nb\n"), kctl(t), append(args, "-b", broker)...)
 	}
 	on(source, "topic", "create", "legacy", "-p", "2")
 	on(source, "produce", "legacy")
 	on(source, "acl", "create", "--allow", "<script>alert(1)</script>", "--op", "read", "--topic", "legacy")
-	await(t, func() error { // until the cluster has its level
+	testkit.Await(t, func() error { // until the cluster has its level
 		out, err := exec.Command(kctl(t), "mirror", "create", "old", "--from", source, "-b", addr).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)

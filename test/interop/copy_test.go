@@ -1,17 +1,23 @@
 package interop
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestMain runs a member of the copying group where a test started this binary for that.
+// TestMain runs a member of the copying group where a test started this binary for that. Otherwise
+// it runs the tests, on the binary that KCTL names or that `make build` has left.
 func TestMain(m *testing.M) {
 	if id := os.Getenv("KARST_TEST_COPY"); id != "" {
 		if err := copyMember(os.Getenv("KARST_TEST_BOOTSTRAP"), id); err != nil {
@@ -19,6 +25,14 @@ func TestMain(m *testing.M) {
 			os.Exit(1)
 		}
 		os.Exit(0)
+	}
+	binary, err := filepath.Abs(cmp.Or(os.Getenv("KCTL"), "../../bin/kctl"))
+	if err == nil {
+		err = os.Setenv("KCTL", binary)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 	os.Exit(m.Run())
 }
@@ -128,7 +142,7 @@ func copyUnderKills(t *testing.T, member func(bootstrap, id string) *exec.Cmd) {
 		go g.run(id)
 	}
 	awaitCopies(t, c, g, 100)
-	for round, victims := range [][]*node{c.nodes[:1], c.nodes[1:2], c.nodes[2:], c.nodes} {
+	for round, victims := range [][]*proc.Broker{c.Brokers[:1], c.Brokers[1:2], c.Brokers[2:], c.Brokers} {
 		feed(500)
 		if round%2 == 0 {
 			g.kill(fmt.Sprint("copy-", round/2))
@@ -161,15 +175,13 @@ func copies(t *testing.T, c *cluster) (byPartition map[string][]int, n int) {
 
 func awaitCopies(t *testing.T, c *cluster, g *copying, n int) {
 	t.Helper()
-	have := 0
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(300 * time.Millisecond) {
-		if _, have = copies(t, c); have >= n {
-			return
-		}
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	t.Fatalf("%d of %d records are copied; the member that ended last said: %s", have, n, g.mu.said)
+	testkit.Poll(t, 300*time.Millisecond, 2*time.Minute, func() error {
+		_, have := copies(t, c)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return testkit.Unless(have >= n, "%d of %d records are copied; the member that ended last said: %s",
+			have, n, g.mu.said)
+	})
 }
 
 func judgeCopies(t *testing.T, c *cluster, sent int) {

@@ -13,6 +13,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // emptyPage serves a page on an origin of its own.
@@ -32,11 +35,11 @@ func httpBrowser(t *testing.T, args ...string) *exec.Cmd {
 }
 
 func TestOnlyListedOriginsUseTheHTTPAPI(t *testing.T) {
-	listed, other, free := emptyPage(t), emptyPage(t), freeAddrs(t)
-	s := serveOn(t, free[0], "--listen", free[0], "--http-addr", free[1], "--set", "karst.http.origins="+listed)
-	run(t, nil, kctl(t), "topic", "create", "orders", "-p", "1", "-b", s.addr)
-	await(t, func() error { return post("http://"+free[1]+"/v1/topics/orders/records", "") })
-	browser := httpBrowser(t, "origins", listed, other, "http://"+free[1], "../../docs/http.md")
+	listed, other := emptyPage(t), emptyPage(t)
+	s := serve(t, "--set", "karst.http.origins="+listed)
+	run(t, nil, kctl(t), "topic", "create", "orders", "-p", "1", "-b", s.Addr)
+	testkit.Await(t, func() error { return post("http://"+s.HTTP+"/v1/topics/orders/records", "") })
+	browser := httpBrowser(t, "origins", listed, other, "http://"+s.HTTP, "../../docs/http.md")
 	if out, err := browser.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -61,12 +64,12 @@ func post(url, lines string) error {
 func TestEventSourceMissesNoRecord(t *testing.T) {
 	page := emptyPage(t)
 	c := serveCluster(t, "karst.http.origins="+page)
-	topic := func(n int) string { return "http://" + c.nodes[n].addrs[1] + "/v1/topics/numbers" }
+	topic := func(n int) string { return "http://" + c.Brokers[n].HTTP + "/v1/topics/numbers" }
 	run(t, nil, kctl(t), "topic", "create", "numbers", "-p", "3", "-b", c.bootstrap())
-	for n := range c.nodes {
-		await(t, func() error { return post(topic(n)+"/records", "") })
+	for n := range c.Brokers {
+		testkit.Await(t, func() error { return post(topic(n)+"/records", "") })
 	}
-	browser := httpBrowser(t, "stream", page, "http://"+c.nodes[0].addrs[1])
+	browser := httpBrowser(t, "stream", page, "http://"+c.Brokers[0].HTTP)
 	var said strings.Builder
 	browser.Stderr = &said
 	out, err := browser.StdoutPipe()
@@ -89,7 +92,7 @@ func TestEventSourceMissesNoRecord(t *testing.T) {
 			for n := from; n < from+500; n++ {
 				fmt.Fprintf(&lines, `{"partition":%d,"value":%d}`+"\n", n%partitions, n)
 			}
-			await(t, func() error {
+			testkit.Await(t, func() error {
 				err := post(topic(2)+"/records", lines.String())
 				if err != nil && strings.HasPrefix(err.Error(), "50") {
 					repeated += 500
@@ -98,28 +101,27 @@ func TestEventSourceMissesNoRecord(t *testing.T) {
 			})
 		}
 	}
-	killDuring := func(n *node, from, to int) {
-		process := n.cmd.Process
+	killDuring := func(b *proc.Broker, from, to int) {
 		write(from, from+5000, 3)
-		time.AfterFunc(5*time.Millisecond, func() { _ = process.Kill() }) // c.kill waits for it
+		time.AfterFunc(5*time.Millisecond, b.Kill)
 		write(from+5000, to, 3)
-		c.kill(n)
+		<-b.Ended()
 	}
 	reached("open")
-	killDuring(c.nodes[1], 0, 30_000)
+	killDuring(c.Brokers[1], 0, 30_000)
 	reached("30000")
-	c.start(c.nodes[1])
-	c.healthy()
-	killDuring(c.nodes[0], 30_000, 70_000)
+	c.Brokers[1].Launch()
+	c.awaitHealthy()
+	killDuring(c.Brokers[0], 30_000, 70_000)
 	run(t, nil, kctl(t), "topic", "add-partitions", "numbers", "--to", "4", "-b", c.bootstrap())
-	c.start(c.nodes[0])
+	c.Brokers[0].Launch()
 	write(70_000, 100_000, 4)
 	reached("100000")
 	if err := browser.Wait(); err != nil {
 		t.Fatalf("%v\n%s", err, &said)
 	}
 
-	await(t, func() error {
+	testkit.Await(t, func() error {
 		var described struct{ Partitions []struct{ End int } }
 		resp, err := http.Get(topic(2))
 		if err != nil {

@@ -15,6 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // A Kafka in use is stopped and imported with its own server.properties. Its clients go on. Then Kafka
@@ -35,7 +37,7 @@ func TestMigrationFromKafkaAndBack(t *testing.T) {
 
 type migration struct {
 	*realKafka
-	karst *server
+	karst *proc.Broker
 	// These clients of the user alice live from Kafka's time into Karst's.
 	producer, consumer, continued *kgo.Client
 	want                          map[string]string // the committed values of each topic
@@ -294,14 +296,14 @@ func (m *migration) cleanUp() {
 
 func (m *migration) goBack() {
 	// Each start raises Karst's leader epochs further above Kafka's.
-	data := m.karst.data
+	data := m.karst.Data
 	for _, value := range []string{"o4", "o5"} {
-		m.karst.stop(m.t)
+		stop(m.t, m.karst)
 		m.startKarst("--data", data)
 		m.add(m.producer, "orders", value)
 	}
 	m.javaMember("o4 o5")
-	m.karst.stop(m.t)
+	stop(m.t, m.karst)
 
 	m.start()
 	m.check("[5 1 -1]")
@@ -336,6 +338,6 @@ func (m *migration) importAgain() {
 	m.startKarst()
 	m.add(m.alice(), "orders", "o7")
 	m.check("[6 1 -1]")
-	m.karst.stop(m.t)
+	stop(m.t, m.karst)
 	run(m.t, nil, kctl(m.t), "storage", "verify", "--deep", m.dir)
 }

@@ -14,6 +14,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // realKafka is one broker of Apache Kafka, with its own controller or with ZooKeeper.
@@ -58,7 +61,7 @@ const (
 )
 
 func newRealKafka(t *testing.T, release string, settings ...string) *realKafka {
-	home, addrs := t.TempDir(), freeAddrs(t)
+	home, addrs := t.TempDir(), proc.FreeAddrs(t)
 	k := &realKafka{
 		t: t, jars: tool(t, "KAFKA_JARS"), config: filepath.Join(home, "server.properties"), dir: filepath.Join(home, "logs"),
 		plain: addrs[0], sasl: addrs[1],
@@ -170,15 +173,10 @@ func (k *realKafka) client(addr string, opts ...kgo.Opt) *kgo.Client {
 // retryUntilDone calls try until it returns nil. After two minutes its last error fails the test.
 func retryUntilDone(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
+	testkit.Poll(t, 200*time.Millisecond, 2*time.Minute, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
 		err := try(ctx)
-		cancel()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
+		return testkit.Unless(err == nil, "%s: %v", what, err)
+	})
 }

@@ -23,6 +23,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // The outcomes of an attempt, as the client library classifies them.
@@ -135,14 +137,14 @@ func kcatLogin(ctx context.Context, a attempt) string {
 
 // securedBroker starts a broker on which alice may write one topic, and returns the attempts and a super user's client.
 func securedBroker(t *testing.T) ([]attempt, *kadm.Client) {
-	addrs := freeAddrs(t)
+	addrs := proc.FreeAddrs(t)
 	plain, sasl, ssl, ssl12 := addrs[0], addrs[1], addrs[2], addrs[3]
 	host, _, _ := net.SplitHostPort(plain)
 	is := newIssuer(t, net.ParseIP(host))
 	keySet := "file://" + is.keySet()
 	args := []string{"--listen", fmt.Sprintf("PLAINTEXT://%s,SASL_SSL://%s,SSL://%s,TLS12://%s", plain, sasl, ssl, ssl12)}
 	for _, s := range []string{
-		"karst.http.addr=" + freeAddrs(t)[0],
+		"karst.http.addr=" + proc.FreeAddrs(t)[0],
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,SSL:SSL,TLS12:SSL",
 		"ssl.keystore.type=PEM", "ssl.keystore.location=" + is.certificate("broker", time.Hour),
 		"ssl.truststore.type=PEM", "ssl.truststore.location=" + is.caFile,

@@ -179,7 +179,7 @@ func (m *move) startMirror() {
 		for _, s := range settings {
 			args = append(args, "--set", s)
 		}
-		m.karst = serve(m.t, args...).addr
+		m.karst = serve(m.t, args...).Addr
 		run(m.t, nil, kctl(m.t), "cluster", "health", "--wait", "--timeout", "60s", "-b", m.karst)
 	}
 	from := []string{"--from", m.plain}

@@ -13,12 +13,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // movePage is a reader of docs/migration.md, with a Kafka and a Karst.
 type movePage struct {
 	*realKafka
-	karst    *server
+	karst    *proc.Broker
 	home     string
 	local    *strings.Replacer // the page's addresses and paths, to those of the test
 	commands string            // where kctl goes without -b
@@ -33,12 +35,12 @@ func TestMovePage(t *testing.T) {
 		karst: serve(t, "--set", "karst.mirror.key="+strings.Repeat("k", 32), "--set", "offsets.topic.num.partitions=1",
 			"--set", "group.initial.rebalance.delay.ms=0"),
 	}
-	p.local = strings.NewReplacer("kafka1:9092", p.plain, "localhost:9092", p.plain, "k1:9092", p.karst.addr,
+	p.local = strings.NewReplacer("kafka1:9092", p.plain, "localhost:9092", p.plain, "k1:9092", p.karst.Addr,
 		"/var/lib/kafka/data", p.dir, "/var/lib/karst", filepath.Join(p.home, "karst"), "server.properties", p.config)
 	p.useKafka()
 	page, err := os.ReadFile("../../docs/migration.md")
 	p.must(err)
-	var imported *server
+	var imported *proc.Broker
 	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		switch block := m[1]; {
 		case strings.Contains(block, "mirror back"):
@@ -46,7 +48,7 @@ func TestMovePage(t *testing.T) {
 			p.sh(block)
 			p.commands = p.plain
 			p.sh(`test "$(kctl consume orders -g billing -n 1 -o value)" = d`)
-			p.commands = p.karst.addr
+			p.commands = p.karst.Addr
 		case strings.Contains(block, "storage import"):
 			p.stop()
 			p.commands = p.plain
@@ -57,7 +59,7 @@ func TestMovePage(t *testing.T) {
 			imported = serveOn(t, p.plain, append(strings.Fields(args), "--http-addr", "")...)
 			p.sh(`printf '%s\n' e f | kctl produce orders; test "$(kctl consume orders -g billing -n 1 -o value)" = e`)
 		case strings.Contains(block, "kafka-consumer-groups.sh"):
-			imported.stop(t)
+			stop(t, imported)
 			p.start()
 			p.sh("until kctl group describe billing; do sleep 0.2; done") // the coordinator has loaded
 			p.sh(block)
@@ -77,7 +79,7 @@ func (p *movePage) useKafka() {
 		kctl acl create --allow mirror --op read --op describe-configs --topic '*'
 		printf '%s\n' a b c | kctl produce orders
 		kctl consume orders -g billing -s start -n 2`)
-	p.commands = p.karst.addr
+	p.commands = p.karst.Addr
 	// The page's own file needs TLS. TestMirrorPages runs that.
 	p.write(filepath.Join(p.home, "source.properties"), "bootstrap.servers="+p.sasl+
 		"\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n"+

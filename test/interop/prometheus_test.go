@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // prometheusConfig is that of docs/metrics.md with a shorter interval.
@@ -52,9 +55,9 @@ var prometheusChecks = []string{
 // file with further queries, one per line, for which it logs the empty results.
 func TestPrometheus(t *testing.T) {
 	c := serveCluster(t, "offsets.topic.num.partitions=3", "karst.store=file://"+t.TempDir(), "karst.backup=true")
-	dir, addr := t.TempDir(), freeAddrs(t)[0]
+	dir, addr := t.TempDir(), proc.FreeAddrs(t)[0]
 	run := func(args ...string) (out []byte) {
-		await(t, func() (err error) {
+		testkit.Await(t, func() (err error) {
 			out, err = exec.Command(kctl(t), args...).Output()
 			return err
 		})
@@ -63,7 +66,7 @@ func TestPrometheus(t *testing.T) {
 	run("config", "set", "client-metrics", "all", "metrics=*", "interval.ms=500", "-b", c.bootstrap())
 	run("topic", "create", "t", "-p", "3", "-r", "3", "--if-not-exists", "-b", c.bootstrap())
 	run("backup", "create", "-b", c.bootstrap())
-	config := fmt.Appendf(nil, prometheusConfig, c.nodes[0].addrs[1], c.nodes[1].addrs[1], c.nodes[2].addrs[1])
+	config := fmt.Appendf(nil, prometheusConfig, c.Brokers[0].HTTP, c.Brokers[1].HTTP, c.Brokers[2].HTTP)
 	server := exec.Command(tool(t, "PROMETHEUS"), "--config.file=config.yaml", "--storage.tsdb.path=data", "--web.listen-address="+addr,
 		"--log.level=error")
 	server.Dir, server.Stderr = dir, t.Output()
@@ -90,7 +93,7 @@ func TestPrometheus(t *testing.T) {
 		}
 	}
 	for _, q := range queries {
-		await(t, func() error { return errors.Join(work(), promQuery(addr, q)) })
+		testkit.Await(t, func() error { return errors.Join(work(), promQuery(addr, q)) })
 	}
 	if path := os.Getenv("QUERIES"); path != "" {
 		text, err := os.ReadFile(path)
@@ -124,7 +127,7 @@ func workload(t *testing.T, c *cluster) func() error {
 	}
 	busy, idle, topic := consumer("busy"), consumer("idle"), new("t")
 	partitions := []kafka.TopicPartition{{Topic: topic}, {Topic: topic, Partition: 1}, {Topic: topic, Partition: 2}}
-	await(t, func() error {
+	testkit.Await(t, func() error {
 		_, err := idle.CommitOffsets(partitions)
 		return errors.Join(err, busy.Subscribe("t", nil))
 	})

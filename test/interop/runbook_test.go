@@ -88,7 +88,7 @@ func TestRunbookBesideKafkasTools(t *testing.T) {
 	classes := "-XX:ArchiveClassesAtExit=" + archive
 	call := func(who, command, stdin string) (out string, failed bool) {
 		words := strings.Fields(strings.NewReplacer("TOPIC", "topic-"+who, "GROUP", "group-"+who, "FILES", filepath.Join(dir, who)).Replace(command))
-		args := append([]string{"--bootstrap-server", s.addr}, words[1:]...)
+		args := append([]string{"--bootstrap-server", s.Addr}, words[1:]...)
 		cmd := exec.Command(kctl(t), append([]string{words[0]}, args...)...)
 		if who == "theirs" {
 			cmd = exec.Command("java", append(javaArgs(jars, classes, toolClass[words[0]]), args...)...)

@@ -31,19 +31,17 @@ func shopOrders(language string) []string {
 // The broker validates them, and kctl and the console show and find them.
 func TestSerializers(t *testing.T) {
 	t.Parallel()
-	free := freeAddrs(t)
-	s := serveOn(t, free[0], "--listen", free[0], "--http-addr", free[1],
-		"--set", "group.initial.rebalance.delay.ms=0", "--set", "offsets.topic.num.partitions=1")
-	console, registry := "http://"+free[1], "http://"+free[1]+"/registry"
-	run(t, nil, kctl(t), "cluster", "health", "--wait", "-b", s.addr)
+	s := serve(t, "--set", "group.initial.rebalance.delay.ms=0", "--set", "offsets.topic.num.partitions=1")
+	console, registry := "http://"+s.HTTP, "http://"+s.HTTP+"/registry"
+	run(t, nil, kctl(t), "cluster", "health", "--wait", "-b", s.Addr)
 	for language, roundTrip := range map[string]func(t *testing.T) string{
 		"python": func(t *testing.T) string {
-			return run(t, nil, tool(t, "PYTHON"), "clients/serializers.py", s.addr, registry, schemaDir)
+			return run(t, nil, tool(t, "PYTHON"), "clients/serializers.py", s.Addr, registry, schemaDir)
 		},
 		"node": func(t *testing.T) string {
-			return run(t, nil, "node", filepath.Join(tool(t, "NODE_CLIENTS"), "serializers.js"), s.addr, registry, schemaDir)
+			return run(t, nil, "node", filepath.Join(tool(t, "NODE_CLIENTS"), "serializers.js"), s.Addr, registry, schemaDir)
 		},
-		"go": func(t *testing.T) string { return goSerializers{t, registry}.roundTrip(s.addr) },
+		"go": func(t *testing.T) string { return goSerializers{t, registry}.roundTrip(s.Addr) },
 	} {
 		t.Run(language, func(t *testing.T) {
 			orders, where := shopOrders(language), "customer.name = "+language+" and id = 2"
@@ -52,13 +50,13 @@ func TestSerializers(t *testing.T) {
 				if language == "node" && suffix == "proto" {
 					depth = "id" // this library leaves out the path of the message
 				}
-				run(t, nil, kctl(t), "topic", "create", language+"-"+suffix, "-p", "1", "-b", s.addr,
+				run(t, nil, kctl(t), "topic", "create", language+"-"+suffix, "-p", "1", "-b", s.Addr,
 					"-c", "confluent.value.schema.validation=true", "-c", "karst.schema.validation="+depth)
 			}
 			sameOrders(t, "the deserializers", roundTrip(t), append(append(orders, orders...), orders...))
 			for _, suffix := range schemaSuffixes {
 				topic := language + "-" + suffix
-				consume := []string{"consume", topic, "--decode", "-s", "start", "--exit", "-o", "value", "-b", s.addr}
+				consume := []string{"consume", topic, "--decode", "-s", "start", "--exit", "-o", "value", "-b", s.Addr}
 				sameOrders(t, "kctl consume "+topic, run(t, nil, kctl(t), consume...), orders)
 				sameOrders(t, "kctl consume --where "+topic,
 					run(t, nil, kctl(t), append(consume, "--where", where)...), orders[1:])

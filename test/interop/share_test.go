@@ -13,7 +13,7 @@ func TestJavaShareConsumer(t *testing.T) {
 		return run(t, nil, "java", append(javaArgs(tool(t, "KAFKA_JARS"), "org.apache.kafka.tools."+class), args...)...)
 	}
 	admin := func(stdin, line string) string {
-		return run(t, strings.NewReader(stdin), kctl(t), append(strings.Fields(line), "-b", s.addr)...)
+		return run(t, strings.NewReader(stdin), kctl(t), append(strings.Fields(line), "-b", s.Addr)...)
 	}
 	const jobs = "one\ntwo\nthree\n"
 	admin("", "topic create jobs -p 1")
@@ -22,13 +22,13 @@ func TestJavaShareConsumer(t *testing.T) {
 		"errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true")
 	admin(jobs, "produce jobs")
 	read := java("consumer.ConsoleShareConsumer",
-		"--bootstrap-server", s.addr, "--topic", "jobs", "--group", "work", "--max-messages", "3", "--reject")
-	letters := run(t, nil, tool(t, "KCAT"), "-C", "-q", "-c", "3", "-b", s.addr, "-t", "dlq.jobs")
+		"--bootstrap-server", s.Addr, "--topic", "jobs", "--group", "work", "--max-messages", "3", "--reject")
+	letters := run(t, nil, tool(t, "KCAT"), "-C", "-q", "-c", "3", "-b", s.Addr, "-t", "dlq.jobs")
 	if !strings.Contains(read, jobs) || letters != jobs {
 		t.Errorf("the consumer read %q, and the dead letters are %q", read, letters)
 	}
-	s.stop(t)
-	segment := filepath.Join(s.data, "log", "__share_group_state-0", "00000000000000000000.log")
+	stop(t, s)
+	segment := filepath.Join(s.Data, "log", "__share_group_state-0", "00000000000000000000.log")
 	dump := java("DumpLogSegments", "--share-group-state-decoder", "--files", segment)
 	if !strings.Contains(dump, `"lastOffset":2,"deliveryState":0,"deliveryCount":1`) {
 		t.Errorf("the first delivery is not in the dump:\n%s", dump)

@@ -21,6 +21,8 @@ import (
 	_ "github.com/mattn/go-sqlite3"
 
 	"github.com/karstlog/karst/client/sqlsink"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // TestSinkIntoSQLite, ...PostgreSQL and ...MariaDB store each record of a topic once in a real database, while the processes
@@ -122,7 +124,7 @@ func postgres(t *testing.T) string {
 	d := newDatabase(t, "postgres")
 	data := filepath.Join(d.dir, "data")
 	d.run(filepath.Join(bin, "initdb"), "-D", data, "-U", "karst", "-A", "trust", "--no-sync")
-	addr := freeAddrs(t)[0]
+	addr := proc.FreeAddrs(t)[0]
 	host, port, _ := strings.Cut(addr, ":")
 	d.serve(filepath.Join(bin, "postgres"), "-D", data, "-h", host, "-p", port, "-k", d.dir)
 	waitFor(t, addr)
@@ -143,7 +145,7 @@ func mariadb(t *testing.T) string {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	await(t, func() error {
+	testkit.Await(t, func() error {
 		_, err := db.ExecContext(t.Context(), "CREATE DATABASE IF NOT EXISTS sink")
 		return err
 	})
@@ -157,8 +159,8 @@ func sink(t *testing.T, driver, dsn string, marks sqlsink.Placeholders) {
 	for i := range n {
 		fmt.Fprintf(&in, "%d\n", i)
 	}
-	run(t, nil, kctl(t), "topic", "create", "in", "-p", "4", "-b", s.addr)
-	run(t, strings.NewReader(in.String()), kctl(t), "produce", "in", "-b", s.addr)
+	run(t, nil, kctl(t), "topic", "create", "in", "-p", "4", "-b", s.Addr)
+	run(t, strings.NewReader(in.String()), kctl(t), "produce", "in", "-b", s.Addr)
 	db, err := sql.Open(driver, dsn)
 	if err != nil {
 		t.Fatal(err)
@@ -166,7 +168,7 @@ func sink(t *testing.T, driver, dsn string, marks sqlsink.Placeholders) {
 	defer db.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	await(t, func() error { return db.PingContext(ctx) })
+	testkit.Await(t, func() error { return db.PingContext(ctx) })
 	for _, q := range []string{"DROP TABLE IF EXISTS results", "DROP TABLE IF EXISTS karst_offsets", "CREATE TABLE results (v INTEGER NOT NULL)"} {
 		if _, err := db.ExecContext(ctx, q); err != nil {
 			t.Fatal(err)
@@ -180,7 +182,7 @@ func sink(t *testing.T, driver, dsn string, marks sqlsink.Placeholders) {
 	var handled atomic.Int64
 	member := func(ctx context.Context, after int64) error {
 		x, err := sqlsink.New(sqlsink.Options{
-			Bootstrap: []string{s.addr}, Topics: []string{"in"}, Group: "g", DB: db, Placeholders: marks, MaxRecords: 9,
+			Bootstrap: []string{s.Addr}, Topics: []string{"in"}, Group: "g", DB: db, Placeholders: marks, MaxRecords: 9,
 			Handle: func(ctx context.Context, tx *sql.Tx, rs []*sqlsink.Record) error {
 				for _, r := range rs {
 					v, err := strconv.Atoi(string(r.Value))
@@ -213,7 +215,7 @@ func sink(t *testing.T, driver, dsn string, marks sqlsink.Placeholders) {
 		go func() { done <- member(both, 1<<40) }()
 	}
 	var rows, values int
-	await(t, func() error {
+	testkit.Await(t, func() error {
 		if err := db.QueryRowContext(ctx, "SELECT COUNT(*), COUNT(DISTINCT v) FROM results").Scan(&rows, &values); err != nil {
 			return err
 		}
@@ -231,16 +233,4 @@ func sink(t *testing.T, driver, dsn string, marks sqlsink.Placeholders) {
 	if rows != n || values != n {
 		t.Errorf("%d rows with %d values of %d records", rows, values, n)
 	}
-}
-
-// await tries for a minute.
-func await(t *testing.T, ok func() error) {
-	t.Helper()
-	var err error
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if err = ok(); err == nil {
-			return
-		}
-	}
-	t.Fatal(err)
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // TestKafkaStreams runs clients/StreamsCheck.java on three brokers and kills the group's coordinator in the middle.
@@ -42,7 +44,7 @@ func TestKafkaStreams(t *testing.T) {
 	run(t, nil, kctl(t), "group", "wait", "app", "--state", "Stable", "--timeout", "1m", "--bootstrap-server", c.bootstrap())
 	members := []string{"--bootstrap-server", c.bootstrap(), "--describe", "--group", "app", "--members", "--verbose", "--timeout", "60000"}
 	words := func(table string) string { return strings.Join(strings.Fields(table), " ") }
-	await(t, func() error { // the group may change between the two commands
+	testkit.Await(t, func() error { // the group may change between the two commands
 		kafkas := run(t, nil, "java", append(java("org.apache.kafka.tools.streams.StreamsGroupCommand"), members...)...)
 		if ours := run(t, nil, kctl(t), append([]string{"kafka-streams-groups"}, members...)...); words(ours) != words(kafkas) {
 			return fmt.Errorf("kctl prints\n%s\nand Kafka's tool\n%s", ours, kafkas)
@@ -54,12 +56,12 @@ func TestKafkaStreams(t *testing.T) {
 	if err := json.Unmarshal([]byte(described), &group); err != nil {
 		t.Fatal(err)
 	}
-	coordinator := c.nodes[group.Coordinator-1]
+	coordinator := c.Brokers[group.Coordinator-1]
 	fmt.Fprintln(stdin)
-	c.kill(coordinator)
+	coordinator.Kill()
 	awaitLine("ok")
 
-	segment := filepath.Join(coordinator.args[2], "log", "__consumer_offsets-0", "00000000000000000000.log")
+	segment := filepath.Join(coordinator.Data, "log", "__consumer_offsets-0", "00000000000000000000.log")
 	dump := run(t, nil, "java", java("org.apache.kafka.tools.DumpLogSegments", "--offsets-decoder", "--files", segment)...)
 	for _, field := range []string{
 		`"lastAssignmentConfigs":[{"key":"num.standby.replicas","value":"1"}]`, `"userEndpoint":{"host":"instance2","port":8080}`,

@@ -19,6 +19,8 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 const tieredTopic = "clicks"
@@ -77,21 +79,21 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 		"Java": javaReader(tool(t, "KAFKA_JARS")), "librdkafka": readWithLibrdkafka, "franz-go": readWithFranz,
 	}
 	readDuring(t, c, last, passes, readers, func(proceed func()) {
-		var leader *node
+		var leader *proc.Broker
 		retryUntilDone(t, "the leader is known", func(ctx context.Context) error {
 			topics, err := admin.ListTopics(ctx, tieredTopic)
 			if id := topics[tieredTopic].Partitions[0].Leader; err == nil && id > 0 {
-				leader = c.nodes[id-1]
+				leader = c.Brokers[id-1]
 				return nil
 			}
 			return fmt.Errorf("%v, %v", topics, err)
 		})
 		before := store.Bytes(objects.Get)
-		c.kill(leader)
+		leader.Kill()
 		proceed()
-		c.start(leader)
-		c.healthy()
-		await(t, func() error {
+		leader.Launch()
+		c.awaitHealthy()
+		testkit.Await(t, func() error {
 			if n := store.Bytes(objects.Get) - before; n < 64<<10 {
 				return fmt.Errorf("the store has served %d bytes since the kill", n)
 			}

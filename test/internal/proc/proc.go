@@ -98,6 +98,9 @@ type Options struct {
 	Together bool     // it has addresses for other brokers, too
 	Binary   string   // of Tagged; default: what all tests share
 	Env      []string // name=value, besides the test's own
+	// Addr is the address for clients of a broker whose listeners come from Flags or from a
+	// configuration file. Its command line then has neither --listen nor --http-addr.
+	Addr string
 	// Namespace is the network namespace to run in, made by the test, and Host an address in it on which all ports are free.
 	Namespace, Host string
 }
@@ -134,14 +137,16 @@ func New(t testing.TB, o Options) *Broker {
 	t.Helper()
 	Binary(t)
 	dir := t.TempDir()
-	b := &Broker{t: t, o: o, Data: o.Data}
+	b := &Broker{t: t, o: o, Data: o.Data, Addr: o.Addr}
 	if b.Data == "" {
 		b.Data = filepath.Join(dir, "data")
 	}
-	b.Move()
+	if o.Addr == "" {
+		b.Move()
+	}
 	var err error
-	logs := filepath.Join(t.ArtifactDir(), "broker-"+strings.ReplaceAll(b.Addr, ":", "-")+".log") // go test -artifacts keeps it
-	if b.log, err = os.Create(logs); err != nil {
+	logs := "broker-" + strings.ReplaceAll(b.Addr, ":", "-") + "-*.log" // go test -artifacts keeps it
+	if b.log, err = os.CreateTemp(t.ArtifactDir(), logs); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -162,18 +167,19 @@ func (b *Broker) Move() {
 		b.Addr, b.HTTP, b.Cluster, b.Gossip = h+":9092", h+":9644", h+":9093", h+":7946"
 		return
 	}
-	pid := os.Getpid()
-	host := fmt.Sprintf("127.%d.%d.%d", 16+pid%200, pid/200%256, 1+hosts.Add(1)%250)
-	free := freeAddrs(b.t, host)
+	free := FreeAddrs(b.t)
 	b.Addr, b.HTTP = free[0], free[1]
 	if b.o.Together {
 		b.Cluster, b.Gossip = free[2], free[3]
 	}
 }
 
-// freeAddrs holds each until it has all: the system may give a port again that was let go just now.
-func freeAddrs(t testing.TB, host string) (addrs [4]string) {
+// FreeAddrs returns free addresses on a loopback host of their own. It holds each port until it has
+// all, because the system may give out a port again that was released just now.
+func FreeAddrs(t testing.TB) (addrs [4]string) {
 	t.Helper()
+	pid := os.Getpid()
+	host := fmt.Sprintf("127.%d.%d.%d", 16+pid%200, pid/200%256, 1+hosts.Add(1)%250)
 	for i := range addrs {
 		l, err := net.Listen("tcp", host+":0")
 		if err != nil {
@@ -187,7 +193,10 @@ func freeAddrs(t testing.TB, host string) (addrs [4]string) {
 
 // Command is the command line that Start runs.
 func (b *Broker) Command() *exec.Cmd {
-	args := []string{"serve", "--data", b.Data, "--listen", cmp.Or(b.Listeners, b.Addr), "--http-addr", b.HTTP}
+	args := []string{"serve", "--data", b.Data}
+	if b.o.Addr == "" {
+		args = append(args, "--listen", cmp.Or(b.Listeners, b.Addr), "--http-addr", b.HTTP)
+	}
 	if b.o.Together {
 		args = append(args, "--cluster-addr", b.Cluster, "--gossip-addr", b.Gossip)
 	}
