@@ -36,7 +36,7 @@ func (s site) fill() {
 }
 
 func TestSpaceIsFreed(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, smallDisk(t), "log.segment.delete.delay.ms=100")
 	s.kctl("topic create t -p 4")
 	s.fill()

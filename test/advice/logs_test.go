@@ -33,7 +33,7 @@ func (s site) segments(root, topic string) []string {
 }
 
 func TestOnlyCopyIsRepaired(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	root := oddDirectory(t)
 	s := newSite(t, 1)
 	here, err := os.Getwd()
@@ -68,7 +68,7 @@ func TestOnlyCopyIsRepaired(t *testing.T) {
 }
 
 func TestRecordsFromTheFutureHoldRetention(t *testing.T) {
-	begin(t)
+	t.Parallel()
 	s := startSite(t, 1)
 	s.kctl("topic create -p 2 -c retention.ms=1h -c message.timestamp.after.max.ms=30d -- -t")
 	cl := s.client()
@@ -124,7 +124,7 @@ func (s site) hang(topic string, producer int64) {
 }
 
 func TestHangingTransactionIsEnded(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, "transaction.partition.verification.enable=false")
 	s.kctl("topic create -- -t")
 	s.hang("-t", 1)
@@ -148,7 +148,7 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 }
 
 func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := newSite(t, 1, "log.cleaner.backoff.ms=6M")
 	b := s.Broker(1)
 	b.SetBinary(proc.ReleasedAt(t, 2))

@@ -3,13 +3,14 @@ package advice
 import (
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // startMirror copies two topics with the record "a". As a pattern, the first name matches both.
 func startMirror(t *testing.T) (source, here site) {
 	t.Helper()
-	begin(t)
+	testkit.SlowParallel(t)
 	source, here = startSite(t, 1), startSite(t, 1, "mirror.metadata.refresh.interval.ms=200")
 	source.kctl("topic create -- -a.b -axb")
 	source.write("-a.b", "a")

@@ -24,12 +24,6 @@ type site struct {
 	t *testing.T
 }
 
-// begin marks a test as slow and parallel.
-func begin(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
-}
-
 // newSite makes n brokers and does not start them.
 func newSite(t *testing.T, n int, settings ...string) site {
 	t.Helper()

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -14,7 +15,7 @@ const gossipKey = "AAAAAAAAAAAAAAAAAAAAAA=="
 // A broker is secured finding by finding. Its ports must be open to other machines for that, but
 // only this one connects. kctl keeps a listener of its own on loopback.
 func TestOpenBrokerIsSecured(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	const open = "0.0.0.0:0"
 	s := newSite(t, 1, "super.users=User:ANONYMOUS", "karst.cluster.tls=off")
 	b := s.Broker(1)
@@ -69,7 +70,7 @@ func TestOpenBrokerIsSecured(t *testing.T) {
 }
 
 func TestFilesAreClosedToOtherUsers(t *testing.T) {
-	begin(t)
+	t.Parallel()
 	dir := oddDirectory(t)
 	key := filepath.Join(dir, "gossip.key")
 	s := newSite(t, 1, "log.dirs="+filepath.Join(dir, "log"), "karst.gossip.key.file="+key)

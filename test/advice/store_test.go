@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -42,7 +43,7 @@ func (s site) hide(store, suffix string) (mend func()) {
 }
 
 func TestBackupsAreMadeAndRestored(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	store := t.TempDir()
 	s := startSite(t, 1, append(storeSettings(store), "karst.backup=true")...)
 	s.kctl("topic create t")
@@ -88,7 +89,7 @@ func TestBackupsAreMadeAndRestored(t *testing.T) {
 }
 
 func TestBrokersAgreeAboutTheirStore(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	store := oddDirectory(t)
 	s := newSite(t, 2)
 	s.Broker(1).AddSettings(append(storeSettings(store), "karst.backup=true")...)
@@ -108,7 +109,7 @@ func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 
 // The metadata is recovered from a copy that is older than the archive.
 func TestRecoveredClusterClaimsItsStore(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, storeSettings(t.TempDir())...)
 	b := s.Broker(1)
 	s.await("topic create t -c remote.storage.enable=true -c local.retention.ms=1", "")

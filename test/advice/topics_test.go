@@ -4,11 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 func TestSettingsAndReplicasOfTopics(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	s.kctl("topic create -r 3 -c unclean.leader.election.enable=true -- -a.b plain")
 	s.write("-a.b", "a")
@@ -45,7 +46,7 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 }
 
 func TestDecommissionIsTakenBack(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	s.kctl("topic create t -p 3 -r 2")
 	s.MustShell("for p in 0 1 2; do head -c 1000000 /dev/urandom | base64 | kctl produce t -p $p; done")
@@ -58,7 +59,7 @@ func TestDecommissionIsTakenBack(t *testing.T) {
 }
 
 func TestNewBrokerGetsItsShare(t *testing.T) {
-	begin(t)
+	t.Parallel()
 	s := startSite(t, 1)
 	s.kctl("topic create t -p 12")
 	s.write("t", "a b")
@@ -71,7 +72,7 @@ func TestNewBrokerGetsItsShare(t *testing.T) {
 
 // The follower is dead, so the high watermark stays behind the records that acks=1 lets in.
 func TestRetentionWaitsForAReplica(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	s.kctl("topic create --assignments 0:1,2 -c min.insync.replicas=2 -c retention.ms=1 -- -t")
 	s.Broker(2).Stop()

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/batch"
@@ -192,7 +193,7 @@ func (b backup) checkTable() (records int, end int64) {
 
 // The sweep runs all the while, and the store must end up with nothing but the last backup.
 func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, karsttest.Setting("karst.store.sweep.interval.ms", "200"),
 		karsttest.Setting("log.cleaner.backoff.ms", "10"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
@@ -284,7 +285,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 
 // The recovered metadata is older than the archive, and the disk has only the newest records.
 func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
 	s := startSite(t, 1, karsttest.OnDisk(dir), karsttest.Setting("karst.store.sweep.interval.ms", "100"))
 	s.CreateTopic("t", 1, tiered, keepsNone)

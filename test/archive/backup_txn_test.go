@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -175,7 +176,7 @@ func (b backup) checkCopies(group string) {
 }
 
 func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3, karsttest.Setting("karst.backup", "true"),
 		karsttest.Setting("group.initial.rebalance.delay.ms", "0"),
 		karsttest.Setting("karst.store.upload.interval.ms", "3600000"),

@@ -56,7 +56,7 @@ func (s *site) clientOf(user string) *kgo.Client {
 }
 
 func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startGuarded(t, directory(t))
 	old.CreateTopic("t", 1)
 	old.completePoint() // the cluster has its level now
@@ -159,7 +159,7 @@ func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 }
 
 func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	root := t.TempDir()
 	old := startSiteOn(t, inproc.Settings("karst.store=file://"+root), 1, restorable()...)
 	old.CreateTopic("t", 1)
@@ -209,7 +209,7 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 
 // Each batch is larger than the pool for uploads.
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	const recordBytes = 5 << 19
 	s := startSiteOn(t, directory(t), 1, restorable(inproc.Options("karst.memory.limit=128MiB",
 		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",

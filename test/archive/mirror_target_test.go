@@ -3,6 +3,7 @@ package archive_test
 import (
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
@@ -10,7 +11,7 @@ import (
 
 // At each start a mirror compares its last record with the source's. Here only the store has it.
 func TestMirrorIntoATieredTopicResumes(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := startSiteOn(t, nil, 1)
 	s := startSiteOn(t, directory(t), 1, karsttest.OnDisk(t.TempDir()),
 		karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))

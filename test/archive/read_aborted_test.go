@@ -18,7 +18,7 @@ import (
 // KAFKA-16780. The broker that writes the marker has never had the transaction's record: it began
 // at the archive's end.
 func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startReadSite(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.moveTo("t", 2)

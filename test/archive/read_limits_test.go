@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/inproc"
 )
 
@@ -85,7 +86,7 @@ func (s readSite) sendUnread(requests ...kmsg.Request) net.Conn {
 }
 
 func TestADamagedOrMissingPieceIsAStorageErrorUntilItIsBack(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startReadSite(t, 1)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.Produce("t", 0, valueAt(0))
@@ -141,7 +142,7 @@ func TestArchivedRecordsCountInTheMemoryBudget(t *testing.T) {
 }
 
 func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startReadSite(t, 1, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"allow.everyone.if.no.acl.found=true", "remote.log.manager.fetch.max.bytes.per.second=1")
 	for _, topic := range []string{"secret", "quota", "rate"} {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
@@ -24,7 +25,7 @@ import (
 
 // Each reader has a topic of its own, and finds nothing in the cache.
 func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	site := startReadSite(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
 		"share.coordinator.state.topic.num.partitions=1", "errors.deadletterqueue.auto.create.topics.enable=true")
 	site.s3.SetFault(objectstest.Fault{Delay: 5 * time.Millisecond}, objects.Get)
@@ -246,7 +247,7 @@ func (s readSite) consolePages(topic string) {
 
 // KAFKA-15388. A mirror that still compacts its copy must not take a slow read for such a gap.
 func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startReadSite(t, 1, "log.cleaner.backoff.ms=10")
 	target := startSiteOn(t, nil, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
 	s.CreateTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
@@ -301,7 +302,7 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 }
 
 func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startReadSite(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)

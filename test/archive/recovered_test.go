@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/private"
@@ -16,7 +17,7 @@ import (
 
 // An old copy of a broker replaces the cluster, and a producer returns before the store is claimed.
 func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	s := startSiteOn(t, where, 1, karsttest.OnDisk(original))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)

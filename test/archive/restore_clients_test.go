@@ -55,7 +55,7 @@ func (s *site) joinStreams(member string) {
 
 // The members in the point are gone with the old cluster, and have never left.
 func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
 	old := startSiteOn(t, directory(t), 1, restorable(inproc.Options(quick...)...)...)
 	old.CreateTopic("t", 1)

@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
@@ -73,7 +74,7 @@ func (s *site) addUser(name, password string) {
 }
 
 func TestTakeOverRestoresAWholeCluster(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, restorable(karsttest.Setting("log.retention.hours", "-1"))...)
 	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
 	old.CreateTopic("cold", 1, tiered, keepsNone)
@@ -227,7 +228,7 @@ func TestRestoreOfAnOldPoint(t *testing.T) {
 }
 
 func TestRestoreFromAnEncryptedStore(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	sealed := func(where map[string]string, digit string) map[string]string {
 		where = maps.Clone(where)
 		where["karst.store.key"] = strings.Repeat(digit, 64)
@@ -249,7 +250,7 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 
 // A take-over copies nothing of a tiered topic, and still finds what is missing.
 func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, restorable()...)
 	pieces := map[string]string{}
 	for topic, pairs := range map[string][]string{"cold": {tiered}, "hot": nil} {
@@ -309,7 +310,7 @@ func (s *site) isTakenOver() bool {
 
 // The old cluster lives on, and has deleted since what the older point has. Its points expire.
 func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, restorable(karsttest.Setting("karst.backup.retention.ms", "1"))...)
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("hot", 1)
@@ -345,7 +346,7 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 }
 
 func TestRestoreOfAClusterToAnExactTime(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSiteOn(t, directory(t), 1, restorable()...)
 	write := func(topic, value string, at int64) {
 		r := &kgo.Record{Topic: topic, Value: []byte(value), Timestamp: time.UnixMilli(at)}

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
@@ -41,7 +42,7 @@ func (s *site) dropBelow(topic string, partition int32, offset int64) {
 }
 
 func TestRestoreBringsBackADeletedTopic(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3, restorable()...)
 	s.CreateTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
 	s.fill("orders", 0, 0, 60)
@@ -121,7 +122,7 @@ func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
 
 // The subtests share a broker, which runs one restore at a time.
 func TestRestoreOfATopic(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, restorable(karsttest.Setting("log.cleaner.backoff.ms", "20"))...)
 	for _, c := range []struct {
 		name string

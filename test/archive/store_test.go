@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
@@ -43,7 +44,7 @@ func (s *site) storeCheck() string {
 }
 
 func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
 	s.CreateTopic("clicks", 1, tiered)
 	s.Produce("clicks", 0, "a")
@@ -112,7 +113,7 @@ func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 }
 
 func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSiteOn(t, directory(t), 1)
 	s.Alter("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
 	s.CreateTopic("delayed", 1, tiered, "segment.ms=1")
@@ -134,7 +135,7 @@ func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 }
 
 func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSiteOn(t, directory(t), 1)
 	s.CreateTopic("orders", 1, "karst.backup=true")
 	s.Produce("orders", 0, "a")
@@ -155,7 +156,7 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 }
 
 func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	server, dir := s3test.Start(t), karsttest.OnDisk(t.TempDir())
 	start := func() *site {
 		opts := []karsttest.Option{dir, karsttest.Setting("remote.log.storage.system.enable", "true")}
@@ -214,7 +215,7 @@ func (s *site) verifyAll() (problems string) {
 
 // The files are copied as a tool would copy them, without a key and with a leftover upload.
 func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	key, root := strings.Repeat("01", 32), t.TempDir()
 	old := startSiteOn(t, inproc.Settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
 	old.awaitOwner()

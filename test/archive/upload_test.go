@@ -66,7 +66,7 @@ func (s *site) leaderOf(topic string) int32 {
 }
 
 func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3, sweepsOften())
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 100)
@@ -106,7 +106,7 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 }
 
 func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
@@ -127,7 +127,7 @@ func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 }
 
 func TestCopyRateChangesAtRunTime(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
 	s := startSite(t, 1, karsttest.Setting(rate, "1")) // one piece passes, and the next takes an hour
 	s.CreateTopic("clicks", 1, tiered)
@@ -141,7 +141,7 @@ func TestCopyRateChangesAtRunTime(t *testing.T) {
 }
 
 func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, sweepsOften())
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
@@ -189,7 +189,7 @@ func inTurn[F ~func(T), T any](options ...F) F {
 }
 
 func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	where, elsewhere := directory(t), t.TempDir()
 	shared := karsttest.Setting("karst.store", where["karst.store"])
 	own := karsttest.Setting("karst.store", "file://"+elsewhere)
@@ -227,7 +227,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 }
 
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	var want []string

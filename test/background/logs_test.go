@@ -107,7 +107,6 @@ func segmentCannotBeOpened(s *site) {
 }
 
 func TestLogThatCannotBeLoadedIsAFinding(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	s := &site{T: t}
 	s.start(1)

@@ -13,7 +13,7 @@ import (
 )
 
 func TestMemoryOverTheLimit(t *testing.T) {
-	testkit.Slow(t)
+	testkit.SlowParallel(t)
 	s := &site{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=64MiB"), part: failing.Memory}
 	s.Start()
 	const partitions = 100

@@ -54,7 +54,7 @@ func TestEveryPartHasACase(t *testing.T) {
 
 // The cases mostly wait for a grace period, so they all run at once, whatever -parallel says.
 func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
-	testkit.Slow(t)
+	testkit.SlowParallel(t)
 	var all sync.WaitGroup
 	for part, tests := range cases {
 		for i, test := range tests {

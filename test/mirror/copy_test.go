@@ -88,8 +88,7 @@ func (s *site) recordsFrom(topic string, from kgo.Offset, n int) (got []*kgo.Rec
 }
 
 func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("orders", 1), karsttest.Topic("other", 1))
 	here := startSite(t, 3)
 	var ids []int64
@@ -142,7 +141,6 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 // TestMirrorOfAMirrorFollowsItsEpochs: the failover in the middle lifts the source's epoch far
 // above that of the last copy, while that is following.
 func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	first, middle, last := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1), startSite(t, 1)
 	first.Produce("orders", 0, "first")
@@ -181,7 +179,6 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 }
 
 func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
 	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))

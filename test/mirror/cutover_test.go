@@ -37,8 +37,7 @@ func mentions(notes []private.MirrorNote, text string) bool {
 }
 
 func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("orders", 1, "max.message.bytes=5000"))
 	// No poll comes by itself, so the cut-over must find the new topics and partitions.
 	here := startSite(t, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"),
@@ -82,7 +81,6 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 }
 
 func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
 	here.create("old", old)
@@ -112,8 +110,7 @@ func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 }
 
 func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, here := startSite(t, 1, karsttest.Topic("moves", 1), karsttest.Topic("stays", 1)), startSite(t, 1)
 	old.Produce("moves", 0, "a")
 	here.create("old", old)
@@ -135,8 +132,7 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 // The group's offset has too much metadata for this cluster. That stops the cut-over after its
 // freeze.
 func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("own", 1, "max.message.bytes=5000"), karsttest.Topic("plain", 1))
 	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
 	old.Produce("own", 0, "a")
@@ -159,8 +155,7 @@ func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
 
 // The group keeps its members until the test lets it go, so the first cut-over cannot end.
 func TestCutoverGoesOnUnderANewController(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, here := startSite(t, 1, karsttest.Topic("orders", 3)), startSite(t, 3)
 	old.Produce("orders", 0, "a")
 	reader := old.NewClient(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))

@@ -138,8 +138,7 @@ func (s *site) awaitKnown(topic string, known bool) {
 }
 
 func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, local := startSite(t, 1, karsttest.Topic("empty", 1)), startSite(t, 3)
 	source.Produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
 	source.trim("empty", 1000)
@@ -154,8 +153,7 @@ func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 }
 
 func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := startSite(t, 1, karsttest.Topic("t", 1))
 	local := startSite(t, 3, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
 	source.Produce("t", 0, "a", "b", "c", "d")
@@ -170,8 +168,7 @@ func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 }
 
 func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := startSite(t, 1, karsttest.Topic("kept", 1))
 	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
 	source.Produce("kept", 0, "a", "b")
@@ -186,8 +183,7 @@ func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 }
 
 func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, local := startSite(t, 1, karsttest.Topic("cut", 1), karsttest.Topic("t", 1)), startSite(t, 3)
 	local.create("old", source)
 	for _, topic := range []string{"cut", "t"} {
@@ -216,8 +212,7 @@ func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 }
 
 func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := startSite(t, 1, karsttest.Topic("t", 1))
 	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "300"))
 	source.Produce("t", 0, "a", "b")
@@ -229,7 +224,6 @@ func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 }
 
 func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1, karsttest.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
@@ -249,8 +243,7 @@ func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 }
 
 func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, dir := startSite(t, 5, karsttest.OnDisk(t.TempDir())), t.TempDir()
 	local := startSite(t, 3, karsttest.OnDisk(dir))
 	source.place("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
@@ -300,8 +293,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 }
 
 func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := startSite(t, 1, karsttest.Topic("deleted", 1), karsttest.Topic("replaced", 1))
 	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
 	local.create("old", source)
@@ -336,8 +328,7 @@ func (s *site) onlyBroker() int32 {
 }
 
 func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1)
 	const batches, rate = 24, "mirror.replication.throttled.rate"
 	for range batches { // more than one large fetch
@@ -363,7 +354,6 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 }
 
 func TestLagIsUnknownUntilTheSourceAnswers(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	source := startSite(t, 1, karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir()))
 	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))

@@ -108,8 +108,7 @@ func notesName(notes []private.MirrorNote, group, text string) bool {
 }
 
 func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("t", 1), karsttest.Topic("other", 1), karsttest.Topic("private", 1))
 	here := startSite(t, 3, karsttest.Setting("offsets.topic.num.partitions", "3"),
 		karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
@@ -228,8 +227,7 @@ func (s *site) shareBeat(epoch int32) {
 }
 
 func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	small := karsttest.Setting("share.coordinator.state.topic.num.partitions", "1")
 	prompt := karsttest.Setting("group.initial.rebalance.delay.ms", "0")
 	// The members below send no heartbeats.
@@ -282,8 +280,7 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 }
 
 func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("t", 1))
 	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
 	old.Produce("t", 0, "a")
@@ -299,8 +296,7 @@ func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 }
 
 func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("t", 1))
 	here := startSite(t, 1, karsttest.Topic("moved", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
 	here.Produce("moved", 0, "m")

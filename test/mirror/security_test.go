@@ -126,8 +126,7 @@ func (s *site) awaitAccess(want ...string) {
 }
 
 func TestMirrorOfAGuardedSource(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, audit := startGuardedSource(t), filepath.Join(t.TempDir(), "audit.log")
 	here := startSite(t, 1, karsttest.Setting("karst.mirror.key", mirrorKey), karsttest.Setting("karst.audit.log", audit),
 		karsttest.Setting("authorizer.class.name", authorizer), karsttest.Setting("super.users", "User:ANONYMOUS"))
@@ -203,7 +202,6 @@ func (l *keptLog) Log(args ...any) {
 }
 
 func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	old, dir, log := startGuardedSource(t), t.TempDir(), &keptLog{TB: t}
 	shown := map[string][]byte{}

@@ -37,8 +37,7 @@ func (s *site) awaitPages(path string, texts ...string) (all string) {
 
 // The console's doctor runs the operations of `kctl doctor` and `kctl cluster health`.
 func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := startSite(t, 1, karsttest.Topic("kept", 1), karsttest.Topic("lost", 1))
 	here := startSite(t, 1, karsttest.Setting("karst.console", "true"),
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"))

@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
@@ -56,7 +55,6 @@ func (s *site) produceYearOld(topic string) {
 }
 
 func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Setting("log.retention.hours", "-1"), karsttest.Topic("ledger", 1))
 	here := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "50"))
@@ -82,7 +80,6 @@ func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 }
 
 func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	old := startSite(t, 1, karsttest.Topic("orders", 2), karsttest.Topic("taken", 1))
 	here := startSite(t, 1, karsttest.Topic("taken", 1))
@@ -139,7 +136,6 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 }
 
 func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
 	old.Produce("orders", 0, "a")
@@ -160,7 +156,6 @@ func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
 }
 
 func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
-	testkit.Slow(t)
 	t.Parallel()
 	first, second := startSite(t, 1, karsttest.Topic("equal", 1), karsttest.Topic("ahead", 1)), startSite(t, 1)
 	first.Client = first.NewClient(kgo.DisableIdempotentWrite()) // so no marker forgets producer ids

@@ -18,7 +18,7 @@ import (
 )
 
 func TestHTTPRecords(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB")...)
 	for name, test := range map[string]func(caller){
 		"bytes": everyByteSurvives, "keys": keysGoWhereJavaPutsThem, "refusals": refusalsWriteNothing,
@@ -347,7 +347,7 @@ func schemasEncodeAndValidate(c caller) {
 }
 
 func TestHTTPGoesOnWhenABrokerLeaves(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3, withREST()...)
 	c, last := s.caller(), s.at(2).caller()
 	path := c.newTopic("t", 3)

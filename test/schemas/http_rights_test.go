@@ -112,7 +112,7 @@ func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 }
 
 func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startGuardedSite(t, 1, nil, withREST()...)
 	path := s.caller().loggedIn("root").newTopic("t", 1)
 	setPassword := func(password string) {
@@ -226,7 +226,7 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 }
 
 func TestHTTPPortsLogInByCertificate(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")
 	s := startGuardedSite(t, 1, nil, inproc.Options("karst.http.addr=127.0.0.1:0",

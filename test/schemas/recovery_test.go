@@ -104,7 +104,7 @@ func (s *site) adopt() {
 }
 
 func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
 		t.Run(string(action), func(t *testing.T) {
 			t.Parallel()
@@ -138,7 +138,7 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 
 // The source's registry is an idempotent producer, so the end of the copy leaves a marker.
 func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, here := startSite(t, 1), startSite(t, 1, inproc.Options("mirror.metadata.refresh.interval.ms=200")...)
 	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	old.Must(old.writeForeign("a", 1, avroRecord("a")))
@@ -183,7 +183,7 @@ func (s *site) restore(q private.RestoreRequest) string {
 
 // Only t asks for backups. While the point is made, each new record has a new schema.
 func TestIDsOutliveARestore(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	store := t.TempDir()
 	old := startWithStore(t, store)
 	texts, highest := old.history()
@@ -256,7 +256,7 @@ func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
 
 // The brokers' defaults are for records that may expire or be throttled.
 func TestRetentionQuotasAndTieringLeaveTheRegistryAlone(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startWithStore(t, t.TempDir(), "log.retention.ms=1", "log.roll.ms=1",
 		"log.retention.check.interval.ms=10", "message.max.bytes=100")
 	quotas, err := s.Admin.AlterClientQuotas(s.Ctx(), []kadm.AlterClientQuotaEntry{{

@@ -58,7 +58,7 @@ func (s *site) wantProduce(c *kgo.Client, r *kgo.Record, want error) {
 }
 
 func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	other := s.register("other-value", "", avroRecord("other"))
 	s.CreateTopic("t", 3, "confluent.value.schema.validation=true", "karst.record.validation=header")

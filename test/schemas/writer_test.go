@@ -78,7 +78,7 @@ func (s *site) leaderOf() (place int) {
 }
 
 func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	s.refused("GET", byID(1), "", state.CodeNoSchema, "not found")
 	s.refused("POST", "/subjects/s/versions", registration("", "{"), state.CodeInvalidSchema, "")
@@ -135,7 +135,7 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 }
 
 func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	known := s.register("t-value", "", avroRecord("a"))
 	s = s.at((s.leaderOf() + 1) % 3)
@@ -230,7 +230,7 @@ func (s *site) joinAsRegistry() (leave func()) {
 }
 
 func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	s.refused("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "no topic _schemas")
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=delete")
@@ -315,7 +315,7 @@ func (s *site) tombstones(last string) (n int) {
 // One broker follows the history, one sleeps through its second half, and one reads only the
 // compacted log.
 func TestCompactionChangesNoAnswer(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	compactHistory(startSite(t, 3, inproc.Options("log.cleaner.backoff.ms=20")...), 1, func() {})
 }
 
@@ -380,7 +380,7 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 }
 
 func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, inproc.Options("karst.memory.limit=128MiB")...)
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
