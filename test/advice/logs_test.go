@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -32,7 +33,7 @@ func (s site) segments(root, topic string) []string {
 }
 
 func TestOnlyCopyIsRepaired(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	root := oddDirectory(t)
 	s := newSite(t, 1)
 	here, err := os.Getwd()
@@ -67,7 +68,7 @@ func TestOnlyCopyIsRepaired(t *testing.T) {
 }
 
 func TestRecordsFromTheFutureHoldRetention(t *testing.T) {
-	begin(t)
+	t.Parallel()
 	s := startSite(t, 1)
 	s.kctl("topic create -p 2 -c retention.ms=1h -c message.timestamp.after.max.ms=30d -- -t")
 	cl := s.client()
@@ -123,7 +124,7 @@ func (s site) hang(topic string, producer int64) {
 }
 
 func TestHangingTransactionIsEnded(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := startSite(t, 1, "transaction.partition.verification.enable=false")
 	s.kctl("topic create -- -t")
 	s.hang("-t", 1)
@@ -134,8 +135,8 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 	// In a compacted topic it also holds the cleaner, whose finding leads to the same commands.
 	s.kctl("topic create -c cleanup.policy=compact -c segment.ms=1 -- -table")
 	s.hang("-table", 2)
-	s.until("the transaction's segment is closed", func() (string, bool) {
-		return "", len(s.segments(s.Broker(1).Data, "-table")) > 1
+	testkit.Eventually(t, "the transaction's segment is closed", func() bool {
+		return len(s.segments(s.Broker(1).Data, "-table")) > 1
 	})
 	s.backdate("-table")
 	s.FollowAdviceBy("retention-held", func(f proc.Finding) {
@@ -147,7 +148,7 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 }
 
 func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
-	begin(t)
+	testkit.SlowParallel(t)
 	s := newSite(t, 1, "log.cleaner.backoff.ms=6M")
 	b := s.Broker(1)
 	b.SetBinary(proc.ReleasedAt(t, 2))
