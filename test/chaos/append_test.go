@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 )
 
@@ -21,6 +22,7 @@ import (
 // began lies behind that one. Circles of writes alone (G0) are legal in Kafka's model between transactions at the same
 // time, and are counted.
 func TestListAppendUnderKills(t *testing.T) {
+	testkit.Slow(t)
 	h, a := underKills(t, 4, func(l *load, i int, seed uint64) worker {
 		return &appender{load: l, id: fmt.Sprint("append-", i), process: i + 1, random: rand.New(rand.NewPCG(seed, uint64(i)))}
 	}, (*assailant).inRounds)

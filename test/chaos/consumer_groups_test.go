@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -199,6 +200,7 @@ func (f *fleet) finish() {
 
 // Each fault hits the coordinator, which also leads partitions, while one member replaces another.
 func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
+	testkit.Slow(t)
 	f := newFleet(t, 4, true)
 	adm := kadm.NewClient(f.client)
 	for round := range max(*rounds, 3) {
@@ -233,6 +235,7 @@ func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
 }
 
 func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
+	testkit.Slow(t)
 	const members, batch = 20, 5
 	f := newFleet(t, members, false)
 	for _, protocol := range []string{"consumer", "classic"} {
@@ -250,6 +253,7 @@ func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
 
 // The pauses are reported, not judged. Each partition gets a record every 80 ms.
 func TestJoinAndLeaveDoNotStopOtherPartitions(t *testing.T) {
+	testkit.Slow(t)
 	f := newFleet(t, 20, true)
 	for _, step := range []struct {
 		name  string

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -29,6 +30,7 @@ const (
 // group that join, leave and die all the time, while brokers are killed one by one and all at once. In the end each input
 // has one output, in order (KIP-98, KIP-447).
 func TestCopyExactlyOnceUnderKills(t *testing.T) {
+	testkit.Slow(t)
 	c, l := transactional(t, 4, "group.min.session.timeout.ms=1000", "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=4")
 	c.MustKctl("topic", "create", copyTopic, "-p", "4", "-r", "3", "-c", "min.insync.replicas=2")
 	c.AwaitHealth()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -69,6 +70,7 @@ func rewrite(path string, change func([]byte) []byte) error {
 // All brokers are killed and broker 1 is damaged. It leads one partition and follows two, and it is back before broker 3.
 // No high watermark is checkpointed, so only the logs themselves show what was acknowledged.
 func TestDamageAndKillOfAllLoseNothing(t *testing.T) {
+	testkit.Slow(t)
 	const partitions, each = 3, 28 // of 100 kB: three segments
 	for _, damage := range damages {
 		t.Run(damage.name, func(t *testing.T) {

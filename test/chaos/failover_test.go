@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -29,6 +30,7 @@ func calm() { time.Sleep(time.Second) }
 
 // TestKilledLeaderIsReplaced measures how long writers wait when the leader of a partition is killed.
 func TestKilledLeaderIsReplaced(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, shortStep)
 	w := &timeline{t: t, c: c, l: l}
 	var faults []check.Fault
@@ -55,6 +57,7 @@ func TestKilledLeaderIsReplaced(t *testing.T) {
 
 // TestStoppedLeaderIsReplaced measures the same for a leader that stands still, and lets it go on afterwards.
 func TestStoppedLeaderIsReplaced(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, shortStep)
 	w := &timeline{t: t, c: c, l: l}
 	var faults []check.Fault
@@ -80,6 +83,7 @@ func TestStoppedLeaderIsReplaced(t *testing.T) {
 
 // TestRollingRestart restarts all brokers in turn: no client sees an error, and writers hardly wait.
 func TestRollingRestart(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, longStep)
 	var faults []check.Fault
 	var victims []int32
@@ -122,6 +126,7 @@ func report(t *testing.T, l *load, what string, faults []check.Fault, victims []
 // TestLostDiskIsFilledAgain takes the data of one broker after another away: it comes back empty, and is filled from the
 // others before it counts.
 func TestLostDiskIsFilledAgain(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, longStep)
 	var faults []check.Fault
 	var victims []int32
@@ -145,6 +150,7 @@ func TestLostDiskIsFilledAgain(t *testing.T) {
 
 // TestAllKilledAtOnce: kill -9 of all brokers loses nothing, and every partition is led again by itself.
 func TestAllKilledAtOnce(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, longStep)
 	var faults []check.Fault
 	var victims []int32

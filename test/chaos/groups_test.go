@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // committer commits one offset after the other for a group without members.
@@ -49,6 +51,7 @@ func (c *committer) run(ctx context.Context, l *load) {
 // TestKilledCoordinatorKeepsItsGroups kills the coordinator of groups under load: no commit that was answered is lost, none
 // goes back, no group waits longer than five seconds, and members keep their generation.
 func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
+	testkit.Slow(t)
 	const groups = 12
 	c := newCluster(t, "offsets.topic.num.partitions=6", "group.initial.rebalance.delay.ms=0")
 	c.Start()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -15,6 +16,7 @@ import (
 // TestMembersComeAndGoUnderKills lets brokers join and be decommissioned while these and others are killed: changes of who
 // belongs to a cluster and faults at the same time.
 func TestMembersComeAndGoUnderKills(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, longStep)
 	random := rand.New(rand.NewPCG(schedule(t), 7))
 	old := c.Brokers

@@ -171,6 +171,7 @@ func (r *registrars) judge() {
 }
 
 func TestSchemasUnderKillsAndPausesOfTheirLeader(t *testing.T) {
+	testkit.Slow(t)
 	c := newCluster(t)
 	c.Start()
 	c.AwaitHealth()

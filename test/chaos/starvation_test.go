@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -17,6 +18,7 @@ var starve = flag.Duration("starve", 5*time.Second, "how long other processes ta
 // load. Nobody is taken for dead. How often the metadata log changes its leader is told, and not judged: other guests of the
 // machine may take more than the lease of 250 ms.
 func TestStarvedClusterFencesNobody(t *testing.T) {
+	testkit.Slow(t)
 	c, l := underLoad(t, longStep)
 	was, fenced := leadership(t, c), fences(c)
 	stop := burn(t, 2*runtime.NumCPU())

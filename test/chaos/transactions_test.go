@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 )
 
@@ -26,6 +27,7 @@ func amount(value int64) int64 {
 // killed one after the other, and once all of them at once. In the end every transfer is there as a whole or not at all,
 // those that were acknowledged are there, and no transaction is left open.
 func TestTransfersUnderKills(t *testing.T) {
+	testkit.Slow(t)
 	h, a := underKills(t, 6, func(l *load, i int, _ uint64) worker {
 		return &transfers{load: l, id: fmt.Sprint("bank-", i), process: i + 1}
 	}, (*assailant).forAWhile)

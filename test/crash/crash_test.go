@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -104,6 +105,7 @@ func (p *producer) run(ctx context.Context, t *testing.T) {
 }
 
 func TestKillUnderLoadLosesNothingAcknowledged(t *testing.T) {
+	testkit.Slow(t)
 	if *seed == 0 {
 		*seed = uint64(time.Now().UnixNano())
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -87,6 +88,7 @@ func changeByte(dir string) error {
 }
 
 func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
+	testkit.Slow(t)
 	cases := map[string]struct {
 		damage func(dir string) error
 		left   int
@@ -183,6 +185,7 @@ func goBackAndForward(t *testing.T, released string) {
 }
 
 func TestDoctorNamesALogThatCannotBeOpened(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	if err := os.MkdirAll(filepath.Join(b.Data, "log", "orders-0", "foreign"), 0o755); err != nil {

@@ -81,7 +81,7 @@ func (s *site) leadPreferred(topic string) *machine {
 // archive while the power is cut, and another one while a replica returns from below the local
 // start.
 func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	run := func(s *site) {
 		x := s.transactor("tiered", false)
 		x.loseFromHere()
@@ -139,7 +139,7 @@ func (s *site) createOn(topic string, replicas []int32, pairs ...string) {
 // Broker 3 misses records and is elected all the same. Broker 2 returns with records that only it
 // has, and later with an empty disk.
 func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, 3, withStore(t)...)
 	kinds := map[string][]string{"tiered": tiering, "backed-up": backingUp}
 	two, three := s.machines[1], s.machines[2]

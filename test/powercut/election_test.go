@@ -10,7 +10,7 @@ import (
 // Machines do not lose their power at the same moment. The first leaves the ISR, and nothing was
 // ever written to the partition, as to most partitions of a young __consumer_offsets.
 func TestEmptyPartitionGetsALeaderAfterAStaggeredCut(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, 3)
 	s.create("idle", unsynced, "min.insync.replicas", "2")
 	admin := s.admin()

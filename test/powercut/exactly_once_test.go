@@ -39,6 +39,7 @@ func (s *site) bothOrders(f func(x *transactor)) (all []*transactor) {
 
 // The last marker in __consumer_offsets is lost in each cut, and written again.
 func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		all := s.bothOrders(func(x *transactor) { x.end(commit) })
 		for range 2 {
@@ -53,6 +54,7 @@ func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
 
 // The producer outlives the cut, and does not know that its offsets are gone.
 func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		late := s.transactor("late", true)
 		late.sendOffset(late.name, 5)
@@ -91,8 +93,7 @@ func TestRecordsAreAsDurableAsTheOffsetsOfTheirTransaction(t *testing.T) {
 
 // A coordinator fails under an open transaction. Nothing is lost, so the commit succeeds.
 func TestCommitIsDurableAfterAFailover(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for name, find := range map[string]func(*kadm.Client, context.Context, ...string) kadm.FindCoordinatorResponses{
 		"of the group":       (*kadm.Client).FindGroupCoordinators,
 		"of the transaction": (*kadm.Client).FindTxnCoordinators,

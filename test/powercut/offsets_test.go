@@ -57,6 +57,7 @@ func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
 
 // The deletion of the topic is synced and that of its offsets is not.
 func TestOffsetsOfADeletedTopicStayDeleted(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		s.create("orders", unsynced)
 		s.commit("new", "orders", 5, -1)

@@ -33,8 +33,7 @@ func (s *site) blockLastPiece(store, topic string) (unblock func()) {
 // The first cut takes records that were copied, and the restore copies them again. After it is
 // done it cannot: so it opens the topics only when records, markers and offsets are synced.
 func TestRestoreOutlastsPowerCuts(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for _, n := range []int{1, 3} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()

@@ -26,6 +26,7 @@ func (s *site) registry(method, uri, body string) (answer string) {
 // Clients cache an id as soon as they have it, so it must not go to another schema after a power
 // cut, whatever the brokers' default is.
 func TestAcknowledgedSchemasOutliveAPowerCut(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		register := func(avro string, id int) {
 			answer := s.registry("POST", "/subjects/"+avro+"/versions", fmt.Sprintf(`{"schema":"\"%s\""}`, avro))

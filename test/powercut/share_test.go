@@ -57,6 +57,7 @@ func (s *site) reject() {
 
 // The share state, which says that the record is done, is synced. Its letter must be as well.
 func TestDeadLetterOutlivesItsRecord(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		s.reject()
 		s.cycle()
@@ -66,7 +67,7 @@ func TestDeadLetterOutlivesItsRecord(t *testing.T) {
 
 // The letter's leader loses its power first and leaves the ISR, so its disk does not count.
 func TestDeadLetterOutlivesItsLeader(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, 3)
 	s.reject()
 	admin := s.admin()
@@ -86,6 +87,7 @@ func TestDeadLetterOutlivesItsLeader(t *testing.T) {
 // The group, which says that its state exists, is synced. So is the record that follows the
 // group's first fetch. The state must be as well, and with it the place where the group began.
 func TestShareGroupKeepsItsBeginning(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		s.create("jobs", synced)
 		s.produce("jobs", "before")

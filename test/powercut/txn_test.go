@@ -210,6 +210,7 @@ func (x *transactor) wantOffset(topic string, want int64) {
 
 // Nobody returns to write. The markers that are written after the first cut are lost in a second.
 func TestLostMarkersAreWrittenAgain(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		want := map[*transactor]string{}
 		for _, bumps := range []bool{false, true} {
@@ -231,6 +232,7 @@ func TestLostMarkersAreWrittenAgain(t *testing.T) {
 }
 
 func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		// The cut falls inside the second of three transactions of one epoch. The fourth has begun.
 		middle := s.transactor("middle", false)
@@ -281,6 +283,7 @@ func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
 }
 
 func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		committed, aborted := s.transactor("committed", false), s.transactor("aborted", false)
 		alone := s.transactor("alone", true)
@@ -306,6 +309,7 @@ func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
 
 // An id expires only after its decisions were released, which takes a sync on every replica.
 func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
+	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
 		kept, released := s.transactor("kept", true), s.transactor("released", true)
 		kept.write("a")

@@ -215,7 +215,7 @@ func (a *absence) strays() int {
 }
 
 func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	a := newAbsence(t, proc.Binary(t))
 	a.missEverything()
 	a.c.Broker(3).Start()
@@ -251,6 +251,7 @@ func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
 
 // The copy takes ten times delete.retention.ms, and keys are deleted all the while.
 func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
+	testkit.Slow(t)
 	a := newAbsence(t, proc.Binary(t))
 	a.add("t")
 	a.put(a.cl, "t", "k", []byte("v"))

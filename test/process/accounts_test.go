@@ -46,7 +46,7 @@ func firstUsersTaken(b *proc.Broker) bool {
 }
 
 func TestFirstUsersOfAFormingCluster(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	secret := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(secret, []byte("root-secret\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func securedKafka(t *testing.T) string {
 }
 
 func TestImportTakesOverKafkasMetadata(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for _, way := range []string{"in place", "metadata.log.dir", "storage import"} {
 		t.Run(way, func(t *testing.T) {
 			logs, data := securedKafka(t), t.TempDir()

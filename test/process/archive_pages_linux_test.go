@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // serveStore makes the administrator's machine also store1, with the bucket acme on port 9000.
@@ -28,7 +29,7 @@ func (s *site) serveStore() {
 // `kctl serve` gets a terminal of its own. The staging finds the first one in first.pid, and the
 // last in serve.pid.
 func TestArchivePages(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	blocks := regexp.MustCompile("(?s)(?:```sh|<!-- staging:)[^\n]*\n(.*?)(?:```|-->)")
 	for _, page := range []string{"tiering.md", "backup.md"} {
 		t.Run(page, func(t *testing.T) {

@@ -75,8 +75,7 @@ func growToFive(t *testing.T, g *growing, balance func()) {
 }
 
 func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	g := newGrowing(t, 3)
 	growToFive(t, g, func() {
 		g.grow(4, 5)
@@ -142,8 +141,7 @@ func shrinkToThree(t *testing.T, g *growing) {
 }
 
 func TestThreeBrokersGrowToFiveByThemselves(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	g := newGrowing(t, 3)
 	growToFive(t, g, func() {
 		g.set("karst.balance=auto", "karst.balance.interval.ms=1000", "karst.balance.throttle.bytes=4MiB")
@@ -159,8 +157,7 @@ func TestThreeBrokersGrowToFiveByThemselves(t *testing.T) {
 }
 
 func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	g := newGrowing(t, 3)
 	g.fill("clicks", 10, 400)
 	stopLoad := g.busy("payments", 4, false)
@@ -232,8 +229,7 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 }
 
 func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := newGrowing(t, 1)
 	source.topic("copied", 4)
 	source.write("copied", "a", "b")

@@ -16,8 +16,7 @@ import (
 // Broker 3 is paused, so it wakes with metadata in which it is still in sync. Where it led,
 // retention also leaves nothing of its last epoch.
 func TestFollowerBehindRetentionReportsNoLoss(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "log.retention.check.interval.ms=100", "log.segment.bytes=1048576",
 		"karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50")
 	c.ExpectNoLoss()

@@ -47,6 +47,7 @@ func (x *text) has(s string) bool {
 // What lasts a while does so by the monotonic clock: a step of the wall clock, in either direction, neither ends a wait
 // early nor makes it last, and closes no connection. What tells a date follows the wall clock.
 func TestWallClockStepMovesDatesAndNoDurations(t *testing.T) {
+	testkit.Slow(t)
 	var clock stepped
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Setting("connections.max.idle.ms", "600000"),
 		karsttest.Topic("stamped", 1, "message.timestamp.type", "LogAppendTime"), karsttest.Topic("silent", 1))
@@ -85,6 +86,7 @@ func TestWallClockStepMovesDatesAndNoDurations(t *testing.T) {
 
 // A clock that is set forward by hours must not delete everything; one that goes on normally retains as it should.
 func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
+	testkit.Slow(t)
 	var clock stepped
 	var log text
 	b, err := karst.New(karst.Config{
@@ -132,6 +134,7 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 
 // Sessions of group members last by the monotonic clock: a step in either direction puts nobody out.
 func TestWallClockStepEndsNoSession(t *testing.T) {
+	testkit.Slow(t)
 	var clock stepped
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Topic("shared", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
 	addr := b.Bootstrap()[0]

@@ -104,7 +104,7 @@ func clusterIDs(t *testing.T, c *proc.Cluster) map[string]bool {
 }
 
 func TestBootstrapAndJoin(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	first := c.Broker(1)
 	first.SetFlags("--bootstrap")
@@ -135,7 +135,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 
 // TestOneClusterHoweverBrokersStartAndDie kills brokers while they form a cluster.
 func TestOneClusterHoweverBrokersStartAndDie(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for round := range repeats(3) {
 		t.Run(strconv.Itoa(round), func(t *testing.T) {
 			n := []int{3, 3, 5}[round%3]
@@ -178,7 +178,7 @@ func started(t *testing.T, n int, settings ...string) (*proc.Cluster, *traffic) 
 
 // TestKillOfEveryRole kills the leader of a partition, the controller and a broker that is neither, under load.
 func TestKillOfEveryRole(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	roles := map[string]func() int{
 		"leader":     func() int { return leaderOf(t, c, "t") },
@@ -208,7 +208,7 @@ func TestKillOfEveryRole(t *testing.T) {
 
 // TestStoppedBrokerIsReplaced stops the leader's process, which keeps its connections, for longer than the cluster waits.
 func TestStoppedBrokerIsReplaced(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	for range repeats(1) {
 		id := leaderOf(t, c, "t")
@@ -229,7 +229,7 @@ func TestStoppedBrokerIsReplaced(t *testing.T) {
 
 // TestRollingRestartShowsNoErrors stops and starts each broker in turn under load.
 func TestRollingRestartShowsNoErrors(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	d.gap()
 	for range repeats(1) {
@@ -246,7 +246,7 @@ func TestRollingRestartShowsNoErrors(t *testing.T) {
 
 // TestAllKilledAtOnce: the page cache stays, so every partition leads again by itself.
 func TestAllKilledAtOnce(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	for range repeats(1) {
 		for _, b := range c.Brokers {
@@ -261,7 +261,7 @@ func TestAllKilledAtOnce(t *testing.T) {
 
 // TestBrokersComeBackAtOtherAddresses as containers do, first one, then all of them.
 func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	b := c.Broker(2)
 	b.Kill()
@@ -284,7 +284,7 @@ func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
 
 // TestBrokerWithALostDiskComesBackEmpty under its old id.
 func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	b := c.Broker(3)
 	b.Kill()
@@ -302,7 +302,7 @@ func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
 }
 
 func TestRefusalsSayWhatToDo(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Broker(1).SetFlags("--bootstrap")
 	c.Broker(1).Start()
@@ -341,7 +341,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 
 // TestOneBrokerGrows into a cluster of three, with what it has.
 func TestOneBrokerGrows(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	alone := proc.New(t, proc.Options{Data: c.Broker(1).Data})
 	alone.Start()
@@ -367,7 +367,7 @@ func TestOneBrokerGrows(t *testing.T) {
 
 // TestLostQuorumIsRecovered with the data of one broker out of three.
 func TestLostQuorumIsRecovered(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	d.stop(t, c.Bootstrap()[0], 3)
 	survivor := c.Broker(3)
@@ -405,7 +405,7 @@ func indexOf(c *proc.Cluster, b *proc.Broker) int {
 
 // TestDecommissionedBrokerHasNothingLeft: its replicas move, it is taken out, and its process ends.
 func TestDecommissionedBrokerHasNothingLeft(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	fourth := c.Add(0)
 	fourth.Start()

@@ -16,12 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // TestBrokersAmongThemselvesAreProtected: with keys and certificates, strangers on the network neither hear nor join.
 func TestBrokersAmongThemselvesAreProtected(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	dir := t.TempDir()
 	key := make([]byte, 32)

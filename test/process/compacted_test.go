@@ -27,8 +27,7 @@ import (
 
 // The release's cleaner leaves a marker that its own coordinator cannot load.
 func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Binary: proc.ReleasedAt(t, 3), Settings: slices.Concat(eagerCleaner,
 		[]string{"producer.id.expiration.ms=1000", "log.retention.check.interval.ms=100"})})
 	b.Start()
@@ -49,8 +48,7 @@ func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
 }
 
 func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1, eagerCleaner...)
 	b := c.Broker(1)
 	b.Start()
@@ -68,8 +66,7 @@ func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
 }
 
 func TestEveryReaderTakesWhatKafkasCleanerLeaves(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	logs := unpack(t, "testdata/kafka-4.4-compacted.tgz")
 	want, err := os.ReadFile("testdata/kafka-4.4-compacted.dump")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 // Apache Kafka 4.4 wrote the directory during TestConsumerProtocolMatchesKafka, and was stopped while members were active.
 func TestImportKeepsConsumerGroupsThatAReleaseRefuses(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	const name = "w170524" // of the topic, and of the group of the member "probe"
 	logs := unpack(t, "testdata/kafka-4.4-consumer-groups.tgz")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})

@@ -28,8 +28,7 @@ import (
 // Three brokers run transfers and copying groups, are killed in turn, and make backups meanwhile.
 // Then all their disks are lost. `make interop` runs this on a real S3 server.
 func TestRestoreAfterAllDisksAreLost(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s3 := s3test.StartReal(t)
 	old := startBank(t, s3, 3, true)
 	old.setUp()

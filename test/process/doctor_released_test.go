@@ -37,7 +37,7 @@ func noError(t *testing.T, err error) {
 
 // The markers of a committed transaction are lost, as in a power cut just after EndTxn.
 func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	c.Start()
 	c.MustKctl("topic", "create", "in", "out")
@@ -102,7 +102,7 @@ func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ 
 }
 
 func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	logs := unpack(t, "../../storage/testdata/kafka-4.4-logdir.tgz")
 	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
 	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.retention.bytes=1073741824",

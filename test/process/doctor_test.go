@@ -24,6 +24,7 @@ func healthyThree(t *testing.T) *proc.Cluster {
 
 // The broker is suspended, so that its ports still accept connections.
 func TestDoctorNamesTheDeadBroker(t *testing.T) {
+	testkit.Slow(t)
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	c.MustKctl("topic", "create", "single", "-p", "3", "-r", "1")
@@ -68,7 +69,7 @@ func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
 }
 
 func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := healthyThree(t)
 	refuse := func(id int, cause string) {
 		t.Helper()
@@ -100,7 +101,7 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 }
 
 func TestDoctorSeesAFullDirectory(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Broker(1).SetFlags("--bootstrap")
 	c.Start()

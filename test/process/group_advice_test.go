@@ -31,8 +31,7 @@ func plainClient(t *testing.T, c *proc.Cluster, opts ...kgo.Opt) *kgo.Client {
 }
 
 func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()
 	c.MustKctl("topic", "create", "t", "-p", "1", "-c", "retention.ms=1h")
@@ -107,8 +106,7 @@ func followTail(t *testing.T, c *proc.Cluster) {
 
 // At one byte a second, the first batch that is replayed uses up the limit for the whole test.
 func TestLimitOnReplaysIsNamedAndCanBeLifted(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	const partitions, perPartition = 3, 48
 	c := proc.NewCluster(t, 1, "group.initial.rebalance.delay.ms=0")
 	c.Start()

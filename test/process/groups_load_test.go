@@ -50,6 +50,7 @@ func (m *member) place() string {
 // TestManyGroupsStayStable has many groups of many members read from three brokers, each member a client with sockets of its
 // own: once all have joined, no group is rebalanced, and all of them read on.
 func TestManyGroupsStayStable(t *testing.T) {
+	testkit.Slow(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()
 	c.AwaitHealth()

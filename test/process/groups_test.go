@@ -132,7 +132,7 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 
 // The offsets topic that the first broker made with one replica gets three when brokers join, and so outlives the first.
 func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=3")
 	first := c.Broker(1)
 	first.SetFlags("--bootstrap")

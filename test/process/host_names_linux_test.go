@@ -23,7 +23,7 @@ func (s *site) clusterTLS(host, dir string) []string {
 
 // Each broker of these clusters is addressed in another way that the releases could run with.
 func TestUpgradeKeepsBrokersReachable(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	type broker struct{ settings, certificate string }
 	clusters := map[string][]broker{
 		"plain": {
@@ -68,7 +68,7 @@ func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 
 // The machines have IPv6 addresses only, if the kernel has IPv6.
 func TestNamesWithSeveralOrChangingAddresses(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	_, err := os.Stat("/proc/net/if_inet6")
 	s, network, prefix := newSite(t, siteOptions{ipv6: err == nil}), "2001:db8::", "/64 nodad"
 	if err != nil {
@@ -110,7 +110,7 @@ func TestNamesWithSeveralOrChangingAddresses(t *testing.T) {
 
 // With that certificate and TLS, the third restart would leave the cluster without a controller.
 func TestAWrongCertificateTakesNoRunningClusterDown(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	hosts := []string{"k1", "k2", "k3"}
 	for _, host := range hosts {

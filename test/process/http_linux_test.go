@@ -21,7 +21,7 @@ import (
 
 // TestHTTPPage types the commands of docs/http.md into one shell, and `kctl serve` into another.
 func TestHTTPPage(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	text, err := os.ReadFile("../../docs/http.md")
 	s.check(err)
@@ -38,6 +38,7 @@ func TestHTTPPage(t *testing.T) {
 var stalledRSS = flag.Bool("stalled-rss", false, "whether TestThousandStalledStreams also limits the RSS")
 
 func TestThousandStalledStreams(t *testing.T) {
+	testkit.Slow(t)
 	const streams, limit = 1000, 128 << 20
 	if vfs.DescriptorLimit() < 16*streams {
 		testkit.Unable(t, "the limit of open files is too low")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -22,7 +23,7 @@ const kafkaLogs = "../../storage/testdata/kafka-4.4-logdir.tgz"
 
 // A log directory that Apache Kafka 4.4 wrote and closed is served whole, after somebody has said that it may be.
 func TestImportServesWhatKafkaWrote(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	logs := unpack(t, kafkaLogs)
 	before := tree(t, logs)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}})
@@ -58,7 +59,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 
 // Each start lives a little longer than the last, until one serves.
 func TestImportGoesOnAfterKills(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
 	for life := 10 * time.Millisecond; ; life += life / 4 {
 		b.Launch()
@@ -84,7 +85,7 @@ func demandNewProducerID(t *testing.T, addr string) {
 }
 
 func TestEveryWayToImportRefusesAlike(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	logs := unpack(t, kafkaLogs)
 	if err := os.RemoveAll(filepath.Join(logs, "plain-0")); err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ import (
 )
 
 func TestIdleBrokerStopsWithinASecond(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	cl := client(t, b.Addr)
@@ -112,6 +113,7 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 }
 
 func TestSecondProcessOnTheSameDataIsRefused(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	produceTopic(t, b.Addr, "first", 5)
@@ -309,6 +311,7 @@ func tearTail(t *testing.T, path string) {
 }
 
 func TestSecondSignalEndsAStopThatTakesTooLong(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	produceTopic(t, b.Addr, "twice", 5)

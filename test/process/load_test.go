@@ -22,6 +22,7 @@ import (
 // sent, or ask and ask and never read an answer. The broker's memory stays bounded, somebody who behaves is served
 // meanwhile, and the memory is free again when they have gone.
 func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{Settings: []string{"queued.max.request.bytes=67108864"}})
 	b.Start()
 	cl := client(t, b.Addr)
@@ -131,6 +132,7 @@ func demandService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step fu
 
 // One producer at full speed leaves the small requests of another client their turn.
 func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{
 		Settings: []string{"log.segment.bytes=16777216", "log.retention.bytes=33554432", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=0"},
 	})
@@ -251,6 +253,7 @@ func (w *wire) visit(i int) {
 
 // More clients connect than there are descriptors. Some are refused; the logs can still be written, rolled and synced.
 func TestConnectionsTakeNoDescriptorFromTheLogs(t *testing.T) {
+	testkit.Slow(t)
 	b := proc.New(t, proc.Options{Files: 128, Settings: []string{"log.segment.bytes=1048576"}})
 	b.Start()
 	cl := client(t, b.Addr)

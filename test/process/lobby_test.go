@@ -40,6 +40,7 @@ var (
 // On each port, 5,000 connections that never log in are silent, slow or oversized, and come back
 // when they are closed. They share their address with the honest clients and the other brokers.
 func TestStrangersOnEveryPort(t *testing.T) {
+	testkit.Slow(t)
 	if vfs.DescriptorLimit() < uint64(2**strangerCount) {
 		testkit.Unable(t, "the limit of open files is too low")
 	}
@@ -255,7 +256,7 @@ func logInOverHTTP(t *testing.T, addr string) time.Duration {
 
 // More HTTP connections than the broker has descriptors leave enough for clients and new logs.
 func TestHTTPConnectionsLeaveDescriptors(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Files: 1024, Settings: []string{"max.connections=300"}})
 	b.Start()
 	for range 1100 {

@@ -13,8 +13,7 @@ import (
 // losing starts a cluster of which some brokers will be lost.
 func losing(t *testing.T, brokers int, settings ...string) mirrorSite {
 	t.Helper()
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	settings = append(settings, "offsets.topic.num.partitions=2", "group.initial.rebalance.delay.ms=0")
 	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, brokers, settings...)}
 	s.Start()

@@ -20,6 +20,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -36,6 +37,7 @@ var (
 // Slow and greedy clients of every kind stay within karst.memory.limit, and another client's small
 // requests are answered meanwhile. `make memoryload` runs 1,000 of them with a bound of 100 ms.
 func TestMemoryLimitHolds(t *testing.T) {
+	testkit.Slow(t)
 	if *crowdProbe != "" {
 		probe(t, *crowdProbe)
 		return

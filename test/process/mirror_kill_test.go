@@ -19,7 +19,7 @@ import (
 // TestMirrorKilledAtRandom kills the leaders and controllers of both sides in a random order,
 // under transactional load. It kills more at random moments of the cut-over and of the way back.
 func TestMirrorKilledAtRandom(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, local := mirrorSites(t, 3, 3, proc.Options{})
 	source.topic("orders", 3)
 	source.topic("table", 3, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
@@ -99,7 +99,7 @@ func tableOf(records []*kgo.Record) map[string]string {
 // TestMirrorKilledAtEachStep holds one mirror at each step of the cut-over, and later at each step
 // of the way back. There it kills kctl with the controller, or with all brokers of both sides.
 func TestMirrorKilledAtEachStep(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	holds := t.TempDir()
 	source, local := mirrorSites(t, 1, 3, proc.Options{
 		Binary: proc.Tagged(t, "failpoint"), Env: []string{"KARST_TEST_FAILPOINTS=" + holds},

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // A person answers the questions of these commands.
@@ -45,7 +47,7 @@ func (s *site) holds(host, want string) {
 // TestMirrorPages follows the mirror's part of docs/migration.md, and then docs/standby.md. The
 // machine k2 is kafka1, where Karst stands in for Kafka, and k4 is standby1.
 func TestMirrorPages(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	s.sh(confirming + `
 		for hosts in etc/*/hosts; do printf '%s\n' '10.0.0.2 kafka1' '10.0.0.4 standby1' >>$hosts; done

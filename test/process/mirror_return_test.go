@@ -33,7 +33,7 @@ func (s mirrorSite) awaitWritable(topic, value string) {
 
 // TestMirrorBackRefusesOrFinishes goes through what can hold `back` up, with a topic for each.
 func TestMirrorBackRefusesOrFinishes(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, local := mirrorSites(t, 1, 1, proc.Options{})
 	for _, topic := range []string{"plain", "idle", "late", "read", "open", "trimmed", "failed"} {
 		source.topic(topic, 1)
@@ -130,7 +130,7 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 // TestMirrorBackToKarst returns by a mirror in the other direction. The old source has a record
 // that was never copied in one topic, and none in the other.
 func TestMirrorBackToKarst(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	home, away := mirrorSites(t, 1, 1, proc.Options{})
 	home.topic("moved", 1)
 	home.topic("split", 1)
@@ -173,7 +173,7 @@ func TestMirrorBackToKarst(t *testing.T) {
 // TestMirrorRehearsal fails over, writes, and copies the topic again while a broker is down. That
 // broker returns with the rehearsal's records, under the same topic id and at offsets in use.
 func TestMirrorRehearsal(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, local := mirrorSites(t, 1, 3, proc.Options{})
 	source.topic("t", 1)
 	source.write("t", "a", "b")

@@ -47,7 +47,7 @@ func newMachines(t *testing.T) *machines {
 
 // TestOperations does what docs/operations.md says.
 func TestOperations(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	text, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)

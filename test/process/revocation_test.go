@@ -97,7 +97,7 @@ func (c securedCluster) restart(b *proc.Broker, binary string) {
 }
 
 func TestRevocationReachesEveryBroker(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := startSecuredCluster(t, "", "", "")
 	var sessions []func() bool
 	for _, b := range c.Brokers {
@@ -184,7 +184,7 @@ func TestOnlyARevocationEndsTheWayBackToARelease(t *testing.T) {
 }
 
 func TestRevokedBrokerCertificateLosesItsLinks(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, ca := proc.NewCluster(t, 3), certstest.NewCA("cluster")
 	lists := certstest.File(t, ca.CRL(time.Now()))
 	var last *certstest.Pair

@@ -24,7 +24,7 @@ import (
 
 // The steps are those of docs/security.md. A producer writes throughout, and a consumer group reads.
 func TestRollingChangeToSASLSSL(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	c.Start()
 	c.AwaitHealth()

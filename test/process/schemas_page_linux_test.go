@@ -13,7 +13,7 @@ import (
 // TestSchemasPage follows docs/schemas.md on the administrator's machine. Karst also stands in
 // for the old cluster and its registry.
 func TestSchemasPage(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for _, program := range []string{"curl", "jq"} {
 		if _, err := exec.LookPath(program); err != nil {
 			testkit.Unable(t, "%v", err)

@@ -112,7 +112,7 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 }
 
 func TestTheRegistrysTopicGainsReplicasAsBrokersJoin(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()
 	awaitRegistry(t, c.Broker(1), http.StatusOK, "POST", "/subjects/s/versions", `{"schema":"\"int\""}`)

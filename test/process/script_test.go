@@ -86,6 +86,7 @@ func portsFree(base int) bool {
 
 // TestClusterScriptSaysWhichBrokerDied: a port is taken, and the script fails with the broker and the port.
 func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
+	testkit.Slow(t)
 	var base int
 	var l net.Listener
 	var err error
@@ -115,6 +116,7 @@ func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
 
 // TestClusterScriptRunsThreeBrokers, and ends them when it is stopped.
 func TestClusterScriptRunsThreeBrokers(t *testing.T) {
+	testkit.Slow(t)
 	base := freeBase(t)
 	cmd, out, said, ended := clusterScript(t, base)
 	testkit.Eventually(t, "three brokers run", func() bool {

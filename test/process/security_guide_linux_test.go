@@ -57,7 +57,7 @@ func (s *site) awaitReasons(host string, reasons ...string) {
 
 // TestSecurityGuide follows docs/security.md from nothing, and then docs/rotation.md under load.
 func TestSecurityGuide(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	guide := s.follow("security.md", nil)
 	clients := regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(guide, -1)
@@ -119,7 +119,7 @@ func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
 
 // TestSecuringARunningCluster follows docs/securing.md under load.
 func TestSecuringARunningCluster(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	for _, host := range []string{"k1", "k2", "k3"} {
 		s.startService(host, "listeners=PLAINTEXT://"+host+":9092", "karst.http.addr="+host+":9644",

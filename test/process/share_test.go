@@ -19,7 +19,7 @@ import (
 // In Kafka's directory the share group "work" has accepted 4 of 10 records and released the others twice. The last change
 // is an update record on top of a snapshot.
 func TestImportKeepsShareGroups(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	logs := unpack(t, "testdata/kafka-4.4-share-group.tgz")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}, Flags: []string{"--import"}})
 	b.Start()

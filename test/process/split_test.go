@@ -12,8 +12,7 @@ import (
 // Each broker starts alone, as after the installation of a package, and gets the settings of a
 // cluster only then. The test then follows one of the two ways out that the findings name.
 func TestThreeClustersThatWereMeantToBeOne(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	for name, kept := range map[string]int{"keep one": 1, "start afresh": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

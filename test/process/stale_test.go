@@ -10,8 +10,7 @@ import (
 )
 
 func TestWithoutAQuorumEveryCommandAndPageSaysSo(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	c.Broker(3).Kill()

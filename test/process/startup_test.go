@@ -62,7 +62,7 @@ func awaitBrokerCount(t *testing.T, addr string, want int) {
 }
 
 func TestKafkasVotersFormOneCluster(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	brokers := kafkaBrokers(t, 4, 3, "")
 	first := brokers[0]
 	first.Launch()

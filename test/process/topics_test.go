@@ -8,13 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // TestTopicIsThereWhenItsCreationIsAnswered: whoever creates a topic through a broker can write to it by that broker's word
 // at once. An answer that came before the broker itself knew of the topic would show as an unknown one.
 func TestTopicIsThereWhenItsCreationIsAnswered(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()
 	c.AwaitHealth()

@@ -23,6 +23,7 @@ type witness struct {
 
 // TestStatusTellsTheTruth while brokers are killed, stand still and are restarted, and while the quorum is lost.
 func TestStatusTellsTheTruth(t *testing.T) {
+	testkit.Slow(t)
 	c, d := started(t, 3)
 	w := &witness{t, c}
 	w.whole(3)

@@ -63,6 +63,7 @@ func stages() []stage {
 // offsets; others as well if their producer goes on, and not at all if a new one takes its place. Whoever it is can begin
 // the next one, and nothing holds readers back.
 func TestKilledAtEachStepOfATransaction(t *testing.T) {
+	testkit.Slow(t)
 	holds := t.TempDir()
 	binary := proc.Tagged(t, "failpoint")
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options {

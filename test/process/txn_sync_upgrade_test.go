@@ -12,8 +12,7 @@ import (
 // A released leader gets the request for a sync in the call for markers. It must neither hold the
 // commit up nor write a marker, which would abort the open transaction.
 func TestCommitThatNeedsASyncPassesAReleasedLeader(t *testing.T) {
-	testkit.Slow(t)
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	old := c.Broker(3)
 	old.SetBinary(proc.ReleasedAt(t, 2))

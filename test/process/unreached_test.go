@@ -4,11 +4,13 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // As a pod whose name still leads to its old address.
 func TestABrokerThatTheLeaderCannotReachSaysSo(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := healthyThree(t)
 	old, err := net.Listen("tcp", "127.0.0.1:0") // nothing answers there
 	if err != nil {
