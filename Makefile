@@ -17,9 +17,10 @@ SEEDS ?= 3000
 # With RAPID_SEED=0 they draw new ones.
 export RAPID_SEED ?= 1
 
-.PHONY: all build man run cluster dist test test-all test-slow test-brokers check lint race race-build fuzz
+.PHONY: all build man run cluster dist check lint fuzz race race-costly
+.PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
-.PHONY: compare consoleload ostest bench interop packagingtest generate clean
+.PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
 
 all: build
 
@@ -47,31 +48,28 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 
 # `make lint` vets.
 TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
-# Some tests of these packages measure time, so they run one package at a time.
+PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
+# with-tests-that,REGEXP are the packages that have a test file with a match.
+with-tests-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/*_test.go))))))
+# Some slow tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/powercut ./test/process
-# Each of these compiles or links the whole broker, or a Kafka client, once more. `make test` may
-# take 250 CPU-seconds more than the build, and has room for only a few such packages.
-HEAVY = ./broker ./client/sqlsink ./console ./group/share/delivery ./ops/groupops \
-	./node/login ./node/migrate ./test/groups ./test/mirror ./security/dial ./mirror/link/gauges \
-	./test/schemas ./console/rest ./console/recordview ./ops/recordops \
-	./test/archive ./archive/objects/s3 ./archive/gauges ./archive/backup ./archive/tier/upload \
-	./ops/mirrorops $(addprefix ./ops/mirrorops/,back rawlog verify) \
-	$(addprefix ./cmd/kctl/internal/,admin clustercmd configcmd filecmd kafkatools launch mirrorconfig servecmd)
-QUICK = $(filter-out $(BROKERS) $(HEAVY),$(subst $(shell go list -m),.,$(shell go list ./...)))
-SLOW  = $(sort $(dir $(shell grep -lE 'testkit.Slow|testing.Short' $(wildcard $(QUICK:=/*_test.go)))))
+SLOW = $(filter-out $(BROKERS),$(call with-tests-that,testkit.Slow|testing.Short))
 
 # Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
-test: build ## the quick tests; they need Go and make alone
+test: build ## the quick tests of every package; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
-	@GOGC=800 $(TALLY) -short $(QUICK)
+	@GOGC=800 $(TALLY) -short ./...
 
 test-all: test test-slow test-brokers ## also the slow tests, and those with processes, releases and root
 
 test-slow: build
-	@$(TALLY) $(SLOW) $(HEAVY)
+	@$(TALLY) $(SLOW)
 
 test-brokers: build
 	@$(TALLY) -p 1 $(BROKERS)
+
+test-releases: build ## only the tests against earlier releases
+	@$(TALLY) -p 1 -run 'Release|Upgrade' $(BROKERS)
 
 check: lint test ## what a commit should pass
 
@@ -85,17 +83,24 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code
 	@out=$$($(TOOL) deadcode -test -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
-ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestOtherModulesBuildWithIt
-
+ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation
+# The slow tests of these packages compute much, or start kctl hundreds of times. They would double
+# the time of `make race`, which therefore runs only their quick tests.
+COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch
 # The longest begin first. Tests of whole processes would run a binary that is built without it.
-RACED = ./cmd/kctl ./storage ./test/mirror ./test/archive ./test/schemas $(shell go list ./... | grep -v /test/)
-
+RACED = ./test/mirror ./test/archive ./test/schemas $(filter-out ./test/% $(COSTLY),$(PACKAGES))
 # By default each kctl that a script runs would sleep 1 s at its exit.
-race: ## the tests under the race detector (needs a C compiler)
-	@GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $(RACED)
+RACE = GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 30m -skip '$(ENUMERATIONS)'
 
-race-build:
-	@CGO_ENABLED=1 go list -race -export -test $(RACED) >/dev/null
+race: ## the tests under the race detector (needs a C compiler)
+	@$(RACE) $(RACED)
+	@$(RACE) -short $(COSTLY)
+
+race-costly: ## the rest of them
+	@$(RACE) $(COSTLY)
+
+test-unraced: build ## the part of test-slow that `make race` leaves out or makes smaller
+	@$(TALLY) $(sort $(filter-out $(RACED),$(SLOW)) $(call with-tests-that,^func ($(ENUMERATIONS))|raceEnabled))
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
@@ -154,9 +159,10 @@ ostest: ## full disks, failing syncs, few descriptors, system calls; as root, wi
 bench: ## the benchmarks beside the code
 	go test -run '^$$' -bench . -benchmem ./...
 
-interop: build ## clients in Go, C, Python, Node and Java, other people's test suites, then packagingtest
+interop: clients packagingtest
+
+clients: build ## clients in Go, C, Python, Node and Java, and other people's test suites
 	@scripts/interop.sh
-	@scripts/packaging.sh
 
 packagingtest: ## the images, the chart, the packages and the README's commands; as root on Debian
 	@scripts/packaging.sh

@@ -3,7 +3,6 @@
 # at hand. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules,
 # conda-forge.
 #   scripts/interop.sh [regexp of test names]
-#   scripts/interop.sh --prepare     only install and compile
 #   SUITES=dir     the suites (default ../shared/suites beside this tree; absent: said in one line)
 #   BUILD=dir      where the clients are kept (default test/interop/build)
 set -eu
@@ -74,14 +73,7 @@ for release in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do jars "$OLD_KAFKA_JARS/$release"
 
 # Optimizing SQLite's C code takes far longer than the test that uses it.
 export CGO_CFLAGS='-O0 -g0'
-if [ "${1:-}" = --prepare ]; then
-  CGO_ENABLED=1 go vet -C test/interop .
-  CGO_ENABLED=1 go test -C test/interop -c -o /dev/null .
-  # Without a check to run, this suite only installs its clients, and fails.
-  [ ! -d "$SUITES" ] || "$SUITES/schema-registry.sh" '^$' >/dev/null || true
-  exit 0
-fi
-
+CGO_ENABLED=1 go vet -C test/interop .
 [ -x "$KCTL" ] || make build
 # The tests that run side by side mostly wait.
 (cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m -parallel 3 ${1:+-run "$1"} ./...)

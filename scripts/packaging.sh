@@ -1,7 +1,6 @@
 #!/bin/bash
 # Tests the images, the chart, the packages and the README's commands. Needs root on Debian, and installs what is missing.
 #   scripts/packaging.sh [regexp of test names]
-#   scripts/packaging.sh --prepare   only install and compile
 #   INPUTS=dir            other people's files, named as in packaging/testdata (default ../shared/inputs, if it exists)
 #   TEST_PLATFORMS=list   what `make dist` builds in the test (default: each operating system once, and 32-bit Linux)
 set -eu
@@ -14,14 +13,6 @@ export CROSS_GCFLAGS='all=-N -l -dwarf=false'
 # The last five go into the -compat image.
 need_packages buildah iproute2 kcat nftables rpm systemd zip busybox-static ca-certificates curl netcat-openbsd procps
 need_release_tools
-
-if [ "${1:-}" = --prepare ]; then
-  go test -C packaging -c -o /dev/null .
-  for platform in $TEST_PLATFORMS; do
-    build_for "$platform" . ./cmd/kctl ./karsttest ./client/...
-  done
-  exit 0
-fi
 
 INPUTS=${INPUTS:-../shared/inputs}
 if [ -d "$INPUTS" ]; then
