@@ -24,7 +24,7 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer backUpRegistryTopic(ctx, r.admin)
+	defer r.admin.backUpRegistryTopic(ctx)
 	return r.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		if _, exists := v.Image.Topic(r.config.RegistryTopic); exists {
 			return nil, nil
@@ -40,7 +40,7 @@ func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 		return err
 	}
 	if !dryRun {
-		defer backUpRegistryTopic(ctx, r.admin)
+		defer r.admin.backUpRegistryTopic(ctx)
 	}
 	return r.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := controller.MarkRegistryTopic(v, r.config.RegistryTopic, owned)
@@ -52,7 +52,7 @@ func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 }
 
 // backUpRegistryTopic follows a change that has succeeded, and so reports no error of its own.
-func backUpRegistryTopic(ctx context.Context, a *Admin) {
+func (a *Admin) backUpRegistryTopic(ctx context.Context) {
 	name := a.loop.config.RegistryTopic
 	if err := a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		if cmd, ok := controller.BackUpRegistryTopic(v, name); ok {

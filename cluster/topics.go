@@ -60,7 +60,7 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 		}
 	}
 	if slices.ContainsFunc(results, func(r CreateResult) bool { return controller.AsksForBackups(r.Configs) }) {
-		backUpRegistryTopic(ctx, a)
+		a.backUpRegistryTopic(ctx)
 	}
 	return results
 }
@@ -217,7 +217,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 		})
 	}
 	if backups {
-		backUpRegistryTopic(ctx, a)
+		a.backUpRegistryTopic(ctx)
 	}
 	return errs
 }

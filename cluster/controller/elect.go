@@ -47,7 +47,7 @@ func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChang
 	}
 	var best *LogEnd
 	for _, id := range c.Replicas {
-		if e := endOf(v, id, ends); e != nil && v.usable(id) && e.beats(best) {
+		if e := v.endOf(id, ends); e != nil && v.usable(id) && e.beats(best) {
 			best = e
 		}
 	}

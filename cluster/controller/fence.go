@@ -201,7 +201,7 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 	}
 	var best *LogEnd
 	for _, id := range p.LastKnown {
-		e := endOf(v, id, ends)
+		e := v.endOf(id, ends)
 		if e == nil {
 			return metadata.PartitionChange{}, false
 		}
@@ -210,7 +210,7 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 		}
 	}
 	mayHoldRecords := func(id metadata.BrokerID) bool {
-		e := endOf(v, id, ends)
+		e := v.endOf(id, ends)
 		return !slices.Contains(p.LastKnown, id) && (e == nil || e.Unservable || e.End > 0)
 	}
 	if best == nil || best.End == 0 && slices.ContainsFunc(p.Replicas, mayHoldRecords) {
@@ -223,7 +223,7 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 }
 
 // endOf is what a broker's current incarnation reported, or nil.
-func endOf(v View, id metadata.BrokerID, ends []LogEnd) *LogEnd {
+func (v View) endOf(id metadata.BrokerID, ends []LogEnd) *LogEnd {
 	if i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) }); i >= 0 {
 		return &ends[i]
 	}

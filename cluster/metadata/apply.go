@@ -64,25 +64,25 @@ func (im *Image) apply(c Command) (Delta, error) {
 	case ForgetTxn:
 		return im.forgetTxn(c)
 	case AlterSecurity:
-		return alterSecurity(im, c, featuresOf(c))
+		return im.alterSecurity(c, featuresOf(c))
 	case UseFeature:
-		return alterSecurity(im, AlterSecurity{}, c.Feature)
+		return im.alterSecurity(AlterSecurity{}, c.Feature)
 	case AlterCopies:
-		return alterCopies(im, c)
+		return im.alterCopies(c)
 	case AlterMirror:
-		return alterMirror(im, c)
+		return im.alterMirror(c)
 	case ReportMirror:
-		return reportMirror(im, c)
+		return im.reportMirror(c)
 	case SetClaim:
-		return setClaim(im, c)
+		return im.setClaim(c)
 	case ReleaseClaim:
-		return releaseClaim(im), nil
+		return im.releaseClaim(), nil
 	case CommitArchives:
-		return commitArchives(im, c)
+		return im.commitArchives(c)
 	case AdoptArchives:
-		return adoptArchives(im, c)
+		return im.adoptArchives(c)
 	case AlterRestore:
-		return alterRestore(im, c)
+		return im.alterRestore(c)
 	case SyncTxns:
 		return Delta{}, nil
 	}
@@ -128,7 +128,7 @@ func (im *Image) createTopic(c CreateTopic) (Delta, error) {
 		return Delta{}, err
 	}
 	t := &Topic{ID: c.ID, Name: c.Name, Partitions: im.newPartitions(c.Partitions, c.LeaderEpoch)}
-	d, err := createAsCopies(im, t.Partitions, c.Copy)
+	d, err := im.createAsCopies(t.Partitions, c.Copy)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -221,8 +221,8 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
-	rememberEpochs(im, t)
-	forgetPointers(im, t.ID)
+	im.rememberEpochs(t)
+	im.forgetPointers(t.ID)
 	d := Delta{Topics: []TopicChange{{t.ID, t.Name, t, nil}}}
 	r := Resource{ResourceTopic, t.Name}
 	if im.ConfigVersion(r) > 0 {
@@ -248,7 +248,7 @@ func (im *Image) createPartitions(c CreatePartitions) (Delta, error) {
 	}
 	next := &Topic{ID: t.ID, Name: t.Name}
 	next.Partitions = append(slices.Clip(t.Partitions), im.newPartitions(c.New, 0)...)
-	d, err := createAsCopies(im, next.Partitions[c.Count:], c.Copy)
+	d, err := im.createAsCopies(next.Partitions[c.Count:], c.Copy)
 	if err != nil {
 		return Delta{}, err
 	}

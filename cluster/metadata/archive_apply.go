@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-func setClaim(im *Image, c SetClaim) (Delta, error) {
+func (im *Image) setClaim(c SetClaim) (Delta, error) {
 	now := im.archives.claim
 	switch {
 	case now != c.Previous:
@@ -16,21 +16,21 @@ func setClaim(im *Image, c SetClaim) (Delta, error) {
 	case now.State == ClaimReleased && c.Claim.Generation == now.Generation:
 		return Delta{}, refuse("the claim of generation %d was given up", now.Generation)
 	}
-	putClaim(im, c.Claim)
+	im.putClaim(c.Claim)
 	d := Delta{}
 	if !im.security.InUse(ArchiveFeature) {
-		d, _ = alterSecurity(im, AlterSecurity{}, ArchiveFeature) // it has no precondition
+		d, _ = im.alterSecurity(AlterSecurity{}, ArchiveFeature) // it has no precondition
 	}
 	d.Claim = true
 	return d, nil
 }
 
-func releaseClaim(im *Image) Delta {
+func (im *Image) releaseClaim() Delta {
 	now := im.archives.claim
 	if now.State == ClaimNone || now.State == ClaimReleased {
 		return Delta{}
 	}
-	putClaim(im, Claim{ClaimReleased, now.Generation})
+	im.putClaim(Claim{ClaimReleased, now.Generation})
 	d := Delta{Claim: true}
 	for t := range im.Topics() {
 		next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
@@ -44,17 +44,17 @@ func releaseClaim(im *Image) Delta {
 	return d
 }
 
-func putClaim(im *Image, c Claim) {
-	sumArchives(im, im.archives.claim.sum()^c.sum())
+func (im *Image) putClaim(c Claim) {
+	im.sumArchives(im.archives.claim.sum() ^ c.sum())
 	im.archives.claim = c
 }
 
-func sumArchives(im *Image, change uint64) {
+func (im *Image) sumArchives(change uint64) {
 	im.archives.checksum ^= change
 	im.checksum ^= change
 }
 
-func commitArchives(im *Image, c CommitArchives) (Delta, error) {
+func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	if im.archives.claim != (Claim{ClaimHeld, c.Generation}) {
 		return Delta{}, refuse("the cluster does not hold the store in generation %d", c.Generation)
 	}
@@ -75,7 +75,7 @@ func commitArchives(im *Image, c CommitArchives) (Delta, error) {
 
 // check is the fence.
 func (e *ArchiveCommit) check(im *Image, old Pointer) error {
-	t, err := topicWith(im, e.PartitionID)
+	t, err := im.topicWith(e.PartitionID)
 	if err != nil {
 		return err
 	}
@@ -85,12 +85,12 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 		reason = "the leader epoch has changed"
 	case old.Committed != e.Previous:
 		reason = "another pointer was committed meanwhile"
-	case !next.Exists() && tieredAfter(im, t, next.Catalog.Index):
+	case !next.Exists() && im.tieredAfter(t, next.Catalog.Index):
 		reason = "the topic's settings have changed, and it is tiered"
 	case !next.Exists():
 	case next.Start < 0 || next.Start > next.End || next.End < old.End || next.LastEpoch > e.LeaderEpoch:
 		reason = "its offsets or its epoch do not continue the archive"
-	case next.Catalog != old.Catalog && !namedSince(im, next.Catalog, old.Committed):
+	case next.Catalog != old.Catalog && !im.namedSince(next.Catalog, old.Committed):
 		reason = "its catalog is not named after an image that has the previous pointer"
 	}
 	if reason != "" {
@@ -101,17 +101,17 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 
 // tieredAfter reports whether a topic is tiered by settings that are newer than an index other
 // than 0. Its replicas may then have deleted segments on the strength of its pointers.
-func tieredAfter(im *Image, t *Topic, index uint64) bool {
+func (im *Image) tieredAfter(t *Topic, index uint64) bool {
 	r := Resource{Type: ResourceTopic, Name: t.Name}
 	return index != 0 && im.ConfigVersion(r) > index && isTrue(im.Configs(r)[tieringSetting])
 }
 
 // namedSince holds for every object that the sweep keeps for an upload under way.
-func namedSince(im *Image, name ObjectName, previous Stamp) bool {
+func (im *Image) namedSince(name ObjectName, previous Stamp) bool {
 	return name.Generation == im.archives.claim.Generation && name.Compare(previous) >= 0
 }
 
-func topicWith(im *Image, id PartitionID) (*Topic, error) {
+func (im *Image) topicWith(id PartitionID) (*Topic, error) {
 	t, ok := im.TopicByID(id.Topic)
 	if !ok {
 		return nil, &UnknownTopicIDError{id.Topic}
@@ -122,7 +122,7 @@ func topicWith(im *Image, id PartitionID) (*Topic, error) {
 	return t, nil
 }
 
-func adoptArchives(im *Image, c AdoptArchives) (Delta, error) {
+func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 	if now := im.archives.claim; now.Generation != c.Generation || now.State != ClaimPending && now.State != ClaimHeld {
 		return Delta{}, refuse("the cluster has no claim on the store in generation %d", c.Generation)
 	}
@@ -130,7 +130,7 @@ func adoptArchives(im *Image, c AdoptArchives) (Delta, error) {
 	at := map[uuid.UUID]int{}
 	edit := pointerEdit{im: im}
 	for _, e := range c.Entries {
-		t, err := topicWith(im, e.PartitionID)
+		t, err := im.topicWith(e.PartitionID)
 		if err != nil {
 			return Delta{}, err
 		}
@@ -153,29 +153,29 @@ func adoptArchives(im *Image, c AdoptArchives) (Delta, error) {
 }
 
 // forgetPointers is called for a topic that is deleted.
-func forgetPointers(im *Image, id uuid.UUID) {
+func (im *Image) forgetPointers(id uuid.UUID) {
 	t, ok := im.archives.topics.Get(id[:])
 	if !ok {
 		return
 	}
 	for i := range t.pointers {
-		sumArchives(im, t.at(int32(i)).sum(PartitionID{id, int32(i)}))
+		im.sumArchives(t.at(int32(i)).sum(PartitionID{id, int32(i)}))
 	}
 	im.archives.topics = im.archives.topics.Without(id[:])
 }
 
-// rewindPointer clears the pointer of a copy that drops archived records, because the archive would
+// rewind clears the pointer of a copy that drops archived records, because the archive would
 // bring them back. Pieces cannot be cut, so a tiered partition would lose the records before to.
-func rewindPointer(edit *pointerEdit, topic string, id PartitionID, to int64) error {
-	p := edit.get(id)
+func (e *pointerEdit) rewind(topic string, id PartitionID, to int64) error {
+	p := e.get(id)
 	if !p.Exists() || to >= p.End {
 		return nil
 	}
-	if to > p.Start && isTrue(edit.im.Configs(Resource{ResourceTopic, topic})[tieringSetting]) {
+	if to > p.Start && isTrue(e.im.Configs(Resource{ResourceTopic, topic})[tieringSetting]) {
 		return refuse("%s-%d is tiered up to offset %d and cannot go back to %d: copy it anew",
 			topic, id.Partition, p.End, to)
 	}
-	edit.commit(id, Pointer{})
+	e.commit(id, Pointer{})
 	return nil
 }
 
@@ -218,7 +218,7 @@ func (e *pointerEdit) put(id PartitionID, p Pointer) {
 	if missing := int(id.Partition) + 1 - len(t.pointers); missing > 0 {
 		t.pointers = append(t.pointers, make([]*Pointer, missing)...)
 	}
-	sumArchives(e.im, t.at(id.Partition).sum(id)^p.sum(id))
+	e.im.sumArchives(t.at(id.Partition).sum(id) ^ p.sum(id))
 	t.pointers[id.Partition] = &p
 	e.changed = append(e.changed, id)
 }
@@ -245,7 +245,7 @@ func diffPointers(from, to *Image) (changed []PartitionID) {
 		}
 	}
 	for id := range from.archives.Pointers() {
-		if _, err := topicWith(to, id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (Pointer{}) {
+		if _, err := to.topicWith(id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (Pointer{}) {
 			changed = append(changed, id)
 		}
 	}

@@ -159,7 +159,7 @@ func (s *snapshotWriter) archives(a Archives) {
 
 func (s *snapshotReader) claim(p *PbClaim) error {
 	c, err := claimFromProto(p)
-	putClaim(s.im, c)
+	s.im.putClaim(c)
 	return err
 }
 
@@ -167,7 +167,7 @@ func (s *snapshotReader) pointers(p *PbPointers) error {
 	entries, err := pointersFromProto(p)
 	edit := pointerEdit{im: s.im}
 	for _, e := range entries {
-		if _, err := topicWith(s.im, e.PartitionID); err != nil {
+		if _, err := s.im.topicWith(e.PartitionID); err != nil {
 			return &CorruptError{"archive pointer: " + err.Error()}
 		}
 		e.Pointer.Committed = e.Previous

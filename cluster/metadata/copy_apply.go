@@ -17,7 +17,7 @@ const (
 // useCopies records the feature, and at its first use moves the producer id counter. The checksum
 // serves as the random number: it covers random ids, and is the same on every broker. Brokers drop
 // their blocks when they see the counter that far ahead.
-func useCopies(im *Image) Delta {
+func (im *Image) useCopies() Delta {
 	if im.security.InUse(Copies) {
 		return Delta{}
 	}
@@ -26,18 +26,18 @@ func useCopies(im *Image) Delta {
 	next := from + int64(im.checksum%uint64(max(1, (maxMovedID-from)/idStride)))*idStride
 	im.checksum ^= sumNextProducerID(old) ^ sumNextProducerID(next)
 	im.nextProducerID = next
-	setCopyHistory(im, copyHistory{localIDsBelow: old})
-	d, _ := alterSecurity(im, AlterSecurity{}, Copies) // it has no precondition
+	im.setCopyHistory(copyHistory{localIDsBelow: old})
+	d, _ := im.alterSecurity(AlterSecurity{}, Copies) // it has no precondition
 	return d
 }
 
-func setCopyHistory(im *Image, h copyHistory) {
+func (im *Image) setCopyHistory(h copyHistory) {
 	im.checksum ^= im.copies.sum() ^ h.sum()
 	im.copies = h
 }
 
 // rememberEpochs is called for a topic that is deleted.
-func rememberEpochs(im *Image, t *Topic) {
+func (im *Image) rememberEpochs(t *Topic) {
 	if !im.security.InUse(Copies) {
 		return
 	}
@@ -45,20 +45,20 @@ func rememberEpochs(im *Image, t *Topic) {
 	for i := range t.Partitions {
 		h.deletedEpoch = max(h.deletedEpoch, t.Partitions[i].LeaderEpoch)
 	}
-	setCopyHistory(im, h)
+	im.setCopyHistory(h)
 }
 
 // createAsCopies makes new partitions copying, unless c is nil. They begin with a rewind, because a
 // broker that was down may still have a log of a deleted topic with the same id.
-func createAsCopies(im *Image, partitions []Partition, c *Copy) (Delta, error) {
+func (im *Image) createAsCopies(partitions []Partition, c *Copy) (Delta, error) {
 	if c == nil {
 		return Delta{}, nil
 	}
 	if !c.TakesBatches() {
 		return Delta{}, refuse("a new partition cannot be in copy phase %d", c.Phase)
 	}
-	d := useCopies(im)
-	state := stored(im, *c)
+	d := im.useCopies()
+	state := im.storedCopy(*c)
 	for i := range partitions {
 		p := &partitions[i]
 		p.LeaderEpoch = max(p.LeaderEpoch, im.copies.deletedEpoch+EpochLead)
@@ -70,7 +70,7 @@ func createAsCopies(im *Image, partitions []Partition, c *Copy) (Delta, error) {
 	return d, nil
 }
 
-func stored(im *Image, c Copy) *Copy {
+func (im *Image) storedCopy(c Copy) *Copy {
 	c.LocalIDsBelow = im.copies.localIDsBelow
 	return &c
 }
@@ -84,8 +84,8 @@ func checkSourceEpoch(e LeaderEpoch) error {
 
 // alterCopies applies c to im, a fresh copy. Each topic is cloned once, however many of its
 // partitions change.
-func alterCopies(im *Image, c AlterCopies) (Delta, error) {
-	d := useCopies(im)
+func (im *Image) alterCopies(c AlterCopies) (Delta, error) {
+	d := im.useCopies()
 	at := map[uuid.UUID]int{}
 	pointers := pointerEdit{im: im}
 	for _, change := range c.Changes {
@@ -104,11 +104,11 @@ func alterCopies(im *Image, c AlterCopies) (Delta, error) {
 		if change.Partition == AllPartitions {
 			from, to = 0, len(t.Partitions)
 		}
-		state := stored(im, change.Copy)
+		state := im.storedCopy(change.Copy)
 		for i := from; i < to; i++ {
 			p, err := change.applied(im, t.Name, t.Partitions[i], state)
 			if err == nil && change.Step == RewindCopy {
-				err = rewindPointer(&pointers, t.Name, PartitionID{t.ID, int32(i)}, change.To)
+				err = pointers.rewind(t.Name, PartitionID{t.ID, int32(i)}, change.To)
 			}
 			if err != nil {
 				return Delta{}, err
@@ -148,7 +148,7 @@ func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) 
 		if now.TakesBatches() {
 			ending := *now
 			ending.Phase, p.Copying = CopyEnding, &ending
-			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + endingGap(im)
+			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + im.endingGap()
 		} else if !now.Foreign() {
 			p.Copying = nil
 		}
@@ -172,7 +172,7 @@ func sameKind(a, b *Copy) bool {
 
 // endingGap differs between clusters. Two copies of one source then share no epoch of their own
 // either, and one of them can later copy the other.
-func endingGap(im *Image) LeaderEpoch {
+func (im *Image) endingGap() LeaderEpoch {
 	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
 }
 

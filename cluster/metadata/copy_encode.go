@@ -84,7 +84,7 @@ func (s *snapshotReader) readCopyState(t *Topic, i int, x *PbPartition) error {
 	if c == nil {
 		return err
 	}
-	if p.Copying = stored(s.im, *c); i > 0 && sameCopy(p.Copying, t.Partitions[i-1].Copying) {
+	if p.Copying = s.im.storedCopy(*c); i > 0 && sameCopy(p.Copying, t.Partitions[i-1].Copying) {
 		p.Copying = t.Partitions[i-1].Copying
 	}
 	return err

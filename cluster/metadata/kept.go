@@ -102,13 +102,13 @@ func (l Ledger) Prepared(t *Txn) Decision {
 	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
 		return d
 	}
-	d := decisionOf(t, max(t.Epoch-1, 0))
+	d := t.decision(max(t.Epoch-1, 0))
 	d.Bumped = false
 	return d
 }
 
-// decisionOf describes a prepared transaction whose records have the given epoch.
-func decisionOf(t *Txn, epoch int16) Decision {
+// decision describes a prepared transaction whose records have the given epoch.
+func (t *Txn) decision(epoch int16) Decision {
 	d := Decision{
 		ProducerID: t.ProducerID, FirstEpoch: epoch, Epoch: t.Epoch, Bumped: t.Epoch > epoch, Revision: t.Revision,
 		Millis: t.UpdatedMillis,
@@ -145,7 +145,7 @@ func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
 		open, _ := before.Txn(c.ID)
 		t, _ := im.Txn(c.ID)
 		k := l.get(c.ID)
-		k.prepared = decisionOf(t, open.Epoch)
+		k.prepared = t.decision(open.Epoch)
 		return l.put(k)
 	case CompleteTxn:
 		t, _ := before.Txn(c.ID)
@@ -181,7 +181,7 @@ func (l Ledger) keep(im *Image, t *Txn) Ledger {
 
 // withDecision returns a new list that ends with d.
 func withDecision(list []Decision, d Decision) []Decision {
-	if n := len(list) - 1; n >= 0 && continuesRun(list[n], d) {
+	if n := len(list) - 1; n >= 0 && list[n].continuedBy(d) {
 		d.FirstEpoch, list = list[n].FirstEpoch, list[:n]
 	}
 	list = append(slices.Clip(list), d)
@@ -194,7 +194,7 @@ func withDecision(list []Decision, d Decision) []Decision {
 	return list[1:]
 }
 
-func continuesRun(run, d Decision) bool {
+func (run Decision) continuedBy(d Decision) bool {
 	return run.ProducerID == d.ProducerID && run.Outcome == d.Outcome && run.Bumped == d.Bumped &&
 		(d.Bumped || run.Epoch == d.Epoch)
 }

@@ -233,7 +233,7 @@ type MirrorReport struct {
 func (ReportMirror) isCommand() {}
 
 // reportMirror applies c to im, a fresh copy.
-func reportMirror(im *Image, c ReportMirror) (Delta, error) {
+func (im *Image) reportMirror(c ReportMirror) (Delta, error) {
 	m, ok := im.mirrors.Get(c.Name)
 	if !ok {
 		return Delta{}, refuse("there is no mirror %s", c.Name)
@@ -257,11 +257,11 @@ func reportMirror(im *Image, c ReportMirror) (Delta, error) {
 	if change.IsEmpty() {
 		return Delta{}, refuse("the reports about the mirror %s are stale", c.Name)
 	}
-	return alterMirror(im, change)
+	return im.alterMirror(change)
 }
 
 // alterMirror applies c to im, a fresh copy.
-func alterMirror(im *Image, c AlterMirror) (Delta, error) {
+func (im *Image) alterMirror(c AlterMirror) (Delta, error) {
 	next := Mirror{Name: c.Name}
 	if old, ok := im.mirrors.Get(c.Name); ok {
 		next = *old
@@ -273,14 +273,14 @@ func alterMirror(im *Image, c AlterMirror) (Delta, error) {
 	}
 	var all Merger
 	for _, with := range c.With {
-		d, err := applyWithMirror(im, with)
+		d, err := im.applyWithMirror(with)
 		if err != nil {
 			return Delta{}, err
 		}
 		all.Add(d)
 	}
 	if !im.security.InUse(MirrorFeature) {
-		d, _ := alterSecurity(im, AlterSecurity{}, MirrorFeature) // it has no precondition
+		d, _ := im.alterSecurity(AlterSecurity{}, MirrorFeature) // it has no precondition
 		all.Add(d)
 	}
 	before := im.mirrors.checksum
@@ -290,7 +290,7 @@ func alterMirror(im *Image, c AlterMirror) (Delta, error) {
 	return all.Take(), nil
 }
 
-func applyWithMirror(im *Image, c Command) (Delta, error) {
+func (im *Image) applyWithMirror(c Command) (Delta, error) {
 	switch c.(type) {
 	case AlterMirror, ReportMirror, DeleteTopic, InitTxn, AddToTxn, PrepareTxn, CompleteTxn, ForgetTxn, SyncTxns:
 		return Delta{}, refuse("%T cannot be part of a change of a mirror", c) // Ledger would miss it

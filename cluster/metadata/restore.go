@@ -89,7 +89,7 @@ type AlterRestore struct {
 func (AlterRestore) isCommand() {}
 
 // alterRestore applies c to im, a fresh copy.
-func alterRestore(im *Image, c AlterRestore) (Delta, error) {
+func (im *Image) alterRestore(c AlterRestore) (Delta, error) {
 	next := c.Restore
 	if next.Version != im.restore.version() {
 		return Delta{}, refuse("another request changed the restore")
@@ -106,9 +106,9 @@ func alterRestore(im *Image, c AlterRestore) (Delta, error) {
 		}
 		all.Add(d)
 	}
-	all.Add(useCopies(im))
+	all.Add(im.useCopies())
 	next.Version = max(next.Version+1, im.index)
-	putRestore(im, &next)
+	im.putRestore(&next)
 	all.Add(Delta{Restore: true})
 	return all.Take(), nil
 }
@@ -123,7 +123,7 @@ func (l Ledger) afterRestore(c AlterRestore) Ledger {
 	return l
 }
 
-func putRestore(im *Image, r *Restore) {
+func (im *Image) putRestore(r *Restore) {
 	im.checksum ^= im.restore.sum() ^ r.sum()
 	im.restore = r
 }

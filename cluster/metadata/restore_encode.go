@@ -66,6 +66,6 @@ func (s *snapshotWriter) restore(r *Restore) {
 
 func (s *snapshotReader) restore(p *PbRestore) error {
 	r, err := restoreFromProto(p)
-	putRestore(s.im, &r)
+	s.im.putRestore(&r)
 	return err
 }

@@ -119,7 +119,7 @@ func featuresOf(c Command) (f Feature) {
 }
 
 // alterSecurity applies c to im, a fresh copy, and records the use of features.
-func alterSecurity(im *Image, c AlterSecurity, uses Feature) (Delta, error) {
+func (im *Image) alterSecurity(c AlterSecurity, uses Feature) (Delta, error) {
 	s := *im.security
 	if slices.ContainsFunc(c.IfAbsent, s.has) || slices.ContainsFunc(c.IfPresent, func(r Record) bool { return !s.has(r) }) {
 		return Delta{}, refuse("another request changed the same user, ACL, quota or token")

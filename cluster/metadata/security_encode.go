@@ -107,7 +107,7 @@ func (s *snapshotWriter) security(sec *Security) {
 func (s *snapshotReader) features(bits uint32) error {
 	used, err := featureFromProto(bits)
 	if err == nil {
-		_, err = alterSecurity(s.im, AlterSecurity{}, used)
+		_, err = s.im.alterSecurity(AlterSecurity{}, used)
 	}
 	return err
 }
@@ -117,7 +117,7 @@ func (s *snapshotReader) security(p *PbSecurityRecord) error {
 	if err != nil {
 		return err
 	}
-	if _, err := alterSecurity(s.im, AlterSecurity{Put: []Record{r}}, r.feature()); err != nil {
+	if _, err := s.im.alterSecurity(AlterSecurity{Put: []Record{r}}, r.feature()); err != nil {
 		return &CorruptError{err.Error()}
 	}
 	return nil

@@ -241,7 +241,7 @@ func (s *snapshotReader) header(h *PbHeader) error {
 	s.im.index, s.im.clusterID, s.im.nextProducerID = h.GetIndex(), id, h.GetNextProducerId()
 	s.im.nextBrokerID = BrokerID(h.GetNextBrokerId())
 	s.im.checksum = sumClusterID(id) ^ sumNextProducerID(h.GetNextProducerId()) ^ sumNextBrokerID(s.im.nextBrokerID)
-	setCopyHistory(s.im, copyHistory{h.GetLocalIdsBelow(), LeaderEpoch(h.GetDeletedEpoch())})
+	s.im.setCopyHistory(copyHistory{h.GetLocalIdsBelow(), LeaderEpoch(h.GetDeletedEpoch())})
 	return knows(h)
 }
 

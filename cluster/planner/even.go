@@ -169,13 +169,15 @@ func (t *trader) offers(from, to int) (parts []*part) {
 
 func (t *trader) offered(p *part, from, to int) bool { return p.isOn(from) && t.mayMove(p, from, to) }
 
-// spare reports whether a replica can move without a second one of its topic in exchange.
-func spare(p *part, from, to int) bool { return p.topic.count[from] > p.topic.count[to] }
+// movesWithoutExchange reports whether a replica can move without a second one of its topic in exchange.
+func (p *part) movesWithoutExchange(from, to int) bool {
+	return p.topic.count[from] > p.topic.count[to]
+}
 
 func (t *trader) trade() {
 	gives := t.offers(t.heavy, t.light)
 	for _, p := range slices.Backward(gives) { // single replicas first: they copy the least
-		if t.wanted() > 0 && t.gain(p, nil) > 0 && spare(p, t.heavy, t.light) {
+		if t.wanted() > 0 && t.gain(p, nil) > 0 && p.movesWithoutExchange(t.heavy, t.light) {
 			t.move(p, t.heavy, t.light)
 		}
 	}
@@ -191,7 +193,7 @@ func (t *trader) exchange(gives []*part) {
 		if len(q.topic.parts) > 1 {
 			byTopic[q.topic] = append(byTopic[q.topic], q)
 		}
-		if spare(q, t.light, t.heavy) {
+		if q.movesWithoutExchange(t.light, t.heavy) {
 			spares = append(spares, q)
 		}
 	}
@@ -204,7 +206,7 @@ func (t *trader) exchange(gives []*part) {
 		}
 		list, same := byTopic[p.topic], true
 		at := t.match(p, list)
-		if at == nobody && spare(p, t.heavy, t.light) {
+		if at == nobody && p.movesWithoutExchange(t.heavy, t.light) {
 			list, same = spares, false
 			at = t.match(p, list)
 		}
@@ -232,7 +234,7 @@ func (t *trader) match(p *part, list []*part) int {
 	best, most := nobody, int64(0)
 	for at := max(0, ideal-reach); at < min(len(list), ideal+reach) && t.m.of(list[at]) < t.m.of(p); at++ {
 		q := list[at]
-		if gain := t.gain(p, q); gain > most && (q.topic == p.topic || spare(q, t.light, t.heavy)) &&
+		if gain := t.gain(p, q); gain > most && (q.topic == p.topic || q.movesWithoutExchange(t.light, t.heavy)) &&
 			t.offered(q, t.light, t.heavy) {
 			best, most = at, gain
 		}
@@ -244,10 +246,10 @@ func (t *trader) match(p *part, list []*part) int {
 // may be nil, comes back. It is 0 if the effort does not allow that.
 func (t *trader) gain(p, q *part) int64 {
 	amount, bytes := t.m.of(p), p.weight()
-	cost := amount * int64(copies(p, t.heavy, t.light))
+	cost := amount * int64(p.extraCopies(t.heavy, t.light))
 	if q != nil {
 		amount, bytes = amount-t.m.of(q), bytes-q.weight()
-		cost += t.m.of(q) * int64(copies(q, t.light, t.heavy))
+		cost += t.m.of(q) * int64(q.extraCopies(t.light, t.heavy))
 	}
 	gain := min(amount, t.m.load[t.heavy]-t.m.load[t.light]-amount)
 	switch {

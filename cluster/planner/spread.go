@@ -175,7 +175,7 @@ func (s *state) spreadTopics() {
 		// Partitions of this size leave both brokers with the same bytes when their counts meet.
 		ideal := (x.bytes[from] - x.bytes[to]) / int64(max(x.lead(from, to), 1))
 		const costly = 1 << 56 // more than any difference of sizes
-		return int64(copies(p, from, to))*costly + max(p.weight()-ideal, ideal-p.weight())
+		return int64(p.extraCopies(from, to))*costly + max(p.weight()-ideal, ideal-p.weight())
 	}
 	x.prepare(s.open)
 	for _, t := range uneven {
@@ -188,5 +188,5 @@ func (s *state) spreadTopics() {
 	}
 }
 
-// copies is how many more replicas the plan copies after a step: 1, 0 or -1.
-func copies(p *part, from, to int) int { return oneIf(p.isOrigin(from)) - oneIf(p.isOrigin(to)) }
+// extraCopies is how many more replicas the plan copies after a step: 1, 0 or -1.
+func (p *part) extraCopies(from, to int) int { return oneIf(p.isOrigin(from)) - oneIf(p.isOrigin(to)) }

@@ -22,8 +22,8 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 	return metadata.PartitionID{Topic: topic, Partition: index}
 }
 
-// archivedOf returns the pointer as the state machines take it.
-func archivedOf(p *Partition) partition.Archived {
+// archived returns the pointer as the state machines take it.
+func (p *Partition) archived() partition.Archived {
 	pointer := p.pointer.Load()
 	if pointer == nil || !p.Settings().archives() {
 		return partition.Archived{}
@@ -38,7 +38,7 @@ func (s *Settings) archives() bool { return s.Topic.Archive.Tiered || s.Topic.Ar
 // logConfigAt returns the settings of a partition's log in an image, given those of its topic.
 func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
 ) commitlog.Config {
-	config, archives := logConfigIn(settings, c), metadata.ArchivesOf(im)
+	config, archives := settings.logConfigIn(c), metadata.ArchivesOf(im)
 	a, pointer := &config.Archive, archives.Pointer(id.Topic, id.Partition)
 	if pointer.Exists() && settings.archives() {
 		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.owned
@@ -96,8 +96,8 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 }
 
 // holdsArchive reports whether a replica may lead. atRest avoids loading an idle log.
-func holdsArchive(p *Partition, atRest bool) bool {
-	a, log := archivedOf(p), p.logState()
+func (p *Partition) holdsArchive(atRest bool) bool {
+	a, log := p.archived(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
 		if atRest {
 			return metadata.LeaderEpoch(commitlog.EpochAtRest(p.log, offset))
@@ -123,7 +123,7 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 	}
 	// First the epoch, so that no earlier leader's truncation follows the check. Become reports
 	// errors.
-	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && holdsArchive(p, true) {
+	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && p.holdsArchive(true) {
 		return nil
 	}
 	w := &catchUp{p: p, epoch: m.LeaderEpoch, unclaimed: unclaimed, generation: claim.Generation}
@@ -149,7 +149,7 @@ func (s *Set) endWait(w *catchUp, im *metadata.Image) {
 }
 
 // awaitedArchive returns why a leader does not serve yet, or nil.
-func awaitedArchive(p *Partition) *AwaitsArchiveError {
+func (p *Partition) awaitedArchive() *AwaitsArchiveError {
 	w := p.awaits.Load()
 	if w == nil || p.role.Load().err != nil {
 		return nil

@@ -149,7 +149,7 @@ func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
 func (c *catchUp) skipToArchive(ctx context.Context) error {
 	p, q := c.p, &c.p.env.catchUps
 	pointer := PointerOf(p)
-	if !p.follows(c.epoch) || !archivedOf(p).Passed(p.logState()) {
+	if !p.follows(c.epoch) || !p.archived().Passed(p.logState()) {
 		return nil
 	}
 	if !c.moved {
@@ -198,7 +198,7 @@ func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 		s.env.catchUps.add(c)
 	case errors.Is(err, errStopped), ctx.Err() != nil:
 	case p.log.Err() != nil:
-		p.fail(offline(p, p.log.Err()))
+		p.fail(p.offlineError(p.log.Err()))
 	default:
 		c.failure.Store(&err)
 		s.env.confirmer.log.warn("leader cannot catch up with the archive yet", "store",
@@ -229,12 +229,12 @@ func (c *catchUp) awaitClaim(ctx context.Context, im *metadata.Image) (err error
 // repair returns nil when the log holds the archive, and errMore after catchUpStep bytes.
 func (c *catchUp) repair(ctx context.Context) error {
 	p := c.p
-	pointer, archived := PointerOf(p), archivedOf(p)
+	pointer, archived := PointerOf(p), p.archived()
 	if err := p.loadable(); err != nil {
 		return err
 	}
 	if !c.prepared || archived.Tiered {
-		if holdsArchive(p, false) {
+		if p.holdsArchive(false) {
 			return nil
 		}
 		state, err := p.env.remote.State(ctx, c.id(), pointer)

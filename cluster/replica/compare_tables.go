@@ -95,7 +95,7 @@ func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bo
 	switch {
 	case r.err != nil || ctx.Err() != nil:
 		return last, known
-	case r.leads || !isCompacted(p): // a leader's followers report the difference now, if it is still there
+	case r.leads || !p.isCompacted(): // a leader's followers report the difference now, if it is still there
 		p.differs.CompareAndSwap(last.difference, nil)
 		return comparison{}, false
 	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < t.o.Interval,
@@ -117,7 +117,7 @@ func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bo
 }
 
 // isCompacted reports whether a log has records and is compacted, or was under an earlier policy.
-func isCompacted(p *Partition) bool {
+func (p *Partition) isCompacted() bool {
 	removedBelow, _ := p.log.Removals().Get()
 	return p.log.Size() > 0 && (p.Settings().Log.Compact || removedBelow > 0)
 }
@@ -173,7 +173,7 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 		}
 		return &Difference{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
 	}
-	switch now := progressAfter(ctx, p, mine.Progress, theirs.Progress); {
+	switch now := p.progressAfter(ctx, mine.Progress, theirs.Progress); {
 	case theirs.Outcome == TableRefused:
 		return nil, errNotComparable
 	case missesMarker(theirs.Progress, mine.Progress, part.From):
@@ -211,7 +211,7 @@ func missesMarker(a, b commitlog.Progress, from int64) bool {
 
 // progressAfter returns a follower's progress. If the leader has decided a transaction that was open
 // here, it gives the marker some time to arrive.
-func progressAfter(ctx context.Context, p *Partition, mine, theirs commitlog.Progress) commitlog.Progress {
+func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
 	for range 20 {
 		behind := mine.Undecided >= 0 && mine.Undecided < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
 		if !behind || !tick.Sleep(ctx.Done(), comparePause/20) {

@@ -72,7 +72,7 @@ func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
 		c.renew(now.Add(-renewInterval))
 	}
 	if s.Doubt == partition.Paused && !s.Lapsed {
-		solicitFetchesLocked(p)
+		p.solicitFetchesLocked()
 	}
 	return s, nil
 }

@@ -55,7 +55,7 @@ func (c Copier) State() (CopyState, error) {
 
 func (c Copier) blocked(r *role) error {
 	p := c.p
-	if err := awaitedArchive(p); err != nil {
+	if err := p.awaitedArchive(); err != nil {
 		return err
 	}
 	if !r.meta.Copying.TakesBatches() {
@@ -95,7 +95,7 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 		p.topic.bytesIn.Add(int64(bytes))
 		p.topic.recordsIn.Add(int64(records))
 		p.appended.Add(int64(bytes))
-		if syncsAtOnce(p) {
+		if p.syncsAtOnce() {
 			p.env.requestSync(p.log)
 		}
 		p.advance(-1, 0, nil)
@@ -201,7 +201,7 @@ func nearsEnd(c *metadata.Copy) bool {
 
 // logConfigIn returns a log's settings while its partition has the copy state c, which may be nil.
 // Ids that may collide do not expire, so that each replica still knows them when the copy ends.
-func logConfigIn(s *Settings, c *metadata.Copy) commitlog.Config {
+func (s *Settings) logConfigIn(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
 	if c.Foreign() {
@@ -232,7 +232,7 @@ func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition
 	if err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
 		p.unrewound.Store(true)
-		p.fail(offline(p, err))
+		p.fail(p.offlineError(err))
 	} else if before >= 0 {
 		p.readable.Store(p.appended.Load())
 		s.logger.Warn("log is truncated, because its copy was rewound or its topic was created again",

@@ -88,7 +88,7 @@ func (q *copyQueue) round(ctx context.Context, log *sparseLog) (left bool) {
 		c := metadata.CopyChange{TopicID: p.TopicID(), Partition: p.index, LeaderEpoch: r.meta.LeaderEpoch}
 		switch leads := r.leading() == nil; {
 		case leads && r.meta.Copying.Ending():
-			ready, err := closeCopy(p, r)
+			ready, err := p.closeCopy(r)
 			if err != nil {
 				log.warn("copy cannot end yet", "log", "topic", p.Topic(), "partition", p.index, "err", err)
 			}
@@ -130,13 +130,13 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 }
 
 // syncsAtOnce reports whether somebody waits for the syncs of a replica.
-func syncsAtOnce(p *Partition) bool {
+func (p *Partition) syncsAtOnce() bool {
 	return p.Settings().Log.Fsync || nearsEnd(p.role.Load().meta.Copying)
 }
 
 // closeCopy appends the markers that end a copy, and reports whether the partition may be opened.
 // It derives everything from the log, so it is simply repeated, also by the next leader.
-func closeCopy(p *Partition, r *role) (ready bool, err error) {
+func (p *Partition) closeCopy(r *role) (ready bool, err error) {
 	if err := p.loadable(); err != nil {
 		return false, p.readFailed(err)
 	}

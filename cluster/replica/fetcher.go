@@ -166,7 +166,7 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 func (a *fetchers) synced(p *Partition) {
 	a.report(p, func(d *followed) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced
-		awaited := syncsAtOnce(p) || d.synced < d.awaited.Load()
+		awaited := p.syncsAtOnce() || d.synced < d.awaited.Load()
 		return fresh, fresh && (awaited || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
 	})
 }

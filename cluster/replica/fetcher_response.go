@@ -116,7 +116,7 @@ func (s *session) copy(d *followed, a partition.Action, records []byte) error {
 	if err != nil {
 		return err
 	}
-	if len(records) > 0 && syncsAtOnce(d.p) {
+	if len(records) > 0 && d.p.syncsAtOnce() {
 		d.p.env.requestSync(log)
 	}
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
@@ -142,7 +142,7 @@ func (s *session) failed(d *followed, err error) {
 	log := s.logger(d)
 	switch {
 	case errors.As(err, &off), errors.As(err, &damaged):
-		d.p.fail(offline(d.p, err))
+		d.p.fail(d.p.offlineError(err))
 		s.f.all.drop(d.p)
 		return
 	case errors.As(err, &late): // the response to a duplicate request

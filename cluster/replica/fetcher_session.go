@@ -189,7 +189,7 @@ func (s *session) start(d *followed) {
 		}
 		d.begun.Store(a.Kind == partition.Ignore)
 	}
-	if a := archivedOf(d.p); a.Tiered && d.p.env.remote != nil && !d.restarted.Load() && a.Skips(d.p.logState()) {
+	if a := d.p.archived(); a.Tiered && d.p.env.remote != nil && !d.restarted.Load() && a.Skips(d.p.logState()) {
 		d.restartAtArchive(false, d.p.log.Start())
 	}
 }

@@ -174,7 +174,7 @@ func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
 		if err := p.log.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		list(p, s.fetchers)
+		p.publish(s.fetchers)
 		if report, _ := leader.next(); len(report.Topics) != 1 || report.Topics[0].Partitions[0].FetchOffset != 3 {
 			t.Errorf("%+v", report)
 		}

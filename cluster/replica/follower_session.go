@@ -446,5 +446,5 @@ func (c *cursor) read(maxBytes int) (FollowerRead, bool) {
 	if c.p == nil {
 		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Err: c.err}, true
 	}
-	return readWithRemovals(c, maxBytes)
+	return c.readWithRemovals(maxBytes)
 }

@@ -169,7 +169,7 @@ func newPartition(o partitionOptions) *Partition {
 	p := &Partition{topic: o.topic, index: o.index, env: o.env, log: o.log}
 	r := &noRole
 	if o.openErr != nil {
-		r = &role{meta: r.meta, err: offline(p, o.openErr)}
+		r = &role{meta: r.meta, err: p.offlineError(o.openErr)}
 	} else {
 		p.savedStart.Store(o.log.Start())
 	}
@@ -229,7 +229,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	moved := m.LeaderEpoch != old.meta.LeaderEpoch || next.leads != old.leads
 	if moved && next.err == nil {
 		if err := p.log.SetEpoch(int32(m.LeaderEpoch)); err != nil {
-			next.err = offline(p, err)
+			next.err = p.offlineError(err)
 		}
 	}
 	var ended *CommitWait
@@ -247,7 +247,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		next.epochStart = p.log.End()
 	}
 	p.role.Store(next)
-	syncToJoinLocked(p)
+	p.syncToJoinLocked()
 	change := p.leadLocked(next, moved)
 	committed, more := p.advanceLocked(woken, nil)
 	waits := p.startedLocked()
@@ -262,8 +262,8 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	fire(more)
 }
 
-// offline wraps err in a *files.OfflineError, unless it already contains one.
-func offline(p *Partition, err error) *files.OfflineError {
+// offlineError wraps err in a *files.OfflineError, unless it already contains one.
+func (p *Partition) offlineError(err error) *files.OfflineError {
 	var off *files.OfflineError
 	if errors.As(err, &off) {
 		return off

@@ -66,12 +66,12 @@ func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pe
 	case s.NeedsController:
 		c.renew(asked)
 	}
-	solicitFetchesLocked(p)
+	p.solicitFetchesLocked()
 	return false, true
 }
 
 // solicitFetchesLocked answers the followers' parked fetches, so that they fetch again at once.
-func solicitFetchesLocked(p *Partition) {
+func (p *Partition) solicitFetchesLocked() {
 	for _, c := range p.mu.cursors {
 		c.session.answerNow()
 	}

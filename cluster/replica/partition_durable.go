@@ -22,7 +22,7 @@ func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, 
 		return err
 	}
 	looks := 0
-	return pollCommitted(ctx, p, epoch, end, func() bool {
+	return p.pollCommitted(ctx, epoch, end, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.mu.lead == nil {
@@ -39,7 +39,7 @@ func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, 
 
 // RequestDurable starts the syncs that WaitDurable waits for. Call it for several partitions first,
 // so that all their replicas sync at the same time.
-func RequestDurable(p *Partition, end int64) {
+func (p *Partition) RequestDurable(end int64) {
 	if p.log.SyncedEnd() < end {
 		p.env.requestSync(p.log)
 	}
@@ -64,11 +64,11 @@ func WaitOnDisk(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, e
 	if !synced() {
 		p.env.requestSync(p.log)
 	}
-	return pollCommitted(ctx, p, epoch, end, synced)
+	return p.pollCommitted(ctx, epoch, end, synced)
 }
 
 // pollCommitted waits until end is committed in the epoch and synced is true.
-func pollCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64, synced func() bool) error {
+func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoch, end int64, synced func() bool) error {
 	for {
 		// The epoch is checked afterwards: in a later one, other records may have these offsets.
 		done := synced()

@@ -16,7 +16,7 @@ func (p *Partition) logState() partition.LogState {
 		Eligible:  eligible(&p.role.Load().meta, p.env.self),
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
-		LocalStart: p.log.LocalStart(), Archive: archivedOf(p),
+		LocalStart: p.log.LocalStart(), Archive: p.archived(),
 	}
 }
 
@@ -70,7 +70,7 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 		woken = p.mu.parked.arrived(readable, nil)
 	}
 	if after >= a.HighWatermark {
-		syncToJoinLocked(p)
+		p.syncToJoinLocked()
 	}
 	p.mu.Unlock()
 	fire(woken)

@@ -8,7 +8,7 @@ import (
 
 // syncToJoinLocked asks for a sync of a follower that may join the ISR, because the leader admits it only
 // after one. The background flush would take longer, and can be switched off.
-func syncToJoinLocked(p *Partition) {
+func (p *Partition) syncToJoinLocked() {
 	r, self := p.role.Load(), p.env.self
 	if r.err != nil || slices.Contains(r.meta.ISR, self) || p.log.SyncedEnd() >= p.log.End() {
 		return

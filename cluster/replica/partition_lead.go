@@ -317,7 +317,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		p.mu.Unlock()
 	default:
 		p.topic.replicated.Add(int64(res.Slice.Len()))
-		countSent(p, c.session.follower.Broker, res.Slice.Len())
+		p.countSent(c.session.follower.Broker, res.Slice.Len())
 	}
 	return res, true
 }

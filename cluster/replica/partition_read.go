@@ -88,7 +88,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		}
 		return res, nil
 	}
-	if err := readRecords(p, &q, before, &res); err != nil {
+	if err := p.readRecords(&q, before, &res); err != nil {
 		return ReadResult{}, p.readFailed(err)
 	}
 	return res, nil
@@ -97,12 +97,12 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 // readRecords fills in the records below before, from the log or else from the archive. Local
 // retention may remove segments at any moment, so each answer is checked against the local start
 // afterwards. A list of aborted transactions with a hole would expose their records.
-func readRecords(p *Partition, q *ReadRequest, before int64, res *ReadResult) (err error) {
+func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (err error) {
 	for again := true; again; {
 		if q.From < p.log.LocalStart() {
-			again, err = readArchived(p, q, before, res)
+			again, err = p.readArchived(q, before, res)
 		} else {
-			again, err = readLocal(p, q, before, res)
+			again, err = p.readLocal(q, before, res)
 		}
 		if again || err != nil {
 			res.Slice.Release()
@@ -112,7 +112,7 @@ func readRecords(p *Partition, q *ReadRequest, before int64, res *ReadResult) (e
 	return err
 }
 
-func readLocal(p *Partition, q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
+func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
 	res.Slice, err = p.slice(*q, before)
 	if err == nil && q.Committed && res.Slice.Len() > 0 {
 		res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before))
@@ -121,7 +121,7 @@ func readLocal(p *Partition, q *ReadRequest, before int64, res *ReadResult) (aga
 }
 
 // readArchived moves q.From over a gap, and then asks to be repeated.
-func readArchived(p *Partition, q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
+func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
 	localStart := p.log.LocalStart()
 	switch start := p.log.Start(); {
 	case q.From < start:
@@ -131,7 +131,7 @@ func readArchived(p *Partition, q *ReadRequest, before int64, res *ReadResult) (
 	case p.env.remote == nil:
 		return false, &RemoteError{errNoStore}
 	}
-	got, err := p.env.remote.Read(remoteLog(p), RemoteRead{
+	got, err := p.env.remote.Read(p.remoteLog(), RemoteRead{
 		ReadOptions: commitlog.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst},
 		LocalStart:  localStart, Committed: q.Committed,
 	})
@@ -268,7 +268,7 @@ func (p *Partition) readFailed(err error) error {
 	var damaged *files.CorruptError
 	switch {
 	case errors.As(err, &off), errors.As(err, &damaged), p.unloadable() != nil:
-		err = offline(p, err)
+		err = p.offlineError(err)
 		p.fail(err)
 	case errors.As(err, new(syscall.Errno)): // one file, and the client retries
 		p.env.failures.Report(failing.Work{

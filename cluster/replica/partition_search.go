@@ -20,7 +20,7 @@ const searchWork = 64 << 10
 func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget *memory.Budget,
 ) (at commitlog.TimeOffset, found bool, err error) {
 	for {
-		q := remoteRange(p, before)
+		q := p.remoteRange(before)
 		if q.Start < q.LocalStart {
 			if p.env.remote == nil {
 				return at, false, &RemoteError{errNoStore}
@@ -32,7 +32,7 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 		if found {
 			return at, true, nil
 		}
-		at, found, err = searchLog(ctx, p, budget, func() (commitlog.TimeOffset, bool, error) {
+		at, found, err = p.searchLog(ctx, budget, func() (commitlog.TimeOffset, bool, error) {
 			return p.log.OffsetForTime(ts, before)
 		})
 		if err != nil || p.log.LocalStart() == q.LocalStart {
@@ -45,8 +45,8 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 // MaxTimestamp returns the first record that has the largest timestamp; false when the log is
 // empty. It may wait for the store. budget may be nil.
 func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
-	at, found, err := searchLog(ctx, p, budget, p.log.MaxTimestamp)
-	q := remoteRange(p, math.MaxInt64) // afterwards, so that it covers what the log has lost meanwhile
+	at, found, err := p.searchLog(ctx, budget, p.log.MaxTimestamp)
+	q := p.remoteRange(math.MaxInt64) // afterwards, so that it covers what the log has lost meanwhile
 	if err != nil || q.Start >= q.LocalStart {
 		return at, found, err
 	}
@@ -76,13 +76,13 @@ func QueueSearch(p *Partition, search func()) error {
 	return nil
 }
 
-func remoteRange(p *Partition, before int64) RemoteRange {
+func (p *Partition) remoteRange(before int64) RemoteRange {
 	localStart := p.log.LocalStart() // first: without an archive it is never above a later start
-	return RemoteRange{RemoteLog: remoteLog(p), Start: p.log.Start(), LocalStart: localStart, Before: before}
+	return RemoteRange{RemoteLog: p.remoteLog(), Start: p.log.Start(), LocalStart: localStart, Before: before}
 }
 
 // searchLog claims the memory to decompress one batch.
-func searchLog(ctx context.Context, p *Partition, budget *memory.Budget,
+func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
 	search func() (commitlog.TimeOffset, bool, error),
 ) (commitlog.TimeOffset, bool, error) {
 	if budget != nil {

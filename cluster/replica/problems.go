@@ -49,7 +49,7 @@ func (p *Partition) problems() (all []Problem) {
 	if d := p.ahead.Load(); d != nil {
 		add(Problem{Ahead: d})
 	}
-	if e := awaitedArchive(p); e != nil {
+	if e := p.awaitedArchive(); e != nil {
 		add(Problem{Awaits: e})
 	}
 	var damage *files.CorruptError

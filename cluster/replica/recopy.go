@@ -36,7 +36,7 @@ func removalsIn(res *protocol.FollowedPartition, from int64, compacted bool) par
 }
 
 // readWithRemovals is readForFollower with the removals that belong to the bytes that it has read.
-func readWithRemovals(c *cursor, maxBytes int) (FollowerRead, bool) {
+func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	if c.p.log == nil {
 		return c.p.readForFollower(c, maxBytes)
 	}
@@ -51,7 +51,7 @@ func readWithRemovals(c *cursor, maxBytes int) (FollowerRead, bool) {
 }
 
 // keepForFollowers makes compaction keep the tombstones and markers that p's followers are about to copy.
-func keepForFollowers(p *Partition) {
+func (p *Partition) keepForFollowers() {
 	removals := p.log.Removals()
 	removals.SetKeepFrom(func() int64 {
 		below, _ := removals.Get()
@@ -110,7 +110,7 @@ func (s *Set) recopy(ctx context.Context, d *followed) (mustResign bool) {
 	r.New = true
 	if err := s.dirs.Replace(r.TopicPartition, s.Image().Index()); err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
-		p.fail(offline(p, err))
+		p.fail(p.offlineError(err))
 		return false
 	}
 	_ = s.open(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends

@@ -37,7 +37,7 @@ type RemoteLog struct {
 	Epoch metadata.LeaderEpoch
 }
 
-func remoteLog(p *Partition) RemoteLog {
+func (p *Partition) remoteLog() RemoteLog {
 	return RemoteLog{partitionID(p.topic.id, p.index), p.role.Load().meta.LeaderEpoch}
 }
 

@@ -181,7 +181,7 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
 		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(),
-		Config: logConfigIn(p.Settings(), p.role.Load().meta.Copying),
+		Config: p.Settings().logConfigIn(p.role.Load().meta.Copying),
 	}
 }
 

@@ -328,7 +328,7 @@ func (s *Set) offline(err error, lost []files.TopicPartition) {
 	for _, tp := range lost {
 		if t, ok := s.byName.get(tp.Topic); ok {
 			if p := t.partition(tp.Partition); p != nil {
-				p.fail(offline(p, err))
+				p.fail(p.offlineError(err))
 			}
 		}
 	}

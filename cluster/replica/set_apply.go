@@ -19,7 +19,7 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
-				config := logConfigIn(settings(), t.Partitions[i].Copying)
+				config := settings().logConfigIn(t.Partitions[i].Copying)
 				// im may predate a pointer, or the topic's tiering. Apply brings the current one.
 				config.Hold = config.Hold || s.env.remote != nil
 				requests = append(requests, storage.OpenRequest{
@@ -58,7 +58,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	}
 	s.reconfigure(im, delta.Configs)
 	s.followArchives(im, delta)
-	takeOver(s, im, delta.Topics)
+	s.takeOver(im, delta.Topics)
 	var opens []storage.OpenRequest
 	for _, c := range delta.Topics {
 		if c.After != nil {
@@ -130,7 +130,7 @@ func (s *Set) refreshPeers(before, im *metadata.Image, changed []metadata.Broker
 
 // takeOver begins this broker's new leaderships. They come first, because their producers wait, and
 // their followers fetch as soon as they have applied the same change.
-func takeOver(s *Set, im *metadata.Image, changes []metadata.TopicChange) {
+func (s *Set) takeOver(im *metadata.Image, changes []metadata.TopicChange) {
 	for _, c := range changes {
 		here, ok := s.byID.get(c.ID)
 		if !ok || c.Before == nil || c.After == nil {
@@ -230,20 +230,20 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
 		if log != nil {
-			keepForFollowers(p)
+			p.keepForFollowers()
 			s.configure(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
 		}
 		s.become(p, im, m.Partitions[tp.Partition])
-		list(p, s.fetchers)
+		p.publish(s.fetchers)
 		if err != nil {
 			notify(s.broken)
 		}
 	})
 }
 
-// list lets others find a partition that has its role. A follower is already fetching by then, and
+// publish lets others find a partition that has its role. A follower is already fetching by then, and
 // Synced has had to ignore its syncs.
-func list(p *Partition, f *fetchers) {
+func (p *Partition) publish(f *fetchers) {
 	p.topic.set(p.index, p)
 	f.synced(p)
 }

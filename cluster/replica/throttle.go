@@ -109,7 +109,7 @@ func (m *pacedMoves) read(im *metadata.Image) {
 }
 
 // isPaced reports whether a paced move adds the follower, which is not in sync yet.
-func isPaced(p *Partition, follower metadata.BrokerID) bool {
+func (p *Partition) isPaced(follower metadata.BrokerID) bool {
 	all := p.env.paced.all.Load()
 	if all == nil {
 		return false
@@ -120,27 +120,27 @@ func isPaced(p *Partition, follower metadata.BrokerID) bool {
 }
 
 // leadsThrottled reports whether Kafka's settings throttle this broker as the leader.
-func leadsThrottled(p *Partition) bool {
+func (p *Partition) leadsThrottled() bool {
 	return p.env.leading.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
 }
 
 // throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
 func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
-	if leadsThrottled(p) && !slices.Contains(isr, follower) {
+	if p.leadsThrottled() && !slices.Contains(isr, follower) {
 		pause = throttlePause(&p.env.leading, 0, p.env.mono())
 	}
-	if isPaced(p, follower) {
+	if p.isPaced(follower) {
 		pause = max(pause, throttlePause(&p.env.paced.leading, 0, p.env.mono()))
 	}
 	return pause
 }
 
 // countSent counts bytes that a follower was sent.
-func countSent(p *Partition, follower metadata.BrokerID, n int) {
-	if leadsThrottled(p) {
+func (p *Partition) countSent(follower metadata.BrokerID, n int) {
+	if p.leadsThrottled() {
 		p.env.leading.Take(int64(n), p.env.mono())
 	}
-	if isPaced(p, follower) {
+	if p.isPaced(follower) {
 		p.env.paced.leading.Take(int64(n), p.env.mono())
 	}
 }
@@ -152,7 +152,7 @@ func (p *Partition) fetchDelay(n int) (pause time.Duration) {
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self) {
 		pause = throttlePause(&p.env.following, n, p.env.mono())
 	}
-	if isPaced(p, p.env.self) {
+	if p.isPaced(p.env.self) {
 		pause = max(pause, throttlePause(&p.env.paced.following, n, p.env.mono()))
 	}
 	return pause

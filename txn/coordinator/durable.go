@@ -119,7 +119,7 @@ func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {
 		if ends[i], err = replica.ProgressOf(parts[i]); err != nil {
 			return err
 		}
-		replica.RequestDurable(parts[i], ends[i].End)
+		parts[i].RequestDurable(ends[i].End)
 	}
 	for i, p := range parts {
 		if err := replica.WaitDurable(ctx, p, ends[i].Epoch, ends[i].End); err != nil {
