@@ -37,7 +37,7 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 	now := t.mono()
 	t.trackBrokerStates(now)
 	t.recover(ctx)
-	t.moveToWriters(ctx)
+	t.moveOffUnwritable(ctx)
 	t.raiseReplication(ctx, now)
 	t.balance(ctx)
 	t.expel(ctx)

@@ -170,12 +170,12 @@ func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.Vi
 func (l *metadataLog) decideEach(ctx context.Context, n int,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
-	return l.decidePaced(ctx, n, 0, decision)
+	return l.decideThrottled(ctx, n, 0, decision)
 }
 
-// decidePaced is decideEach that throttles the moves which the decisions begin, unless the rate is
+// decideThrottled is decideEach that throttles the moves which the decisions begin, unless the rate is
 // 0.
-func (l *metadataLog) decidePaced(ctx context.Context, n int, bytesPerSecond int64,
+func (l *metadataLog) decideThrottled(ctx context.Context, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
 	errs := make([]error, n)

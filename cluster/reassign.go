@@ -22,7 +22,7 @@ func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []er
 // Move is Reassign with a throttle that ends with the moves; 0 is none. See metadata.Pace.
 func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
-	return a.log.decidePaced(ctx, len(rs), bytesPerSecond, decision)
+	return a.log.decideThrottled(ctx, len(rs), bytesPerSecond, decision)
 }
 
 // Election is the result of ElectLeaders for one partition.

@@ -69,9 +69,9 @@ func (m *Member) adoptDisks(a *wire.PbHeartbeatAnswer) {
 // Stuck returns the brokers that cannot write their copy of the metadata log.
 func (m *Member) Stuck() []metadata.BrokerID { return m.log.stuck.list() }
 
-// moveToWriters takes leaderships away from brokers that cannot write, and stuck ones out of the
+// moveOffUnwritable takes leaderships away from brokers that cannot write, and stuck ones out of the
 // ISRs.
-func (t *controllerTerm) moveToWriters(ctx context.Context) {
+func (t *controllerTerm) moveOffUnwritable(ctx context.Context) {
 	v := t.log.view()
 	if changes := v.WritableLeaders(); len(changes) > 0 {
 		t.logger.Warn("leaderships move away from brokers whose disks are full or stalled",

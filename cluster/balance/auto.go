@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/cluster/planner"
 )
 
-// noReturn is how long a partition gets no replica on a broker that balancing has taken it from.
-const noReturn = time.Hour
+// returnCooldown is how long a partition gets no replica on a broker that balancing has taken it from.
+const returnCooldown = time.Hour
 
 // reportAge is how long it takes until a deleted file shows in the brokers' reports.
 const reportAge = 15 * time.Second
@@ -60,18 +60,18 @@ type Status struct {
 // Auto is the balancer of one controller. The zero value is ready.
 type Auto struct {
 	Status
-	since map[metadata.BrokerID]standing
+	since map[metadata.BrokerID]availability
 	roles map[metadata.BrokerID]state // for which the plan was made
 	goal  planner.Goal
 	queue []planner.Move // moves of the plan that have not been seen to begin
 	// sharing is set while the plan gives all brokers their share. That is recorded when it ends.
 	sharing bool
-	// cramped are new brokers whose strays keep them from their share. It is not recorded, so that
+	// blockedByStrays are new brokers whose strays keep them from their share. It is not recorded, so that
 	// they get the rest when the space is free.
-	cramped []metadata.BrokerID
-	next    time.Time // of the next look for a cause
-	freed   time.Time // when the disks will show what the last moves have removed
-	left    []departure
+	blockedByStrays []metadata.BrokerID
+	next            time.Time // of the next look for a cause
+	freed           time.Time // when the disks will show what the last moves have removed
+	left            []departure
 }
 
 // departure is a replica that balancing took from a broker.
@@ -93,10 +93,10 @@ type step struct {
 	running []move
 	// stranded are running moves that cannot be cancelled, and have a lost broker in their target.
 	// A plan gives them another.
-	stranded []*metadata.Partition
-	begun    int   // moves of the queue that this step proposes
-	outrun   bool  // producers write to a running move as fast as it may copy
-	store    *bool // whether it answers; nil: not asked yet
+	stranded      []*metadata.Partition
+	begun         int   // moves of the queue that this step proposes
+	cannotCatchUp bool  // producers write to a running move as fast as it may copy
+	store         *bool // whether it answers; nil: not asked yet
 }
 
 // Step advances the balancer.
@@ -110,7 +110,7 @@ func (a *Auto) Step(f Facts) Decision {
 	if !maps.Equal(s.brokers, a.roles) {
 		a.roles, a.queue, a.sharing, a.next = s.brokers, nil, false, f.Now
 	}
-	s.tendRunning()
+	s.checkRunning()
 	if len(s.running) > 0 || len(a.queue) > 0 && a.Paused == "" { // a short move is never seen running
 		a.freed = f.Now.Add(s.lingers + reportAge)
 	}
@@ -121,22 +121,22 @@ func (a *Auto) Step(f Facts) Decision {
 	}
 	if len(a.queue) == 0 && !a.sharing && !f.Now.Before(a.next) {
 		a.next = f.Now.Add(s.interval)
-		s.look()
+		s.planIfNeeded()
 	}
 	if len(a.queue) > 0 {
 		s.begin()
 	}
-	if s.outrun {
-		a.Paused = outrun
-	} else if a.Paused == outrun && len(s.running) > 0 {
+	if s.cannotCatchUp {
+		a.Paused = cannotCatchUp
+	} else if a.Paused == cannotCatchUp && len(s.running) > 0 {
 		a.Paused = ""
 	}
 	a.Running, a.Waiting = len(s.running)+s.begun, len(a.queue)-s.begun
 	return s.Decision
 }
 
-// look makes a plan if there is a cause.
-func (s *step) look() {
+// planIfNeeded makes a plan if there is a cause.
+func (s *step) planIfNeeded() {
 	s.Status = Status{}
 	// A broker that loses its replicas needs its share again when it returns.
 	s.record(func(id metadata.BrokerID, had bool) bool { return had && s.brokers[id] != lost })
@@ -163,7 +163,7 @@ func (s *step) look() {
 			return
 		}
 	}
-	s.Cause, s.Paused = cause, s.unwell()
+	s.Cause, s.Paused = cause, s.unhealthyReason()
 	if s.Paused != "" {
 		return
 	}
@@ -179,25 +179,27 @@ func (s *step) look() {
 	plan := s.plan(measures, goal)
 	s.sharing = goal == planner.Even
 	if s.sharing {
-		s.cramped = s.crampedIn(plan, measures)
+		s.blockedByStrays = s.findBlockedByStrays(plan, measures)
 	}
 	switch {
 	case len(s.queue) > 0:
 	case !s.sharing:
 		s.Paused = "no other broker has room for its replicas"
-	case len(s.cramped) > 0:
+	case len(s.blockedByStrays) > 0:
 		s.recordShares()
 		s.sharing = false
-		s.Paused = fmt.Sprintf("logs that broker %d has set aside take the room for its share", s.cramped[0])
+		s.Paused = fmt.Sprintf("logs that broker %d has set aside take the room for its share", s.blockedByStrays[0])
 	}
 }
 
 func (s *step) recordShares() {
-	s.record(func(id metadata.BrokerID, _ bool) bool { return s.brokers[id] == up && !slices.Contains(s.cramped, id) })
+	s.record(func(id metadata.BrokerID, _ bool) bool {
+		return s.brokers[id] == up && !slices.Contains(s.blockedByStrays, id)
+	})
 }
 
-// crampedIn finds the new brokers that a plan would give more if their strays were gone.
-func (s *step) crampedIn(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
+// findBlockedByStrays finds the new brokers that a plan would give more if their strays were gone.
+func (s *step) findBlockedByStrays(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
 	had, r := s.image.Configs(metadata.Balanced), s.request(measures, planner.Even)
 	for i, b := range r.Brokers {
 		id := metadata.BrokerID(b.ID)
@@ -208,10 +210,10 @@ func (s *step) crampedIn(plan planner.Plan, measures controller.Measures) (ids [
 	if len(ids) == 0 {
 		return nil
 	}
-	roomy, _ := planner.Make(r) // as in plan
+	withoutStrays, _ := planner.Make(r) // as in plan
 	return slices.DeleteFunc(ids, func(id metadata.BrokerID) bool {
 		i := slices.IndexFunc(plan.Brokers, func(b planner.Share) bool { return b.Broker == int32(id) })
-		return roomy.Brokers[i].After.Bytes <= plan.Brokers[i].After.Bytes
+		return withoutStrays.Brokers[i].After.Bytes <= plan.Brokers[i].After.Bytes
 	})
 }
 
@@ -303,7 +305,7 @@ func (s *step) request(measures controller.Measures, goal planner.Goal) planner.
 		}
 	}
 	avoid := map[controller.Partition][]int32{}
-	s.left = slices.DeleteFunc(s.left, func(d departure) bool { return s.Now.Sub(d.at) > noReturn })
+	s.left = slices.DeleteFunc(s.left, func(d departure) bool { return s.Now.Sub(d.at) > returnCooldown })
 	for _, d := range s.left {
 		if d.goal <= goal { // a more urgent cause may undo what a lesser one did
 			avoid[d.Partition] = append(avoid[d.Partition], d.broker)
@@ -313,7 +315,7 @@ func (s *step) request(measures controller.Measures, goal planner.Goal) planner.
 		p := &r.Partitions[i]
 		m, _ := s.find(p.Topic, p.Index)
 		p.Avoid = avoid[m.name()]
-		p.Fixed = slices.ContainsFunc(m.Replicas, s.isLost) && s.unfit(m, measures) != ""
+		p.Fixed = slices.ContainsFunc(m.Replicas, s.isLost) && s.whyNotMovable(m, measures) != ""
 	}
 	return r
 }

@@ -22,8 +22,8 @@ const (
 	lost // dead for karst.balance.dead.ms
 )
 
-// standing is since when a run of a broker has been able, or unable, to get replicas.
-type standing struct {
+// availability is since when a run of a broker has been able, or unable, to get replicas.
+type availability struct {
 	incarnation uuid.UUID
 	able        bool
 	at          time.Time
@@ -32,9 +32,9 @@ type standing struct {
 // observe finds the states of the brokers.
 func (s *step) observe() {
 	s.brokers = map[metadata.BrokerID]state{}
-	since := map[metadata.BrokerID]standing{}
+	since := map[metadata.BrokerID]availability{}
 	for _, b := range s.image.Brokers() {
-		now := standing{b.Incarnation, !b.Fenced && !b.Draining, s.Now}
+		now := availability{b.Incarnation, !b.Fenced && !b.Draining, s.Now}
 		if old, ok := s.since[b.ID]; ok && old.incarnation == now.incarnation && old.able == now.able {
 			now = old
 		}
@@ -89,9 +89,9 @@ func (s *step) minority() string {
 	return ""
 }
 
-// unwell says why the cluster should not be balanced now, or "". What lost brokers cause is no
+// unhealthyReason says why the cluster should not be balanced now, or "". What lost brokers cause is no
 // reason.
-func (s *step) unwell() string {
+func (s *step) unhealthyReason() string {
 	if reason := s.minority(); reason != "" {
 		return reason
 	}

@@ -18,7 +18,7 @@ const (
 	batchSeconds = 10
 )
 
-const outrun = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
+const cannotCatchUp = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
 
 // move is a partition that moves, or may.
 type move struct {
@@ -39,9 +39,9 @@ func (s *step) find(topic string, index int32) (move, bool) {
 	return move{t, index, &t.Partitions[index]}, true
 }
 
-// tendRunning finds the automatic moves that run. It cancels those that wait for a broker which is
+// checkRunning finds the automatic moves that run. It cancels those that wait for a broker which is
 // away or whose disk has filled, and gives the others the current rate.
-func (s *step) tendRunning() {
+func (s *step) checkRunning() {
 	var cancelled, slowed []metadata.PartitionChange
 	var measures controller.Measures
 	var headroom map[int32]int64
@@ -60,7 +60,7 @@ func (s *step) tendRunning() {
 			measures, _ = s.Measure(false)
 			headroom = s.headroom(measures)
 		}
-		s.outrun = s.outrun || measures.Topics[t.ID].Traffic >= s.rate
+		s.cannotCatchUp = s.cannotCatchUp || measures.Topics[t.ID].Traffic >= s.rate
 		futile := func(id metadata.BrokerID) bool { return s.isAway(id) || headroom[int32(id)] < 0 }
 		if slices.ContainsFunc(m.Adding, futile) && s.mayCancel(m) {
 			cancelled = s.appendChange(cancelled, controller.Reassignment{Partition: m.name()})
@@ -124,8 +124,8 @@ func (s *step) isTaken(m move) bool {
 	return controller.Reassigning(m.Partition) && !slices.Contains(s.stranded, m.Partition)
 }
 
-// unfit says why a partition must not move now, or "".
-func (s *step) unfit(m move, measures controller.Measures) string {
+// whyNotMovable says why a partition must not move now, or "".
+func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 	switch {
 	case s.isTaken(m):
 		return "a partition is moving already"
@@ -144,21 +144,21 @@ func (s *step) unfit(m move, measures controller.Measures) string {
 	return ""
 }
 
-// intake is what a broker has to fetch for the running moves.
-type intake struct{ bytes, traffic int64 }
+// pendingCopy is what a broker has to fetch for the running moves.
+type pendingCopy struct{ bytes, traffic int64 }
 
 // begin starts as many moves of the queue as their brokers can take.
 func (s *step) begin() {
 	measures, trouble := s.Measure(false)
 	if s.goal != planner.Repair {
-		if s.Paused = cmp.Or(s.unwell(), trouble); s.Paused != "" {
+		if s.Paused = cmp.Or(s.unhealthyReason(), trouble); s.Paused != "" {
 			return
 		}
 	}
-	busy, headroom := map[int32]intake{}, s.headroom(measures)
+	busy, headroom := map[int32]pendingCopy{}, s.headroom(measures)
 	take := func(m move, id int32) {
 		t := measures.Topics[m.topic.ID]
-		busy[id] = intake{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
+		busy[id] = pendingCopy{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
 	}
 	for _, m := range s.running {
 		for _, id := range m.Adding {
@@ -181,10 +181,10 @@ func (s *step) begin() {
 		}) {
 			continue
 		}
-		reason := s.unfit(m, measures)
+		reason := s.whyNotMovable(m, measures)
 		for _, id := range added {
 			if traffic >= s.rate {
-				reason = cmp.Or(reason, outrun)
+				reason = cmp.Or(reason, cannotCatchUp)
 			}
 			// Disks and partitions have grown since the plan was made.
 			if room, known := headroom[id]; !known || busy[id].bytes+measures.Topics[m.topic.ID].Size(int(m.index)) > room {

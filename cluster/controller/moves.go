@@ -142,7 +142,7 @@ func CheckMoves(v View, moves []planner.Move) error {
 // SetPaces returns the commands that throttle the moves which changes begin. They must be applied
 // first, or the moves begin at full speed.
 func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto bool) (cmds []metadata.Command) {
-	for part := range slices.Chunk(changes, maxPaces) {
+	for part := range slices.Chunk(changes, maxThrottlesPerCommand) {
 		set := map[string]string{}
 		for _, c := range part {
 			if len(c.Adding) > 0 {
@@ -158,8 +158,8 @@ func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto boo
 	return cmds
 }
 
-// maxPaces is how many paces one command sets or deletes.
-const maxPaces = 10_000
+// maxThrottlesPerCommand is how many paces one command sets or deletes.
+const maxThrottlesPerCommand = 10_000
 
 // EndedPaces deletes the paces whose moves have ended, were replaced or can no longer begin.
 func EndedPaces(v View) []metadata.Command {
@@ -172,7 +172,7 @@ func EndedPaces(v View) []metadata.Command {
 				continue
 			}
 		}
-		if len(c.Delete) < maxPaces {
+		if len(c.Delete) < maxThrottlesPerCommand {
 			c.Delete = append(c.Delete, metadata.PaceKey(of))
 		}
 	}

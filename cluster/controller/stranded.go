@@ -99,7 +99,7 @@ func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition
 		var c metadata.PartitionChange
 		switch p := &t.Partitions[index]; {
 		case s.Lost:
-			c, err = v.beginAnew(t, index, ends[s.Partition], load)
+			c, err = v.electAfterLoss(t, index, ends[s.Partition], load)
 		case p.Leader == metadata.NoBroker:
 			c, err = v.replace(t, index, id, load)
 		default:
@@ -114,12 +114,12 @@ func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition
 	return changes, nil
 }
 
-// beginAnew elects the live replica with the longest log, or else a new and empty one. A leader
+// electAfterLoss elects the live replica with the longest log, or else a new and empty one. A leader
 // that lacks archived records copies them before it serves.
 //
 // All replicas that are down are replaced. One that returned as a follower would truncate what may
 // be the last copy of the lost records, whereas a log that is not assigned is set aside.
-func (v View) beginAnew(t *metadata.Topic, index int32, ends []LogEnd, load map[metadata.BrokerID]int,
+func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load map[metadata.BrokerID]int,
 ) (c metadata.PartitionChange, err error) {
 	p := &t.Partitions[index]
 	target := minus(p.Replicas, p.Removing)

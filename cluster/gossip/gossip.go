@@ -81,9 +81,9 @@ type Gossip struct {
 	tune    func(*memberlist.Config) // by tests, before Run
 	lookup  func(ctx context.Context, network, host string) ([]net.IP, error)
 
-	keyring   *memberlist.Keyring // nil: plain text
-	failures  failures
-	strangers atomic.Pointer[map[string]uuid.UUID]
+	keyring         *memberlist.Keyring // nil: plain text
+	failures        failures
+	foreignClusters atomic.Pointer[map[string]uuid.UUID]
 	// shutdown keeps Leave apart from memberlist's Shutdown, after which it would panic.
 	shutdown struct {
 		sync.Mutex

@@ -16,8 +16,8 @@ import (
 // the broker that is dialled knows whom it has refused.
 
 const (
-	// maxStrangers bounds what is remembered of other clusters.
-	maxStrangers = 64
+	// maxForeignClusters bounds what is remembered of other clusters.
+	maxForeignClusters = 64
 	// refusalMemory is how long a refusal counts. A stranger dials again after rejoinInterval.
 	refusalMemory = 3 * rejoinInterval
 )
@@ -25,27 +25,27 @@ const (
 // dialMissing dials each address and records the strangers. It dials the last strangers too, so
 // that they stay reported after this broker has met its own cluster. It returns a
 // *ForeignClusterError if there is one.
-func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (stranger error) {
+func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (foreignErr error) {
 	addrs = slices.AppendSeq(slices.Clone(addrs), maps.Keys(g.Strangers()))
 	slices.Sort(addrs)
-	strangers := map[string]uuid.UUID{}
+	foreignClusters := map[string]uuid.UUID{}
 	for _, addr := range slices.Compact(addrs) {
 		_, errs := g.join(ctx, addr)
 		err := errors.Join(errs...)
 		if foreign, ok := errors.AsType[*ForeignClusterError](err); ok {
-			strangers[addr], stranger = foreign.Other, err
+			foreignClusters[addr], foreignErr = foreign.Other, err
 		} else if err != nil {
 			g.o.Logger.Debug("gossip: a missing broker cannot be reached", "err", err)
 		}
 	}
-	g.strangers.Store(&strangers)
-	return stranger
+	g.foreignClusters.Store(&foreignClusters)
+	return foreignErr
 }
 
 // Strangers are the ids of other clusters that answered when the missing brokers were last dialled,
 // by address.
 func (g *Gossip) Strangers() map[string]uuid.UUID {
-	if m := g.strangers.Load(); m != nil {
+	if m := g.foreignClusters.Load(); m != nil {
 		return *m
 	}
 	return nil
@@ -76,7 +76,7 @@ func (r refused) expired(now time.Time) bool { return now.Sub(r.at) > refusalMem
 
 func (v *view) noteRefusalLocked(addr string, cluster uuid.UUID, now time.Time) {
 	maps.DeleteFunc(v.mu.refusals, func(a string, r refused) bool { return a == addr || r.expired(now) })
-	if len(v.mu.refusals) < maxStrangers {
+	if len(v.mu.refusals) < maxForeignClusters {
 		v.mu.refusals[addr] = refused{cluster, now}
 	}
 }

@@ -131,7 +131,7 @@ func (v *view) admit(n *memberlist.Node) error {
 	v.noteRefusalLocked(n.Address(), m.ClusterID, time.Now())
 	refusal := &ForeignClusterError{Own: cluster, Other: m.ClusterID, Member: m}
 	v.mu.refused = refusal
-	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxStrangers {
+	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
 		v.push(event{member: Member{Meta: m}}) // deliver logs it: a logger may block
 	}

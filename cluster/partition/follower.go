@@ -137,7 +137,7 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		return log.Archive.moved(a, log)
 	case a.Diverging != nil:
 		to := divergencePoint(*a.Diverging, log, endOf)
-		if a.Removals.cutsCompacted(to, log) {
+		if a.Removals.breaksCompactedLog(to, log) {
 			return recopy(a, log)
 		}
 		if a.passed(log) {
@@ -148,7 +148,7 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 	case a.Removals.missedBy(log):
 		return recopy(a, log)
 	case a.crosses(log):
-		if a.Removals.cutsCompacted(a.FirstBase, log) {
+		if a.Removals.breaksCompactedLog(a.FirstBase, log) {
 			return recopy(a, log)
 		}
 		return protectCommitted(Action{Kind: Truncate, To: a.FirstBase}, log)

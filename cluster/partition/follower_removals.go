@@ -43,9 +43,9 @@ func (r Removals) inheritedBy(log LogState) Removals {
 	return r
 }
 
-// cutsCompacted reports whether a truncation would leave a log that copying cannot complete: one
+// breaksCompactedLog reports whether a truncation would leave a log that copying cannot complete: one
 // that ends below the leader's removals, or that dropped records in favour of those now truncated.
-func (r Removals) cutsCompacted(to int64, log LogState) bool {
+func (r Removals) breaksCompactedLog(to int64, log LogState) bool {
 	return !log.Eligible && !log.blank() && to < max(r.Below, log.Compacted)
 }
 

@@ -23,11 +23,11 @@ type Leader struct {
 	view   View
 	maxLag time.Duration
 
-	began         time.Time
-	confirmWindow time.Duration
-	controllerAt  time.Time // the controller last confirmed the leadership as of then; zero: never
-	doubtSince    time.Time // when Check first found it unconfirmed; zero: it is confirmed
-	verification  verification
+	began            time.Time
+	confirmWindow    time.Duration
+	controllerAt     time.Time // the controller last confirmed the leadership as of then; zero: never
+	unconfirmedSince time.Time // when Check first found it unconfirmed; zero: it is confirmed
+	verification     verification
 
 	end        int64 // of the leader's own log
 	counted    int64 // the leader's own end for the high watermark

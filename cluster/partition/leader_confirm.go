@@ -46,7 +46,7 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 	if l.unverified() || l.successor() != nil {
 		return false
 	}
-	return l.controllerConfirms(t) || l.hasNoRival(func(f *follower) bool { return f.followedAt(t) })
+	return l.controllerConfirms(t) || l.othersCannotCommit(func(f *follower) bool { return f.followedAt(t) })
 }
 
 // ControllerConfirmed records that this broker has applied all that the controller decided before
@@ -64,14 +64,14 @@ func (l *Leader) followersConfirm(now time.Time) bool {
 	if l.began.After(since) {
 		return true
 	}
-	return l.hasNoRival(func(f *follower) bool { return !f.contact().Received.Before(since) })
+	return l.othersCannotCommit(func(f *follower) bool { return !f.contact().Received.Before(since) })
 }
 
-// hasNoRival reports whether the replicas that do not follow this leader cannot commit without it:
+// othersCannotCommit reports whether the replicas that do not follow this leader cannot commit without it:
 // none of them may lead, or they are too few for an ISR. Replicas outside the ISR count, because
 // they can join that of another leader. If nobody follows, their number proves nothing: an operator
 // may have added replicas or lowered min.insync.replicas since.
-func (l *Leader) hasNoRival(follows func(*follower) bool) bool {
+func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	silent, mayLead := 0, false
 	for i := range l.followers {
 		if f := &l.followers[i]; !follows(f) {

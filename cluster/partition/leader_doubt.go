@@ -65,17 +65,17 @@ func (l *Leader) Check(e Evidence, now time.Time) Standing {
 	l.ControllerConfirmed(e.Confirmed)
 	s := Standing{Doubt: l.doubt(e.Resumed, now), NeedsController: !l.followersConfirm(now)}
 	if s.Doubt == NoDoubt {
-		l.doubtSince = time.Time{}
+		l.unconfirmedSince = time.Time{}
 		return s
 	}
-	if l.doubtSince.IsZero() {
-		l.doubtSince = now
+	if l.unconfirmedSince.IsZero() {
+		l.unconfirmedSince = now
 	}
 	heard := later(later(e.Heard, e.Resumed), l.began)
 	for i := range l.followers {
 		heard = later(heard, l.followers[i].contact().Received)
 	}
-	s.Lapsed = now.Sub(heard) > IsolationLimit || now.Sub(later(l.doubtSince, e.Resumed)) > DoubtLimit
+	s.Lapsed = now.Sub(heard) > IsolationLimit || now.Sub(later(l.unconfirmedSince, e.Resumed)) > DoubtLimit
 	return s
 }
 
@@ -96,5 +96,5 @@ func (l *Leader) doubt(resumed, now time.Time) Doubt {
 func (l *Leader) followedSince(t time.Time) bool {
 	follows := func(f *follower) bool { return f.followedAt(t) }
 	some := slices.ContainsFunc(l.followers, func(f follower) bool { return follows(&f) })
-	return len(l.followers) == 0 || some && l.hasNoRival(follows)
+	return len(l.followers) == 0 || some && l.othersCannotCommit(follows)
 }

@@ -19,7 +19,7 @@ func (s *state) spreadLeaders() {
 			p.lead(to)
 			led[from], led[to] = led[from]-1, led[to]+1
 		},
-		misfit: func(p *part, _, _ int) int64 { return int64(oneIf(slices.Equal(p.on, p.origin))) },
+		rank: func(p *part, _, _ int) int64 { return int64(oneIf(slices.Equal(p.on, p.origin))) },
 	}
 	x.prepare(s.open)
 	for i := range s.topics {

@@ -16,8 +16,8 @@ type spreader struct {
 	move func(p *part, from, to int)
 	// barred is true of two brokers between which nothing may move; it may be nil.
 	barred func(from, to int) bool
-	// misfit ranks the candidates for a step, of which choices are compared. The lowest is taken.
-	misfit  func(p *part, from, to int) int64
+	// rank ranks the candidates for a step, of which choices are compared. The lowest is taken.
+	rank    func(p *part, from, to int) int64
 	choices int
 	load    []int64 // decides between brokers with the same count
 
@@ -96,8 +96,8 @@ func (x *spreader) pick(from, to int) int {
 			continue
 		}
 		seen++
-		if misfit := x.misfit(list[at], from, to); misfit < lowest {
-			best, lowest = at, misfit
+		if rank := x.rank(list[at], from, to); rank < lowest {
+			best, lowest = at, rank
 		}
 	}
 	return best
@@ -171,7 +171,7 @@ func (s *state) spreadTopics() {
 	}
 	slices.SortStableFunc(uneven, func(a, b *topic) int { return cmp.Compare(b.parts[0].size, a.parts[0].size) })
 	x := &spreader{may: s.mayMove, move: s.move, choices: 16, load: s.bytes.load}
-	x.misfit = func(p *part, from, to int) int64 {
+	x.rank = func(p *part, from, to int) int64 {
 		// Partitions of this size leave both brokers with the same bytes when their counts meet.
 		ideal := (x.bytes[from] - x.bytes[to]) / int64(max(x.lead(from, to), 1))
 		const costly = 1 << 56 // more than any difference of sizes

@@ -90,7 +90,7 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	if start > p.log.Start() && p.followStart(start) == nil {
 		p.advance(-1, 0, nil) // notify the followers
 	}
-	if w := p.awaits.Load(); w != nil && !config.Archive.Exists && !(w.unclaimed && config.Archive.Tiered) {
+	if w := p.awaitsArchive.Load(); w != nil && !config.Archive.Exists && !(w.unclaimed && config.Archive.Tiered) {
 		s.endWait(w, im)
 	}
 }
@@ -113,7 +113,7 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.Leader == old.meta.Leader {
 		return nil
 	}
-	if w := p.awaits.Swap(nil); w != nil {
+	if w := p.awaitsArchive.Swap(nil); w != nil {
 		w.stop()
 	}
 	claim := metadata.ArchivesOf(im).Claim()
@@ -127,7 +127,7 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 		return nil
 	}
 	w := &catchUp{p: p, epoch: m.LeaderEpoch, unclaimed: unclaimed, generation: claim.Generation}
-	p.awaits.Store(w)
+	p.awaitsArchive.Store(w)
 	if unclaimed {
 		return w
 	}
@@ -143,14 +143,14 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 // endWait lets a leader serve that has waited for the archive. The caller holds applying.
 func (s *Set) endWait(w *catchUp, im *metadata.Image) {
 	w.stop()
-	if w.p.awaits.CompareAndSwap(w, nil) {
+	if w.p.awaitsArchive.CompareAndSwap(w, nil) {
 		s.become(w.p, im, w.p.role.Load().meta)
 	}
 }
 
 // awaitedArchive returns why a leader does not serve yet, or nil.
 func (p *Partition) awaitedArchive() *AwaitsArchiveError {
-	w := p.awaits.Load()
+	w := p.awaitsArchive.Load()
 	if w == nil || p.role.Load().err != nil {
 		return nil
 	}

@@ -41,7 +41,7 @@ type catchUp struct {
 	p     *Partition
 	epoch metadata.LeaderEpoch
 	// follower is nil for a leader. A follower is not fetched meanwhile.
-	follower *followed
+	follower *followedPartition
 	moved    bool  // the follower's leader lacks the records; otherwise the store may be skipped
 	start    int64 // the log start that the follower's leader has reported
 
@@ -78,9 +78,9 @@ func (c *catchUp) change(f func(*commitlog.Log) error) error {
 
 // catchUpQueue holds the work that no worker has.
 type catchUpQueue struct {
-	more      chan struct{}
-	awayUntil atomic.Pointer[time.Time] // see skipTimeout
-	mu        struct {
+	more           chan struct{}
+	storeDownUntil atomic.Pointer[time.Time] // see skipTimeout
+	mu             struct {
 		sync.Mutex
 		waiting []*catchUp
 	}
@@ -122,7 +122,7 @@ func (s *Set) runCatchUps(ctx context.Context) {
 	for c := s.env.catchUps.take(ctx); c != nil; c = s.env.catchUps.take(ctx) {
 		if c.follower != nil {
 			s.restartFollower(ctx, c)
-		} else if c.p.awaits.Load() == c && c.p.role.Load().err == nil {
+		} else if c.p.awaitsArchive.Load() == c && c.p.role.Load().err == nil {
 			s.repairLeader(ctx, c)
 		}
 	}
@@ -143,7 +143,7 @@ func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
 		return
 	}
 	d.f.refetch(d)
-	notify(d.f.kick)
+	notify(d.f.wake)
 }
 
 func (c *catchUp) skipToArchive(ctx context.Context) error {
@@ -153,7 +153,7 @@ func (c *catchUp) skipToArchive(ctx context.Context) error {
 		return nil
 	}
 	if !c.moved {
-		if until := q.awayUntil.Load(); until != nil && p.env.mono().Before(*until) {
+		if until := q.storeDownUntil.Load(); until != nil && p.env.mono().Before(*until) {
 			return context.DeadlineExceeded
 		}
 		var cancel context.CancelFunc
@@ -163,7 +163,7 @@ func (c *catchUp) skipToArchive(ctx context.Context) error {
 	state, err := p.env.remote.State(ctx, c.id(), pointer)
 	if err != nil {
 		if ctx.Err() != nil {
-			q.awayUntil.Store(new(p.env.mono().Add(skipTimeout)))
+			q.storeDownUntil.Store(new(p.env.mono().Add(skipTimeout)))
 		}
 		return err
 	}
@@ -322,7 +322,7 @@ func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 
 // restartAtArchive takes a follower out of its fetcher's requests until a worker has tried that.
 // moved and start are as in catchUp.
-func (d *followed) restartAtArchive(moved bool, start int64) {
+func (d *followedPartition) restartAtArchive(moved bool, start int64) {
 	if !d.restarting.Swap(true) {
 		d.p.env.catchUps.add(&catchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})
 	}

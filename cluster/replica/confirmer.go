@@ -30,7 +30,7 @@ const renewInterval = 500 * time.Millisecond
 // their order. It polls, because waits are rare and a confirmation has several sources.
 type confirmer struct {
 	lease           Lease // nil: the process is never paused, and nothing waits or lapses
-	log             *sparseLog
+	log             *rateLimitedLog
 	waits, refusals [partition.Doubts]atomic.Int64
 	fetches         fetchSignal
 }
@@ -65,8 +65,8 @@ func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
 	now := p.env.mono()
 	s := p.mu.lead.Check(evidence, now)
 	s.Lapsed = s.Lapsed && c.lease != nil
-	if doubted := s.Doubt != partition.NoDoubt; doubted != p.doubted.Load() {
-		p.doubted.Store(doubted)
+	if unconfirmed := s.Doubt != partition.NoDoubt; unconfirmed != p.maybeUnconfirmed.Load() {
+		p.maybeUnconfirmed.Store(unconfirmed)
 	}
 	if s.NeedsController {
 		c.renew(now.Add(-renewInterval))
@@ -88,16 +88,16 @@ func (c *confirmer) awaitRead(p *Partition, r *role) error {
 
 // awaitAppend returns once the leader of r may append. It usually takes no lock.
 func (c *confirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error {
-	if !p.doubted.Load() && (len(r.meta.Replicas) == 1 || !p.env.resumed()) {
+	if !p.maybeUnconfirmed.Load() && (len(r.meta.Replicas) == 1 || !p.env.resumed()) {
 		return nil
 	}
 	return c.await(p, r, partition.Standing.Appends, func() bool { return p.env.mono().Before(deadline) })
 }
 
 // await waits for a sufficient standing while the request is patient.
-func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, patient func() bool) error {
+func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, mayWait func() bool) error {
 	s, err := c.check(p, r)
-	pending := func() bool { return err == nil && !enough(s) && !s.Lapsed && c.lease != nil && patient() }
+	pending := func() bool { return err == nil && !enough(s) && !s.Lapsed && c.lease != nil && mayWait() }
 	if pending() {
 		doubt, began := s.Doubt, p.env.mono()
 		c.waits[doubt].Add(1)
@@ -129,9 +129,9 @@ func poll(pending func() bool) {
 	}
 }
 
-// lapsed reports whether p has a leadership that has lapsed. It usually takes no lock.
-func (c *confirmer) lapsed(p *Partition) bool {
-	if !p.doubted.Load() {
+// leadershipExpired reports whether p has a leadership that has lapsed. It usually takes no lock.
+func (c *confirmer) leadershipExpired(p *Partition) bool {
+	if !p.maybeUnconfirmed.Load() {
 		return false
 	}
 	s, _ := c.check(p, p.role.Load()) // a leadership that is over has no standing
@@ -142,13 +142,13 @@ func (c *confirmer) lapsed(p *Partition) bool {
 // been replaced. Clients must not be sent to it.
 func (s *Set) Lapsed(topic uuid.UUID, index int32) bool {
 	p, err := s.ByID(topic, index)
-	return err == nil && s.env.confirmer.lapsed(p)
+	return err == nil && s.env.confirmer.leadershipExpired(p)
 }
 
 // LapsedLeaders counts the partitions for which Lapsed is true.
 func (s *Set) LapsedLeaders() (n int) {
 	for p := range s.partitions {
-		n += count(s.env.confirmer.lapsed(p))
+		n += count(s.env.confirmer.leadershipExpired(p))
 	}
 	return n
 }
@@ -160,10 +160,10 @@ func (s *Set) Isolated() bool {
 	return s.env.confirmer.lease != nil && e.Heard.Before(since) && e.Resumed.Before(since)
 }
 
-// lone reports whether a leader has no other replica and nothing to settle. Time changes nothing
+// isIdleSoleReplica reports whether a leader has no other replica and nothing to settle. Time changes nothing
 // for it, and visiting many such leaders would be most of what a broker does at rest.
-func (r *role) lone(p *Partition) bool {
-	return r.err == nil && len(r.meta.Replicas) == 1 && len(r.meta.ELR) == 0 && !p.doubted.Load() &&
+func (r *role) isIdleSoleReplica(p *Partition) bool {
+	return r.err == nil && len(r.meta.Replicas) == 1 && len(r.meta.ELR) == 0 && !p.maybeUnconfirmed.Load() &&
 		p.log.HighWatermark() == p.log.End()
 }
 
@@ -171,12 +171,12 @@ func (r *role) lone(p *Partition) bool {
 // Once in so many turns a leader also looks for followers that have fallen behind.
 func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 	for p := range s.partitions {
-		if r := p.role.Load(); r.leads && !r.lone(p) {
+		if r := p.role.Load(); r.leads && !r.isIdleSoleReplica(p) {
 			if (int(p.topic.id[0])+round)%turns == 0 {
 				p.tick()
 			}
-			standing, _ := s.env.confirmer.check(p, r) // a leadership that is over has no standing
-			needsController = needsController || standing.NeedsController
+			status, _ := s.env.confirmer.check(p, r) // a leadership that is over has no standing
+			needsController = needsController || status.NeedsController
 		}
 	}
 	return needsController

@@ -17,9 +17,9 @@ func TestLoneLeadersAreVisitedOnlyInDoubt(t *testing.T) {
 	if clockReadings > 0 {
 		t.Error("an idle leader without followers was visited")
 	}
-	p.doubted.Store(true)
+	p.maybeUnconfirmed.Store(true)
 	s.tickLeaders(0, 1)
-	if p.doubted.Load() {
+	if p.maybeUnconfirmed.Load() {
 		t.Error("a doubt that is over was not settled")
 	}
 }

@@ -40,7 +40,7 @@ type CopyState struct {
 func (c Copier) State() (CopyState, error) {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil && (r.err != nil || !r.awaits) {
+	if err := r.leading(); err != nil && (r.err != nil || !r.awaitsArchive) {
 		return CopyState{}, err
 	}
 	s := CopyState{
@@ -187,15 +187,15 @@ func (r *role) copyRefusal(topic string) error {
 	switch c := r.meta.Copying; {
 	case c == nil || !r.leads:
 		return nil
-	case nearsEnd(c):
+	case copyNearsEnd(c):
 		return &CopyEndsError{Topic: topic, Owner: c.Owner}
 	default:
 		return &metadata.CopyingError{Topic: topic, Copy: *c}
 	}
 }
 
-// nearsEnd reports whether a partition is about to be opened for producers. c may be nil.
-func nearsEnd(c *metadata.Copy) bool {
+// copyNearsEnd reports whether a partition is about to be opened for producers. c may be nil.
+func copyNearsEnd(c *metadata.Copy) bool {
 	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }
 
@@ -231,7 +231,7 @@ func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition
 	})
 	if err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
-		p.unrewound.Store(true)
+		p.rewindFailed.Store(true)
 		p.fail(p.offlineError(err))
 	} else if before >= 0 {
 		p.readable.Store(p.appended.Load())

@@ -59,7 +59,7 @@ func (q *copyQueue) take() map[*Partition]metadata.LeaderEpoch {
 }
 
 // run serves the queue until ctx ends.
-func (q *copyQueue) run(ctx context.Context, log *sparseLog) {
+func (q *copyQueue) run(ctx context.Context, log *rateLimitedLog) {
 	var again <-chan time.Time
 	backoff := tick.Backoff{First: minCopyPause, Max: maxCopyPause}
 	for repeats := 0; ; {
@@ -79,7 +79,7 @@ func (q *copyQueue) run(ctx context.Context, log *sparseLog) {
 }
 
 // round proposes what is ready, and reports whether any partition still waits.
-func (q *copyQueue) round(ctx context.Context, log *sparseLog) (left bool) {
+func (q *copyQueue) round(ctx context.Context, log *rateLimitedLog) (left bool) {
 	var changes []metadata.CopyChange
 	var proposed []*Partition
 	waiting := q.take()
@@ -131,7 +131,7 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 
 // syncsAtOnce reports whether somebody waits for the syncs of a replica.
 func (p *Partition) syncsAtOnce() bool {
-	return p.Settings().Log.Fsync || nearsEnd(p.role.Load().meta.Copying)
+	return p.Settings().Log.Fsync || copyNearsEnd(p.role.Load().meta.Copying)
 }
 
 // closeCopy appends the markers that end a copy, and reports whether the partition may be opened.

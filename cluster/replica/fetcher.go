@@ -56,9 +56,9 @@ type fetchers struct {
 	mu struct {
 		sync.Mutex
 		bySource map[metadata.BrokerID]*fetcher
-		of       map[*Partition]*followed
-		fresh    []*fetcher  // not running yet
-		outdated []*followed // see reportOutdated
+		of       map[*Partition]*followedPartition
+		fresh    []*fetcher           // not running yet
+		outdated []*followedPartition // see reportOutdated
 	}
 	more        chan struct{}
 	interrupted atomic.Int64 // sessions that ended with an error
@@ -73,17 +73,17 @@ type fetcher struct {
 
 	mu struct {
 		sync.Mutex
-		parts     map[partitionKey]*followed
-		dirty     []*followed // to be included in the next request
+		parts     map[partitionKey]*followedPartition
+		dirty     []*followedPartition // to be included in the next request
 		forgotten []partitionKey
-		delayed   []*followed
+		delayed   []*followedPartition
 	}
 	writing atomic.Bool   // its session is applying a response to the logs
-	kick    chan struct{} // something is dirty, or nothing is left
+	wake    chan struct{} // something is dirty, or nothing is left
 }
 
-// followed is one partition of a fetcher, in one leadership.
-type followed struct {
+// followedPartition is one partition of a fetcher, in one leadership.
+type followedPartition struct {
 	p       *Partition
 	f       *fetcher
 	key     partitionKey
@@ -95,8 +95,8 @@ type followed struct {
 	// restarting is set while a worker has the log; see restartAtArchive. After that, restarted is
 	// set whatever the outcome: a log that is still empty, or empty again, is filled by the leader.
 	restarting, restarted atomic.Bool
-	// awaited is where the log ended when the leader last asked for a sync.
-	awaited atomic.Int64
+	// syncWanted is where the log ended when the leader last asked for a sync.
+	syncWanted atomic.Int64
 
 	// Guarded by f.mu.
 	listed      bool                   // in dirty
@@ -120,13 +120,13 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	}
 	f := a.mu.bySource[leader]
 	if f == nil {
-		f = &fetcher{all: a, source: leader, kick: make(chan struct{}, 1)}
-		f.mu.parts = map[partitionKey]*followed{}
+		f = &fetcher{all: a, source: leader, wake: make(chan struct{}, 1)}
+		f.mu.parts = map[partitionKey]*followedPartition{}
 		a.mu.bySource[leader] = f
 		a.mu.fresh = append(a.mu.fresh, f)
 		notify(a.more)
 	}
-	d := &followed{
+	d := &followedPartition{
 		p: p, f: f, key: partitionKey{p.TopicID(), p.Index()}, machine: partition.Follower{Epoch: epoch}, synced: -1,
 	}
 	a.mu.of[p] = d
@@ -138,7 +138,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	f.mu.parts[d.key] = d
 	f.dirtyLocked(d)
 	f.mu.Unlock()
-	notify(f.kick)
+	notify(f.wake)
 }
 
 // drop stops fetching for p.
@@ -164,9 +164,9 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 // producers wait for it, outside the ISR the follower's admission does, and the leader may have
 // asked for it. That request then does not wait for the response to the last one.
 func (a *fetchers) synced(p *Partition) {
-	a.report(p, func(d *followed) (fresh, urgent bool) {
+	a.report(p, func(d *followedPartition) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced
-		awaited := p.syncsAtOnce() || d.synced < d.awaited.Load()
+		awaited := p.syncsAtOnce() || d.synced < d.syncWanted.Load()
 		return fresh, fresh && (awaited || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
 	})
 }
@@ -174,7 +174,7 @@ func (a *fetchers) synced(p *Partition) {
 // report puts a follower's state into the next request to its leader, if news says that the leader
 // lacks it. news runs under the fetcher's lock. An urgent request does not wait for the response to
 // the last one.
-func (a *fetchers) report(p *Partition, news func(*followed) (fresh, urgent bool)) {
+func (a *fetchers) report(p *Partition, news func(*followedPartition) (fresh, urgent bool)) {
 	a.mu.Lock()
 	d := a.mu.of[p]
 	a.mu.Unlock()
@@ -191,13 +191,15 @@ func (a *fetchers) report(p *Partition, news func(*followed) (fresh, urgent bool
 	}
 	d.f.mu.Unlock()
 	if urgent {
-		notify(d.f.kick)
+		notify(d.f.wake)
 	}
 }
 
 // mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its
 // throttle. The fetch after the pause reports everything.
-func (d *followed) mayReportLocked() bool { return d.begun.Load() && !d.gone && d.until.IsZero() }
+func (d *followedPartition) mayReportLocked() bool {
+	return d.begun.Load() && !d.gone && d.until.IsZero()
+}
 
 // run starts the fetchers as they are needed, and returns when all have ended.
 func (a *fetchers) run(ctx context.Context) {
@@ -219,7 +221,7 @@ func (a *fetchers) run(ctx context.Context) {
 	}
 }
 
-func (f *fetcher) dirtyLocked(d *followed) {
+func (f *fetcher) dirtyLocked(d *followedPartition) {
 	if !d.listed && !d.gone {
 		d.listed = true
 		f.mu.dirty = append(f.mu.dirty, d)
@@ -227,7 +229,7 @@ func (f *fetcher) dirtyLocked(d *followed) {
 }
 
 // remove forgets a partition; the leader is told with the next request.
-func (f *fetcher) remove(d *followed) {
+func (f *fetcher) remove(d *followedPartition) {
 	f.mu.Lock()
 	d.gone = true
 	if f.mu.parts[d.key] == d {
@@ -235,7 +237,7 @@ func (f *fetcher) remove(d *followed) {
 		f.mu.forgotten = append(f.mu.forgotten, d.key)
 	}
 	f.mu.Unlock()
-	notify(f.kick)
+	notify(f.wake)
 }
 
 // idle reports whether there is nothing to follow.
@@ -246,7 +248,7 @@ func (f *fetcher) idle() bool {
 }
 
 // refetch includes a partition in the next request.
-func (f *fetcher) refetch(d *followed) {
+func (f *fetcher) refetch(d *followedPartition) {
 	f.mu.Lock()
 	d.backoffs = 0
 	f.dirtyLocked(d)
@@ -254,28 +256,28 @@ func (f *fetcher) refetch(d *followed) {
 }
 
 // backOff fetches a partition again after an exponential backoff.
-func (f *fetcher) backOff(d *followed) {
+func (f *fetcher) backOff(d *followedPartition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pauseLocked(d, f.all.settings.backoff().Pause(d.backoffs))
 }
 
 // pause fetches a partition again after a fixed delay.
-func (f *fetcher) pause(d *followed, pause time.Duration) {
+func (f *fetcher) pause(d *followedPartition, pause time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pauseLocked(d, pause)
 	d.backoffs = 0
 }
 
-func (f *fetcher) pauseLocked(d *followed, pause time.Duration) {
+func (f *fetcher) pauseLocked(d *followedPartition, pause time.Duration) {
 	if d.gone || !d.until.IsZero() {
 		return
 	}
 	d.backoffs++
 	d.until = time.Now().Add(pause)
 	f.mu.delayed = append(f.mu.delayed, d)
-	notify(f.kick)
+	notify(f.wake)
 }
 
 // due marks partitions dirty whose delay has expired. It returns the time until the next expiry, or 0 if there is none.
@@ -315,7 +317,7 @@ func (f *fetcher) run(ctx context.Context) {
 			select {
 			case <-ctx.Done():
 				return
-			case <-f.kick:
+			case <-f.wake:
 			}
 		}
 		began := time.Now()

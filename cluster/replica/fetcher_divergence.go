@@ -3,7 +3,7 @@ package replica
 import "github.com/karstlog/karst/cluster/partition"
 
 // truncateDivergedLog removes the records from a.To on. Package partition chooses that offset; see divergence.go.
-func (s *session) truncateDivergedLog(d *followed, a partition.Action) error {
+func (s *session) truncateDivergedLog(d *followedPartition, a partition.Action) error {
 	log, epoch := d.p.log, int32(d.machine.Epoch)
 	s.f.all.truncated.Add(1)
 	logger := s.logger(d).With("from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
@@ -17,7 +17,7 @@ func (s *session) truncateDivergedLog(d *followed, a partition.Action) error {
 }
 
 // restartAtLeaderStart discards a log that ends before the leader's log start, and begins an empty one there.
-func (s *session) restartAtLeaderStart(d *followed, a partition.Action) error {
+func (s *session) restartAtLeaderStart(d *followedPartition, a partition.Action) error {
 	log, epoch := d.p.log, int32(d.machine.Epoch)
 	s.f.all.truncated.Add(1)
 	s.logger(d).Warn("follower's log ends before the leader's log start and is truncated fully", "end", log.End(), "offset", a.To)
@@ -25,7 +25,7 @@ func (s *session) restartAtLeaderStart(d *followed, a partition.Action) error {
 }
 
 // reportRefusedTruncation reports, once, that the leader lacks committed records from an offset on.
-func (s *session) reportRefusedTruncation(d *followed, from int64) {
+func (s *session) reportRefusedTruncation(d *followedPartition, from int64) {
 	hw := d.p.log.HighWatermark()
 	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
 		s.logger(d).Error("in-sync follower refuses to truncate committed records that its leader lacks",

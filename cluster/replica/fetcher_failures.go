@@ -8,7 +8,7 @@ import (
 
 // report records whether the follower could write what its leader has sent. A replica that a
 // reassignment adds is not counted as out of sync, so its failure is the only sign of a stuck move.
-func (d *followed) report(err error) {
+func (d *followedPartition) report(err error) {
 	set := d.f.all.set
 	work := failing.Work{
 		Part: failing.Replication, Topic: d.p.Topic(), Partition: d.p.Index(), Owner: d, Grace: failing.Failover,
@@ -23,7 +23,7 @@ func (d *followed) report(err error) {
 }
 
 // Ended reports whether the partition is no longer fetched in this way.
-func (d *followed) Ended() bool {
+func (d *followedPartition) Ended() bool {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
 	return d.gone

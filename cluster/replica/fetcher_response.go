@@ -71,7 +71,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	d.refused.Store(false)
 	d.report(nil)
 	if res.SyncNow {
-		d.awaited.Store(d.p.log.End())
+		d.syncWanted.Store(d.p.log.End())
 		d.p.env.requestSync(d.p.log)
 		f.all.synced(d.p) // an earlier sync may not be reported yet
 	}
@@ -87,7 +87,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 }
 
 // applyAction executes the follower's action on the log.
-func (s *session) applyAction(d *followed, a partition.Action, records []byte) error {
+func (s *session) applyAction(d *followedPartition, a partition.Action, records []byte) error {
 	if d.p.ahead.Load() != nil {
 		d.p.ahead.Store(nil)
 	}
@@ -103,7 +103,7 @@ func (s *session) applyAction(d *followed, a partition.Action, records []byte) e
 }
 
 // copy appends the leader's records, and takes over its high watermark and log start.
-func (s *session) copy(d *followed, a partition.Action, records []byte) error {
+func (s *session) copy(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
 	start := log.Start()
 	err := log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
@@ -128,12 +128,12 @@ func (s *session) copy(d *followed, a partition.Action, records []byte) error {
 	return nil
 }
 
-func (s *session) logger(d *followed) *slog.Logger {
+func (s *session) logger(d *followedPartition) *slog.Logger {
 	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
 }
 
 // failed handles an error of one partition. The others continue.
-func (s *session) failed(d *followed, err error) {
+func (s *session) failed(d *followedPartition, err error) {
 	var off *files.OfflineError
 	var damaged *files.CorruptError
 	var late *commitlog.ContinuityError

@@ -22,8 +22,8 @@ type session struct {
 	conn     net.Conn
 	frames   frameReader
 	answer   protocol.FollowerAnswer
-	lost     bool        // the leader lost the session, and no fetch has succeeded since
-	building []*followed // partitions of the request being built; guarded by send
+	lost     bool                 // the leader lost the session, and no fetch has succeeded since
+	building []*followedPartition // partitions of the request being built; guarded by send
 
 	send struct {
 		sync.Mutex  // held while the request is written: requests must not overtake each other
@@ -66,16 +66,16 @@ func (f *fetcher) session(ctx context.Context) error {
 	g.Go(func() { s.sendUpdates(ctx) })
 	for {
 		if err := s.request(); err != nil {
-			return s.over(err)
+			return s.unlessIdle(err)
 		}
 		if err := s.receive(); err != nil {
-			return s.over(err)
+			return s.unlessIdle(err)
 		}
 	}
 }
 
-// over returns err, or nil if no partition is left to follow.
-func (s *session) over(err error) error {
+// unlessIdle returns err, or nil if no partition is left to follow.
+func (s *session) unlessIdle(err error) error {
 	if s.f.idle() {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (s *session) sendUpdates(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.f.kick:
+		case <-s.f.wake:
 		case <-t.C:
 		}
 		if s.f.idle() {
@@ -180,7 +180,7 @@ func (s *session) build() bool {
 }
 
 // start runs Follower.Begin before the first fetch. If that fails, the partition is retried later.
-func (s *session) start(d *followed) {
+func (s *session) start(d *followedPartition) {
 	for !d.begun.Load() {
 		a := d.p.begin(d.machine)
 		if err := s.applyAction(d, a, nil); err != nil {

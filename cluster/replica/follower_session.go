@@ -96,32 +96,32 @@ type followerSessions struct {
 	lastID atomic.Int32
 	mu     struct {
 		sync.Mutex
-		byBroker map[metadata.BrokerID]*FollowerSession
-		closed   []map[partitionKey]*cursor // of large sessions; their partitions still list them
-		spared   bool                       // the last call of tidy has left them
+		byBroker  map[metadata.BrokerID]*FollowerSession
+		closed    []map[partitionKey]*cursor // of large sessions; their partitions still list them
+		postponed bool                       // the last call of tidy has left them
 	}
 }
 
 // largeSession is the number of partitions from which Close leaves their visit to tidy.
 const largeSession = 5000
 
-// tidy takes closed sessions off their partitions, at the second call after a close. The first
+// detachClosed takes closed sessions off their partitions, at the second call after a close. The first
 // returns true: a large session usually ends with its broker, and the failover needs the CPU.
-func (f *followerSessions) tidy() (busy bool) {
+func (f *followerSessions) detachClosed() (busy bool) {
 	f.mu.Lock()
 	closed := f.mu.closed
-	if busy = len(closed) > 0 && !f.mu.spared; !busy {
+	if busy = len(closed) > 0 && !f.mu.postponed; !busy {
 		f.mu.closed = nil
 	}
-	f.mu.spared = busy
+	f.mu.postponed = busy
 	f.mu.Unlock()
 	for i := 0; i < len(closed) && !busy; i++ {
-		leaveAll(closed[i])
+		detachAll(closed[i])
 	}
 	return busy
 }
 
-func leaveAll(cursors map[partitionKey]*cursor) {
+func detachAll(cursors map[partitionKey]*cursor) {
 	for _, c := range cursors {
 		if c.p != nil {
 			c.p.leave(c)
@@ -176,7 +176,7 @@ func (f *FollowerSession) Close() {
 		all.mu.closed = append(all.mu.closed, cursors)
 		all.mu.Unlock()
 	} else {
-		leaveAll(cursors)
+		detachAll(cursors)
 	}
 	if wake != nil {
 		wake(true)
@@ -295,7 +295,7 @@ func (c *cursor) awaitEpoch(r *role) bool {
 	}
 	if !c.session.Ended() {
 		c.awaitsFetch = false
-		c.p.keepLocked(c)
+		c.p.attachLocked(c)
 	}
 	return true
 }
@@ -389,7 +389,7 @@ func (f *FollowerSession) wakeLocked(urgent bool) {
 // Wait parks a fetch. wake is called under a lock and must not block. It gets true, at most once, for urgent data or the end of the
 // session. It gets false for each other update, which the caller may batch. If urgent data is already queued or the session has
 // ended, waits is false and nothing is registered. lesser reports whether other updates are queued.
-func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, lesser bool) {
+func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, hasUpdates bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.urgent > 0 || f.mu.ended {

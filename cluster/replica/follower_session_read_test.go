@@ -124,12 +124,12 @@ func TestPartitionsOfALargeSessionAreLeftLater(t *testing.T) {
 	open(largeSession)
 	open(1)
 	p := s.get("t", 0)
-	if len(p.mu.cursors) != 2 || !s.sessions.tidy() || len(p.mu.cursors) != 2 {
+	if len(p.mu.cursors) != 2 || !s.sessions.detachClosed() || len(p.mu.cursors) != 2 {
 		t.Fatal("the first round after a large session's end is not left to the failover")
 	}
 	open(largeSession).Close()
 	next := open(1)
-	if s.sessions.tidy() || len(p.mu.cursors) != 1 || p.mu.cursors[0].session != next {
+	if s.sessions.detachClosed() || len(p.mu.cursors) != 1 || p.mu.cursors[0].session != next {
 		t.Fatalf("the second round is skipped too, or leaves %d cursors", len(p.mu.cursors))
 	}
 }

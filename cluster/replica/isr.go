@@ -16,14 +16,14 @@ import (
 const changeTimeout = 5 * time.Second
 
 const (
-	changeBatch = 512 // changes that travel together
-	changers    = 2   // rounds at a time
+	maxISRBatch = 512 // changes that travel together
+	isrWorkers  = 2   // rounds at a time
 )
 
 // isrQueue batches the ISR proposals of this broker's leaders for the controller.
 type isrQueue struct {
 	change func(context.Context, []controller.ISRChange) []error
-	log    *sparseLog
+	log    *rateLimitedLog
 	mu     struct {
 		sync.Mutex
 		waiting []pendingChange
@@ -63,7 +63,7 @@ func (q *isrQueue) run(ctx context.Context) {
 func (q *isrQueue) take() []pendingChange {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n := min(len(q.mu.waiting), changeBatch)
+	n := min(len(q.mu.waiting), maxISRBatch)
 	batch := q.mu.waiting[:n:n]
 	q.mu.waiting = q.mu.waiting[n:]
 	if len(q.mu.waiting) == 0 {

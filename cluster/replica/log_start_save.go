@@ -74,10 +74,10 @@ func (s *Set) saveStarts(ctx context.Context) {
 		for i, p := range parts {
 			p.savedStart.Store(starts[i])
 			p.mu.Lock()
-			over := p.startedLocked()
+			over := p.takeReachedWaitsLocked()
 			p.mu.Unlock()
 			over.finish()
-			s.fetchers.report(p, func(*followed) (fresh, urgent bool) { return true, true })
+			s.fetchers.report(p, func(*followedPartition) (fresh, urgent bool) { return true, true })
 		}
 	}
 }

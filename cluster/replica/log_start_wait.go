@@ -49,7 +49,7 @@ func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(l
 	}
 	w.timer = time.AfterFunc(timeout, w.expire)
 	p.mu.waits = append(p.mu.waits, w)
-	over := p.startedLocked()
+	over := p.takeReachedWaitsLocked()
 	p.mu.Unlock()
 	over.finish()
 }
@@ -66,8 +66,8 @@ func (w *startWait) expire() {
 	}
 }
 
-// startedLocked takes the waits that all live replicas have reached off the list.
-func (p *Partition) startedLocked() startWaits {
+// takeReachedWaitsLocked takes the waits that all live replicas have reached off the list.
+func (p *Partition) takeReachedWaitsLocked() startWaits {
 	if len(p.mu.waits) == 0 || p.mu.lead == nil {
 		return startWaits{}
 	}

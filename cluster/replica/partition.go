@@ -47,19 +47,19 @@ type Partition struct {
 	throttledRead atomic.Pointer[throttledRead]
 	// savedStart is a log start that is on the disk. See durableStart.
 	savedStart atomic.Int64
-	// doubted is set if the leadership may be in doubt; see confirmer. It changes under mu.
-	doubted atomic.Bool
-	// unrewound is set if the partition went offline because its log could not be rewound.
-	unrewound atomic.Bool
+	// maybeUnconfirmed is set if the leadership may be in doubt; see confirmer. It changes under mu.
+	maybeUnconfirmed atomic.Bool
+	// rewindFailed is set if the partition went offline because its log could not be rewound.
+	rewindFailed atomic.Bool
 	// pointer is nil without an archive. awaits is set while this broker was elected, but its log
 	// lacks archived records. Both change under Set.applying.
-	pointer atomic.Pointer[metadata.Pointer]
-	awaits  atomic.Pointer[catchUp]
+	pointer       atomic.Pointer[metadata.Pointer]
+	awaitsArchive atomic.Pointer[catchUp]
 
 	mu struct {
 		sync.Mutex
 		commits commitList
-		parked  spotList
+		parked  parkedList
 		lead    *partition.Leader // set while this broker leads and the log can be used
 		peers   []partition.Peer  // the registered brokers among the role's replicas
 		tail    partition.Tail
@@ -85,9 +85,9 @@ type env struct {
 	// stuck is Options.Stuck.
 	stuck func() []metadata.BrokerID
 	// rackOf returns a broker's rack; nil: clients are not sent to followers.
-	rackOf             func(metadata.BrokerID) string
-	leading, following pace.Pacer // outgoing and incoming throttled replication
-	paced              pacedMoves
+	rackOf                           func(metadata.BrokerID) string
+	leaderThrottle, followerThrottle pace.Pacer // outgoing and incoming throttled replication
+	moveThrottles                    moveThrottles
 	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
 	starts startSaver
@@ -111,15 +111,15 @@ type role struct {
 	// epochStart is where the log ended when this broker began to lead.
 	epochStart int64
 	leads      bool
-	// awaits is set instead of leads while the leader catches up with the archive.
-	awaits bool
+	// awaitsArchive is set instead of leads while the leader catches up with the archive.
+	awaitsArchive bool
 }
 
 // noRole is the role of every partition until Become.
 var noRole = role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 
 func (r *role) notLeader() error {
-	if r.awaits {
+	if r.awaitsArchive {
 		return r.unconfirmed() // a client that was sent here would return without a pause
 	}
 	return &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
@@ -138,7 +138,7 @@ func (r *role) leading() error {
 
 // serving returns an error unless this broker may serve a consumer: as the leader, or with anywhere also as a follower (KIP-392).
 func (r *role) serving(anywhere bool) error {
-	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaits {
+	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
 		return nil
 	}
 	return r.leading()
@@ -223,8 +223,8 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		return
 	}
 	next := &role{meta: m, leads: m.Leader == p.env.self, err: old.err}
-	if next.leads && p.awaits.Load() != nil {
-		next.leads, next.awaits = false, true
+	if next.leads && p.awaitsArchive.Load() != nil {
+		next.leads, next.awaitsArchive = false, true
 	}
 	moved := m.LeaderEpoch != old.meta.LeaderEpoch || next.leads != old.leads
 	if moved && next.err == nil {
@@ -236,7 +236,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	var woken []*Waiter
 	if moved {
 		p.ahead.Store(nil)
-		p.doubted.Store(!p.mu.tail.Verified()) // before the role lets an append in
+		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the role lets an append in
 		ended = p.mu.commits.take(maxOffset, cmpErr(next.err, next.notLeader()))
 		woken = p.mu.parked.all(nil)
 		p.dropCursorsLocked(cmpErr(next.err, next.notLeader()))
@@ -250,12 +250,12 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	p.syncToJoinLocked()
 	change := p.leadLocked(next, moved)
 	committed, more := p.advanceLocked(woken, nil)
-	waits := p.startedLocked()
+	waits := p.takeReachedWaitsLocked()
 	if moved {
 		waits = p.endWaitsLocked(cmpErr(next.err, next.notLeader()))
 	}
 	p.mu.Unlock()
-	p.send(change)
+	p.queueProposal(change)
 	waits.finish()
 	finish(ended)
 	finish(committed)

@@ -122,7 +122,7 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	// Load this before the log end. An append that it misses calls advanceLocked itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
-	if to, _ := p.mu.lead.Appended(end, p.counted(end)); to > before {
+	if to, _ := p.mu.lead.Appended(end, p.countedEnd(end)); to > before {
 		p.log.SetHighWatermark(to)
 	}
 	after := p.log.HighWatermark()
@@ -136,11 +136,11 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	if p.mu.commits.head == nil {
 		return nil, woken
 	}
-	return p.mu.commits.take(after, p.shrunk(p.role.Load())), woken
+	return p.mu.commits.take(after, p.isrShrunkError(p.role.Load())), woken
 }
 
-// counted is the end of this replica's log for the high watermark: with karst.durability=fsync what is on disk.
-func (p *Partition) counted(end int64) int64 {
+// countedEnd is the end of this replica's log for the high watermark: with karst.durability=fsync what is on disk.
+func (p *Partition) countedEnd(end int64) int64 {
 	if p.Settings().Log.Fsync {
 		return p.log.SyncedEnd()
 	}
@@ -162,8 +162,8 @@ func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	return readable
 }
 
-// shrunk returns *ShrunkAfterAppendError when the ISR has become too small for what was appended before.
-func (p *Partition) shrunk(r *role) error {
+// isrShrunkError returns *ShrunkAfterAppendError when the ISR has become too small for what was appended before.
+func (p *Partition) isrShrunkError(r *role) error {
 	if have, want := p.inSync(r); have < want {
 		return &ShrunkAfterAppendError{InSync: have, Wanted: want}
 	}
@@ -188,7 +188,7 @@ func (p *Partition) Await(w *CommitWait) {
 		return
 	}
 	if err == nil {
-		err = p.shrunk(r)
+		err = p.isrShrunkError(r)
 	}
 	p.mu.Unlock()
 	w.Done.Committed(w, err)

@@ -10,8 +10,8 @@ import (
 const (
 	// durablePoll is how often a wait looks whether the disks have answered.
 	durablePoll = 2 * time.Millisecond
-	// askEvery is after how many looks the followers are asked again, since a session may have ended.
-	askEvery = 50
+	// pollsPerSyncRequest is after how many looks the followers are asked again, since a session may have ended.
+	pollsPerSyncRequest = 50
 )
 
 // WaitDurable is WaitCommitted, and also waits until all in-sync replicas have synced the log up to
@@ -21,7 +21,7 @@ func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, 
 	if err := WaitOnDisk(ctx, p, epoch, end); err != nil || end <= 0 {
 		return err
 	}
-	looks := 0
+	polls := 0
 	return p.pollCommitted(ctx, epoch, end, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -29,10 +29,10 @@ func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, 
 			return false
 		}
 		synced := p.mu.lead.FollowersSynced(end)
-		if !synced && looks%askEvery == 0 {
+		if !synced && polls%pollsPerSyncRequest == 0 {
 			p.askForSyncLocked()
 		}
-		looks++
+		polls++
 		return synced
 	})
 }

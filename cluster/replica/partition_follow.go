@@ -47,7 +47,7 @@ func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
 // follows reports whether this broker follows in that leadership.
 func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	r := p.role.Load()
-	return r.err == nil && !r.leads && !r.awaits && r.meta.LeaderEpoch == epoch
+	return r.err == nil && !r.leads && !r.awaitsArchive && r.meta.LeaderEpoch == epoch
 }
 
 // adoptLeaderOffsets applies the leader's high watermark and log start after a copy of the given size, and wakes local consumers.

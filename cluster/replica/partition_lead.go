@@ -34,7 +34,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	end := p.log.End()
 	lead, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
-		End: end, Counted: p.counted(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
+		End: end, Counted: p.countedEnd(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 	})
 	p.mu.lead = lead
@@ -71,13 +71,13 @@ func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partiti
 	effects := event(p.mu.lead, p.env.mono())
 	done, woken := p.advanceLocked(nil, nil)
 	p.mu.Unlock()
-	p.send(effects.Propose)
+	p.queueProposal(effects.Propose)
 	finish(done)
 	fire(woken)
 }
 
-// send queues a proposal, if there is one.
-func (p *Partition) send(c *partition.Proposal) {
+// queueProposal queues a proposal, if there is one.
+func (p *Partition) queueProposal(c *partition.Proposal) {
 	if c != nil && p.env.propose != nil {
 		p.env.propose(p, c)
 	}
@@ -157,9 +157,9 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		p.mu.Unlock()
 		return false, err
 	}
-	p.keepLocked(c)
+	p.attachLocked(c)
 	start, localStart, end := p.log.Start(), p.log.LocalStart(), p.log.End()
-	p.mu.lead.Appended(end, p.counted(end))
+	p.mu.lead.Appended(end, p.countedEnd(end))
 	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
@@ -175,16 +175,16 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 			EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
 		}, now)
 		if p.mu.lead.Verifying(now) {
-			p.doubted.Store(true)
+			p.maybeUnconfirmed.Store(true)
 		}
 	}
 	if c.answer.Failure == partition.None && c.answer.Diverging == nil {
 		effects = p.mu.lead.Fetched(f, now)
 	}
 	finished, woken := p.advanceLocked(nil, nil)
-	waits := p.startedLocked()
+	waits := p.takeReachedWaitsLocked()
 	p.mu.Unlock()
-	p.send(effects.Propose)
+	p.queueProposal(effects.Propose)
 	finish(finished)
 	fire(woken)
 	waits.finish()
@@ -205,8 +205,8 @@ func (p *Partition) registeredLocked(f Follower) (uuid.UUID, error) {
 	return uuid.UUID{}, &NotReplicaError{Broker: f.Broker}
 }
 
-// keepLocked puts a cursor on the partition's list.
-func (p *Partition) keepLocked(c *cursor) {
+// attachLocked puts a cursor on the partition's list.
+func (p *Partition) attachLocked(c *cursor) {
 	if !c.kept {
 		c.kept = true
 		p.mu.cursors = append(p.mu.cursors, c)

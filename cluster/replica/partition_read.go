@@ -284,8 +284,8 @@ func (p *Partition) Readable() int64 { return p.readable.Load() }
 
 // Park registers an armed w, whose reader has seen everything up to the counter value seen. It may wake at once.
 func (p *Partition) Park(w *Waiter, seen int64) {
-	w.spots = append(w.spots, spot{w: w, p: p, seen: seen})
-	s := &w.spots[len(w.spots)-1]
+	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
+	s := &w.entries[len(w.entries)-1]
 	p.mu.Lock()
 	p.mu.parked.insert(s)
 	enough := p.role.Load().serving(w.Anywhere) != nil
@@ -299,7 +299,7 @@ func (p *Partition) Park(w *Waiter, seen int64) {
 	}
 }
 
-func (p *Partition) unpark(s *spot) {
+func (p *Partition) unpark(s *parkedFetch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s.listed {

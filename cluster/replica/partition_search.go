@@ -12,8 +12,8 @@ import (
 // A search by time takes the archive first and then the log. It begins again if local retention has
 // moved records from one to the other meanwhile.
 
-// searchWork is a search's place in the line for memory: that of a small batch.
-const searchWork = 64 << 10
+// searchWorkBytes is a search's place in the line for memory: that of a small batch.
+const searchWorkBytes = 64 << 10
 
 // OffsetForTime returns the first record below before whose timestamp is at least ts (ms); false
 // when there is none. It may wait for the store. budget may be nil.
@@ -87,7 +87,7 @@ func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
 ) (commitlog.TimeOffset, bool, error) {
 	if budget != nil {
 		need := batch.StoredDecodeBytes + min(p.Rules().MaxBytes, budget.RecordBytes)
-		claim, err := budget.Reading.WaitToWork(ctx, need, searchWork)
+		claim, err := budget.Reading.WaitToWork(ctx, need, searchWorkBytes)
 		if err != nil {
 			return commitlog.TimeOffset{}, false, err
 		}

@@ -65,7 +65,7 @@ func (p *Partition) keepForFollowers() {
 }
 
 // reportOutdated hands a follower that cannot continue its log to Set.recopyOutdated.
-func (a *fetchers) reportOutdated(d *followed) {
+func (a *fetchers) reportOutdated(d *followedPartition) {
 	a.mu.Lock()
 	if !slices.Contains(a.mu.outdated, d) {
 		a.mu.outdated = append(a.mu.outdated, d)
@@ -91,7 +91,7 @@ func (s *Set) recopyOutdated(ctx context.Context) {
 }
 
 // recopy sets a follower's log aside and begins an empty one, unless the replica must resign first.
-func (s *Set) recopy(ctx context.Context, d *followed) (mustResign bool) {
+func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	p := d.p

@@ -86,7 +86,7 @@ func (s *Set) findFailures() (f failures) {
 		case m.Leader >= 0 && p.isDamaged():
 			f.damaged = append(f.damaged, p)
 		}
-		if (p.log == nil || p.unrewound.Load()) && isTransient(r.err) {
+		if (p.log == nil || p.rewindFailed.Load()) && isTransient(r.err) {
 			f.unopened = append(f.unopened, p)
 		}
 	}
@@ -185,8 +185,8 @@ func (p *Partition) openRequest() storage.OpenRequest {
 	}
 }
 
-// failedHere is notified of partitions that went offline.
-func (s *Set) failedHere(_ *Partition, err error) {
+// onPartitionFailed is notified of partitions that went offline.
+func (s *Set) onPartitionFailed(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError
 	if !errors.As(err, &gone) && !errors.As(err, &moved) {

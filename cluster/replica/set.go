@@ -100,13 +100,13 @@ type Set struct {
 	giveUp   func(context.Context, []controller.Partition) error
 	leaveISR func(context.Context, []controller.Partition) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
-	strays   strayJudge
+	strays   strayCleaner
 	broken   chan struct{}        // a log cannot be served any more
 	applying struct{ sync.Mutex } // held while partitions come and go
 
-	coming  atomic.Pointer[metadata.Image] // being applied; knows topics whose logs are not open yet
-	applied atomic.Pointer[metadata.Image]
-	mu      struct {
+	incoming atomic.Pointer[metadata.Image] // being applied; knows topics whose logs are not open yet
+	applied  atomic.Pointer[metadata.Image]
+	mu       struct {
 		sync.Mutex
 		changed chan struct{} // closed and replaced when applied changes
 	}
@@ -120,7 +120,7 @@ func NewSet(o Options) *Set {
 	}
 	s.mu.changed = make(chan struct{})
 	s.replicate(o)
-	s.coming.Store(metadata.Empty())
+	s.incoming.Store(metadata.Empty())
 	s.applied.Store(metadata.Empty())
 	s.dirs.OnOffline(func(_ string, err error, lost []files.TopicPartition) { s.offline(err, lost) })
 	if o.Registry != nil {
@@ -145,9 +145,9 @@ func (s *Set) replicate(o Options) {
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
-	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newSparseLog(o.Logger, o.Mono)
-	s.env.leading.Burst, s.env.following.Burst = throttleBurst, throttleBurst
-	s.env.paced.leading.Burst, s.env.paced.following.Burst = throttleBurst, throttleBurst
+	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newRateLimitedLog(o.Logger, o.Mono)
+	s.env.leaderThrottle.Burst, s.env.followerThrottle.Burst = throttleBurst, throttleBurst
+	s.env.moveThrottles.leading.Burst, s.env.moveThrottles.following.Burst = throttleBurst, throttleBurst
 	if o.Remote != nil {
 		s.env.remote, s.env.catchUps.more = o.Remote, make(chan struct{}, 1)
 	}
@@ -157,9 +157,9 @@ func (s *Set) replicate(o Options) {
 	s.sessions.mu.byBroker = map[metadata.BrokerID]*FollowerSession{}
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
-	s.fetchers.mu.of = map[*Partition]*followed{}
+	s.fetchers.mu.of = map[*Partition]*followedPartition{}
 	s.env.synced = s.fetchers.synced
-	s.env.failed = s.failedHere
+	s.env.failed = s.onPartitionFailed
 	s.strays.configure(s, o)
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
 	if o.ChangeISR != nil {
@@ -195,7 +195,7 @@ func (s *Set) Run(ctx context.Context) error {
 	}
 	if s.changes != nil {
 		g.Go(func() { s.watch(ctx) })
-		for range changers {
+		for range isrWorkers {
 			g.Go(func() { s.changes.run(ctx) })
 		}
 	}
@@ -209,7 +209,7 @@ func (s *Set) watch(ctx context.Context) {
 	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {
 		// A failover may have this round's CPU, unless the broker could count as cut off by the next.
 		quiet := s.env.mono().Sub(s.env.confirmer.evidence().Heard)
-		if s.sessions.tidy() && pause == usual && quiet < partition.IsolationLimit-usual {
+		if s.sessions.detachClosed() && pause == usual && quiet < partition.IsolationLimit-usual {
 			continue
 		}
 		round++
@@ -282,11 +282,11 @@ func (s *Set) Get(name string, partition int32) (*Partition, error) {
 			return p, nil
 		}
 	}
-	t, ok := s.coming.Load().Topic(name)
+	t, ok := s.incoming.Load().Topic(name)
 	if !ok {
 		return nil, &metadata.UnknownTopicError{Name: name}
 	}
-	return nil, elsewhere(t, partition)
+	return nil, notOpenError(t, partition)
 }
 
 // ByID finds a partition by the id of its topic. Errors as Get, with *metadata.UnknownTopicIDError.
@@ -296,15 +296,15 @@ func (s *Set) ByID(id uuid.UUID, partition int32) (*Partition, error) {
 			return p, nil
 		}
 	}
-	t, ok := s.coming.Load().TopicByID(id)
+	t, ok := s.incoming.Load().TopicByID(id)
 	if !ok {
 		return nil, &metadata.UnknownTopicIDError{ID: id}
 	}
-	return nil, elsewhere(t, partition)
+	return nil, notOpenError(t, partition)
 }
 
-// elsewhere returns the error for a partition of a known topic that is not open here.
-func elsewhere(t *metadata.Topic, partition int32) error {
+// notOpenError returns the error for a partition of a known topic that is not open here.
+func notOpenError(t *metadata.Topic, partition int32) error {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return &UnknownPartitionError{Topic: t.Name, Partition: partition}
 	}

@@ -44,7 +44,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	if first {
 		delta = metadata.Diff(before, im)
 	}
-	s.coming.Store(im)
+	s.incoming.Store(im)
 	if first {
 		s.rates(im)
 	}
@@ -54,7 +54,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 		}
 	}
 	if delta.Paced() {
-		s.env.paced.read(im)
+		s.env.moveThrottles.read(im)
 	}
 	s.reconfigure(im, delta.Configs)
 	s.followArchives(im, delta)
@@ -86,7 +86,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		s.env.catchUps.add(behind)
 	}
 	r := p.role.Load()
-	if r.err == nil && nearsEnd(r.meta.Copying) {
+	if r.err == nil && copyNearsEnd(r.meta.Copying) {
 		if p.log.SyncedEnd() < p.log.End() {
 			s.env.requestSync(p.log)
 		} else if !r.leads {
@@ -101,7 +101,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	}
 	switch {
 	case r.leads && old.leads: // no fetcher has it
-	case r.err != nil || p.isBroken() || r.leads || r.awaits || r.meta.Leader < 0:
+	case r.err != nil || p.isBroken() || r.leads || r.awaitsArchive || r.meta.Leader < 0:
 		s.fetchers.drop(p)
 	default:
 		s.fetchers.follow(p, r.meta.Leader, r.meta.LeaderEpoch)

@@ -129,8 +129,8 @@ func (s *Set) Strays() (all []Stray) {
 	return all
 }
 
-// strayJudge deletes the strays that are provably not needed.
-type strayJudge struct {
+// strayCleaner deletes the strays that are provably not needed.
+type strayCleaner struct {
 	set        *Set
 	departures *Departures
 	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
@@ -149,19 +149,19 @@ type verdict struct {
 	last   *commitlog.EpochEnd // nil until it has been read
 }
 
-func (j *strayJudge) configure(s *Set, o Options) {
+func (j *strayCleaner) configure(s *Set, o Options) {
 	j.set, j.heldBy, j.grace, j.more = s, o.HeldBy, o.DeleteGrace, make(chan struct{}, 1)
 	j.departures = cmp.Or(o.Departures, NewDepartures(o.BrokerID))
 }
 
-func (j *strayJudge) verdictOn(path string) verdict {
+func (j *strayCleaner) verdictOn(path string) verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.mu.verdicts[path]
 }
 
 // run sleeps unless a verdict is open.
-func (j *strayJudge) run(ctx context.Context) {
+func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
 	backoff := tick.Backoff{First: minStrayPause, Max: maxStrayPause}
 	for repeats := 0; ; {
@@ -173,18 +173,18 @@ func (j *strayJudge) run(ctx context.Context) {
 		case <-again:
 			repeats++
 		}
-		if j.judgeAll(ctx) {
+		if j.checkAll(ctx) {
 			again = time.After(backoff.Pause(repeats))
 		}
 	}
 }
 
-func (j *strayJudge) judgeAll(ctx context.Context) (open bool) {
+func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	verdicts := map[string]verdict{}
 	for _, stray := range j.set.dirs.Strays() {
 		v := j.verdictOn(stray.Path)
 		if stray.Recent && !stray.Kept && !v.final && ctx.Err() == nil {
-			v = j.judge(ctx, stray, v.last)
+			v = j.check(ctx, stray, v.last)
 			open = open || !v.final
 		}
 		verdicts[stray.Path] = v
@@ -195,14 +195,14 @@ func (j *strayJudge) judgeAll(ctx context.Context) (open bool) {
 	return open
 }
 
-func (j *strayJudge) judge(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) verdict {
+func (j *strayCleaner) check(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) verdict {
 	moved, deleted := j.departures.of(partitionID(stray.TopicID, stray.Partition))
 	t, known := j.set.Image().TopicByID(stray.TopicID)
 	switch {
 	case !known && deleted && j.set.env.mono().Sub(stray.Since) < j.grace:
 		return verdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
 	case !known && deleted:
-		return j.free(stray, "its topic was deleted")
+		return j.deleteStray(stray, "its topic was deleted")
 	case !known || !moved || int(stray.Partition) >= len(t.Partitions):
 		return verdict{final: true}
 	}
@@ -218,14 +218,14 @@ func (j *strayJudge) judge(ctx context.Context, stray storage.Stray, last *commi
 	case err != nil:
 		return verdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
 	case holding == Held:
-		return j.free(stray, "the replicas have all its records")
+		return j.deleteStray(stray, "the replicas have all its records")
 	case holding == NotHeld:
 		return verdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
 	}
 	return verdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
 }
 
-func (j *strayJudge) ask(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
+func (j *strayCleaner) ask(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
 	if leader == j.set.self {
 		return j.set.Holds(q)
 	}
@@ -237,7 +237,7 @@ func (j *strayJudge) ask(ctx context.Context, leader metadata.BrokerID, q HoldRe
 	return j.heldBy(ctx, leader, q)
 }
 
-func (j *strayJudge) free(stray storage.Stray, why string) verdict {
+func (j *strayCleaner) deleteStray(stray storage.Stray, why string) verdict {
 	if err := j.set.dirs.DeleteStray(stray, why); err != nil {
 		return verdict{reason: why + ", but it cannot be deleted: " + err.Error()}
 	}

@@ -112,7 +112,7 @@ func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
 			t.Fatalf("before the leader says %q, the strays are %+v", holding, strays)
 		}
 		s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return holding, nil }
-		if open := s.strays.judgeAll(t.Context()); open != (holding == HeldNotYet) {
+		if open := s.strays.checkAll(t.Context()); open != (holding == HeldNotYet) {
 			t.Errorf("after %q, open is %t", holding, open)
 		}
 	}

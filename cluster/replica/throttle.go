@@ -81,19 +81,19 @@ func (s *Set) rates(im *metadata.Image) {
 		}
 		return math.MaxInt64
 	}
-	s.env.leading.SetRate(float64(read(leaderRate)))
-	s.env.following.SetRate(float64(read(followerRate)))
+	s.env.leaderThrottle.SetRate(float64(read(leaderRate)))
+	s.env.followerThrottle.SetRate(float64(read(followerRate)))
 }
 
-// pacedMoves throttles the moves that have a metadata.Pace. Its pacers are apart from those of
+// moveThrottles throttles the moves that have a metadata.Pace. Its pacers are apart from those of
 // Kafka's settings, so neither throttle changes the other.
-type pacedMoves struct {
+type moveThrottles struct {
 	all                atomic.Pointer[map[metadata.PartitionID]metadata.Pace] // nil: there are none
 	leading, following pace.Pacer
 }
 
 // read takes the paces from the image. Where their rates differ, the lowest counts.
-func (m *pacedMoves) read(im *metadata.Image) {
+func (m *moveThrottles) read(im *metadata.Image) {
 	all := metadata.PacesOf(im)
 	if len(all) == 0 {
 		m.all.Store(nil)
@@ -108,9 +108,9 @@ func (m *pacedMoves) read(im *metadata.Image) {
 	m.all.Store(&all)
 }
 
-// isPaced reports whether a paced move adds the follower, which is not in sync yet.
-func (p *Partition) isPaced(follower metadata.BrokerID) bool {
-	all := p.env.paced.all.Load()
+// isThrottledMove reports whether a paced move adds the follower, which is not in sync yet.
+func (p *Partition) isThrottledMove(follower metadata.BrokerID) bool {
+	all := p.env.moveThrottles.all.Load()
 	if all == nil {
 		return false
 	}
@@ -121,16 +121,16 @@ func (p *Partition) isPaced(follower metadata.BrokerID) bool {
 
 // leadsThrottled reports whether Kafka's settings throttle this broker as the leader.
 func (p *Partition) leadsThrottled() bool {
-	return p.env.leading.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
+	return p.env.leaderThrottle.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
 }
 
 // throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
 func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
 	if p.leadsThrottled() && !slices.Contains(isr, follower) {
-		pause = throttlePause(&p.env.leading, 0, p.env.mono())
+		pause = throttlePause(&p.env.leaderThrottle, 0, p.env.mono())
 	}
-	if p.isPaced(follower) {
-		pause = max(pause, throttlePause(&p.env.paced.leading, 0, p.env.mono()))
+	if p.isThrottledMove(follower) {
+		pause = max(pause, throttlePause(&p.env.moveThrottles.leading, 0, p.env.mono()))
 	}
 	return pause
 }
@@ -138,22 +138,22 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 // countSent counts bytes that a follower was sent.
 func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	if p.leadsThrottled() {
-		p.env.leading.Take(int64(n), p.env.mono())
+		p.env.leaderThrottle.Take(int64(n), p.env.mono())
 	}
-	if p.isPaced(follower) {
-		p.env.paced.leading.Take(int64(n), p.env.mono())
+	if p.isThrottledMove(follower) {
+		p.env.moveThrottles.leading.Take(int64(n), p.env.mono())
 	}
 }
 
 // fetchDelay counts n fetched bytes. It returns how long this broker, as a throttled follower
 // outside of the ISR, must wait before it fetches more; 0: it need not.
 func (p *Partition) fetchDelay(n int) (pause time.Duration) {
-	if p.env.following.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
+	if p.env.followerThrottle.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self) {
-		pause = throttlePause(&p.env.following, n, p.env.mono())
+		pause = throttlePause(&p.env.followerThrottle, n, p.env.mono())
 	}
-	if p.isPaced(p.env.self) {
-		pause = max(pause, throttlePause(&p.env.paced.following, n, p.env.mono()))
+	if p.isThrottledMove(p.env.self) {
+		pause = max(pause, throttlePause(&p.env.moveThrottles.following, n, p.env.mono()))
 	}
 	return pause
 }

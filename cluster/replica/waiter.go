@@ -102,28 +102,28 @@ type Waiter struct {
 	// Anywhere is set if the fetch may read from followers.
 	Anywhere bool
 
-	need  atomic.Int64 // bytes still missing
-	armed atomic.Bool
-	spots []spot
-	loads []func() bool // each ends a FireAfter
+	need    atomic.Int64 // bytes still missing
+	armed   atomic.Bool
+	entries []parkedFetch
+	loads   []func() bool // each ends a FireAfter
 }
 
-// spot is a Waiter's place on one partition's list.
-type spot struct {
+// parkedFetch is a Waiter's place on one partition's list.
+type parkedFetch struct {
 	w          *Waiter
 	p          *Partition
 	seen       int64 // p's readable-bytes counter up to which need is already reduced
-	prev, next *spot
+	prev, next *parkedFetch
 	listed     bool
 }
 
 // Arm prepares w for needBytes (at least 1) on up to n partitions. It must not be parked.
 func (w *Waiter) Arm(needBytes int64, n int) {
 	w.need.Store(max(needBytes, 1))
-	if cap(w.spots) < n {
-		w.spots = make([]spot, 0, n)
+	if cap(w.entries) < n {
+		w.entries = make([]parkedFetch, 0, n)
 	}
-	w.spots = w.spots[:0]
+	w.entries = w.entries[:0]
 	w.armed.Store(true)
 }
 
@@ -144,22 +144,22 @@ func (w *Waiter) Disarm() bool { return w.armed.CompareAndSwap(true, false) }
 
 // Unpark takes w off all partitions. The owner calls it after the wake and before the next Arm.
 func (w *Waiter) Unpark() {
-	for i := range w.spots {
-		s := &w.spots[i]
+	for i := range w.entries {
+		s := &w.entries[i]
 		s.p.unpark(s)
 	}
-	clear(w.spots)
-	w.spots = w.spots[:0]
+	clear(w.entries)
+	w.entries = w.entries[:0]
 	for _, stop := range w.loads {
 		stop()
 	}
 	w.loads = nil
 }
 
-// spotList is the parked fetches of one partition, in no particular order.
-type spotList struct{ head *spot }
+// parkedList is the parked fetches of one partition, in no particular order.
+type parkedList struct{ head *parkedFetch }
 
-func (l *spotList) insert(s *spot) {
+func (l *parkedList) insert(s *parkedFetch) {
 	s.prev, s.next, s.listed = nil, l.head, true
 	if l.head != nil {
 		l.head.prev = s
@@ -167,7 +167,7 @@ func (l *spotList) insert(s *spot) {
 	l.head = s
 }
 
-func (l *spotList) remove(s *spot) {
+func (l *parkedList) remove(s *parkedFetch) {
 	if s.prev == nil {
 		l.head = s.next
 	} else {
@@ -180,7 +180,7 @@ func (l *spotList) remove(s *spot) {
 }
 
 // arrived counts the bytes up to total and returns those waiters that have enough now. They are fired after the lock.
-func (l *spotList) arrived(total int64, into []*Waiter) []*Waiter {
+func (l *parkedList) arrived(total int64, into []*Waiter) []*Waiter {
 	for s := l.head; s != nil; s = s.next {
 		fresh := total - s.seen
 		s.seen = total
@@ -191,7 +191,7 @@ func (l *spotList) arrived(total int64, into []*Waiter) []*Waiter {
 	return into
 }
 
-func (l *spotList) all(into []*Waiter) []*Waiter {
+func (l *parkedList) all(into []*Waiter) []*Waiter {
 	for s := l.head; s != nil; s = s.next {
 		into = append(into, s.w)
 	}

@@ -71,11 +71,11 @@ func TestCommitListTakesInOrder(t *testing.T) {
 }
 
 func TestWaiterWakesOnceWhenBytesSuffice(t *testing.T) {
-	var l spotList
+	var l parkedList
 	woken := 0
 	w := &Waiter{Wake: func() { woken++ }}
 	w.Arm(100, 2)
-	a, b := &spot{w: w, seen: 1000}, &spot{w: w, seen: 0}
+	a, b := &parkedFetch{w: w, seen: 1000}, &parkedFetch{w: w, seen: 0}
 	l.insert(a)
 	l.insert(b)
 	fire(l.arrived(1000, nil)) // b: 1000 at once

@@ -10,12 +10,12 @@ import (
 func TestSparseLogCountsWhatItOmits(t *testing.T) {
 	var out strings.Builder
 	now := testTime
-	l := newSparseLog(slog.New(slog.NewTextHandler(&out, nil)), func() time.Time { return now })
+	l := newRateLimitedLog(slog.New(slog.NewTextHandler(&out, nil)), func() time.Time { return now })
 	for range 1000 {
 		l.warn("left", "lagging")
 	}
 	l.warn("left", "silent")
-	now = now.Add(sparseInterval)
+	now = now.Add(logInterval)
 	l.warn("left", "lagging")
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	want := []string{"reason=lagging omitted=0", "reason=silent omitted=0", "reason=lagging omitted=999"}
