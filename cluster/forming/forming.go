@@ -4,6 +4,7 @@
 package forming
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -249,7 +250,7 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 		}
 		out, reason, err := f.runStep(ctx, decide(r, f.o.Join, members, dialled))
 		if err != nil || out != nil {
-			return *cmpOr(out, &Outcome{}), err
+			return *cmp.Or(out, &Outcome{}), err
 		}
 		said.report(f.o, reason)
 		select {
@@ -258,13 +259,6 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 			return Outcome{}, ctx.Err()
 		}
 	}
-}
-
-func cmpOr(a, b *Outcome) *Outcome {
-	if a != nil {
-		return a
-	}
-	return b
 }
 
 // dial tries the addresses of --join. It fails only if they belong to another cluster.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -60,7 +61,7 @@ func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
-		return partition.Standing{}, cmpErr(current.err, current.notLeader())
+		return partition.Standing{}, cmp.Or(current.err, current.notLeader())
 	}
 	now := p.env.mono()
 	s := p.mu.lead.Check(evidence, now)

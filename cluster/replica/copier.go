@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -84,7 +85,7 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p
 	r := p.role.Load()
 	if err := r.leading(); err != nil || r.meta.LeaderEpoch != epoch {
-		return cmpErr(err, r.notLeader())
+		return cmp.Or(err, r.notLeader())
 	}
 	if err := c.blocked(r); err != nil {
 		return err
@@ -130,7 +131,7 @@ func (c Copier) AdvanceStart(to int64) error {
 	p := c.p
 	r := p.role.Load()
 	if err := r.leading(); err != nil || !r.meta.Copying.TakesBatches() {
-		return cmpErr(err, &NotCopyingError{})
+		return cmp.Or[error](err, &NotCopyingError{})
 	}
 	if err := p.followStart(to); err != nil {
 		return p.appendFailed(err)

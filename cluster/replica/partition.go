@@ -8,6 +8,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -237,9 +238,9 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	if moved {
 		p.ahead.Store(nil)
 		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the role lets an append in
-		ended = p.mu.commits.take(maxOffset, cmpErr(next.err, next.notLeader()))
+		ended = p.mu.commits.take(maxOffset, cmp.Or(next.err, next.notLeader()))
 		woken = p.mu.parked.all(nil)
-		p.dropCursorsLocked(cmpErr(next.err, next.notLeader()))
+		p.dropCursorsLocked(cmp.Or(next.err, next.notLeader()))
 	}
 	p.mu.peers = peers
 	next.epochStart = old.epochStart
@@ -252,7 +253,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	committed, more := p.advanceLocked(woken, nil)
 	waits := p.takeReachedWaitsLocked()
 	if moved {
-		waits = p.endWaitsLocked(cmpErr(next.err, next.notLeader()))
+		waits = p.endWaitsLocked(cmp.Or(next.err, next.notLeader()))
 	}
 	p.mu.Unlock()
 	p.queueProposal(change)
@@ -269,13 +270,6 @@ func (p *Partition) offlineError(err error) *files.OfflineError {
 		return off
 	}
 	return &files.OfflineError{Dir: fmt.Sprintf("%s-%d", p.topic.name, p.index), Err: err}
-}
-
-func cmpErr(first, second error) error {
-	if first != nil {
-		return first
-	}
-	return second
 }
 
 // fail takes the partition offline, or ends it when its topic was deleted or its replica removed. All waits end with err.

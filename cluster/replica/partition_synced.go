@@ -1,6 +1,10 @@
 package replica
 
-import "github.com/karstlog/karst/cluster/metadata"
+import (
+	"cmp"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
 
 // Progress says how far a leader's log is written, replicated and synced. Synced <= Committed <= End.
 type Progress struct {
@@ -18,7 +22,7 @@ func ProgressOf(p *Partition) (Progress, error) {
 	defer p.mu.Unlock()
 	r := p.role.Load()
 	if err := r.leading(); err != nil || p.mu.lead == nil {
-		return Progress{}, cmpErr(err, r.notLeader())
+		return Progress{}, cmp.Or(err, r.notLeader())
 	}
 	return Progress{
 		Epoch: r.meta.LeaderEpoch, End: p.log.End(), Committed: p.log.HighWatermark(),

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"cmp"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -9,7 +11,7 @@ import (
 // that epoch. The leadership may end while the log is read: the commit of the upload is the fence.
 func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.Source, error) {
 	r := p.role.Load()
-	return commitlog.Source{Log: p.log}, cmpErr(r.leading(), r.checkEpoch(epoch))
+	return commitlog.Source{Log: p.log}, cmp.Or(r.leading(), r.checkEpoch(epoch))
 }
 
 // RaiseStart applies retention to a tiered partition. Unlike DeleteRecords, it also works on a
