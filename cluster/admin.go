@@ -32,7 +32,7 @@ func newAdmin(o Options, loop *controllerLoop, counts *metrics) *Admin {
 	}
 }
 
-// draw generates the random values for a new topic.
+// draw generates the random inputs for placing a new topic: its id and the first broker.
 func (a *Admin) draw() (controller.Draw, error) {
 	id, err := uuid.New(a.random)
 	if err != nil {
@@ -43,8 +43,9 @@ func (a *Admin) draw() (controller.Draw, error) {
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
 }
 
-// AllotID gives a node that wants to join an id: want, or the next free one for NoBroker. The same request gets the same
-// answer. Error: *metadata.BrokerInUseError and those of quorum.
+// AllotID assigns a broker id to a node that wants to join: the id want, or the next free one if
+// want is NoBroker. Repeating a request returns the same id. Errors: *metadata.BrokerInUseError and
+// those of package quorum.
 func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
 	if err := a.log.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
 		return metadata.NoBroker, err
@@ -53,8 +54,9 @@ func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.Br
 	return id, nil
 }
 
-// Drain proposes controller.View.Drain. With on false it cancels the draining. stuck lists the partitions that the broker still
-// leads. Error: *metadata.UnknownBrokerError and those of quorum.
+// Drain moves the leaderships off a broker; see controller.View.Drain. If on is false, it cancels
+// the draining. stuck lists the partitions that the broker still leads. Errors:
+// *metadata.UnknownBrokerError and those of package quorum.
 func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
 	return a.log.drain(ctx, id, on)
 }

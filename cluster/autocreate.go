@@ -11,12 +11,13 @@ import (
 )
 
 const (
-	// maxAutoCreate bounds the queue. Clients retry for the topics that are dropped.
+	// maxAutoCreate bounds the queue of topics to create. Further topics are dropped, and their
+	// clients ask again.
 	maxAutoCreate     = 1000
 	autoCreateTimeout = 10 * time.Second
 )
 
-// autoCreator holds the topics to create, each once.
+// autoCreator queues the topics that are to be created automatically, without duplicates.
 type autoCreator struct {
 	mu struct {
 		sync.Mutex
@@ -32,8 +33,9 @@ func newAutoCreator() *autoCreator {
 	return a
 }
 
-// AutoCreate creates topics in the background, with the default numbers of partitions and replicas. It reports no result: clients
-// poll the metadata until the topic exists. The caller checks auto.create.topics.enable and the client's rights.
+// AutoCreate creates topics in the background, with the default numbers of partitions and replicas.
+// It reports no result: clients poll the metadata until the topic exists. The caller checks
+// auto.create.topics.enable and the client's permissions.
 func (a *Admin) AutoCreate(names []string) {
 	im := a.log.quorum.Image()
 	for _, name := range names {

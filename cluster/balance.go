@@ -7,17 +7,19 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 )
 
-// Balancer carries out karst.balance=auto. It needs sizes, which only the layers above know.
+// Balancer carries out karst.balance=auto. A higher layer implements it, because it needs the sizes
+// of partitions and disks, which this package does not know.
 type Balancer interface {
 	// Step is called by the controller once a second while balancing is on, one call at a time.
-	// first is set after a change of controller, and after it was off.
+	// first is set in the first call after a change of controller or after balancing was switched
+	// on.
 	Step(ctx context.Context, first bool)
 }
 
-// UseBalancer must be called before Run.
+// UseBalancer sets the Balancer that the controller calls. It must be called before Run.
 func (c *Cluster) UseBalancer(b Balancer) { c.loop.balancer = b }
 
-// balance takes the throttles of ended moves off, and lets the balancer take a step.
+// balance deletes the throttles of moves that have ended, and lets the balancer take a step.
 func (t *controllerTerm) balance(ctx context.Context) {
 	v := t.log.view()
 	t.proposeInTerm(ctx, controller.EndedPaces(v))

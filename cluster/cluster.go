@@ -30,8 +30,8 @@ import (
 type Options struct {
 	Quorum   *quorum.Quorum
 	BrokerID metadata.BrokerID
-	// ClusterID is the cluster that this node's directories belong to. Zero: a new node; it takes the cluster's id, or
-	// makes one.
+	// ClusterID is the cluster that this node's directories belong to. It is zero for a new node,
+	// which adopts the cluster's id or generates one.
 	ClusterID uuid.UUID
 	Config    *config.Broker
 	Static    map[string]string // the settings that Config was made from
@@ -40,30 +40,38 @@ type Options struct {
 	Registry  prometheus.Registerer // nil: metrics are not registered
 	Random    io.Reader             // nil: crypto/rand
 
-	// Peers connects this broker to the others; nil: it is alone, and its own controller.
+	// Peers connects this broker to the others. If it is nil, the broker runs alone and is its own
+	// controller.
 	Peers Peers
-	// Start is this start of the process, as the log directories name it. The zero Start claims nothing.
+	// Start identifies this start of the process and earlier ones, as the log directories record
+	// them. With the zero value, the broker cannot prove that its logs are intact.
 	Start Start
-	// Proof is called by Register, after log recovery; nil: Start.Proof is used.
+	// Proof returns what the log directories prove about their logs. Register calls it, after log
+	// recovery. If it is nil, Start.Proof is used.
 	Proof func() metadata.Proof
 	// CannotWrite reports that a log directory is full or stalled. It must not block; nil: never.
 	CannotWrite func() bool
-	// MetadataProblem is why this broker cannot write the metadata log; nil: Quorum.WriteProblem.
+	// MetadataProblem returns why this broker cannot write the metadata log. If it is nil,
+	// Quorum.WriteProblem is used.
 	MetadataProblem func() error
-	// Unservable reports that a replica's log is damaged or offline. It is asked before LogEnd; nil: never.
+	// Unservable reports whether a replica's log is damaged or offline. It is called before LogEnd,
+	// and may be nil.
 	Unservable func(topic uuid.UUID, partition int32) bool
 	// Confirm records in the log directories that Start is registered. It may be nil.
 	Confirm func() error
-	// LogEnd is called for elections by the longest log; nil: no log is known.
+	// LogEnd returns where a local replica's log ends, for elections by the longest log. If it is
+	// nil, this broker reports no logs.
 	LogEnd LogEnd
-	// Applied waits until this broker's partitions have taken their roles of the image at index.
+	// Applied waits until this broker's partitions have taken the roles that the image with the
+	// given index assigns.
 	Applied func(ctx context.Context, index uint64) error
 	// Mono is the monotonic clock that detects process pauses; nil: time.Now.
 	Mono func() time.Time
 }
 
-// Cluster builds and runs the three parts. They depend on each other in one direction: Admin uses
-// the controller loop, and both use Member. All methods may be called from any goroutine.
+// Cluster builds and runs Member, the controller loop and Admin. They depend on each other in one
+// direction: Admin uses the controller loop, and both use Member. All methods may be called from
+// any goroutine.
 type Cluster struct {
 	*Member
 	*Admin

@@ -30,8 +30,8 @@ const (
 )
 
 // controllerLoop does the controller's work while this node leads the metadata log: it fences dead
-// brokers, elects leaders and changes the quorum. It exists on every broker, since any may be next.
-// What must not outlive one term is in controllerTerm.
+// brokers, elects leaders and changes the quorum. It exists on every broker, since any broker may
+// become the controller. What must not outlive one term is in controllerTerm.
 type controllerLoop struct {
 	log      *metadataLog
 	quorum   *quorum.Quorum
@@ -54,7 +54,7 @@ func newControllerLoop(o Options, m *Member, counts *metrics) *controllerLoop {
 	}
 }
 
-// run makes the decisions of a cluster while this node leads its metadata log.
+// run acts as the controller whenever this node leads the metadata log, until ctx ends.
 func (c *controllerLoop) run(ctx context.Context) {
 	timer := time.NewTicker(standbyInterval)
 	defer timer.Stop()
@@ -157,7 +157,7 @@ type controllerTerm struct {
 	offsetsSize, shareSize   shrinkWatch
 	registrySize             shrinkWatch
 	warned                   time.Time // last warning about metadata lag
-	unproven                 bool      // there may be partitions to recover
+	unproven                 bool      // some partition may need an election by the longest log
 	recovering, balancing    atomic.Bool
 	balanced                 bool // the balancer has taken a step since balancing was switched on
 
@@ -197,8 +197,8 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 	}
 }
 
-// report records the outcome of a change that the controller makes by itself. The next decision may
-// not repeat it.
+// report passes the outcome of a change that the controller made on its own initiative to the
+// failure tracker. A failed change is not necessarily tried again.
 func (t *controllerTerm) report(change string, err error) {
 	t.failures.Report(failing.Work{
 		Part: failing.Controller, Name: change, Owner: t, Grace: failing.Failover, Expiry: failing.Recent,
@@ -208,7 +208,7 @@ func (t *controllerTerm) report(change string, err error) {
 // Ended reports whether the term is over.
 func (t *controllerTerm) Ended() bool { return !t.leads(t.term) }
 
-// alter packs changes into commands.
+// alter packs partition changes into commands of at most maxChanges each.
 func alter(changes []metadata.PartitionChange) []metadata.Command {
 	var cmds []metadata.Command
 	for len(changes) > 0 {

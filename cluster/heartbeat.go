@@ -37,8 +37,9 @@ func (e *ReplacedError) Error() string {
 	return fmt.Sprintf("another process has registered as broker %d; stop one of them", e.Broker)
 }
 
-// runHeartbeats sends periodic heartbeats to the controller. During an election they go on to the
-// last one, so that its successor knows whether it has hung or only lost its term.
+// runHeartbeats sends periodic heartbeats to the controller. During an election it keeps sending
+// them to the previous controller. If this broker wins, it then knows whether that controller hangs
+// or has only lost its term.
 func (m *Member) runHeartbeats(ctx context.Context) error {
 	leader := m.o.BrokerID
 	timer := time.NewTimer(tick.Until(time.Now(), heartbeatInterval))
@@ -86,8 +87,9 @@ func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire
 	})
 }
 
-// urgent keeps heartbeats apart from other calls. Those can wait for a disk or a follower, and a
-// broker whose heartbeats queued behind them would be fenced for being busy.
+// urgent is a wire.Caller that sends heartbeats on a connection of their own. Other calls can wait
+// for a disk or a follower, and a broker whose heartbeats queued behind them would be fenced for
+// being busy.
 type urgent struct{ peers Peers }
 
 // Call implements wire.Caller.
@@ -128,8 +130,9 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 	return m, !m.Incarnation.IsZero()
 }
 
-// compareChecksum compares a broker's image with the controller's, and reports whether that broker has diverged. If most other
-// brokers disagree, the controller itself has diverged and stops instead. Neither stops before a third broker has taken a side.
+// compareChecksum compares a broker's image with the controller's, and reports whether that broker
+// has diverged. If most other brokers disagree, the controller itself has diverged and stops
+// instead. Neither stops until a third broker has agreed with one of them.
 func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
 	differ, outvoted := m.liveness.compared(id, q.GetIndex(), same)
@@ -148,7 +151,8 @@ func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own 
 	return others > 1 && outvoted
 }
 
-// ObserveGossip records gossip's state of a broker's process. It only shortens the controller's own timeout.
+// ObserveGossip records whether gossip considers a broker's process alive. Gossip never fences a
+// broker by itself; it only shortens the controller's timeout.
 func (m *Member) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
 	m.liveness.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, m.o.Mono())
 }
@@ -159,8 +163,9 @@ func (m *Member) gone(id metadata.BrokerID, incarnation uuid.UUID) {
 	m.o.Quorum.ReportDead(id)
 }
 
-// runMembership keeps this broker registered: one that finds itself fenced registers again. It also updates the set of peers to
-// stay connected to. It ends with *ReplacedError when another process has taken this broker's place.
+// runMembership keeps this broker registered: if it finds itself fenced, it registers again. It
+// also updates the set of peers to stay connected to. It ends with *ReplacedError when another
+// process has registered with this broker's id.
 func (m *Member) runMembership(ctx context.Context) error {
 	sub := m.o.Quorum.Subscribe()
 	defer sub.Close()
@@ -190,7 +195,7 @@ func (m *Member) others(im *metadata.Image) []metadata.BrokerID {
 	return ids
 }
 
-// stayRegistered registers again for as long as this broker is fenced and does not leave.
+// stayRegistered registers this broker again for as long as it is fenced and is not shutting down.
 func (m *Member) stayRegistered(ctx context.Context) error {
 	backoff := tick.Backoff{First: retryPause, Max: time.Second}
 	for n := 0; ; n++ {
@@ -208,7 +213,7 @@ func (m *Member) stayRegistered(ctx context.Context) error {
 		}
 		m.o.Logger.Warn("this broker was fenced and registers again", "broker", m.o.BrokerID)
 		again := *last
-		again.Starts = nil // the same process: there is nothing to prove
+		again.Starts = nil // the process has not restarted, so its logs need no proof
 		err := m.log.propose(ctx, []metadata.Command{again})[0]
 		if err == nil || ctx.Err() != nil {
 			return nil

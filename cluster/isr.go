@@ -7,10 +7,12 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// ChangeISR proposes ISRs of partitions that this broker leads, each with its own answer: nil once this broker's image has it.
-// Errors: *metadata.StalePartitionError and *metadata.StaleIncarnationError (look at the image again),
-// *metadata.IneligibleReplicaError (a member must not join), *metadata.UnknownTopicIDError, those of quorum;
-// *quorum.UnknownOutcomeError may still come into force.
+// ChangeISR proposes new ISRs for partitions that this broker leads, and returns an error for each
+// change. The error is nil once this broker's image has the change.
+//
+// Errors: *metadata.StalePartitionError and *metadata.StaleIncarnationError (read the image again),
+// *metadata.IneligibleReplicaError (a member must not join), *metadata.UnknownTopicIDError, and
+// those of package quorum. After a *quorum.UnknownOutcomeError the change may still be applied.
 func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) []error {
 	self := metadata.Member{Broker: m.o.BrokerID, Incarnation: m.Incarnation()}
 	view := m.View()
@@ -51,7 +53,8 @@ func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 	return p.PartitionEpoch != ch.PartitionEpoch || p.LeaderEpoch != ch.LeaderEpoch
 }
 
-// Resign leaves ISR and leadership of partitions whose logs this broker cannot serve any more, where others can take over.
+// Resign gives up this broker's ISR membership and leadership of partitions whose logs it cannot
+// serve any more, if another replica can take over.
 func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) error {
 	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
@@ -64,7 +67,8 @@ func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) 
 	})
 }
 
-// LeaveISR takes this broker out of the ISRs of partitions that it follows, where they are large enough without it.
+// LeaveISR takes this broker out of the ISRs of partitions that it follows, if those ISRs are large
+// enough without it.
 func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
 	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
 		return alter(v.LeaveISR(m.o.BrokerID, partitions))

@@ -21,9 +21,10 @@ const (
 	pauseLogInterval = 10 * time.Second
 )
 
-// Lease is the evidence that this process still has the leaderships of its image. A process pause
-// revokes it; the first goroutine to read the clock detects that. A barrier through the metadata log
-// renews it. Leaders whose followers are silent ask for a renewal too. No method blocks.
+// Lease is the evidence that this process still has the leaderships of its image. A pause of the
+// process revokes the lease, and the first goroutine that reads the clock afterwards detects the
+// pause. A barrier through the metadata log renews the lease. Leaders whose followers are silent
+// ask for a renewal too. No method blocks.
 type Lease struct {
 	mono  func() time.Time
 	begin time.Time
@@ -31,7 +32,7 @@ type Lease struct {
 	lastTick  atomic.Int64 // 0 also while pauses are not detected
 	resumed   atomic.Int64 // when the last pause was detected
 	confirmed atomic.Int64 // when the last successful barrier began
-	wanted    atomic.Int64 // a barrier must begin at or after it
+	wanted    atomic.Int64 // a renewal must begin at or after this time
 	heard     atomic.Int64 // when a heartbeat or its response last arrived
 
 	pauses    atomic.Int64  // number of pauses detected
@@ -57,8 +58,8 @@ func (l *Lease) Resumed() time.Time {
 	return time.Time{}
 }
 
-// Confirmed returns a time before which the controller decided nothing that this broker's partitions
-// have not applied. It is zero before the first renewal.
+// Confirmed returns when the last successful renewal began. This broker's partitions have applied
+// everything that the controller decided before that time. It is zero before the first renewal.
 func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
 
 // Heard returns when another broker's heartbeat, or its response to one, last arrived.
@@ -87,7 +88,7 @@ func (l *Lease) timeOf(at int64) time.Time {
 	return l.begin.Add(time.Duration(at))
 }
 
-// hear records a message from another broker.
+// hear records that a message from another broker has just arrived.
 func (l *Lease) hear() { l.heard.Store(l.now()) }
 
 // check revokes the lease if the process was paused, and returns the time that it read. Only one
@@ -99,7 +100,7 @@ func (l *Lease) check() (now int64) {
 	l.revoking.Lock()
 	defer l.revoking.Unlock()
 	if pause := l.pauseBefore(now); pause > 0 {
-		l.resumed.Store(now) // first: a caller that sees the new tick must find the lease revoked
+		l.resumed.Store(now) // stored first, so that whoever sees the new tick sees the pause
 		l.lastTick.Store(now)
 		l.pausedFor.Add(pause)
 		l.pauses.Add(1)
@@ -116,7 +117,7 @@ func (l *Lease) pauseBefore(now int64) int64 {
 	return 0
 }
 
-// run ticks until ctx ends.
+// run records the time every tickInterval, so that a longer gap shows a pause, until ctx ends.
 func (l *Lease) run(ctx context.Context) {
 	l.lastTick.CompareAndSwap(0, l.now())
 	timer := time.NewTimer(tick.Until(time.Now(), tickInterval))
@@ -133,12 +134,13 @@ func (l *Lease) run(ctx context.Context) {
 	}
 }
 
-// note stores the time that check read. Reading the clock again could hide a pause between the two
-// reads.
+// note records a tick. It stores the time that check has read, because reading the clock again
+// could hide a pause between the two reads.
 func (l *Lease) note() { l.lastTick.Store(l.check()) }
 
 // runLease renews the lease on demand. After a barrier, the image has all that the controller
-// decided before it. It also logs pauses: a log line can block, which the lease's ticks must not.
+// decided before it. It also logs pauses: that is done here because logging can block, and the
+// lease's ticks must not.
 func (m *Member) runLease(ctx context.Context) {
 	l := m.lease
 	var logged pauseReport
@@ -164,7 +166,7 @@ func (m *Member) runLease(ctx context.Context) {
 	}
 }
 
-// pauseReport sums up the pauses until some time.
+// pauseReport holds the number and total length of the process's pauses so far.
 type pauseReport struct {
 	at     time.Time
 	pauses int64
@@ -175,8 +177,8 @@ func (l *Lease) report() pauseReport {
 	return pauseReport{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
 }
 
-// confirmed asks the controller, and waits until this broker's partitions have taken the roles it
-// has given them.
+// confirmed runs a barrier through the metadata log, and waits until this broker's partitions have
+// taken the roles in the resulting image. It reports whether that has confirmed this broker.
 func (m *Member) confirmed(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()

@@ -28,7 +28,8 @@ func (m *Member) Support() metadata.Support {
 	return s
 }
 
-// admit returns an error if a process of an older release must not connect.
+// admit returns an error if a peer's release is too old for this cluster, so that it must not
+// connect.
 func (m *Member) admit(peer metadata.Member, supports metadata.Level) error {
 	if supports >= m.Image().Level() {
 		return nil
@@ -54,8 +55,9 @@ func (t *controllerTerm) updateLevel(ctx context.Context) {
 	}
 }
 
-// AwaitLevel waits until the level of this build is in force, or a member is known to hold it back, or ctx ends. A broker
-// calls it before it serves clients, because they read ApiVersions only once per connection.
+// AwaitLevel waits until the cluster level of this build is in force, or some member is known to
+// support only a lower one, or ctx ends. A broker calls it before it serves clients, because they
+// read ApiVersions only once per connection.
 func (m *Member) AwaitLevel(ctx context.Context) {
 	sub := m.o.Quorum.Subscribe()
 	defer sub.Close()

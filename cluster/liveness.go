@@ -25,8 +25,8 @@ type liveness struct {
 // progress is what a broker's last heartbeat reported.
 type progress struct {
 	from  metadata.Member
-	level metadata.Level // that it supports
-	index uint64         // of the metadata log that it has applied
+	level metadata.Level // the highest cluster level that the broker supports
+	index uint64         // the last index of the metadata log that it has applied
 	at    time.Time
 }
 
@@ -76,7 +76,8 @@ func (s *liveness) reached(p progress) {
 	s.mu.applied[p.from.Broker] = p
 }
 
-// level is the level that this very process reported: the next start of a broker may be another release.
+// level returns the cluster level that this incarnation of a broker has reported. An earlier
+// incarnation's report does not count, because it may have run another release.
 func (s *liveness) level(m metadata.Member) metadata.Level {
 	if p := s.progress(m.Broker); p.from == m {
 		return p.level
@@ -118,8 +119,9 @@ func (s *liveness) silence(m metadata.Member, now time.Time) time.Duration {
 	return s.mu.live.Silence(m, now)
 }
 
-// compared records whether a broker's image agrees at index, and counts those that do not. outvoted is set if this one
-// differs and another broker has agreed at or after the index where the difference began.
+// compared records whether the image of broker id has the same checksum as the local one at index,
+// and returns how many brokers currently differ. outvoted is set if broker id differs, and a third
+// broker has matched the local image at or after the index where that difference began.
 func (s *liveness) compared(id metadata.BrokerID, index uint64, same bool) (differ int, outvoted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Member is this broker's place in the cluster. It registers the broker, sends and answers
-// heartbeats, holds the write lease, hands out producer ids and proposes the ISRs of the partitions
-// that this broker leads. ProducerID needs Cluster.Run.
+// Member manages this broker's membership of the cluster. It registers the broker, sends and
+// answers heartbeats, holds the Lease, hands out producer ids and proposes the ISRs of the
+// partitions that this broker leads. ProducerID needs Cluster.Run.
 type Member struct {
 	o        Options
 	log      *metadataLog
@@ -31,8 +31,8 @@ type Member struct {
 
 	mu struct {
 		sync.Mutex
-		incarnation uuid.UUID                // as registered; zero before
-		registered  *metadata.RegisterBroker // what was registered; nil before
+		incarnation uuid.UUID                // zero until Register has succeeded
+		registered  *metadata.RegisterBroker // the command that registered this broker, or nil
 		intactSince uint64                   // see IntactSince
 		leaving     bool
 	}
@@ -61,7 +61,8 @@ type Peers interface {
 	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
 	Keep(ids []metadata.BrokerID)
 	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
-	// LevelOf is the level in a process's greeting. CheckLevels sets the function that refuses peers by their level.
+	// LevelOf returns the cluster level that a process reported in its handshake. CheckLevels sets
+	// the function that refuses peers by their level.
 	LevelOf(m metadata.Member) metadata.Level
 	CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error)
 }
@@ -79,7 +80,7 @@ type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, 
 // alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
 func (m *Member) alone() bool { return m.o.Peers == nil }
 
-// Image is the cluster as this node knows it.
+// Image returns the newest metadata image that this node has applied.
 func (m *Member) Image() *metadata.Image { return m.o.Quorum.Image() }
 
 // View returns the current input for the decisions of package controller.
@@ -170,7 +171,8 @@ func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) erro
 			return err
 		}
 	}
-	// One entry costs one sync. SetClusterID may fail because the cluster already has an id; that error is ignored.
+	// Both commands go into one entry, which costs one sync. SetClusterID fails if the cluster
+	// already has an id, and that error is ignored.
 	cmds := []metadata.Command{
 		metadata.SetClusterID{ID: id},
 		cmd,

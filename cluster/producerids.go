@@ -14,7 +14,7 @@ import (
 const (
 	// producerIDBlock is how many producer ids a broker takes from the metadata log at once, as in Kafka.
 	producerIDBlock = 1000
-	// producerIDsLow is how many are left when the next block is fetched.
+	// producerIDsLow is the number of remaining ids at which the next block is requested.
 	producerIDsLow        = producerIDBlock / 2
 	producerIDLoadTimeout = 5 * time.Second
 	// ProducerIDDistance is how far the counter is moved beyond ids that another cluster gave out.
@@ -38,9 +38,11 @@ func newProducerIDs() *producerIDs {
 	return &producerIDs{want: make(chan struct{}, 1)}
 }
 
-// ProducerID returns an id that no producer of this cluster has had. It waits only when a block was used up before the
-// next one was there. Errors: those of quorum's Propose, *metadata.StaleIncarnationError when this broker is not
-// registered, *quorum.StoppedError once Run has ended, ctx's.
+// ProducerID returns an id that no producer of this cluster has had. It waits only if a block of
+// ids was used up before the next one arrived.
+//
+// Errors: those of quorum.Quorum.Propose, *metadata.StaleIncarnationError if this broker is not
+// registered, *quorum.StoppedError once Run has ended, and the error of ctx.
 func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	for {
 		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDDistance)
@@ -73,12 +75,12 @@ func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 			return err
 		}
 	}
-	m.ids.dropBelow(next) // after a kill midway, this start's block lies within the distance
+	m.ids.dropBelow(next) // after an interrupted skip, this broker's block may lie in the skipped range
 	return nil
 }
 
-// dropBelow gives up the blocks that begin below first. They were allocated before the counter was
-// moved, here or on another broker, and may hold ids that a log remembers.
+// dropBelow discards the blocks of ids that begin below first. They were allocated before this or
+// another broker moved the counter, and may hold ids that occur in an imported or copied log.
 func (p *producerIDs) dropBelow(first int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,7 +120,7 @@ func (p *producerIDs) get() (int64, <-chan error) {
 	return p.mu.next - 1, nil
 }
 
-// put adds a block. It is the current one when there is none.
+// put stores the next block of ids and wakes the callers that wait for one.
 func (p *producerIDs) put(b metadata.ProducerIDBlock) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

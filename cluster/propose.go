@@ -20,15 +20,16 @@ const (
 	maxDecisions = 10
 )
 
-// metadataLog is the quorum as the three parts use it: it gives the input for a decision, proposes
-// the resulting commands, and retries.
+// metadataLog wraps the quorum for Member, the controller loop and Admin. It provides the input for
+// a decision, proposes the resulting commands, and retries.
 type metadataLog struct {
 	quorum   *quorum.Quorum
 	self     metadata.BrokerID
 	alone    bool // there is no other broker that could be ahead
 	static   map[string]string
 	defaults config.Topics
-	// unwritable and stuck are the brokers whose last heartbeat said so; see diskTrouble.
+	// unwritable are the brokers with a full or stalled disk, and stuck those that cannot write the
+	// metadata log. Both come from their heartbeats; see diskTrouble.
 	unwritable, stuck brokerSet
 }
 
@@ -173,8 +174,8 @@ func (l *metadataLog) decideEach(ctx context.Context, n int,
 	return l.decideThrottled(ctx, n, 0, decision)
 }
 
-// decideThrottled is decideEach that throttles the moves which the decisions begin, unless the rate is
-// 0.
+// decideThrottled is decideEach for reassignments. It also throttles the moves that they begin,
+// unless bytesPerSecond is 0.
 func (l *metadataLog) decideThrottled(ctx context.Context, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {

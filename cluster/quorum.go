@@ -99,7 +99,8 @@ type ExpelError struct{ Reason string }
 
 func (e *ExpelError) Error() string { return "not taken out of the quorum: " + e.Reason }
 
-// leaveQuorum has the leader of the metadata log take a broker's server out of the quorum, and waits until it is.
+// leaveQuorum asks the leader of the metadata log to remove a broker's Raft server from the quorum,
+// and waits until it is removed.
 func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 	for {
 		servers, _ := a.log.quorum.Servers()
@@ -132,7 +133,8 @@ func (c *controllerLoop) serveExpel(call *protocol.Call, q *wire.PbExpel) {
 	wire.Expel.Reply(call, a)
 }
 
-// expulsions are brokers whose servers this controller is asked to take out of the quorum.
+// expulsions queues the brokers whose Raft servers this controller was asked to remove from the
+// quorum.
 type expulsions struct {
 	sync.Mutex
 	ids []metadata.BrokerID

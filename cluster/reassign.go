@@ -13,13 +13,15 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
-// Reassign gives partitions other replicas, or cancels that; each succeeds or fails by itself. It returns when the
-// reassignments have begun. Errors: those of controller.View.Reassign and of quorum.
+// Reassign begins or cancels reassignments of partitions. Each one succeeds or fails by itself. It
+// returns when the reassignments have begun. Errors: those of controller.View.Reassign and of
+// package quorum.
 func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []error {
 	return a.Move(ctx, rs, 0)
 }
 
-// Move is Reassign with a throttle that ends with the moves; 0 is none. See metadata.Pace.
+// Move is Reassign with a throttle that is removed when the moves end. A rate of 0 means no
+// throttle. See metadata.Pace.
 func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
 	return a.log.decideThrottled(ctx, len(rs), bytesPerSecond, decision)
@@ -31,8 +33,9 @@ type Election struct {
 	Err error
 }
 
-// ElectLeaders makes the preferred replicas leaders, or with unclean gives partitions without a leader the longest log.
-// of nil means all partitions; then those that need no election are left out.
+// ElectLeaders makes the preferred replicas the leaders of the partitions in of. With unclean, it
+// instead elects the replica with the longest log for partitions without a leader. If of is nil, it
+// considers all partitions, and leaves those that need no election out of the result.
 func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
 	all := of == nil
 	if all {
@@ -81,7 +84,7 @@ func (e *NotEmptyError) Error() string {
 // maxEvacuating is how many partitions are moved off a broker at a time.
 const maxEvacuating = 500
 
-// Evacuation describes a decommission.
+// Evacuation holds the parameters for moving all replicas off a broker that is decommissioned.
 type Evacuation struct {
 	Broker   metadata.BrokerID
 	Throttle int64                      // bytes per second; 0: none
@@ -98,10 +101,10 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) 
 	return v, plan, err
 }
 
-// Decommission moves replicas off a broker: it is drained and its replicas are reassigned to
-// others, some hundred at a time. left is how many partitions still have a replica there. Call it
-// again until only stranded ones have, then GiveUp and RemoveBroker. A refusal by CheckDecommission
-// changes nothing.
+// Decommission drains a broker and reassigns its replicas to other brokers, a few hundred at a
+// time. left is how many partitions still have a replica on it. Call Decommission again until only
+// replicas that cannot be moved remain (controller.Stranded), then call GiveUp and RemoveBroker. If
+// CheckDecommission refuses, nothing is changed.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
 	if err := a.log.catchUp(ctx); err != nil {
 		return 0, err
@@ -150,7 +153,8 @@ func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded,
 	return a.member.collectLogEnds(ctx, a.log.quorum.Image(), partitions, replicas)
 }
 
-// GiveUp gives up the agreed ones of a broker's stranded replicas; see controller.View.GiveUp.
+// GiveUp abandons the replicas of a dead broker that cannot be moved and that the operator has
+// agreed to lose; see controller.View.GiveUp.
 func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []controller.Stranded) error {
 	if err := a.log.catchUp(ctx); err != nil {
 		return err
@@ -168,7 +172,8 @@ func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []contr
 	return err
 }
 
-// movesOff returns the chosen ones of the running moves that take a replica off a broker.
+// movesOff returns the running reassignments that take a replica off the broker id, limited to
+// those for which chosen is true.
 func movesOff(v controller.View, id metadata.BrokerID,
 	chosen func(metadata.PartitionID, *metadata.Partition) bool,
 ) (rs []controller.Reassignment) {
@@ -183,7 +188,7 @@ func movesOff(v controller.View, id metadata.BrokerID,
 	return rs
 }
 
-// CancelDecommission keeps the replicas that are being moved off a broker, and lets it lead again.
+// CancelDecommission cancels the moves off a broker, and lets it lead partitions again.
 func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) error {
 	rs := movesOff(a.log.view(), id, func(metadata.PartitionID, *metadata.Partition) bool { return true })
 	for i := range rs {
@@ -222,8 +227,8 @@ func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
 	return &ExpelError{fmt.Sprintf("broker %d is the only voter of the metadata log; grow the cluster to three brokers first", id)}
 }
 
-// Unregister forgets a broker that is fenced (UnregisterBroker). Partitions that name it keep doing so. Errors:
-// *metadata.UnknownBrokerError, *metadata.BrokerInUseError while it is alive.
+// Unregister removes a fenced broker from the image. Partitions keep it in their replica lists.
+// Errors: *metadata.UnknownBrokerError, and *metadata.BrokerInUseError while the broker is alive.
 func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
 	if err := a.log.catchUp(ctx); err != nil {
 		return err
@@ -235,8 +240,8 @@ func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
 	return a.log.propose(ctx, []metadata.Command{metadata.UnregisterBroker{ID: id, Incarnation: b.Incarnation}})[0]
 }
 
-// RemoveBroker takes a broker out of the cluster: out of the quorum, and then out of the image. One that is alive must have no
-// replicas (*NotEmptyError); one that is dead takes its replicas with it.
+// RemoveBroker removes a broker from the quorum and then from the image. A live broker must have no
+// replicas (*NotEmptyError). A dead broker is removed although it has replicas, and they are lost.
 func (a *Admin) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
 	if err := a.log.catchUp(ctx); err != nil {
 		return err

@@ -114,7 +114,7 @@ func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
 	return peer, a.GetEnds(), nil
 }
 
-// logEnds answers where replicas of this broker end.
+// logEnds handles another broker's request for the log ends of this broker's replicas.
 func (m *Member) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
 	self := m.Incarnation()
 	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{

@@ -15,10 +15,11 @@ type RegistryTopic struct {
 	config *config.Broker
 }
 
-// RegistryTopicOf returns the topic that the broker's settings name.
+// RegistryTopicOf returns the schema registry's topic, as this broker's settings name it.
 func RegistryTopicOf(a *Admin) RegistryTopic { return RegistryTopic{a, a.loop.config} }
 
-// Create creates the topic with its mark, unless one of its name exists.
+// Create creates the topic and marks it as owned by the registry, unless a topic of that name
+// exists.
 func (r RegistryTopic) Create(ctx context.Context) error {
 	draw, err := r.admin.draw()
 	if err != nil {
@@ -34,7 +35,8 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 	})
 }
 
-// Mark sets or removes the mark. The errors are those of controller.MarkRegistryTopic and quorum.
+// Mark sets or removes the setting that marks the topic as owned by the registry. Errors: those of
+// controller.MarkRegistryTopic and of package quorum.
 func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 	if err := r.admin.log.catchUp(ctx); err != nil {
 		return err
@@ -51,7 +53,8 @@ func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 	})
 }
 
-// backUpRegistryTopic follows a change that has succeeded, and so reports no error of its own.
+// backUpRegistryTopic turns on backups of the registry's topic if any other topic is backed up. It
+// only logs a failure, because the user's own change has already succeeded.
 func (a *Admin) backUpRegistryTopic(ctx context.Context) {
 	name := a.loop.config.RegistryTopic
 	if err := a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
@@ -64,7 +67,8 @@ func (a *Admin) backUpRegistryTopic(ctx context.Context) {
 	}
 }
 
-// raiseRegistryTopic gives a marked topic the replicas of __consumer_offsets.
+// raiseRegistryTopic raises the replication factor of the registry's topic to that of
+// __consumer_offsets, if the registry owns the topic.
 func raiseRegistryTopic(ctx context.Context, t *controllerTerm, now time.Time) {
 	v, name := t.log.view(), t.config.RegistryTopic
 	if !controller.OwnedByRegistry(v.Image, name) {

@@ -35,8 +35,8 @@ func (s Security) Revoke(ctx context.Context, principal string, now time.Time) e
 	return s.revoke(ctx, []string{principal}, now, false)
 }
 
-// UsersDeleted is Revoke for users whose last credential has just been deleted. It works at level
-// 2.
+// UsersDeleted is Revoke for users whose last credential has just been deleted. Unlike Revoke, it
+// needs only cluster level 2.
 func (s Security) UsersDeleted(ctx context.Context, now time.Time, principals ...string) error {
 	return s.revoke(ctx, principals, now, true)
 }
@@ -59,13 +59,13 @@ func (s Security) revoke(ctx context.Context, principals []string, now time.Time
 	})
 }
 
-// ForgetRevocation lets a principal's older bearer tokens log in again, and a first user be
-// recreated.
+// ForgetRevocation removes a principal's revocation. Its older bearer tokens can then log in again,
+// and it can be created again as an initial user.
 func (s Security) ForgetRevocation(ctx context.Context, principal string) error {
 	return s.admin.log.propose(ctx, []metadata.Command{metadata.ForgetRevocation(principal)})[0]
 }
 
-// Confirmation is what is known of one broker after a revocation.
+// Confirmation says whether a broker is known to have enforced a revocation.
 type Confirmation int8
 
 // The confirmations.
@@ -76,7 +76,8 @@ const (
 	OlderRelease                         // it does not end connections
 )
 
-// RevocationAPI is the row of the cluster port that ends revoked connections through endRevoked.
+// RevocationAPI returns the cluster port's handler for wire.EndRevoked, which calls endRevoked to
+// close the connections of revoked logins.
 func (s Security) RevocationAPI(endRevoked func()) protocol.API {
 	return wire.EndRevoked.Route(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
 		applied := s.admin.member.Image().Index() >= index.GetValue()
@@ -115,7 +116,8 @@ func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]
 	return found
 }
 
-// confirm polls, because a call that waited would delay the others on the same connection.
+// confirm asks one broker to close the revoked connections. It polls until that broker has applied
+// index, because a call that waited would delay the other calls on the same connection.
 func (s Security) confirm(ctx context.Context, id metadata.BrokerID, level metadata.Level, index uint64) Confirmation {
 	for {
 		var err error

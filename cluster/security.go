@@ -21,10 +21,10 @@ func (a *Admin) UseFeature(ctx context.Context, f metadata.Feature) error {
 // every responsive peer have applied it.
 type Security struct{ admin *Admin }
 
-// Security returns the verbs for users, ACLs, quotas and delegation tokens.
+// Security returns the operations on users, ACLs, quotas and delegation tokens.
 func (a *Admin) Security() Security { return Security{a} }
 
-// State is the state that this broker has applied.
+// State returns the users, ACLs, quotas and tokens that this broker has applied.
 func (s Security) State() *metadata.Security { return s.admin.member.Image().Security() }
 
 // Sync waits until this broker has applied every change that any broker has acknowledged.

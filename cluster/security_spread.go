@@ -19,7 +19,8 @@ const (
 	spreadPoll  = 3 * time.Millisecond
 )
 
-// API is the row of the cluster port that reports this broker's applied index.
+// API returns the cluster port's handler for wire.AppliedIndex, which reports the index of this
+// broker's image.
 func (s Security) API() protocol.API {
 	return wire.AppliedIndex.Route(func(call *protocol.Call, _ *emptypb.Empty) {
 		wire.AppliedIndex.Reply(call, wrapperspb.UInt64(s.admin.member.Image().Index()))
@@ -44,7 +45,8 @@ func (s Security) awaitPeers(ctx context.Context) {
 	peers.Wait()
 }
 
-// awaitPeer polls, because a call that waited would delay the heartbeats on the same connection.
+// awaitPeer waits until one broker has applied index. It polls, because a call that waited would
+// delay the other calls on the same connection.
 func (s Security) awaitPeer(ctx context.Context, id metadata.BrokerID, index uint64) {
 	for {
 		applied, err := wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{})

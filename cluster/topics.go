@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// CreateOptions are of one CreateTopics request.
+// CreateOptions are the options of one CreateTopics request.
 type CreateOptions struct {
 	ValidateOnly bool // all is checked, nothing created
 }
@@ -54,7 +54,7 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 		r.Err = err
 		if err == nil {
 			r.Topic, _ = a.log.quorum.Image().TopicByID(cmds[n].(metadata.CreateTopic).ID)
-			if r.Topic == nil { // deleted already
+			if r.Topic == nil { // the topic was deleted again meanwhile
 				r.Err = &metadata.UnknownTopicError{Name: topics[at[n]].Name}
 			}
 		}
@@ -73,7 +73,8 @@ func fillErrors(err error, errs []error) []error {
 	return errs
 }
 
-// createTopic decides about one topic within the number of partitions that the request has left.
+// createTopic returns the command that creates one topic. budget is the number of partitions that
+// the request may still create.
 func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *int64) (metadata.CreateTopic, error) {
 	draw, err := a.draw()
 	if err != nil {
@@ -84,7 +85,7 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 		t.Partitions = v.Defaults.NumPartitions
 	}
 	if asked := int64(t.Partitions); asked > *budget && asked <= controller.MaxPartitionsPerRequest {
-		t.Partitions, unplaced = 1, asked-1 // it is only checked
+		t.Partitions, unplaced = 1, asked-1 // a topic over the budget is only validated, not placed
 	}
 	cmd, err := v.CreateTopic(t, draw)
 	if err == nil {
@@ -101,7 +102,7 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 	return cmd, nil
 }
 
-// wouldCreate applies the commands to an image that is then forgotten.
+// wouldCreate fills in the results of a dry run, by applying the commands to a throwaway image.
 func (a *Admin) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
 	for n, cmd := range cmds {
 		r := &results[at[n]]
@@ -165,7 +166,7 @@ func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartition
 		if controller.OwnedByRegistry(v.Image, t.Name) {
 			return nil, &controller.OwnedError{Topic: t.Name, Refused: "it must keep one partition"}
 		}
-		if ok && t.Assignment == nil { // before they are placed
+		if ok && t.Assignment == nil { // check the count before placing the partitions
 			if added := int64(t.Count) - int64(len(topic.Partitions)); added > left {
 				return nil, &controller.TooManyPartitionsError{Requested: added, Max: controller.MaxPartitionsPerRequest}
 			}

@@ -34,11 +34,12 @@ func (s *brokerSet) set(id metadata.BrokerID, member bool) {
 	}
 }
 
-// A broker whose log directory takes no writes loses its leaderships, and leaves by itself each ISR
-// that it holds up. It can do that only while it follows the metadata. One that cannot write its
-// copy of the metadata log is stuck: it learns of no new topic, leader or epoch, so producers would
-// wait replica.lag.time.max.ms for it. The controller takes it out of the ISRs, and the leaders
-// keep it out. Heartbeats carry both conditions, so they end without a command.
+// A broker whose log directory takes no writes loses its leaderships, and takes itself out of each
+// ISR in which it cannot keep up. It can do that only while it follows the metadata. A broker that
+// cannot write its copy of the metadata log is called stuck: it learns of no new topic, leader or
+// epoch, so producers would wait replica.lag.time.max.ms for it. The controller takes it out of the
+// ISRs, and the leaders keep it out. Heartbeats carry both conditions, so they end without a
+// command.
 
 // diskTrouble is what a broker reports about its disks. A stuck broker also counts as unwritable.
 type diskTrouble struct{ unwritable, stuck bool }
@@ -53,8 +54,9 @@ func (l *metadataLog) noteDisks(id metadata.BrokerID, t diskTrouble) {
 	l.stuck.set(id, t.stuck)
 }
 
-// adoptDisks takes over the controller's lists, since every broker chooses leaders, places new
-// partitions and admits followers.
+// adoptDisks stores the controller's lists of unwritable and stuck brokers from a heartbeat
+// response. Every broker needs them, because each one chooses leaders, places new partitions and
+// admits followers.
 func (m *Member) adoptDisks(a *wire.PbHeartbeatAnswer) {
 	for _, b := range m.Image().Brokers() {
 		if b.ID != m.o.BrokerID {
@@ -69,8 +71,8 @@ func (m *Member) adoptDisks(a *wire.PbHeartbeatAnswer) {
 // Stuck returns the brokers that cannot write their copy of the metadata log.
 func (m *Member) Stuck() []metadata.BrokerID { return m.log.stuck.list() }
 
-// moveOffUnwritable takes leaderships away from brokers that cannot write, and stuck ones out of the
-// ISRs.
+// moveOffUnwritable moves leaderships away from brokers that cannot write, and removes the brokers
+// that cannot write the metadata log from the ISRs.
 func (t *controllerTerm) moveOffUnwritable(ctx context.Context) {
 	v := t.log.view()
 	if changes := v.WritableLeaders(); len(changes) > 0 {

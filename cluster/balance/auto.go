@@ -1,10 +1,10 @@
 // Package balance decides what karst.balance=auto moves, and when. It is pure: the controller calls
 // Auto.Step once a second, and proposes the commands.
 //
-// Only three causes make a plan: a broker that has been dead for long, a broker that has not had
-// its share yet, and a disk that is nearly full. Sizes and traffic alone move nothing, so a cluster
-// at rest stays at rest, and so does what a user has placed. A plan is carried out a few moves at a
-// time.
+// Only three causes make a plan: a broker that has been dead for long, a new broker that has not
+// received its share of the replicas yet, and a disk that is nearly full. Sizes and traffic alone
+// move nothing, so a balanced cluster stays as it is, and so do replicas that a user has placed. A
+// plan is carried out a few moves at a time.
 //
 // The image records which moves are automatic, and which brokers have had their share. Only the
 // rest of the plan is in memory. A new controller lets the running moves end, and plans anew.
@@ -23,10 +23,12 @@ import (
 	"github.com/karstlog/karst/cluster/planner"
 )
 
-// returnCooldown is how long a partition gets no replica on a broker that balancing has taken it from.
+// returnCooldown is how long a replica is not moved back to a broker that balancing has taken it
+// from.
 const returnCooldown = time.Hour
 
-// reportAge is how long it takes until a deleted file shows in the brokers' reports.
+// reportAge is how long it takes until the space of a deleted file shows in the brokers' disk
+// reports.
 const reportAge = 15 * time.Second
 
 // Facts is the input of a step. Measure and StoreAnswers may take long, and few steps call them.
@@ -35,8 +37,9 @@ type Facts struct {
 	View    controller.View
 	Level   metadata.Level
 	DeadFor func(metadata.BrokerID) time.Duration // of a fenced broker
-	// Measure returns the sizes, and why they are incomplete or a disk is unfit; "" if all is well.
-	// Unless fresh is set they may be a few seconds old.
+	// Measure returns the sizes of partitions and disks. trouble says why they are incomplete or
+	// why a disk is unhealthy, and is empty otherwise. Unless fresh is set, the sizes may be a few
+	// seconds old.
 	Measure      func(fresh bool) (m controller.Measures, trouble string)
 	StoreAnswers func() bool
 }
@@ -46,11 +49,11 @@ type Decision struct {
 	// Commands are proposed one after the other. After a failure the rest are dropped, and a later
 	// step decides again.
 	Commands []metadata.Command
-	// Planned is set by a step that has made a plan with moves, for the log.
+	// Planned summarizes a new plan with moves, if this step has made one. It is only for logging.
 	Planned *planner.Summary
 }
 
-// Status says what the balancer does. Its texts name no topic.
+// Status says what the balancer is doing. Its texts never name a topic.
 type Status struct {
 	Cause            string // of the plan that is carried out, or that waits
 	Paused           string // why no move begins
@@ -61,15 +64,17 @@ type Status struct {
 type Auto struct {
 	Status
 	since map[metadata.BrokerID]availability
-	roles map[metadata.BrokerID]state // for which the plan was made
+	roles map[metadata.BrokerID]state // the brokers' states when the plan was made
 	goal  planner.Goal
 	queue []planner.Move // moves of the plan that have not been seen to begin
-	// sharing is set while the plan gives all brokers their share. That is recorded when it ends.
+	// sharing is set while the plan is one that gives every broker its share of the replicas. When
+	// it ends, the image records these brokers as balanced.
 	sharing bool
-	// blockedByStrays are new brokers whose strays keep them from their share. It is not recorded, so that
-	// they get the rest when the space is free.
+	// blockedByStrays are new brokers that cannot get their full share because logs that were set
+	// aside fill their disks. They are not recorded as balanced, so that they get the rest when the
+	// space is free.
 	blockedByStrays []metadata.BrokerID
-	next            time.Time // of the next look for a cause
+	next            time.Time // when to check next whether a plan is needed
 	freed           time.Time // when the disks will show what the last moves have removed
 	left            []departure
 }
@@ -82,7 +87,7 @@ type departure struct {
 	at     time.Time
 }
 
-// step is one call of Step.
+// step holds the state of one call of Step.
 type step struct {
 	*Auto
 	Facts
@@ -91,12 +96,12 @@ type step struct {
 	image   *metadata.Image
 	brokers map[metadata.BrokerID]state
 	running []move
-	// stranded are running moves that cannot be cancelled, and have a lost broker in their target.
-	// A plan gives them another.
+	// stranded are the running moves that cannot be cancelled although their target includes a dead
+	// broker. The next plan gives them another target.
 	stranded      []*metadata.Partition
 	begun         int   // moves of the queue that this step proposes
 	cannotCatchUp bool  // producers write to a running move as fast as it may copy
-	store         *bool // whether it answers; nil: not asked yet
+	store         *bool // whether the object store answers; nil: not asked yet
 }
 
 // Step advances the balancer.
@@ -138,7 +143,7 @@ func (a *Auto) Step(f Facts) Decision {
 // planIfNeeded makes a plan if there is a cause.
 func (s *step) planIfNeeded() {
 	s.Status = Status{}
-	// A broker that loses its replicas needs its share again when it returns.
+	// A dead broker loses its replicas, so it needs its share again when it returns.
 	s.record(func(id metadata.BrokerID, had bool) bool { return had && s.brokers[id] != lost })
 	if id, ok := s.lostWithReplicas(); ok {
 		s.Cause = fmt.Sprintf("broker %d is dead", id)
@@ -198,7 +203,8 @@ func (s *step) recordShares() {
 	})
 }
 
-// findBlockedByStrays finds the new brokers that a plan would give more if their strays were gone.
+// findBlockedByStrays returns the new brokers that a plan would give more data if the logs that
+// they have set aside were deleted.
 func (s *step) findBlockedByStrays(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
 	had, r := s.image.Configs(metadata.Balanced), s.request(measures, planner.Even)
 	for i, b := range r.Brokers {
@@ -210,7 +216,7 @@ func (s *step) findBlockedByStrays(plan planner.Plan, measures controller.Measur
 	if len(ids) == 0 {
 		return nil
 	}
-	withoutStrays, _ := planner.Make(r) // as in plan
+	withoutStrays, _ := planner.Make(r) // it cannot fail; see step.plan
 	return slices.DeleteFunc(ids, func(id metadata.BrokerID) bool {
 		i := slices.IndexFunc(plan.Brokers, func(b planner.Share) bool { return b.Broker == int32(id) })
 		return withoutStrays.Brokers[i].After.Bytes <= plan.Brokers[i].After.Bytes
@@ -242,7 +248,7 @@ func (s *step) fullDisk() string {
 	return ""
 }
 
-// fullIn finds the first broker whose disk needs relief.
+// fullIn returns the first broker whose disk is so full that replicas must move off it.
 func (s *step) fullIn(m controller.Measures) (broker int32, found bool) {
 	headroom := s.headroom(m)
 	for _, id := range slices.Sorted(maps.Keys(headroom)) {
@@ -253,7 +259,8 @@ func (s *step) fullIn(m controller.Measures) (broker int32, found bool) {
 	return 0, false
 }
 
-// headroom is planner.Headroom of the brokers that have reported their disks.
+// headroom returns how many more bytes each broker can take (planner.Headroom). It leaves out
+// brokers that have not reported their disks.
 func (s *step) headroom(m controller.Measures) map[int32]int64 {
 	all := planner.Headroom(controller.Places(s.View, m))
 	maps.DeleteFunc(all, func(id int32, _ int64) bool { return !reported(m, id) })
@@ -265,7 +272,8 @@ func reported(m controller.Measures, broker int32) bool {
 	return ok
 }
 
-// record stores which brokers have had their share, if that changes.
+// record adds the command that stores which brokers have received their share of the replicas, if
+// that has changed.
 func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
 	old := s.image.Configs(metadata.Balanced)
 	c := metadata.SetConfigs{Resource: metadata.Balanced, Set: map[string]string{}}
@@ -283,7 +291,7 @@ func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
 	}
 }
 
-// plan fills the queue.
+// plan runs the planner and queues its moves.
 func (s *step) plan(measures controller.Measures, goal planner.Goal) planner.Plan {
 	plan, _ := planner.Make(s.request(measures, goal)) // with KeepRacks, and no Factor, everything fits
 	s.goal, s.queue = goal, plan.Moves

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// state is a broker's fitness for moves.
+// state says whether a broker can take part in moves.
 type state int8
 
 const (
@@ -22,14 +22,15 @@ const (
 	lost // dead for karst.balance.dead.ms
 )
 
-// availability is since when a run of a broker has been able, or unable, to get replicas.
+// availability records whether an incarnation of a broker can get replicas, and since when that has
+// been so.
 type availability struct {
 	incarnation uuid.UUID
 	able        bool
 	at          time.Time
 }
 
-// observe finds the states of the brokers.
+// observe derives each broker's state from the image.
 func (s *step) observe() {
 	s.brokers = map[metadata.BrokerID]state{}
 	since := map[metadata.BrokerID]availability{}
@@ -74,8 +75,9 @@ func (s *step) lostWithReplicas() (metadata.BrokerID, bool) {
 	return metadata.NoBroker, false
 }
 
-// minority says why no replica may be replaced. If half of the brokers are dead, the cause is
-// rather the network, and the rest may not hold their data.
+// minority returns a reason not to replace the replicas of dead brokers, or "". If half of the
+// brokers are dead, the likely cause is the network, and the remaining brokers may have no room for
+// their data.
 func (s *step) minority() string {
 	alive := 0
 	for _, b := range s.image.Brokers() {
@@ -89,8 +91,8 @@ func (s *step) minority() string {
 	return ""
 }
 
-// unhealthyReason says why the cluster should not be balanced now, or "". What lost brokers cause is no
-// reason.
+// unhealthyReason returns why the cluster should not be balanced now, or "". It ignores problems
+// that are caused by brokers which have been dead for karst.balance.dead.ms.
 func (s *step) unhealthyReason() string {
 	if reason := s.minority(); reason != "" {
 		return reason
@@ -131,7 +133,8 @@ func (s *step) firstIn(states ...state) string {
 	return ""
 }
 
-// lacksReplicas reports whether a replica is out of sync that is neither new nor on a lost broker.
+// lacksReplicas reports whether a partition has a replica that is out of sync, not counting
+// replicas that a move is adding or that are on a long-dead broker.
 func (s *step) lacksReplicas(p *metadata.Partition) bool {
 	return slices.ContainsFunc(p.Replicas, func(id metadata.BrokerID) bool {
 		return !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) && !s.isLost(id)

@@ -14,13 +14,14 @@ import (
 const (
 	// maxRunning bounds the moves that run at a time.
 	maxRunning = 200
-	// batchSeconds is for how long a broker is given data to fetch. A pause takes effect after that.
+	// batchSeconds limits the running moves to what a broker can fetch in this many seconds. So
+	// pausing the balancer takes effect within about that time.
 	batchSeconds = 10
 )
 
 const cannotCatchUp = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
 
-// move is a partition that moves, or may.
+// move is a partition that is being moved, or is a candidate for a move.
 type move struct {
 	topic *metadata.Topic
 	index int32
@@ -39,8 +40,8 @@ func (s *step) find(topic string, index int32) (move, bool) {
 	return move{t, index, &t.Partitions[index]}, true
 }
 
-// checkRunning finds the automatic moves that run. It cancels those that wait for a broker which is
-// away or whose disk has filled, and gives the others the current rate.
+// checkRunning finds the running automatic moves. It cancels those whose target broker is
+// unavailable or has a full disk, and updates the throttle of the others to the current rate.
 func (s *step) checkRunning() {
 	var cancelled, slowed []metadata.PartitionChange
 	var measures controller.Measures
@@ -77,15 +78,16 @@ func (s *step) checkRunning() {
 	s.alter(cancelled)
 }
 
-// mayCancel is false if a new replica is in sync and stands in for an old one that is not.
+// mayCancel reports whether a move can be cancelled safely. It cannot if a new replica is in sync
+// and replaces an old one that is not.
 func (s *step) mayCancel(m move) bool {
 	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.lacksReplicas(m.Partition) &&
 		!slices.ContainsFunc(m.Removing, s.isLost) ||
 		!slices.ContainsFunc(m.Adding, func(id metadata.BrokerID) bool { return slices.Contains(m.ISR, id) })
 }
 
-// appendChange leaves out a reassignment that the controller refuses: the image has changed, and
-// the next step sees that.
+// appendChange appends the partition change for a reassignment. If the controller refuses the
+// reassignment, it is left out: the image has changed, and the next step sees that.
 func (s *step) appendChange(to []metadata.PartitionChange, r controller.Reassignment) []metadata.PartitionChange {
 	if c, err := s.View.Reassign(r); err == nil {
 		return append(to, c)
@@ -147,7 +149,7 @@ func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 // pendingCopy is what a broker has to fetch for the running moves.
 type pendingCopy struct{ bytes, traffic int64 }
 
-// begin starts as many moves of the queue as their brokers can take.
+// begin starts as many of the queued moves as their target brokers can take.
 func (s *step) begin() {
 	measures, trouble := s.Measure(false)
 	if s.goal != planner.Repair {
@@ -174,7 +176,8 @@ func (s *step) begin() {
 		m, _ := s.find(planned.Topic, planned.Index)
 		traffic := measures.Topics[m.topic.ID].Traffic
 		added := slices.DeleteFunc(slices.Clone(planned.To), func(id int32) bool { return slices.Contains(planned.From, id) })
-		// A replica catches up only with what its producers leave of the rate.
+		// A new replica catches up only with the part of the throttle rate that producers' traffic
+		// leaves, so do not overload a broker.
 		if slices.ContainsFunc(added, func(id int32) bool {
 			in, works := busy[id]
 			return works && (in.bytes/batchSeconds >= s.rate || in.traffic+traffic > s.rate/2)
@@ -186,7 +189,8 @@ func (s *step) begin() {
 			if traffic >= s.rate {
 				reason = cmp.Or(reason, cannotCatchUp)
 			}
-			// Disks and partitions have grown since the plan was made.
+			// Check the space again, because disks and partitions have grown since the plan was
+			// made.
 			if room, known := headroom[id]; !known || busy[id].bytes+measures.Topics[m.topic.ID].Size(int(m.index)) > room {
 				reason = cmp.Or(reason, fmt.Sprintf("the disk of broker %d has no room, or has not been measured", id))
 			}
@@ -202,7 +206,8 @@ func (s *step) begin() {
 	}
 	s.Paused = ""
 	if len(s.running)+len(changes) == 0 {
-		// What is left cannot begin. It must not keep a later cause from being seen.
+		// None of the queued moves can begin. Drop them, because a queue that is not empty prevents
+		// a new plan.
 		s.Paused, s.queue, s.sharing, s.next = obstacle, nil, false, s.Now.Add(s.interval)
 	}
 	s.begun = len(changes)

@@ -29,11 +29,12 @@ type ConfigOp struct {
 	Value *string
 }
 
-// ConfigChange is all that one request changes of one resource.
+// ConfigChange holds all changes that one request makes to the settings of one resource.
 type ConfigChange struct {
 	Resource metadata.Resource
 	Ops      []ConfigOp
-	// Replace is AlterConfigs (33): what Ops does not set goes back to its default.
+	// Replace is set for the AlterConfigs request, in which every setting that Ops does not name
+	// goes back to its default.
 	Replace bool
 }
 
@@ -144,7 +145,8 @@ func checkOps(ops []ConfigOp) error {
 	return nil
 }
 
-// checkCombination checks the whole set that a resource would have.
+// checkCombination checks the rules that involve several settings, on the complete set that the
+// resource would have.
 func (v View) checkCombination(scope config.Scope, set map[string]string) error {
 	var err error
 	switch scope {
@@ -159,7 +161,8 @@ func (v View) checkCombination(scope config.Scope, set map[string]string) error 
 	return nil
 }
 
-// checkArchiveChange has the rules of tiering and backup that depend on what changes.
+// checkArchiveChange checks the rules for tiering and backup that depend on both the old and the
+// new settings.
 func checkArchiveChange(l config.Layers, r metadata.Resource, before, after map[string]string) error {
 	switch r.Type {
 	case metadata.ResourceTopic:
@@ -204,7 +207,8 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		value = merged(op.Op, v.current(scope, option, set), value)
 	}
 	if scope == config.ScopeBroker {
-		// Kafka refuses a broker's bad value as a bad request, a topic's as a bad setting.
+		// Like Kafka, refuse a bad value of a broker setting as an invalid request. That of a topic
+		// setting is refused as an invalid configuration.
 		switch err := config.CheckBroker(op.Name, value, r.Name == ""); {
 		case errors.As(err, new(*config.ConflictError)):
 			return &ConfigError{Name: op.Name, Reason: err.Error(), Err: err}
@@ -227,7 +231,8 @@ func merged(op Op, current, value string) string {
 	return config.SubtractList(current, value)
 }
 
-// current is the value that a list is appended to: the resource's own, else what is in force for it.
+// current returns the list that an Append or Subtract starts from: the resource's own value, or
+// else the one that it inherits.
 func (v View) current(scope config.Scope, o config.Option, set map[string]string) string {
 	if own, ok := set[o.Name]; ok {
 		return own
@@ -247,7 +252,8 @@ func (v View) current(scope config.Scope, o config.Option, set map[string]string
 	return value.Value
 }
 
-// storedText checks one value. Names that no broker option has are kept as they are, as Kafka does: plug-ins read them.
+// storedText validates one value and returns the text to store. As in Kafka, an unknown broker
+// setting is stored as it is, because plug-ins may read it.
 func storedText(scope config.Scope, name, value string) (string, error) {
 	o, ok := config.Lookup(scope, name)
 	if !ok {
@@ -258,7 +264,7 @@ func storedText(scope config.Scope, name, value string) (string, error) {
 	}
 	out, err := o.Spelling(value)
 	switch {
-	case err != nil && scope == config.ScopeClientMetrics && o.Type == config.TypeInt: // as Kafka, for its interval alone
+	case err != nil && scope == config.ScopeClientMetrics && o.Type == config.TypeInt: // as Kafka does for the interval
 		return "", &RequestError{err.Error()}
 	case err != nil:
 		return "", &ConfigError{Name: name, Reason: err.Error(), Err: err}

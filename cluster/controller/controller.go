@@ -28,7 +28,7 @@ type View struct {
 	Unwritable []metadata.BrokerID
 
 	minimum *minISRCache   // for the most recent topic; nil: no caching
-	shared  *sharedMembers // nil: each change has lists of its own
+	shared  *sharedMembers // if nil, changes do not share their ISR lists
 }
 
 // minISRCache caches min.insync.replicas of one topic.
@@ -40,10 +40,11 @@ type minISRCache struct {
 // Draw holds the random inputs of a decision.
 type Draw struct {
 	ID    uuid.UUID // of the new topic
-	Start uint64    // which broker comes first
+	Start uint64    // selects the broker that gets the first partition
 }
 
-// Layers are the settings in force around a resource; the resource's own are to be filled in by the caller.
+// Layers returns the layers of settings that a resource inherits. The caller fills in the
+// resource's own settings.
 func (v View) Layers() config.Layers {
 	return config.Layers{
 		Broker:         v.Image.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(v.Self))}),

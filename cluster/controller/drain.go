@@ -115,7 +115,8 @@ func (v View) load() map[metadata.BrokerID]int {
 	return load
 }
 
-// spare picks a broker to add to replicas in place of gone. It prefers an unused rack, then the lowest load.
+// spare picks a broker to add to replicas in place of the broker gone. It prefers an unused rack,
+// then the fewest replicas.
 func (v View) spare(replicas []metadata.BrokerID, gone metadata.BrokerID, load map[metadata.BrokerID]int) (metadata.BrokerID, bool) {
 	racks := map[string]bool{}
 	for _, id := range replicas {

@@ -38,8 +38,9 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 	return c, nil
 }
 
-// ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It loses as little as
-// possible: the longest log that can be served leads. Without any answer the order of replicas decides.
+// ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It
+// loses as little as possible: the longest log that can be served leads. If no replica has reported
+// its log end, the order of the replicas decides.
 func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChange, error) {
 	c, err := v.ElectLeader(of, true)
 	if err != nil || c.Kind != metadata.ChangeUnclean || len(ends) == 0 {

@@ -35,7 +35,7 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 			}
 		}
 	}
-	c.Changes = slices.Grow(c.Changes, n) // growing by steps would take longer than deciding
+	c.Changes = slices.Grow(c.Changes, n) // one allocation; repeated growth would dominate the time
 	for t := range after.Topics() {
 		c.Changes = v.appendRepairs(c.Changes, t, concerned)
 	}
@@ -116,7 +116,7 @@ func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.
 	switch {
 	case ok && slices.Contains(isr, id):
 		c.Leader = id
-	case ok: // of the ELR
+	case ok: // the new leader comes from the ELR
 		c.Leader, c.ISR = id, []metadata.Member{v.member(id)}
 	case v.unclean(t.Name):
 		v.electUnclean(c, p)
@@ -141,7 +141,8 @@ type LogEnd struct {
 	Replica metadata.Member      // the broker and incarnation that reported it
 	Epoch   metadata.LeaderEpoch // of its last batch, -1 when it is empty
 	End     int64
-	// Unservable means that the log is damaged or offline. The replica counts as asked and cannot win.
+	// Unservable means that the log is damaged or offline. The replica counts as having answered,
+	// but cannot be elected.
 	Unservable bool
 }
 
@@ -163,8 +164,9 @@ func Longest(ends []LogEnd) (best *LogEnd) {
 	return best
 }
 
-// NeedsRecovery reports whether a partition is Unproven and all of LastKnown are unfenced. The caller then collects their log ends
-// and calls Recover.
+// NeedsRecovery reports whether a partition needs an election by the longest log, and can have it:
+// it is Unproven, and all brokers in LastKnown are unfenced. The caller then collects their log
+// ends and calls Recover.
 func (v View) NeedsRecovery(p *metadata.Partition) bool {
 	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
@@ -222,7 +224,7 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 	return c, true
 }
 
-// endOf is what a broker's current incarnation reported, or nil.
+// endOf returns the log end that a broker's current incarnation has reported, or nil.
 func (v View) endOf(id metadata.BrokerID, ends []LogEnd) *LogEnd {
 	if i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) }); i >= 0 {
 		return &ends[i]
@@ -253,7 +255,7 @@ func sameMembers(ms []metadata.Member, ids []metadata.BrokerID) bool {
 	return slices.EqualFunc(ms, ids, func(m metadata.Member, id metadata.BrokerID) bool { return m.Broker == id })
 }
 
-// topicValue is a setting of a topic in force.
+// topicValue returns the effective value of a topic's setting.
 func (v View) topicValue(topic, name string) string {
 	l := v.Layers()
 	l.Topic = v.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})

@@ -10,7 +10,8 @@ import (
 
 const cleanupPolicy = "cleanup.policy"
 
-// checkOwnPolicy refuses settings of one of Karst's own topics under which retention would delete its state.
+// checkOwnPolicy refuses settings under which retention would delete the state in one of Karst's
+// internal topics.
 func checkOwnPolicy(topic string, configs map[string]string) error {
 	if !metadata.IsOwn(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" {
 		return nil
@@ -29,16 +30,18 @@ func withOwnPolicy(topic string, configs map[string]string) map[string]string {
 	return out
 }
 
-// shadowsOwn reports whether a topic of this name would keep one of Karst's own from being created later: names collide
-// if they differ only in '.' and '_', or only in case on some file systems.
+// shadowsOwn reports whether a topic of this name would prevent one of Karst's internal topics from
+// being created later. Names collide if they differ only in '.' and '_', or only in case on some
+// file systems.
 func shadowsOwn(name string) bool {
 	return !metadata.IsOwn(name) && metadata.IsOwn(folded(name))
 }
 
 func folded(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "_")) }
 
-// Safeguard corrects the settings of one of Karst's own topics; false when there is nothing to do. It sets
-// min.insync.replicas once there are enough replicas, and restores compaction, which older brokers did not enforce.
+// Safeguard corrects the settings of one of Karst's internal topics. It returns false if there is
+// nothing to do. It sets min.insync.replicas once there are enough replicas, and restores
+// compaction, which older brokers did not enforce.
 func (v View) Safeguard(topic string) (metadata.SetConfigs, bool) {
 	t, ok := v.Image.Topic(topic)
 	if !ok {

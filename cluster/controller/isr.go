@@ -77,7 +77,8 @@ func (v View) withoutFenced(t *metadata.Topic, partition int32) metadata.Partiti
 	return c
 }
 
-// members names brokers without their incarnation: they are in the set already.
+// members converts broker ids to Members without an incarnation, which is allowed for brokers that
+// are already in the ISR.
 func members(ids []metadata.BrokerID) []metadata.Member {
 	out := make([]metadata.Member, len(ids))
 	for i, id := range ids {
@@ -86,7 +87,8 @@ func members(ids []metadata.BrokerID) []metadata.Member {
 	return out
 }
 
-// sharedMembers are the last lists of a command with many changes, which needs few distinct ones.
+// sharedMembers caches recent ISR lists, so that the many changes of one command share the few
+// distinct ones.
 type sharedMembers [][]metadata.Member
 
 func (s *sharedMembers) members(ids []metadata.BrokerID) []metadata.Member {

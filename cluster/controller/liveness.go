@@ -44,9 +44,10 @@ type Verdict struct {
 // shortens that timeout. Liveness is not safe for concurrent use.
 type Liveness struct {
 	of    map[metadata.Member]*processLiveness
-	since time.Time // silence from before does not count
-	last  time.Time // of Tick
-	// polledAt is when this process last sent its periodic heartbeat, and polled to which broker.
+	since time.Time // silence before this time does not count
+	last  time.Time // when Tick was last called
+	// polled is the broker to which this process last sent its periodic heartbeat, and polledAt is
+	// when.
 	polled   metadata.BrokerID
 	polledAt time.Time
 }
@@ -80,8 +81,9 @@ func (l *Liveness) Heard(m metadata.Member, now time.Time) {
 	s.lastContact, s.listens = now, false
 }
 
-// Polling records that this broker sends its periodic heartbeat to a broker. Silence means nothing
-// while nobody asks, so another target or a gap cancels what Answered began.
+// Polling records that this broker is sending its periodic heartbeat to the broker id. A broker's
+// silence only counts while it is being polled, so a change of target or a gap in the polling
+// cancels the effect of Answered.
 func (l *Liveness) Polling(id metadata.BrokerID, now time.Time) {
 	if id != l.polled || now.Sub(l.polledAt) > maxPollGap {
 		l.forgetPolls()
@@ -95,8 +97,8 @@ func (l *Liveness) forgetPolls() {
 	}
 }
 
-// Listening records that a silent process's port accepts connections. Its machine is there and the
-// process is only stalled, which is all that gossip has noticed too.
+// Listening records that a silent process's port accepts connections. Its machine is up and the
+// process is only stalled, so gossip's report that it is dead does not shorten the timeout.
 func (l *Liveness) Listening(m metadata.Member, now time.Time) { l.entry(m, now).listens = true }
 
 // Answered records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Measures is what the planner needs beside the image. What it lacks is unknown.
+// Measures holds the sizes and traffic that the planner needs besides the image. A missing entry
+// counts as unknown.
 type Measures struct {
 	Topics map[uuid.UUID]TopicMeasures
 	Disks  map[metadata.BrokerID]Disk
@@ -26,7 +27,7 @@ type TopicMeasures struct {
 // Disk is the space of a broker's log directories, in bytes, as planner.Broker takes it.
 type Disk struct {
 	Capacity, Used int64
-	Strays         int64 // the part of Used that logs take which are set aside
+	Strays         int64 // the part of Used taken by logs that were set aside
 }
 
 // Size returns a partition's size, or planner.Unknown.
@@ -37,7 +38,8 @@ func (m TopicMeasures) Size(partition int) int64 {
 	return m.Bytes[partition]
 }
 
-// Places describes the brokers to the planner. Those that may get replicas are open.
+// Places converts the registered brokers to the planner's type. Brokers that may get replicas have
+// the role planner.Open.
 func Places(v View, m Measures) (all []planner.Broker) {
 	for _, b := range v.Image.Brokers() {
 		place := planner.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
@@ -85,7 +87,7 @@ func Target(p *metadata.Partition) []int32 {
 	return ids
 }
 
-// MoveTo is the reassignment of a partition to brokers.
+// MoveTo returns the Reassignment that moves a partition to the given brokers.
 func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
 	r := Reassignment{Partition: Partition{topic, partition}, Replicas: make([]metadata.BrokerID, len(brokers))}
 	for i, id := range brokers {
@@ -94,12 +96,12 @@ func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
 	return r
 }
 
-// PlanEvacuation plans the moves of a broker's replicas that are neither on their way yet nor
-// stranded. Error: *AssignmentError unless every one of them can move.
+// PlanEvacuation plans the moves of a broker's replicas, except those that are already moving or
+// are Stranded. It returns an *AssignmentError unless every one of them can move.
 func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, error) {
 	r := Layout(v, m, planner.Repair)
 	at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == int32(id) })
-	if at < 0 { // it was removed by force
+	if at < 0 { // the broker was unregistered although it has replicas
 		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Away: true})
 	}
 	r.Brokers[at].Role = planner.Leaving
@@ -139,8 +141,8 @@ func CheckMoves(v View, moves []planner.Move) error {
 	return nil
 }
 
-// SetPaces returns the commands that throttle the moves which changes begin. They must be applied
-// first, or the moves begin at full speed.
+// SetPaces returns the commands that throttle the moves which the given changes begin. Apply them
+// before the changes, or the moves begin at full speed.
 func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto bool) (cmds []metadata.Command) {
 	for part := range slices.Chunk(changes, maxThrottlesPerCommand) {
 		set := map[string]string{}
@@ -158,10 +160,11 @@ func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto boo
 	return cmds
 }
 
-// maxThrottlesPerCommand is how many paces one command sets or deletes.
+// maxThrottlesPerCommand is how many throttles of moves one command sets or deletes.
 const maxThrottlesPerCommand = 10_000
 
-// EndedPaces deletes the paces whose moves have ended, were replaced or can no longer begin.
+// EndedPaces returns the commands that delete the throttles of moves which have ended, were
+// replaced or can no longer begin.
 func EndedPaces(v View) []metadata.Command {
 	paces := metadata.PacesOf(v.Image)
 	c := metadata.SetConfigs{Resource: metadata.Paces, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.Paces)}

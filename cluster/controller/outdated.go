@@ -14,7 +14,8 @@ type OutdatedSetting struct {
 	config.Outdated
 }
 
-// OutdatedSettings lists those of the topics, of the cluster and of this broker.
+// OutdatedSettings lists the outdated settings of all topics, of the cluster's defaults and of this
+// broker.
 func OutdatedSettings(v View) (found []OutdatedSetting) {
 	layers := v.Layers()
 	for _, o := range layers.Outdated() {

@@ -6,11 +6,14 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// place chooses the replicas of partitions first to first+count-1. Leaders go round the usable brokers, the other replicas follow
-// in steps that grow with each round, so that the partitions of one broker have their other replicas on many. A rack holds two
-// replicas of a partition only when there are fewer racks than replicas. Brokers that are fenced or draining are used when the
-// others are too few, and never lead. So are those that cannot write, unless no broker can. The
-// caller ensures that there are at least factor brokers, and that one can lead.
+// place chooses the replicas of the partitions first to first+count-1. Leaders are assigned
+// round-robin over the usable brokers. The followers' distance from the leader grows with each
+// round, so that the partitions of one broker have their other replicas on many brokers. A rack
+// holds two replicas of a partition only if there are fewer racks than replicas.
+//
+// Brokers that are fenced or draining are used only if the others are too few, and never lead. The
+// same holds for brokers that cannot write, unless no broker can. The caller ensures that there are
+// at least factor brokers, and that one of them can lead.
 func (v View) place(first, count, factor int, start uint64) [][]metadata.BrokerID {
 	usable, fenced := v.candidates()
 	out := make([][]metadata.BrokerID, count)
@@ -21,7 +24,8 @@ func (v View) place(first, count, factor int, start uint64) [][]metadata.BrokerI
 	return out
 }
 
-// candidates are the registered brokers by rack in turn: the first of each rack, then the second of each, and so on.
+// candidates returns the registered brokers, alternating between racks: the first broker of each
+// rack, then the second of each, and so on.
 func (v View) candidates() (usable, fenced []*metadata.Broker) {
 	someWrite := slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool {
 		return v.eligible(b.ID) && v.writable(b.ID)

@@ -11,7 +11,7 @@ type Reassignment struct {
 	Partition
 	// Replicas is the target, the preferred leader first; nil cancels the reassignment that runs.
 	Replicas []metadata.BrokerID
-	// KeepFactor refuses a target of another size.
+	// KeepFactor refuses a target that would change the replication factor.
 	KeepFactor bool
 }
 
@@ -93,7 +93,8 @@ func (v View) restrict(c *metadata.PartitionChange, t *metadata.Topic, p *metada
 	return nil
 }
 
-// complete ends a reassignment of a partition when it may: see completed.
+// complete returns the change that finishes a partition's reassignment, if it can be finished now;
+// see completed.
 func (v View) complete(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if len(p.Adding)+len(p.Removing) == 0 || p.Leader == metadata.NoBroker {
@@ -124,7 +125,7 @@ func (v View) completed(c metadata.PartitionChange, t *metadata.Topic, p *metada
 	return done, true
 }
 
-// minus is the members of a that are not in b, in the order of a.
+// minus returns the members of a that are not in b, in the order of a.
 func minus(a, b []metadata.BrokerID) []metadata.BrokerID {
 	var out []metadata.BrokerID
 	for _, id := range a {

@@ -11,11 +11,13 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// The schema registry's topic is an ordinary one until it has the mark config.RegistryOwner. With
-// the mark it is protected like __consumer_offsets: a lost record gives an id a second schema.
+// The schema registry's topic is an ordinary topic until it has the setting config.RegistryOwner,
+// called the mark here. With the mark it is protected like __consumer_offsets, because after a lost
+// record a schema id could be given to a second schema.
 
 const (
-	// registryBatchBytes holds the largest schema, even if JSON escapes each of its bytes.
+	// registryBatchBytes is the topic's batch size limit. It is enough for the largest schema, even
+	// if JSON escapes each of its bytes.
 	registryBatchBytes = 8 << 20
 	backupSetting      = "karst.backup"
 )
@@ -28,7 +30,7 @@ func (e *OwnedError) Error() string {
 		e.Topic, e.Refused)
 }
 
-// OwnedByRegistry reports whether a topic has the mark.
+// OwnedByRegistry reports whether a topic is marked as the schema registry's.
 func OwnedByRegistry(im *metadata.Image, topic string) bool {
 	return marked(im.Configs(topicResource(topic)))
 }
@@ -41,7 +43,8 @@ func topicResource(name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
 }
 
-// withMark adds the mark, and the settings under which no acknowledged schema is lost.
+// withMark adds the setting that marks a topic as the registry's, and the settings under which no
+// acknowledged schema is lost.
 func withMark(configs map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, configs)
@@ -50,7 +53,7 @@ func withMark(configs map[string]string) map[string]string {
 	return out
 }
 
-// CreateRegistryTopic makes the command that creates the topic with its mark.
+// CreateRegistryTopic returns the command that creates the registry's topic, marked as owned by it.
 func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.CreateTopic, error) {
 	c, err := v.CreateTopic(NewTopic{Name: name, Partitions: 1, ReplicationFactor: factor, Configs: []ConfigValue{
 		{Name: cleanupPolicy, Value: new("compact")},
@@ -63,7 +66,8 @@ func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.Cr
 	return c, err
 }
 
-// MarkRegistryTopic makes the command that sets or removes the mark of an existing topic.
+// MarkRegistryTopic returns the command that marks an existing topic as owned by the registry, or
+// removes that mark.
 func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, error) {
 	t, ok := v.Image.Topic(name)
 	if !ok {
@@ -88,7 +92,7 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 	return difference(r, l.Topic, after, v.Image.ConfigVersion(r)), err
 }
 
-// CheckUnmarked refuses the mark among the settings that a client asks for.
+// CheckUnmarked returns an error if a client tries to set config.RegistryOwner itself.
 func CheckUnmarked(configs map[string]string) error {
 	if !marked(configs) {
 		return nil
@@ -97,8 +101,9 @@ func CheckUnmarked(configs map[string]string) error {
 		"which checks that no other registry writes the topic."}
 }
 
-// GuardRegistryTopic checks the command of a client's change of settings. A change that replaces
-// all settings keeps the mark: its sender may not know it.
+// GuardRegistryTopic checks that a client's change of settings does not damage the registry's
+// topic. A change that replaces all settings keeps config.RegistryOwner, because the client may not
+// know that setting.
 func GuardRegistryTopic(v View, c metadata.SetConfigs, replace bool) (metadata.SetConfigs, error) {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return c, nil
@@ -119,8 +124,9 @@ func GuardRegistryTopic(v View, c metadata.SetConfigs, replace bool) (metadata.S
 // AsksForBackups reports whether a topic's own settings turn its backups on.
 func AsksForBackups(configs map[string]string) bool { return isTrue(configs[backupSetting]) }
 
-// BackUpRegistryTopic makes the command that adds the marked topic to the backups, once any topic
-// is in them: restored records are of no use without their schemas. A value of its own stays.
+// BackUpRegistryTopic returns the command that turns on backups of the registry's topic once any
+// topic is backed up, because restored records are of no use without their schemas. An explicit
+// setting on the registry's topic is left as it is.
 func BackUpRegistryTopic(v View, name string) (metadata.SetConfigs, bool) {
 	r := topicResource(name)
 	if _, own := v.Image.Configs(r)[backupSetting]; own || !OwnedByRegistry(v.Image, name) {

@@ -15,7 +15,8 @@ import (
 //     with an empty replica in place of this one.
 //   - Otherwise it is lost, and gets a leader by an unclean election.
 
-// Stranded is a replica of a broker that is down, and that no move can replace.
+// Stranded is a replica on a dead broker that no reassignment can replace, because its partition
+// has no leader or no broker is spare.
 type Stranded struct {
 	Partition
 	// Lost says that no other replica is known to have all committed records.
@@ -54,7 +55,8 @@ func (v View) awaitsOther(t *metadata.Topic, p *metadata.Partition, id metadata.
 	return complete && !p.Unproven && !v.unclean(t.Name)
 }
 
-// replace takes a replica out of a leaderless partition, and adds one if a broker is spare.
+// replace removes a broker's replica from a leaderless partition, and adds a replica on a spare
+// broker if there is one.
 func (v View) replace(t *metadata.Topic, index int32, id metadata.BrokerID, load map[metadata.BrokerID]int,
 ) (metadata.PartitionChange, error) {
 	p, gone := &t.Partitions[index], []metadata.BrokerID{id}
@@ -81,9 +83,9 @@ func (v View) filled(replicas []metadata.BrokerID, n int, load map[metadata.Brok
 	return replicas
 }
 
-// GiveUp returns the changes that give up the agreed replicas of a broker. It leaves out those that
-// are not stranded any more, and those that have been lost since the agreement. ends are the log
-// ends of the live replicas. Error: *AssignmentError.
+// GiveUp returns the changes that abandon the stranded replicas of a broker which the operator has
+// agreed to. It leaves out replicas that are not stranded any more, and those whose Lost flag has
+// changed since the agreement. ends are the log ends of the live replicas. Error: *AssignmentError.
 func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition][]LogEnd,
 ) (changes []metadata.PartitionChange, err error) {
 	now, load := map[Stranded]bool{}, v.load()
@@ -114,8 +116,8 @@ func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition
 	return changes, nil
 }
 
-// electAfterLoss elects the live replica with the longest log, or else a new and empty one. A leader
-// that lacks archived records copies them before it serves.
+// electAfterLoss elects the live replica with the longest log, or else a new and empty one. A
+// leader that lacks archived records copies them before it serves.
 //
 // All replicas that are down are replaced. One that returned as a follower would truncate what may
 // be the last copy of the lost records, whereas a log that is not assigned is set aside.
@@ -145,7 +147,8 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 	return c, nil
 }
 
-// Archived returns the end of what a new leader of a partition copies from the object store, or 0.
+// Archived returns the offset up to which a new leader of the partition can get records from the
+// object store, or 0.
 func (v View) Archived(t *metadata.Topic, partition int32) int64 {
 	if !Tiered(v, t.Name) && v.topicValue(t.Name, "karst.backup") != "true" {
 		return 0

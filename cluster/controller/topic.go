@@ -17,7 +17,8 @@ type NewTopic struct {
 	Name              string
 	Partitions        int32 // Default: num.partitions
 	ReplicationFactor int16 // Default: default.replication.factor
-	// Assignment names the replicas instead of the two numbers, which are then Default.
+	// Assignment lists the replicas explicitly. Partitions and ReplicationFactor must then be
+	// Default.
 	Assignment []Assignment
 	Configs    []ConfigValue
 }
@@ -241,11 +242,12 @@ func (v View) ImportTopic(t ImportTopic, d Draw) (metadata.CreateTopic, error) {
 	return c, nil
 }
 
-// MorePartitions is what CreatePartitions asks for one topic.
+// MorePartitions is the part of a CreatePartitions request for one topic.
 type MorePartitions struct {
 	Name  string
-	Count int32 // of all partitions afterwards
-	// Assignment has one list of brokers for each added partition; nil: they are placed.
+	Count int32 // the total number of partitions afterwards
+	// Assignment has one list of brokers for each added partition. If it is nil, the controller
+	// chooses them.
 	Assignment [][]metadata.BrokerID
 }
 

@@ -6,15 +6,17 @@ import (
 	"strings"
 )
 
-// An import gives a topic whose policy under Kafka is unknown settings that delete nothing, and a
-// mark. The mark is an option that every release knows and that has no effect without tiering. A
-// new name would not do: an older broker refuses every change to a topic with an unknown setting.
+// When Kafka's data is imported and a topic's cleanup policy is unknown, the topic gets settings
+// that delete nothing, and a marker setting. The marker is an option that every release knows and
+// that has no effect without tiering. A new option would not do, because an older broker refuses
+// every change to a topic with an unknown setting.
 const (
 	unknownPolicyMark = "local.retention.bytes"
 	unlimited         = "-1"
 )
 
-// WithUnknownPolicy returns a topic's settings with the mark and a policy that keeps every record.
+// WithUnknownPolicy returns a topic's settings with a policy that keeps every record, and with the
+// marker that its real policy is unknown.
 func WithUnknownPolicy(configs map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, configs)
@@ -29,7 +31,8 @@ func HasUnknownPolicy(configs map[string]string) bool {
 	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
 }
 
-// clearUnknownPolicy removes the mark from after if ops set the policy, even to the same values.
+// clearUnknownPolicy removes the marker of an unknown policy from after if ops set the policy, even
+// to the same values.
 func clearUnknownPolicy(before, after map[string]string, ops []ConfigOp) {
 	setsPolicy := slices.ContainsFunc(ops, func(op ConfigOp) bool {
 		return op.Name == cleanupPolicy || op.Name == "retention.ms" || op.Name == "retention.bytes"

@@ -77,7 +77,7 @@ type serverCensus struct {
 
 func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) serverCensus {
 	var q serverCensus
-	members := map[metadata.BrokerID]bool{} // those that form or join a cluster register a little later
+	members := map[metadata.BrokerID]bool{} // includes brokers that have joined but not registered yet
 	for _, b := range v.Image.Brokers() {
 		if b.RaftServer != "" {
 			members[b.ID] = true
@@ -109,7 +109,8 @@ func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) serverCe
 	return q
 }
 
-// mayPromote returns false if a promotion would leave a lasting even number of voters.
+// mayPromote reports whether a nonvoter may be promoted. It may not if the number of voters would
+// stay even.
 func (q *serverCensus) mayPromote() bool {
 	after := q.live + len(q.deadVoters) + 1
 	return after%2 == 1 || len(q.candidates) > 1 || len(q.deadVoters) > 0

@@ -18,29 +18,29 @@ type JoinOptions struct {
 	Addr      string            // of this broker's cluster port
 }
 
-// kind is what to do next.
+// kind is the type of a step.
 type kind int8
 
 const (
-	wait   kind = iota // for more brokers, or for the one that forms
-	begin              // a cluster of this broker alone
-	ask                // all members of the promise to agree to it
+	wait   kind = iota // wait for more brokers, or for the initiator
+	begin              // begin a cluster of this broker alone
+	ask                // ask all founding members for their promise
 	follow             // ask the initiator of the promise for the outcome
-	join               // an existing cluster
+	join               // join an existing cluster
 	refuse             // fail with the reason
 )
 
-// step is a decision.
+// step is what a broker without a cluster does next, as decide returns it.
 type step struct {
 	kind    kind
-	members []Candidate // ask: in order
+	members []Candidate // for ask: the founding members, in order
 	cluster uuid.UUID   // join
-	addrs   []string    // join, follow: cluster ports to ask
-	reason  string      // wait, refuse
+	addrs   []string    // for join and follow: the cluster ports to ask
+	reason  string      // for wait and refuse
 }
 
-// decide returns the next step of a broker without a cluster, given its record and the gossip members. dialled is set once the
-// addresses of --join were tried.
+// decide returns the next step of a broker without a cluster, given its stored Record and the
+// gossip members. dialled is set once the addresses of --join were tried.
 func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	if r.Promise != nil && !r.mine() {
 		return promised(r.Promise, seen)
@@ -67,7 +67,9 @@ func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	return step{kind: wait, reason: "no broker of a cluster answers at the addresses of --join"}
 }
 
-// promised returns the step that polls the initiator, which alone knows the outcome. Its address may have changed.
+// promised returns the step for a broker that has promised to join a forming cluster: it polls the
+// initiator, which alone knows the outcome. The initiator's address may have changed since the
+// promise.
 func promised(p *Promise, seen []gossip.Member) step {
 	from, _ := p.find(p.From)
 	s := step{kind: follow, addrs: []string{from.Addr}}
@@ -98,7 +100,7 @@ func expect(r Record, w JoinOptions, seen []gossip.Member) step {
 		switch {
 		case m.Leaving || m.Expect == 0:
 		case slices.ContainsFunc(all, func(c Candidate) bool { return c.Directory == m.Directory }):
-			// An earlier process of the same broker, which gossip still lists.
+			// This is an earlier process of the same broker, which gossip still lists.
 		case m.Expect != w.Expect:
 			return step{
 				kind: refuse, reason: fmt.Sprintf("%s was started with --bootstrap-expect %d, this broker with %d: they must be the same",
@@ -141,7 +143,7 @@ func duplicate(sorted []Candidate) (string, bool) {
 	return "", false
 }
 
-// allot gives each candidate without an id the lowest that is free.
+// allot gives each candidate that has no broker id the lowest free one.
 func allot(sorted []Candidate) []Candidate {
 	out := slices.Clone(sorted)
 	next := metadata.BrokerID(1)

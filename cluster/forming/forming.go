@@ -39,7 +39,8 @@ type Gossip interface {
 
 // Peers are calls to other brokers' cluster ports.
 type Peers interface {
-	// Form asks a broker to promise. *RefusedError and *PromisedError are refusals; any other error means that it did not respond.
+	// Form asks a broker to promise that it will form the cluster p and no other. *RefusedError and
+	// *PromisedError are refusals; any other error means that the broker did not respond.
 	Form(ctx context.Context, addr string, p Promise) error
 	// Join asks any member of a cluster to take this broker in.
 	Join(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error)
@@ -91,9 +92,10 @@ type Options struct {
 	Logger *slog.Logger
 	// Waiting receives the reason why there is no cluster yet, for /readyz; may be nil.
 	Waiting func(reason string)
-	// Explain adds to such a reason the peers that cannot be reached; may be nil.
+	// Explain adds the peers that cannot be reached to a reason for waiting. It may be nil.
 	Explain func(reason string) string
-	// ClusterID is the id of a cluster that begins here; zero: a random one.
+	// ClusterID is the id to use if this broker begins a new cluster. If it is zero, a random one
+	// is used.
 	ClusterID uuid.UUID
 }
 
@@ -102,8 +104,9 @@ type Outcome struct {
 	ClusterID uuid.UUID
 	Node      metadata.BrokerID
 	Directory uuid.UUID
-	// Bootstrap is the first configuration of the metadata log, which this broker is to write unless the log has entries;
-	// nil: another one does. The first metadata.Voters(len(Bootstrap)) are the voters.
+	// Bootstrap is the first Raft configuration, which this broker must write unless its metadata
+	// log has entries. It is nil if another broker writes it. The first
+	// metadata.Voters(len(Bootstrap)) candidates are the voters.
 	Bootstrap []Candidate
 	// Admit is set if the caller must call Forming.Admit to receive the metadata log.
 	Admit bool
@@ -111,7 +114,7 @@ type Outcome struct {
 	Addrs map[metadata.BrokerID]string
 }
 
-// Forming is one broker that looks for its cluster.
+// Forming finds or founds the cluster of one broker.
 type Forming struct {
 	o  Options
 	mu struct {
@@ -203,7 +206,8 @@ func (f *Forming) change(decide func(*Record) error) error {
 	return nil
 }
 
-// Promise answers another broker's Form: nil is a promise. Errors: *RefusedError, *PromisedError, and those of the disk.
+// Promise handles another broker's request to form a cluster. It returns nil once this broker has
+// stored the promise. Errors: *RefusedError, *PromisedError, and those of the disk.
 func (f *Forming) Promise(p Promise) error {
 	return f.change(func(r *Record) error {
 		me, ok := p.find(r.Directory)
@@ -355,7 +359,8 @@ func (f *Forming) newID() (uuid.UUID, error) {
 	return uuid.New(rand.Reader)
 }
 
-// ask collects the promises. This broker's own comes first, so that after a crash it asks for the same cluster again.
+// ask collects the founding members' promises. This broker stores its own first, so that after a
+// crash it asks for the same cluster again.
 func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, string, error) {
 	id, err := f.newID()
 	if err != nil {
@@ -372,7 +377,7 @@ func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, strin
 		return nil
 	})
 	if err != nil || p.From != f.Record().Directory {
-		return nil, "", err // a promise to another came first
+		return nil, "", err // this broker has meanwhile promised another initiator
 	}
 	if err := f.collect(ctx, p); err != nil {
 		return nil, err.Error(), f.yield(p, err)
@@ -432,7 +437,7 @@ func (f *Forming) yield(p Promise, reason error) error {
 	})
 }
 
-// join asks for an id.
+// join asks an existing cluster for a broker id.
 func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, error) {
 	r := f.Record()
 	a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
@@ -443,7 +448,8 @@ func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, e
 		if r.Promise != nil && !r.mine() {
 			return nil // promised meanwhile; decide again
 		}
-		// A cluster that this broker itself wanted to form has not begun, and now never will.
+		// Drop any promise: a cluster that this broker itself wanted to form has not begun, and now
+		// never will.
 		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
 		return nil
 	})
@@ -522,7 +528,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 // waiting reports the reason for a wait. It logs a new reason at most once in waitLogDelay, and
 // none before the wait has lasted that long.
 type waiting struct {
-	since  time.Time // the wait began, or a reason was logged
+	since  time.Time // when the wait began, or a reason was last logged
 	logged string
 }
 

@@ -21,9 +21,9 @@ const maxRecordBytes = 1 << 20
 
 // Record is a data directory's cluster membership. It is synced before any other broker learns of it.
 type Record struct {
-	Directory uuid.UUID         // of this data: generated at the first start, never changed
+	Directory uuid.UUID         // the data directory's id, generated at the first start
 	ClusterID uuid.UUID         // zero: it belongs to none yet
-	Node      metadata.BrokerID // counts when ClusterID or Promise is set
+	Node      metadata.BrokerID // valid only if ClusterID or Promise is set
 	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster has formed.
 	Promise *Promise
 	// Settled is set once this broker has seen the cluster's metadata log. From then on an empty log means data loss.
@@ -31,8 +31,9 @@ type Record struct {
 	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
 	FromVoters  bool
 	ClusterPort int // bound at the last start; only with FromVoters
-	// Named is unset in the data of releases that advertised the cluster port's IP address whatever
-	// name it was given. The other brokers of such a cluster may be unable to resolve that name.
+	// Named is false in data directories from releases that advertised the cluster port's IP
+	// address even if a host name was configured. The other brokers of such a cluster may be unable
+	// to resolve that name, so the address stays in use.
 	Named bool
 }
 
@@ -52,10 +53,10 @@ type Candidate struct {
 	Addr      string            // of its cluster port
 }
 
-// mine reports whether this directory is the initiator.
+// mine reports whether this broker is the initiator of the cluster that it has promised to form.
 func (r Record) mine() bool { return r.Promise != nil && r.Promise.From == r.Directory }
 
-// find returns the member with a directory.
+// find returns the founding member with the given directory id.
 func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
 	for _, c := range p.Members {
 		if c.Directory == directory {
@@ -123,7 +124,7 @@ func (r Record) encode() ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// parser keeps the first error.
+// parser parses ids and keeps the first error.
 type parser struct{ err error }
 
 func (p *parser) id(text string, required bool) uuid.UUID {

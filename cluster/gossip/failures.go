@@ -18,7 +18,8 @@ type failures struct {
 	byAddr map[string]string
 }
 
-// note records the reasons for the targets of one address; none: all answered.
+// note records why the members behind one address could not be joined. No reasons means that all of
+// them answered.
 func (f *failures) note(addr string, reasons []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -46,7 +47,8 @@ func (g *Gossip) Failures(addrs []string) (lines []string) {
 // explain gives the reason for a failed exchange with target, which addr resolved to.
 func explain(addr, target string, err error) string {
 	reason := neterr.Reason(err)
-	// A member answers nothing to a stream that it cannot read, or an error that we cannot read.
+	// A member with another key or cluster name either closes the stream or sends an error that
+	// cannot be decrypted here.
 	if text := strings.ToLower(reason); reason == neterr.Closed || strings.Contains(text, "crypt") {
 		reason = "its gossip key or --cluster-name differs, or this is no gossip port"
 	}

@@ -1,6 +1,7 @@
-// Package gossip wraps hashicorp/memberlist for broker discovery and failure suspicion. Its information is only a hint, because
-// anybody who reaches the port (or holds the key) can forge it. It carries no rights, leaders or commands. Callers verify it with
-// the broker itself, over the cluster port.
+// Package gossip wraps hashicorp/memberlist for broker discovery and failure suspicion. Its
+// information is only a hint, because anybody who reaches the port (or holds the key) can forge it.
+// It carries no permissions, leaders or commands. Callers verify it with the broker itself, over
+// the cluster port.
 package gossip
 
 import (
@@ -28,7 +29,8 @@ import (
 const (
 	probeInterval = 200 * time.Millisecond
 	probeTimeout  = 150 * time.Millisecond
-	// suspicion probes without an answer make a suspect dead; Lifeguard lengthens this on a machine that is slow itself.
+	// suspicion is memberlist's multiplier for the time after which a suspect member counts as
+	// dead. Its Lifeguard extension lengthens that time if this machine is slow itself.
 	suspicion         = 4
 	suspicionMostMult = 4
 	gossipInterval    = 100 * time.Millisecond
@@ -52,7 +54,7 @@ const (
 type Options struct {
 	BindAddr  string // HOST:PORT, for TCP and UDP; port 0 takes a free one
 	Advertise string // advertised HOST:PORT; port 0: the bound port; empty: the bound address
-	// Label is the cluster's name. Packets of another name are dropped before anything is read from them.
+	// Label is the cluster's name. Packets with another label are dropped unread.
 	Label string
 	// Keys encrypt and authenticate; the first is for sending, all are accepted. 16, 24 or 32 bytes each; none: plain text.
 	Keys [][]byte
@@ -68,23 +70,25 @@ type Options struct {
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
 
-// Gossip is this process as a member. Its methods may be called from any goroutine once Opened is closed.
+// Gossip is this process's membership in the gossip pool. Its methods may be called from any
+// goroutine once Opened is closed.
 type Gossip struct {
 	o       Options
 	name    string // random per process, so an old address never conflicts with a new one
 	opened  chan struct{}
 	list    *memberlist.Memberlist // set before opened is closed
-	addr    string                 // likewise
+	addr    string                 // set before opened is closed
 	view    *view
 	metrics *metrics
 	renew   chan struct{}            // capacity 1: own metadata has changed
-	tune    func(*memberlist.Config) // by tests, before Run
+	tune    func(*memberlist.Config) // set only by tests, before Run
 	lookup  func(ctx context.Context, network, host string) ([]net.IP, error)
 
 	keyring         *memberlist.Keyring // nil: plain text
 	failures        failures
 	foreignClusters atomic.Pointer[map[string]uuid.UUID]
-	// shutdown keeps Leave apart from memberlist's Shutdown, after which it would panic.
+	// shutdown keeps Leave from running during or after memberlist's Shutdown, where it would
+	// panic.
 	shutdown struct {
 		sync.Mutex
 		done bool
@@ -279,7 +283,8 @@ func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, er
 // exchange dials one member.
 func (g *Gossip) exchange(target string) error {
 	_, err := g.list.Join([]string{target})
-	// memberlist keeps only the text of a refusal, and the last one may concern a stranger that dialled in.
+	// memberlist keeps only the text of a refusal. Compare it, because the last refusal may instead
+	// concern a member of another cluster that dialled this one.
 	if refusal := g.view.refusal(); err != nil && refusal != nil && strings.Contains(err.Error(), refusal.Error()) {
 		return refusal
 	}
@@ -289,7 +294,7 @@ func (g *Gossip) exchange(target string) error {
 // Addr returns the advertised gossip address.
 func (g *Gossip) Addr() string { return g.addr }
 
-// Members are the others that are not known to be dead, in order of their names.
+// Members returns the other members that are not known to be dead, sorted by name.
 func (g *Gossip) Members() []Member { return g.view.members() }
 
 // Find returns the live member with a broker's id in this cluster; of several, the most recently updated.
@@ -357,7 +362,7 @@ func (g *Gossip) broadcast(queue func() error) error {
 	})
 	others := g.Members()
 	for _, m := range others[:min(len(others), maxPinged)] {
-		addr, err := net.ResolveUDPAddr("udp", m.Addr) // which is an address already
+		addr, err := net.ResolveUDPAddr("udp", m.Addr) // no lookup: m.Addr is an IP address
 		if err != nil {
 			continue
 		}
@@ -385,7 +390,7 @@ func splitAddr(addr string) (host string, port int, err error) {
 		return "", 0, err
 	}
 	if port, err = strconv.Atoi(text); err != nil || port < 0 || port > 65535 {
-		return "", 0, fmt.Errorf("port %q of %s", text, addr)
+		return "", 0, fmt.Errorf("invalid port %q in %s", text, addr)
 	}
 	return host, port, nil
 }

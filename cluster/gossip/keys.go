@@ -32,7 +32,8 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 		errs = append(errs, g.keyring.AddKey(key))
 	}
 	errs = append(errs, g.keyring.UseKey(keys[0]))
-	// From the end: memberlist moves the keys behind a removed one while packets are being decrypted.
+	// Remove keys from the end, because memberlist shifts the keys behind a removed one while
+	// packets are being decrypted.
 	for _, old := range slices.Backward(slices.Clone(g.keyring.GetKeys())) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			errs = append(errs, g.keyring.RemoveKey(old))

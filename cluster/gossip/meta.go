@@ -19,9 +19,9 @@ type Meta struct {
 	ClusterID   uuid.UUID // zero: it belongs to none yet
 	Broker      int32     // NoBroker: none was given or allotted yet
 	Incarnation uuid.UUID // this start of the process; zero before it is registered
-	Directory   uuid.UUID // of its data: orders those that form a cluster
+	Directory   uuid.UUID // its data directory's id, which orders the founding members
 	ClusterAddr string    // HOST:PORT where brokers connect
-	// Expect is how many brokers this one wants to form a cluster with; 0: it does not.
+	// Expect is the broker's --bootstrap-expect, or 0 if it does not want to form a cluster.
 	Expect  int32
 	Leaving bool // a graceful shutdown has begun
 }
@@ -39,7 +39,7 @@ const (
 // String names the state as kctl prints it.
 func (s State) String() string { return [...]string{"", "alive", "dead", "left"}[s] }
 
-// Member is another process.
+// Member is another process in the gossip pool.
 type Member struct {
 	Name string // random, of this process alone
 	Addr string // HOST:PORT of its gossip

@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Without a key, memberlist decodes what anybody sends: it allocates a million members because a
-// header says so, and decompresses 40 MiB. No release of Karst compresses, or sends user messages
-// or user state. So these are refused before memberlist sees them.
+// Without a key, memberlist decodes what anybody sends: it would allocate a million members because
+// a header says so, or decompress 40 MiB. No release of Karst compresses, or sends user messages or
+// user state. So these are refused before memberlist sees them.
 
-// The first bytes of memberlist's messages.
+// The message types of memberlist, which are the first byte of each message.
 const (
 	pingMessage       = 0
 	ackMessage        = 2
@@ -29,17 +29,18 @@ const (
 )
 
 const (
-	// maxPacketBytes is above memberlist's 1,400 with a label and encryption.
+	// maxPacketBytes is larger than memberlist's limit of 1,400 bytes plus a label and encryption.
 	maxPacketBytes = 2 << 10
-	// maxStreamBytes holds maxMembers with the largest metadata.
+	// maxStreamBytes is enough for maxMembers members with the largest metadata.
 	maxStreamBytes = maxMembers << 10
-	// maxHeaderBytes is above the label, the kind and the header of an exchange.
+	// maxHeaderBytes is enough for the label, the message type and the header of a state exchange.
 	maxHeaderBytes = 512
 )
 
-var errStream = errors.New("not a stream that a broker sends")
+var errStream = errors.New("the gossip stream has a header that no Karst broker sends")
 
-// harmlessPacket reports whether a packet's size bounds what it costs.
+// harmlessPacket reports whether a packet is safe to pass to memberlist: it is small, and cannot
+// expand by decompression.
 func harmlessPacket(b []byte, sealed bool) bool {
 	if len(b) > maxPacketBytes {
 		return false
@@ -72,7 +73,8 @@ func compressed(b []byte) bool {
 	return false
 }
 
-// stream checks its first bytes when it is first read, and ends after maxStreamBytes.
+// stream is a gossip connection that validates its header at the first read, and ends after
+// maxStreamBytes.
 type stream struct {
 	net.Conn
 	sealed  bool
@@ -96,7 +98,8 @@ func (s *stream) Read(b []byte) (int, error) {
 	return s.checked.Read(b)
 }
 
-// checkHead reads a stream up to the end of its header.
+// checkHead reads a stream up to the end of its header, and returns an error if no broker would
+// send that header.
 func checkHead(r io.Reader) error {
 	var kind [1]byte
 	if _, err := io.ReadFull(r, kind[:]); err != nil {
@@ -111,7 +114,7 @@ func checkHead(r io.Reader) error {
 			return err
 		}
 		return checkHead(r)
-	case pingMessage, ackMessage, errorMessage, encryptedMessage: // memberlist explains the last
+	case pingMessage, ackMessage, errorMessage, encryptedMessage: // memberlist reports an unexpected encryption itself
 		return nil
 	case pushPullMessage:
 		var header struct{ Nodes, UserStateLen int }

@@ -16,15 +16,16 @@ import (
 // the broker that is dialled knows whom it has refused.
 
 const (
-	// maxForeignClusters bounds what is remembered of other clusters.
+	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.
 	maxForeignClusters = 64
-	// refusalMemory is how long a refusal counts. A stranger dials again after rejoinInterval.
+	// refusalMemory is how long a refused member of another cluster is reported. If it is still
+	// there, it dials again after rejoinInterval.
 	refusalMemory = 3 * rejoinInterval
 )
 
-// dialMissing dials each address and records the strangers. It dials the last strangers too, so
-// that they stay reported after this broker has met its own cluster. It returns a
-// *ForeignClusterError if there is one.
+// dialMissing dials each address, and records those at which another cluster answers. It also dials
+// the addresses that it recorded last time, so that they stay reported after this broker has met
+// its own cluster. It returns a *ForeignClusterError if another cluster answered.
 func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (foreignErr error) {
 	addrs = slices.AppendSeq(slices.Clone(addrs), maps.Keys(g.Strangers()))
 	slices.Sort(addrs)
@@ -42,8 +43,8 @@ func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (foreignErr er
 	return foreignErr
 }
 
-// Strangers are the ids of other clusters that answered when the missing brokers were last dialled,
-// by address.
+// Strangers returns the ids of the other clusters that answered when this broker last dialled its
+// missing peers, by address.
 func (g *Gossip) Strangers() map[string]uuid.UUID {
 	if m := g.foreignClusters.Load(); m != nil {
 		return *m
@@ -51,8 +52,9 @@ func (g *Gossip) Strangers() map[string]uuid.UUID {
 	return nil
 }
 
-// Visitors are the ids of further clusters whose gossip was refused lately, by the gossip address
-// of a member. It leaves out the clusters of Strangers.
+// Visitors returns the ids of other clusters that have recently dialled this broker and were
+// refused, by the gossip address of their member. It leaves out the clusters that Strangers
+// returns.
 func (g *Gossip) Visitors(now time.Time) map[string]uuid.UUID {
 	dialled := slices.Collect(maps.Values(g.Strangers()))
 	found := map[string]uuid.UUID{}

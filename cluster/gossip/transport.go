@@ -16,18 +16,20 @@ import (
 
 // memberlist serves every stream that arrives, and reads up to 20 MiB of it before it can check the
 // key. It also queues 2,048 packets, each in a buffer of 64 KiB. So its transport is wrapped:
-// streams sit in the lobby for their short lives, and packets are cut to their size.
+// streams count against the limits for unauthenticated connections, and each packet is copied into
+// a buffer of its own size.
 
-// bindAttempts is for port 0: the port that TCP got may be taken for UDP.
+// bindAttempts is how often a bind to port 0 is tried, because the port that TCP got may be in use
+// for UDP.
 const bindAttempts = 10
 
-// A stream has two readers with a buffer each.
+// streamCost is the memory that one stream is charged. memberlist gives it two buffered readers.
 var streamCost = lobby.Cost{Base: 24 << 10, Free: 2 << 10, PerByte: 4}
 
 type transport struct {
 	*memberlist.NetTransport
 	lobby   *lobby.Lobby
-	sealed  bool // with a key, memberlist decodes nothing that a stranger has sent
+	sealed  bool // a key is set, so memberlist decodes only authenticated data
 	streams chan net.Conn
 	packets chan *memberlist.Packet
 	stop    context.CancelFunc
@@ -35,9 +37,10 @@ type transport struct {
 	once    sync.Once
 }
 
-// create is memberlist.Create with that transport. Without a lobby it makes one.
+// create is memberlist.Create with the wrapped transport. If waiting is nil, gossip gets its own
+// limits for unauthenticated connections.
 func create(c *memberlist.Config, waiting *lobby.Lobby) (*memberlist.Memberlist, error) {
-	if c.Transport != nil { // a test's
+	if c.Transport != nil { // a test has set its own
 		return memberlist.Create(c)
 	}
 	if waiting == nil {
@@ -79,7 +82,8 @@ func bind(addr string, port int, logger *log.Logger) (*memberlist.NetTransport, 
 func (t *transport) StreamCh() <-chan net.Conn           { return t.streams }
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
-// DialAddressTimeout screens the answer, because a stranger can make this member dial it.
+// DialAddressTimeout validates the response like an incoming stream, because an unauthenticated
+// host can make this member dial it.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	nc, err := t.NetTransport.DialAddressTimeout(a, timeout)
 	if err != nil {
@@ -88,7 +92,8 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return screened(nc, t.sealed), nil
 }
 
-// Shutdown closes the port. The inner transport ends only once it has handed over what it holds.
+// Shutdown closes the port. The inner transport stops only after its pending streams and packets
+// have been taken from it.
 func (t *transport) Shutdown() error {
 	t.once.Do(func() {
 		t.stop()

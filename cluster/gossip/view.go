@@ -29,7 +29,8 @@ func (e *ForeignClusterError) Error() string {
 		e.Member.who(), e.Other, e.Own)
 }
 
-// view is what this process knows of the others. memberlist calls it with its lock held, so it copies and returns.
+// view is what this process knows of the other members. memberlist calls its methods while holding
+// a lock, so they only copy data and never block.
 type view struct {
 	self     string
 	log      *slog.Logger
@@ -39,7 +40,7 @@ type view struct {
 	mu struct {
 		sync.Mutex
 		own      Meta
-		present  map[string]Member // by name; the living
+		present  map[string]Member // the live members, by name
 		events   []event           // not delivered yet; at most one for each member and state
 		refused  *ForeignClusterError
 		foreign  map[uuid.UUID]bool // clusters that were refused: one line in the log for each
@@ -143,7 +144,7 @@ func (v *view) clusterLocked() uuid.UUID {
 	if !v.mu.own.ClusterID.IsZero() {
 		return v.mu.own.ClusterID
 	}
-	for _, m := range v.mu.present { // all that have one have the same
+	for _, m := range v.mu.present { // all members with a cluster id have the same one
 		if !m.ClusterID.IsZero() {
 			return m.ClusterID
 		}

@@ -37,7 +37,7 @@ type Client struct {
 	}
 }
 
-// Client makes a client. It is dialled when it is used, and again after an error.
+// Client returns a Client for a broker. It connects at its first use, and again after an error.
 func (l *Link) Client(to metadata.BrokerID) *Client { return &Client{link: l, to: to} }
 
 // Call sends a request and waits for the response. Errors as Link.Call.
@@ -113,7 +113,7 @@ func (c *Client) exchange(ctx context.Context, conn net.Conn, req kmsg.Request) 
 	return body, err
 }
 
-// exchanged is one request with the memory for it and its answer.
+// exchanged holds one request and the buffers for it and its response.
 type exchanged struct {
 	req         kmsg.Request
 	correlation int32
@@ -121,13 +121,13 @@ type exchanged struct {
 	out, in     []byte
 }
 
-// exchange writes a request and reads the answer. After an error the connection is of no use. in is the memory to use
-// the next time.
+// exchange writes a request and reads the response. After an error the connection must be closed.
+// in is the read buffer, for reuse in the next call.
 func exchange(ctx context.Context, conn net.Conn, x exchanged) (body, in []byte, err error) {
 	cut := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends reads and writes
 	defer func() {
 		if !cut() {
-			err = ctx.Err() // also with an answer: the deadline stays on the connection
+			err = ctx.Err() // even after a response, because the deadline has spoilt the connection
 		}
 	}()
 	if err := conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {

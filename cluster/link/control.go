@@ -22,7 +22,7 @@ const (
 	writeTimeout = 5 * time.Second
 	// Queued frames are batched into writes of about writeBytes.
 	writeBytes = 64 << 10
-	// Pauses before a kept connection is dialled again.
+	// The bounds of the backoff before a connection that Keep maintains is dialled again.
 	minRedial = 20 * time.Millisecond
 	maxRedial = time.Second
 )
@@ -67,11 +67,11 @@ type control struct {
 		sync.Mutex
 		pipe    *pipe
 		dialing chan struct{} // closed when a dial that is in progress ends
-		err     error         // of that dial
+		err     error         // the error of the last dial
 	}
 }
 
-// lane names one of the control connections to a broker.
+// lane identifies one of the two control connections to a broker: the normal one or the urgent one.
 type lane struct {
 	to     metadata.BrokerID
 	urgent bool
@@ -90,7 +90,7 @@ func (l *Link) lane(key lane) *control {
 	return c
 }
 
-// pipe returns a connection that works, as far as this side knows.
+// pipe returns an open connection, and dials if there is none.
 func (c *control) pipe(ctx context.Context) (*pipe, error) {
 	for {
 		p, dialing := c.begin()
@@ -109,7 +109,8 @@ func (c *control) pipe(ctx context.Context) (*pipe, error) {
 	}
 }
 
-// begin returns the connection, or the dial to wait for, which it starts.
+// begin returns the open connection. If there is none, it starts a dial unless one is running, and
+// returns a channel that is closed when the dial ends.
 func (c *control) begin() (*pipe, <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +178,7 @@ func (l *Link) Keep(ids []metadata.BrokerID) {
 	}
 }
 
-// keep dials a connection again whenever it is gone.
+// keep redials a control connection whenever it breaks, until dropped is closed.
 func (l *Link) keep(c *control, dropped <-chan struct{}) {
 	backoff, failures := tick.Backoff{First: minRedial, Max: maxRedial}, 0
 	for {
@@ -253,7 +254,7 @@ func (l *Link) newPipe(conn net.Conn, to metadata.BrokerID) (*pipe, error) {
 	return p, nil
 }
 
-// end breaks the connection; the first reason counts.
+// end closes the connection and fails its calls with err. Only the first error is kept.
 func (p *pipe) end(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -270,7 +271,7 @@ func (p *pipe) broken() error {
 	return &BrokenError{Broker: p.to, Err: p.mu.err}
 }
 
-// call returns the body of the answer.
+// call sends a request and returns the body of its response.
 func (p *pipe) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
 	w := &waiter{req: req, answers: make(chan []byte, 1)}
 	correlation, err := p.register(w)

@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/internal/neterr"
 )
 
-// A peer that cannot be dialled is usually restarting, and its callers retry in silence. A failure
-// that lasts has a cause which the operator must remove: a name that does not resolve or leads to
-// the wrong machine, a firewall, a certificate. So the link keeps the last reason for each address,
-// and logs it once it has lasted.
+// A peer that cannot be dialled is usually restarting, and its callers retry without logging. A
+// failure that lasts has a cause which the operator must remove: a name that does not resolve or
+// leads to the wrong machine, a firewall, a certificate. So the link keeps the last reason for each
+// address, and logs it once it has lasted.
 
 const (
 	failureLogDelay = 5 * time.Second
-	// failureLifetime forgets an address that nobody dials any longer.
+	// failureLifetime is how long a failure is remembered if nobody dials the address again.
 	failureLifetime = 30 * time.Second
 	maxFailures     = 256 // gossip can name any number of addresses
 )
@@ -31,7 +31,7 @@ type failures struct {
 
 type failure struct {
 	reason      string
-	logged      string // the reason that the log has
+	logged      string // the reason that was last logged
 	first, last time.Time
 }
 

@@ -12,7 +12,8 @@ import (
 const (
 	// clientID is the client id of internal requests.
 	clientID = "karst"
-	// maxControlBytes bounds an answer on a control connection, maxClientBytes one of a fetch.
+	// maxControlBytes bounds a response on a control connection, and maxClientBytes a response to a
+	// Client.
 	maxControlBytes = 16 << 20
 	maxClientBytes  = 256 << 20
 	// frameStep is how much is allocated for a response before any of it has arrived.
@@ -86,7 +87,7 @@ func skipTags(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// decodeAnswer makes the response to req of an answer's body.
+// decodeAnswer decodes the body of the response to req.
 func decodeAnswer(body []byte, req kmsg.Request) (kmsg.Response, error) {
 	resp := req.ResponseKind()
 	resp.SetVersion(req.GetVersion())

@@ -15,7 +15,7 @@ import (
 // if another process responds there. A break or a refusal alone is not enough: networks fail, and a port may never have been open.
 type peerState struct {
 	incarnation uuid.UUID      // of the process that answered last
-	level       metadata.Level // that it supports
+	level       metadata.Level // the highest cluster level that it supports
 	broken      bool           // a connection to it broke, none was made since
 	reported    bool           // the OnGone callbacks were called
 }
@@ -64,8 +64,9 @@ func (l *Link) broke(id metadata.BrokerID, incarnation uuid.UUID) {
 	}
 }
 
-// probe redials a broker; Dial records the result. An exiting process may still accept, and no other connection to it is being read
-// yet. So probe watches the new connection for a while.
+// probe redials a broker whose connection broke, to find out whether its process has exited. Dial
+// records the result. A process that is exiting may still accept the connection, so probe then
+// watches it for a while.
 func (l *Link) probe(id metadata.BrokerID) {
 	for _, pause := range probePauses {
 		if !tick.Sleep(l.stop, pause) {
@@ -80,8 +81,8 @@ func (l *Link) probe(id metadata.BrokerID) {
 	}
 }
 
-// staysOpen watches an idle connection until a kept one has had time to replace it, then closes it. If the peer closes it first,
-// staysOpen records the break and returns false.
+// staysOpen watches the probe's connection until Keep has had time to redial, and then closes it.
+// If the peer closes it first, staysOpen records the break and returns false.
 func (l *Link) staysOpen(w *watched) bool {
 	if !l.own(w.Conn) {
 		_ = w.Close()

@@ -15,7 +15,7 @@ import (
 // Hello is the identity of a process.
 type Hello struct {
 	ClusterID   uuid.UUID         // zero: not known yet
-	Broker      metadata.BrokerID // counts when Incarnation is not zero
+	Broker      metadata.BrokerID // valid only if Incarnation is not zero
 	Incarnation uuid.UUID         // this start of the process; zero: not known yet
 	Generation  uint64            // of the cluster: raised by a recovery from a lost quorum; 0: not known yet
 	Level       metadata.Level    // the highest cluster level that it supports
@@ -26,7 +26,7 @@ type Hello struct {
 //
 //	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · refused u8 · length u16 and reason · level u16
 //
-// Brokers of the first level neither send nor read the level.
+// Brokers of cluster level 1 neither send nor read the level.
 const (
 	helloVersion  = 1
 	helloFixed    = 1 + 16 + 4 + 16 + 8 + 1 + 2
@@ -60,7 +60,7 @@ func (g greeting) append(b []byte) []byte {
 	return binary.BigEndian.AppendUint16(b, uint16(g.hello.Level))
 }
 
-// decodeGreeting reads what follows the length.
+// decodeGreeting decodes a greeting without its length prefix.
 func decodeGreeting(b []byte) (greeting, error) {
 	if len(b) < helloFixed {
 		return greeting{}, fmt.Errorf("greeting of %d bytes", len(b))
@@ -86,7 +86,7 @@ func decodeGreeting(b []byte) (greeting, error) {
 	return g, nil
 }
 
-// readGreeting reads one greeting and no byte more.
+// readGreeting reads exactly one greeting, and leaves the bytes after it on the connection.
 func readGreeting(r io.Reader) (greeting, error) {
 	var size [2]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {

@@ -32,7 +32,7 @@ func (l *Link) checkLevel(own, peer Hello) error {
 	return &IdentityError{Want: own, Have: peer, Reason: err.Error()}
 }
 
-// hello is Options.Hello, with this build's level unless it names one.
+// hello returns Options.Hello, with this build's cluster level filled in if it has none.
 func (l *Link) hello() Hello {
 	h := l.o.Hello()
 	if h.Level == metadata.UnknownLevel {

@@ -33,7 +33,8 @@ const (
 const (
 	// helloTimeout bounds what comes before the first request: connecting, TLS, greeting.
 	helloTimeout = 2 * time.Second
-	// handOverTimeout is how long an accepted stream waits for whoever serves its kind.
+	// handOverTimeout is how long an accepted stream waits for the listener of its kind to accept
+	// it.
 	handOverTimeout = 5 * time.Second
 	// Pauses of the accept loop while the process has no descriptors left.
 	minAcceptPause = 5 * time.Millisecond
@@ -77,9 +78,9 @@ type Link struct {
 	mu struct {
 		sync.Mutex
 		stopped  bool
-		conns    map[net.Conn]struct{} // that the link itself reads
+		conns    map[net.Conn]struct{} // connections that were not handed out; Run closes them
 		controls map[lane]*control
-		kept     map[metadata.BrokerID]chan struct{} // closed when it is not to be kept any longer
+		kept     map[metadata.BrokerID]chan struct{} // the brokers of Keep; closing the channel ends the redialling
 		peers    map[metadata.BrokerID]*peerState
 		onGone   []func(metadata.BrokerID, uuid.UUID)
 
@@ -214,7 +215,8 @@ func (l *Link) ended() bool {
 	}
 }
 
-// admit starts the handshake on a connection, once the lobby has a seat for it.
+// admit starts the handshake on a connection, once the limit on unauthenticated connections allows
+// it.
 func (l *Link) admit(ctx context.Context, c net.Conn) {
 	cost := lobby.Plain
 	if l.o.TLS != nil {
@@ -260,7 +262,8 @@ func (l *Link) greet(nc net.Conn, seat *lobby.Seat) {
 	_ = c.Close() // nobody has begun to read
 }
 
-// Listener gives the accepted streams of one kind, and is the same each time.
+// Listener returns the listener for the accepted streams of one kind. Each call returns the same
+// listener.
 func (l *Link) Listener(kind byte) net.Listener { return l.kinds[kind] }
 
 // Addr is where the port listens.

@@ -101,7 +101,8 @@ func dialFirst(ctx context.Context, addrs []string,
 		}
 		return conns[0], nil
 	}
-	// A refusal counts as proof that the process has ended, but it may listen at the silent address.
+	// Report a timeout rather than a refused connection. A refusal would count as proof that the
+	// process has exited, but it may be listening at the address that did not answer.
 	for _, err := range errs {
 		if slow, ok := errors.AsType[net.Error](err); ok && slow.Timeout() {
 			return nil, err

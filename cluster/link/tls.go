@@ -55,7 +55,7 @@ func readByte(r io.Reader) (byte, error) {
 	return b[0], err
 }
 
-// unread is a connection whose first bytes have been read already.
+// unread is a connection that first returns the bytes which were already read from it.
 type unread struct {
 	net.Conn
 	pending []byte

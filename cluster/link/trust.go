@@ -10,10 +10,11 @@ import (
 )
 
 // TLS checks a certificate once, and connections between brokers last for months. Whoever stole a
-// certificate would keep a broker's rights after its authority was dropped or it was revoked. So
-// the link remembers each peer's certificates, and checks them again when the trust has changed.
+// certificate would keep a broker's permissions after the certificate was revoked or its authority
+// was removed. So the link remembers each peer's certificates, and checks them again when the trust
+// has changed.
 
-// secured are the open TLS connections. The zero value is empty.
+// secured is the set of open TLS connections. The zero value is empty.
 type secured struct {
 	mu    sync.Mutex
 	conns map[*securedConn]handshake
@@ -24,7 +25,8 @@ type handshake struct {
 	at    time.Time
 }
 
-// securedConn is the connection below TLS.
+// securedConn is the TCP connection below TLS. Closing it removes it from the set of open TLS
+// connections.
 type securedConn struct {
 	net.Conn
 	set *secured
@@ -76,7 +78,8 @@ func (l *Link) Recheck() {
 	}
 }
 
-// verify uses the time of the handshake: expiry alone ends no connection.
+// verify checks the peer's certificates against config as of the time of the handshake, so that a
+// certificate's expiry alone does not end a connection.
 func (h handshake) verify(config *tls.Config) (err error) {
 	o := x509.VerifyOptions{
 		Roots: config.RootCAs, Intermediates: x509.NewCertPool(), CurrentTime: h.at,

@@ -8,9 +8,10 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Apply returns the image after c, which is at this index of the Raft log (several commands may share one). An error means that c's
-// precondition failed, as it does on every broker. Only the index changes then, and the delta is empty.
-// The kept decisions (see Ledger) follow both kinds of commands.
+// Apply returns the image after the command c, which is at the given index of the Raft log. Several
+// commands may share an index. An error means that c's precondition failed, which happens on every
+// broker alike. Only the index changes then, and the delta is empty. The Ledger of transaction
+// decisions is updated for refused commands too.
 func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	next := *im
 	next.index = index
@@ -24,7 +25,8 @@ func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	return &next, d, nil
 }
 
-// apply changes im, a fresh copy whose trees and lists are still shared.
+// apply applies c to im, which is a fresh shallow copy: its trees and lists are still shared with
+// the previous image.
 func (im *Image) apply(c Command) (Delta, error) {
 	switch c := c.(type) {
 	case SetClusterID:
@@ -107,7 +109,7 @@ func (im *Image) setClusterID(c SetClusterID) (Delta, error) {
 	return Delta{ClusterID: true}, nil
 }
 
-// putTopics writes changes of existing topics, in one transaction of the trees.
+// putTopics stores changes of existing topics, in one transaction of the radix trees.
 func (im *Image) putTopics(changes []TopicChange) {
 	if len(changes) == 0 {
 		return

@@ -49,10 +49,10 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	return d, nil
 }
 
-// registration is the state of one RegisterBroker command.
+// registration holds the state while one RegisterBroker command is applied.
 type registration struct {
 	broker      *Broker
-	im          *Image // with the broker in it
+	im          *Image // already contains the registering broker
 	sameProcess bool   // the incarnation is the one on record
 	sameDisk    bool   // its directories are those of the incarnation on record
 	proof       Proof
@@ -81,7 +81,8 @@ func (r registration) places(topic string) func(*Partition) bool {
 	}
 }
 
-// demote removes the broker, which proved nothing, from ISR and ELR of p, unless it is the last of both.
+// demote removes the broker from the ISR and ELR of p, because it could not prove that its log is
+// intact. The last member of both stays.
 func (r registration) demote(p *Partition) {
 	id := r.broker.ID
 	known := p.LastKnown
@@ -101,7 +102,8 @@ func (r registration) demote(p *Partition) {
 	}
 }
 
-// fsync reports whether replicas of the topic count only what they have synced.
+// fsync reports whether the topic has karst.durability=fsync. otherwise is the result if the image
+// does not set that option.
 func (im *Image) fsync(topic string, otherwise bool) bool {
 	for _, r := range []Resource{{ResourceTopic, topic}, {ResourceBroker, ""}} {
 		if v, ok := im.Configs(r)["karst.durability"]; ok {
@@ -196,10 +198,11 @@ type allotment struct {
 	id      BrokerID
 }
 
-// maxAllotments bounds the allotments of nodes that never register. The lowest request id, a random one, is evicted.
+// maxAllotments bounds the ids reserved for nodes that never register. Beyond it, the entry with
+// the lowest request id is evicted, which amounts to a random choice.
 const maxAllotments = 1000
 
-// Allotted is the id that AllotBrokerID gave to a request.
+// Allotted returns the broker id that AllotBrokerID gave to a request.
 func (im *Image) Allotted(request uuid.UUID) (BrokerID, bool) {
 	i, ok := im.findAllotment(request)
 	if !ok {

@@ -75,7 +75,8 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 // sharedLists interns the broker lists of one command. Its many partitions need few distinct lists.
 type sharedLists map[[4]BrokerID][]BrokerID
 
-// inOrder are the replicas that are in list, in their own order.
+// inOrder returns the replicas that are in list, in the order of replicas. Equal results share one
+// slice.
 func (s sharedLists) inOrder(replicas, list []BrokerID) []BrokerID {
 	if len(list) == 0 {
 		return nil
@@ -230,7 +231,7 @@ func (im *Image) Successor(p *Partition) (BrokerID, bool) {
 	order := p.Replicas
 	for _, list := range [][]BrokerID{p.ISR, p.ELR} {
 		for _, may := range []func(BrokerID) bool{im.eligible, im.usable} {
-			for _, id := range order { // of preference
+			for _, id := range order { // in order of preference
 				if slices.Contains(list, id) && may(id) {
 					return id, true
 				}
@@ -275,7 +276,7 @@ func shared(old, list []BrokerID) []BrokerID {
 	return slices.Clone(list)
 }
 
-// inOrder are the replicas that are in list, in their own order.
+// inOrder returns the replicas that are in list, in the order of replicas.
 func inOrder(replicas, list []BrokerID) []BrokerID {
 	if len(list) == 0 {
 		return nil
@@ -312,8 +313,9 @@ func overlap(a, b []BrokerID) bool {
 	return slices.ContainsFunc(a, func(id BrokerID) bool { return slices.Contains(b, id) })
 }
 
-// changeTopics updates partitions of all topics. of returns a topic's update function, or nil. That function edits a copy of a
-// partition and reports whether it changed it.
+// changeTopics updates partitions of all topics. The callback of returns the update function for a
+// topic, or nil to skip it. That function edits a copy of a partition and reports whether it
+// changed it.
 func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChange {
 	var changes []TopicChange
 	for t := range im.Topics() {
@@ -329,10 +331,11 @@ func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChan
 	return changes
 }
 
-// with is t with some of its partitions changed; t itself when none was.
+// with returns a copy of t in which change has edited the partitions, or t itself if it changed
+// none.
 func (t *Topic) with(change func(*Partition) bool) *Topic {
 	next := t
-	var p Partition // one for all, since it escapes
+	var p Partition // declared outside the loop, because it escapes to the heap
 	for i := range t.Partitions {
 		if p = t.Partitions[i]; !change(&p) {
 			continue

@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Leaders copy committed batches into immutable objects in a store. The image holds one pointer
-// per partition, which names the catalog of those objects. So every replica knows what is archived,
-// and the image does not grow with the archive.
+// Leaders copy committed batches into immutable objects in a store. The image holds one pointer per
+// partition, which names the catalog of those objects. So every replica knows what is archived, and
+// the image does not grow with the archive.
 //
-// The commit of a pointer is the only fence. An upload that was not committed is garbage, and
-// nothing is deleted because of it. The store therefore needs no conditional writes.
+// Only the commit of a pointer fences a deposed leader. An upload that was not committed is
+// garbage, and nothing is deleted because of it. The store therefore needs no conditional writes.
 
-// ArchiveLevel is the level of brokers that know pointers and claims.
+// ArchiveLevel is the cluster level that tiering and backup need.
 const ArchiveLevel Level = 3
 
 // PartitionID names a partition by its topic's id.
@@ -30,10 +30,11 @@ func (p PartitionID) Compare(o PartitionID) int {
 	return cmp.Or(p.Topic.Compare(o.Topic), cmp.Compare(p.Partition, o.Partition))
 }
 
-// Stamp is a moment in the history of a store's prefix. Raft indexes compare only within one
-// generation, because a take-over continues the prefix with another metadata log.
+// Stamp is a point in the history of a prefix in the object store. Raft indexes compare only within
+// one generation, because a cluster that takes the prefix over continues it with another metadata
+// log.
 type Stamp struct {
-	Generation uint32 // of the claim
+	Generation uint32 // of the cluster's ownership of the prefix; see Claim
 	Index      uint64 // of an image
 }
 
@@ -42,15 +43,17 @@ func (s Stamp) Compare(o Stamp) int {
 	return cmp.Or(cmp.Compare(s.Generation, o.Generation), cmp.Compare(s.Index, o.Index))
 }
 
-// ObjectName names an immutable object. Its stamp is that of the image on which the writer decided,
-// which is what the sweep goes by. The random part keeps a name from having two contents.
+// ObjectName names an immutable object in the store. Its stamp is that of the image which the
+// writer saw, and the garbage collection of the store uses it to spare uploads in progress. The
+// random part ensures that no name ever has two contents.
 type ObjectName struct {
 	Stamp
 	Random uint64
 }
 
-// Pointer says what the archive holds of one partition. The zero Pointer is that of a partition
-// that was never archived. A cleared one has only Committed.
+// Pointer says which offsets of one partition the object store holds, and names the catalog of
+// their objects, which are called pieces. The zero Pointer belongs to a partition that was never
+// archived. A cleared Pointer has only Committed.
 type Pointer struct {
 	Catalog      ObjectName
 	CatalogBytes int64
@@ -71,10 +74,10 @@ type Pointer struct {
 // Exists reports whether the pointer names a catalog.
 func (p Pointer) Exists() bool { return p.Catalog.Generation != 0 }
 
-// ClaimState says whether the cluster may write to its store's prefix.
+// ClaimState says whether the cluster owns its prefix in the object store, and so may write to it.
 type ClaimState int8
 
-// The states. Their values are stored.
+// The states of ownership. Their values are stored.
 const (
 	// ClaimNone is the state of a cluster that never had a prefix.
 	ClaimNone ClaimState = 0
@@ -86,37 +89,41 @@ const (
 	ClaimReleased ClaimState = 3
 )
 
-// Claim is the cluster's hold on a prefix. The prefix's owner object must have the cluster's id and
-// this generation.
+// Claim is the cluster's ownership of a prefix in the object store. The prefix's owner object must
+// have the cluster's id and this generation.
 type Claim struct {
 	State      ClaimState
 	Generation uint32 // 1 and up; it never falls
 }
 
-// Archives is the part of an image that describes the store. It is immutable.
+// Archives is the part of an image that describes the object store: its ownership and the
+// partitions' pointers. It is immutable.
 type Archives struct {
 	claim    Claim
 	topics   radix.Tree[*topicPointers] // by topic id; only topics that ever had a pointer
 	checksum uint64
 }
 
-// topicPointers has nil for a partition without a pointer, and may be shorter than its topic.
+// topicPointers holds the archive pointers of one topic, by partition. An entry is nil for a
+// partition without a pointer, and the list may be shorter than the topic.
 type topicPointers struct {
 	id       uuid.UUID
 	pointers []*Pointer
 }
 
-// ArchivesOf returns the claim and the pointers of an image.
+// ArchivesOf returns the image's archive pointers and its ownership of the object store.
 func ArchivesOf(im *Image) Archives { return im.archives }
 
-// StampOf is the stamp for objects that are written on the strength of this image.
+// StampOf returns the stamp for objects whose upload was decided on this image.
 func StampOf(im *Image) Stamp { return Stamp{im.archives.claim.Generation, im.index} }
 
-// LastEnding is the index of the last PrepareTxn or CompleteTxn that took effect. A backup's cut
-// checks with it that none did meanwhile. Snapshots lack it, so compare it within one term only.
+// LastEnding returns the index of the last PrepareTxn or CompleteTxn that took effect. A backup
+// uses it to check that no transaction ended while it chose its offsets. It is not in snapshots, so
+// compare values only within one term.
 func LastEnding(im *Image) uint64 { return im.lastEnding }
 
-// Claim is zero until the cluster first claims a prefix.
+// Claim returns the cluster's ownership of its prefix. It is zero until the cluster first takes
+// one.
 func (a Archives) Claim() Claim { return a.claim }
 
 // Pointer returns a partition's pointer, or the zero Pointer.
@@ -149,28 +156,32 @@ func (a Archives) Pointers() iter.Seq2[PartitionID, Pointer] {
 	}
 }
 
-// SetClaim replaces the claim if it is still Previous. The generation cannot fall, and a released
-// claim returns only with a higher one.
+// SetClaim changes the cluster's ownership of the store to Claim, if it is still Previous. The
+// generation cannot fall, and ownership that was released can only be taken again with a higher
+// one.
 type SetClaim struct{ Previous, Claim Claim }
 
-// ReleaseClaim gives up the claim, whatever it is. It changes nothing if there is none. All leader
-// epochs rise by EpochGap, since the store may have other records under the next ones.
+// ReleaseClaim gives up the cluster's ownership of the store, in whatever state it is. It changes
+// nothing if there is none. All leader epochs rise by EpochGap, since the store may have other
+// records under the next epochs.
 type ReleaseClaim struct{}
 
-// CommitArchives replaces the pointers of a leader's partitions. It needs a held claim of this
-// generation. Each entry stands alone, and the command fails only if all do, so the proposer reads
-// the image to see which were taken. Partition epochs stay as they are.
+// CommitArchives replaces the archive pointers of a leader's partitions. The cluster must own the
+// store in this generation. Each entry is applied or refused by itself, and the command fails only
+// if all are refused, so the proposer reads the image to see which were applied. Partition epochs
+// stay as they are.
 type CommitArchives struct {
 	Generation uint32
 	Entries    []ArchiveCommit
 }
 
-// ArchiveCommit is the next pointer of one partition. A new catalog, and each new piece in it, must
-// be named after an image that has the previous pointer. Committing the same pointer again lets the
-// sweep delete what failed uploads have left.
+// ArchiveCommit is the next pointer of one partition. A new catalog, and each new object in it,
+// must have the stamp of an image that contains the previous pointer. Committing the same pointer
+// again lets garbage collection delete the remains of failed uploads.
 //
-// A Pointer that does not exist clears it. Its Catalog.Index may be that of the image on which this
-// was decided: then it is refused if tiering was turned on since.
+// If Pointer.Exists is false, the partition's pointer is cleared. Catalog.Index may then be the
+// index of the image on which that was decided, and the entry is refused if tiering was turned on
+// since.
 type ArchiveCommit struct {
 	PartitionID
 	LeaderEpoch LeaderEpoch // precondition
@@ -178,9 +189,9 @@ type ArchiveCommit struct {
 	Pointer     Pointer
 }
 
-// AdoptArchives sets pointers that were read from the store. It needs a pending or held claim of
-// this generation, and fails as a whole. Each partition gets a new leader epoch, so that its leader
-// compares its log with the pointer.
+// AdoptArchives sets pointers that were read from the store. The ownership of the store must be
+// pending or held in this generation. The command is applied or refused as a whole. Each partition
+// gets a new leader epoch, so that its leader compares its log with the pointer.
 type AdoptArchives struct {
 	Generation uint32
 	Entries    []ArchiveAdoption
@@ -206,7 +217,8 @@ const (
 
 func isTrue(value string) bool { return strings.EqualFold(strings.TrimSpace(value), "true") }
 
-// archiveFeature also covers the settings that ask for an archive: older brokers ignore them.
+// archiveFeature is the feature of tiering and backup. It also covers the settings that turn them
+// on, because older brokers would ignore those.
 func archiveFeature() feature {
 	f := recorded(ArchiveLevel, "an object store", ArchiveFeature)
 	f.usedBy = func(c Command) bool {

@@ -73,7 +73,8 @@ func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	return Delta{Archives: edit.finish()}, nil
 }
 
-// check is the fence.
+// check returns an error if the commit is stale or invalid. This is what fences the uploads of a
+// deposed leader.
 func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 	t, err := im.topicWith(e.PartitionID)
 	if err != nil {
@@ -99,14 +100,16 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 	return nil
 }
 
-// tieredAfter reports whether a topic is tiered by settings that are newer than an index other
-// than 0. Its replicas may then have deleted segments on the strength of its pointers.
+// tieredAfter reports whether a topic is tiered and its settings have changed after the given
+// index. Its replicas may then have deleted local segments because the archive has them. It is
+// false for index 0.
 func (im *Image) tieredAfter(t *Topic, index uint64) bool {
 	r := Resource{Type: ResourceTopic, Name: t.Name}
 	return index != 0 && im.ConfigVersion(r) > index && isTrue(im.Configs(r)[tieringSetting])
 }
 
-// namedSince holds for every object that the sweep keeps for an upload under way.
+// namedSince reports whether an object's stamp is of the current generation and not older than the
+// previous commit. Garbage collection spares such objects, because their upload may be in progress.
 func (im *Image) namedSince(name ObjectName, previous Stamp) bool {
 	return name.Generation == im.archives.claim.Generation && name.Compare(previous) >= 0
 }
@@ -152,7 +155,7 @@ func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 	return d, nil
 }
 
-// forgetPointers is called for a topic that is deleted.
+// forgetPointers removes the archive pointers of a topic that is deleted.
 func (im *Image) forgetPointers(id uuid.UUID) {
 	t, ok := im.archives.topics.Get(id[:])
 	if !ok {
@@ -164,8 +167,9 @@ func (im *Image) forgetPointers(id uuid.UUID) {
 	im.archives.topics = im.archives.topics.Without(id[:])
 }
 
-// rewind clears the pointer of a copy that drops archived records, because the archive would
-// bring them back. Pieces cannot be cut, so a tiered partition would lose the records before to.
+// rewind clears the archive pointer of a copying partition that is truncated below the archive's
+// end, because the archive would bring the dropped records back. It refuses if a tiered partition
+// would thereby lose the records below the offset to, since archived objects cannot be truncated.
 func (e *pointerEdit) rewind(topic string, id PartitionID, to int64) error {
 	p := e.get(id)
 	if !p.Exists() || to >= p.End {
@@ -234,7 +238,8 @@ func (e *pointerEdit) finish() []PartitionID {
 	return e.changed
 }
 
-// diffPointers lists the partitions of to's topics whose pointers differ.
+// diffPointers lists the partitions, among the topics of the image to, whose pointers differ
+// between the two images.
 func diffPointers(from, to *Image) (changed []PartitionID) {
 	if from.archives.checksum == to.archives.checksum {
 		return nil

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Nothing here adds a byte or changes a checksum before the cluster's first claim.
+// Until the cluster first takes ownership of a store, nothing in this file adds to a snapshot or
+// changes a checksum, so older releases can still read and compare them.
 
 func (c Claim) sum() uint64 {
 	if c == (Claim{}) {
@@ -96,7 +97,7 @@ func claimFromProto(p *PbClaim) (Claim, error) {
 	return Claim{ClaimState(p.GetState()), p.GetGeneration()}, knows(p)
 }
 
-// pointersToProto serves commits, adoptions and snapshots; see PbPointer.
+// pointersToProto encodes pointers for CommitArchives, AdoptArchives and snapshots; see PbPointer.
 func pointersToProto(generation uint32, entries []ArchiveCommit) *PbPointers {
 	out := &PbPointers{Generation: generation, Pointers: make([]*PbPointer, len(entries))}
 	for i := range entries {

@@ -15,8 +15,9 @@ import (
 // A zero field adds nothing to its hash. A release that adds a field therefore computes the same sum for an image that does not use
 // it.
 
-// hasher takes numbered fields, one 64-bit word after the other: each is folded in by a 64x64 multiplication, so that every bit of
-// the sum depends on every bit of the input, as XOR needs it. It detects accidental divergence, not deliberate collisions.
+// hasher hashes numbered fields, one 64-bit word at a time. Each word is mixed in by a 64x64
+// multiplication, so that every bit of the hash depends on every bit of the input, which combining
+// hashes by XOR requires. It detects accidental divergence, not deliberate collisions.
 type hasher uint64
 
 const (
@@ -60,7 +61,7 @@ func (h *hasher) num(n, v uint64) {
 	}
 }
 
-// signed is num for what may be negative.
+// signed adds a number that may be negative as field n.
 func (h *hasher) signed(n uint64, v int64) { h.num(n, uint64(v)) }
 
 func (h *hasher) text(n uint64, s string) {
@@ -90,7 +91,7 @@ func (h *hasher) id(n uint64, u uuid.UUID) {
 	}
 }
 
-// brokers takes two ids as one word.
+// brokers adds a list of broker ids as field n, two ids to a word.
 func (h *hasher) brokers(n uint64, ids []BrokerID) {
 	if len(ids) == 0 {
 		return
@@ -168,7 +169,7 @@ func (b *Broker) sum() uint64 {
 	return h.sum()
 }
 
-// ownSum covers the topic without its partitions.
+// ownSum hashes the topic without its partitions.
 func (t *Topic) ownSum() uint64 {
 	h := newHasher(hashTopic)
 	h.id(1, t.ID)
@@ -177,7 +178,7 @@ func (t *Topic) ownSum() uint64 {
 	return h.sum()
 }
 
-// sumOfChange is before.sum() ^ after.sum(), for the price of the partitions that differ.
+// sumOfChange returns before.sum() ^ after.sum(), but hashes only the partitions that differ.
 func sumOfChange(before, after *Topic) uint64 {
 	sum := before.ownSum() ^ after.ownSum()
 	for i := range max(len(before.Partitions), len(after.Partitions)) {
@@ -193,7 +194,7 @@ func sumOfChange(before, after *Topic) uint64 {
 	return sum
 }
 
-// sum covers the topic and all its partitions.
+// sum hashes the topic and all its partitions.
 func (t *Topic) sum() uint64 {
 	sum := t.ownSum()
 	for i := range t.Partitions {

@@ -6,7 +6,8 @@ import "github.com/karstlog/karst/internal/uuid"
 // stops older brokers, so it needs a row in features (level.go).
 type Command interface{ isCommand() }
 
-// SetClusterID names the cluster. Setting the id it has already is no error; another one is (*PreconditionError).
+// SetClusterID sets the cluster's id. Setting the same id again is no error, but a different id
+// gives a *PreconditionError.
 type SetClusterID struct{ ID uuid.UUID }
 
 // RegisterBroker puts a broker into the image or renews it; see apply_broker.go for what it keeps. A broker that was fenced and
@@ -16,16 +17,19 @@ type SetClusterID struct{ ID uuid.UUID }
 // process has it. Broker.ProducerIDs is not looked at.
 type RegisterBroker struct {
 	Broker Broker
-	// Starts are the start ids that the broker's directories name: that of the last run that registered and any later
-	// one, Broker.Incarnation included. If the incarnation on record is not among them, the directories are a copy or
-	// new, and prove nothing. Empty: nothing is claimed, and no other process is suspected.
+	// Starts are the incarnations recorded in the broker's log directories: the last one that
+	// registered and all later ones, including Broker.Incarnation. If the incarnation in the image
+	// is not among them, the directories are a copy or new, and prove nothing. If Starts is empty,
+	// the broker offers no proof, and is not checked against another process with its id.
 	Starts []uuid.UUID
 	Proof  Proof
-	// Fsync says that karst.durability is fsync, as this broker is configured, for topics that do not set it.
+	// Fsync says that this broker's configuration has karst.durability=fsync as the default for
+	// topics.
 	Fsync bool
 }
 
-// Proof is what a broker's directories prove about the logs in them, given that the start ids match.
+// Proof is what a broker's log directories prove about the completeness of their logs, provided
+// that they belong to its last registered incarnation.
 type Proof int8
 
 // The proofs.
@@ -50,7 +54,8 @@ type DrainBroker struct {
 	Changes     []PartitionChange
 }
 
-// UnregisterBroker forgets a fenced broker. Partitions that name it keep doing so.
+// UnregisterBroker removes a fenced broker from the image. Partitions keep it in their replica
+// lists.
 type UnregisterBroker struct {
 	ID          BrokerID
 	Incarnation uuid.UUID // precondition
@@ -83,9 +88,9 @@ type ChangeKind int8
 
 // The kinds of changes. Recovered and unclean ones leave the leader alone in the ISR and nobody in the ELR.
 const (
-	ChangeClean     ChangeKind = 0 // the leader is of ISR or ELR
-	ChangeRecovered ChangeKind = 1 // of LastKnown, with the longest log of all of them, while none of ISR and ELR has proof
-	ChangeUnclean   ChangeKind = 2 // of Replicas: what the others had may be lost
+	ChangeClean     ChangeKind = 0 // the leader comes from the ISR or the ELR
+	ChangeRecovered ChangeKind = 1 // it has the longest log in LastKnown; see Partition.Unproven
+	ChangeUnclean   ChangeKind = 2 // it is any replica, and records may be lost
 )
 
 // PartitionChange is the complete new state of a partition, conditional on its two epochs. LastKnown and Unproven are derived from
@@ -117,16 +122,18 @@ type CreateTopic struct {
 	Name       string
 	Partitions [][]BrokerID
 	Configs    map[string]string
-	// LeaderEpoch is the first epoch of all partitions: 0 but for topics whose logs were imported, which have older ones.
+	// LeaderEpoch is the first leader epoch of all partitions. It is 0, except for imported topics,
+	// whose logs already have epochs.
 	LeaderEpoch LeaderEpoch
-	// Copy, unless nil, makes the partitions copying. Their first epoch may then be higher.
+	// Copy, unless nil, creates the partitions as copies that a mirror or a restore fills. Their
+	// first epoch may then be higher.
 	Copy *Copy
 }
 
 // DeleteTopic removes a topic and its settings.
 type DeleteTopic struct{ ID uuid.UUID }
 
-// CreatePartitions adds partitions to a topic that has Count of them.
+// CreatePartitions adds partitions to a topic. The topic must currently have Count partitions.
 type CreatePartitions struct {
 	ID    uuid.UUID
 	Count int32 // precondition

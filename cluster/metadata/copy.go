@@ -14,7 +14,7 @@ import (
 // partition's epoch stays above them. Its producer ids are in the log, and both clusters count from
 // 0, so the first copy moves this cluster's counter far away.
 
-// CopyLevel is the level of brokers that know copying partitions.
+// CopyLevel is the cluster level that copying partitions need.
 const CopyLevel Level = 3
 
 // CopyPhase says what a copying partition does, and what its producers are told.
@@ -22,11 +22,13 @@ type CopyPhase int8
 
 // The phases. Their values are stored.
 const (
-	// CopyRunning takes copied batches and refuses producers for good.
+	// CopyRunning accepts copied batches, and refuses producers with an error that they do not
+	// retry.
 	CopyRunning CopyPhase = 1
 	// CopyDraining takes copied batches and tells producers to retry, because the end is near.
 	CopyDraining CopyPhase = 2
-	// CopyEnding takes no more batches. The leader closes the log's history and proposes ClearCopy.
+	// CopyEnding accepts no more batches. The leader appends the closing transaction markers and
+	// proposes ClearCopy.
 	CopyEnding CopyPhase = 3
 	// CopyReadOnly refuses producers and copies nothing. Its log is local, so the transactions in it
 	// still get their markers.
@@ -36,7 +38,8 @@ const (
 // Copy is the state of a copying partition. It is shared between images: do not modify.
 type Copy struct {
 	Phase CopyPhase
-	// Owner is what refusals name, such as `mirror "old"`.
+	// Owner names what runs the copy, such as `mirror "old"`. It appears in the errors that
+	// producers get.
 	Owner string
 	// Hold stops retention and compaction.
 	Hold bool
@@ -56,13 +59,14 @@ func (c *Copy) Foreign() bool { return c != nil && c.Phase != CopyReadOnly }
 // Ending reports whether the leader is to end the copy. c may be nil.
 func (c *Copy) Ending() bool { return c != nil && c.Phase == CopyEnding }
 
-// Rewind is the last time that a partition gave up the end of its history. Leader epochs cannot
-// show that to a replica, because the source may use the same ones for other records. So each
-// replica truncates by this record before it leads or follows, however late it returns. The record
-// therefore outlives the copy. The zero Rewind means never.
+// Rewind records the last time that a copying partition was truncated in order to copy again.
+// Leader epochs cannot show that to a replica, because the source may use the same ones for other
+// records. So each replica truncates by this record before it leads or follows, however late it
+// returns. The record therefore outlives the copy. The zero Rewind means never.
 type Rewind struct {
 	Epoch LeaderEpoch // the first leader epoch after it
-	// Previous is the Epoch of the rewind before, or 0. A log that has missed that too keeps nothing.
+	// Previous is the Epoch of the rewind before this one, or 0. A log that has missed that rewind
+	// too is emptied.
 	Previous LeaderEpoch
 	To       int64 // the records from here on are gone; 0: the log begins anew
 }
@@ -114,7 +118,8 @@ type CopyChange struct {
 }
 
 // AlterCopies applies its changes in order. A refused BeginCopy or RewindCopy fails the whole
-// command. The other steps skip a partition that is gone or has moved on, so they can be repeated.
+// command. The other steps skip a partition that is gone or no longer in the expected state, so
+// they can be repeated.
 type AlterCopies struct{ Changes []CopyChange }
 
 func (AlterCopies) isCommand() {}

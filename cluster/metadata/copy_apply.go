@@ -6,17 +6,17 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// The first copy moves the producer id counter to a multiple of idStride from minMovedID on, below
-// maxMovedID. Tools that read ids as JSON numbers are exact up to there.
+// The first copy moves the producer id counter to a multiple of idStride between minMovedID and
+// maxMovedID. Tools that read ids as JSON numbers are exact up to maxMovedID.
 const (
 	idStride   = 1 << 32
 	minMovedID = 1 << 40
 	maxMovedID = 1 << 53
 )
 
-// useCopies records the feature, and at its first use moves the producer id counter. The checksum
-// serves as the random number: it covers random ids, and is the same on every broker. Brokers drop
-// their blocks when they see the counter that far ahead.
+// useCopies records that the cluster uses copying partitions, and at its first use moves the
+// producer id counter. The checksum serves as the random number: it covers random ids, and is the
+// same on every broker. Brokers drop their blocks when they see the counter that far ahead.
 func (im *Image) useCopies() Delta {
 	if im.security.InUse(Copies) {
 		return Delta{}
@@ -36,7 +36,7 @@ func (im *Image) setCopyHistory(h copyHistory) {
 	im.copies = h
 }
 
-// rememberEpochs is called for a topic that is deleted.
+// rememberEpochs records the highest leader epoch of a topic that is deleted; see copyHistory.
 func (im *Image) rememberEpochs(t *Topic) {
 	if !im.security.InUse(Copies) {
 		return
@@ -170,14 +170,15 @@ func sameKind(a, b *Copy) bool {
 	return a.TakesBatches() && b.TakesBatches() || a.Phase == CopyReadOnly && b.Phase == CopyReadOnly
 }
 
-// endingGap differs between clusters. Two copies of one source then share no epoch of their own
-// either, and one of them can later copy the other.
+// endingGap returns by how much the leader epoch rises when a copy ends. The gap differs between
+// clusters, so that two copies of one source share no later epoch, and one of them can then copy
+// the other.
 func (im *Image) endingGap() LeaderEpoch {
 	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
 }
 
-// begun raises the leader epoch in any case, so that the log refuses a producer's append that is
-// under way.
+// begun returns p after BeginCopy. It always raises the leader epoch, so that the log refuses a
+// producer's append that is in progress.
 func (c *CopyChange) begun(topic string, p Partition, state *Copy) (Partition, error) {
 	switch now := p.Copying; {
 	case !sameKind(state, state):
@@ -195,8 +196,8 @@ func (c *CopyChange) begun(topic string, p Partition, state *Copy) (Partition, e
 	return p, checkSourceEpoch(c.SourceEpoch)
 }
 
-// rewound leaves nobody but the leader eligible, because a follower may have to drop more than the
-// leader does.
+// rewound returns p after RewindCopy. Only the leader stays eligible to lead, because a follower
+// may have to truncate more than the leader does.
 func (c *CopyChange) rewound(topic string, p Partition) (Partition, error) {
 	switch {
 	case !p.Copying.TakesBatches() || c.To < 0:

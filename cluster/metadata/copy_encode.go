@@ -2,7 +2,8 @@ package metadata
 
 import "fmt"
 
-// Nothing here adds a byte or changes a checksum while no partition was ever copied.
+// Until a partition is first copied, nothing in this file adds to a snapshot or changes a checksum,
+// so older releases can still read and compare them.
 
 func (h copyHistory) sum() uint64 {
 	if h == (copyHistory{}) {
@@ -76,7 +77,8 @@ func alterCopiesFromProto(p *PbAlterCopies) (Command, error) {
 	return c, knows(p)
 }
 
-// readCopyState fills a partition of a snapshot. It shares the state of the partition before.
+// readCopyState reads a partition's copy state from a snapshot. If it equals that of the previous
+// partition, the two share it.
 func (s *snapshotReader) readCopyState(t *Topic, i int, x *PbPartition) error {
 	p := &t.Partitions[i]
 	p.Rewind = Rewind{LeaderEpoch(x.GetRewindEpoch()), LeaderEpoch(x.GetRewindPrevious()), x.GetRewindTo()}

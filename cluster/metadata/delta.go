@@ -18,17 +18,18 @@ type TopicChange struct {
 type Delta struct {
 	Topics    []TopicChange
 	Brokers   []BrokerID // registered, changed or gone
-	Configs   []Resource // never a made-up broker: see Paced and Revoked
+	Configs   []Resource // resources whose settings changed; see also MadeUp
 	ClusterID bool
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 	Mirrors   bool // a mirror or one of its topics
 	// Archives are the partitions whose pointer changed. A deleted topic has no entries.
 	Archives []PartitionID
-	Claim    bool // the claim on the store
+	Claim    bool // the cluster's ownership of the object store changed
 	Restore  bool
 
-	// MadeUp are the changed resources that hold no settings. Paced and Revoked interpret them.
+	// MadeUp are the changed pseudo-brokers: resources that store revocations or the balancer's
+	// state instead of settings. Paced and Revoked interpret them.
 	MadeUp []Resource
 }
 
@@ -40,7 +41,7 @@ func (d *Delta) addConfig(r Resource) {
 	}
 }
 
-// Paced reports whether the Pace of a move changed.
+// Paced reports whether the throttle of any move (a Pace) changed.
 func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
 
 // Revoked lists the principals whose revocation changed.
@@ -59,7 +60,7 @@ func (d Delta) IsEmpty() bool {
 		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Claim && !d.Restore
 }
 
-// Merge is the change from before d to after next.
+// Merge returns the combined change of d followed by next.
 func (d Delta) Merge(next Delta) Delta {
 	var m Merger
 	m.Add(d)
@@ -87,7 +88,7 @@ type Merger struct {
 	restore   bool
 }
 
-// Add puts the next delta behind those that were added.
+// Add merges the next delta into those added before.
 func (m *Merger) Add(d Delta) {
 	if m.topicAt == nil {
 		m.topicAt = map[uuid.UUID]int{}

@@ -47,7 +47,7 @@ func Decode(b []byte) ([]Command, error) {
 	return cs, nil
 }
 
-// knows refuses fields that a newer release has added.
+// knows returns an error if a message has unknown fields, which a newer release must have added.
 func knows(ms ...proto.Message) error {
 	for _, m := range ms {
 		if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {

@@ -33,9 +33,10 @@ func registrationFromProto(p *PbBroker) (Command, error) {
 	return c, err
 }
 
-// A failover changes every partition of a broker in one command, and its changes differ in little
-// but their first four fields. Those are coded here. The generated code does the rest, the state,
-// once for each distinct one. The bytes are those of a PbPartitionChange.
+// A failover changes every partition of a broker in one command, and those changes mostly differ
+// only in their first four fields. This file encodes these four by hand. The generated code encodes
+// the remaining fields, called the state, once for each distinct value. The resulting bytes are
+// those of a PbPartitionChange.
 const (
 	fieldTopicID protowire.Number = iota + 1
 	fieldPartition
@@ -93,7 +94,8 @@ func encodeState(c *PartitionChange) []byte {
 	return marshal(p)
 }
 
-// changesFromProto returns changes that share their lists.
+// changesFromProto decodes partition changes. Changes with the same state share their lists of
+// brokers.
 func changesFromProto(list [][]byte) ([]PartitionChange, error) {
 	if len(list) == 0 {
 		return nil, nil
@@ -119,8 +121,8 @@ func changesFromProto(list [][]byte) ([]PartitionChange, error) {
 	return out, nil
 }
 
-// splitChange reads the first four fields wherever they stand. The state begins at the first other
-// field. After damage there is no topic id.
+// splitChange decodes the first four fields of a change, in any order, and returns the bytes from
+// the first other field on as state. For damaged input it returns no topic id.
 func splitChange(b []byte) (topicID []byte, numbers [3]int32, state []byte) {
 	for len(b) > 0 {
 		field, kind, tag := protowire.ConsumeTag(b)

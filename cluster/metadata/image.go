@@ -77,8 +77,9 @@ type Partition struct {
 	// LastKnown is ISR plus ELR at the time when the first of them restarted without proof that its log is intact. A leader's first
 	// proposal clears it.
 	LastKnown []BrokerID
-	// Unproven says that the last of ISR and ELR came back without proof as well. It stays in the ISR, but leads only
-	// if it has the longest log of all of LastKnown (see ChangeRecovered).
+	// Unproven says that the last member of the ISR and ELR has also restarted without proof that
+	// its log is intact. It stays in the ISR, but leads only if it has the longest log of all of
+	// LastKnown (see ChangeRecovered).
 	Unproven bool
 
 	// Copying is set while producers may not write; see copy.go.
@@ -97,7 +98,8 @@ type Broker struct {
 	ClusterAddr string // host:port where brokers talk among themselves; empty when it has none
 	RaftServer  string // its server id in the quorum; empty when it takes no part
 
-	// ProducerIDs is the block this incarnation was given last. Apply fills it.
+	// ProducerIDs is the last block of producer ids that this incarnation was given. Apply fills
+	// it.
 	ProducerIDs ProducerIDBlock
 }
 
@@ -204,17 +206,18 @@ func (im *Image) ConfigVersion(r Resource) uint64 {
 	return c.version
 }
 
-// ConfigResources walks all resources that have settings, by type and name. It leaves out the
-// made-up brokers.
+// ConfigResources iterates over all resources that have settings, by type and name. It leaves out
+// the pseudo-brokers that store revocations and the balancer's state.
 func (im *Image) ConfigResources() iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
 		im.configs.Values()(func(c *configSet) bool { return c.resource.madeUp() || yield(c.resource) })
 	}
 }
 
-// madeUp reports whether r is no broker, but a place where revocations or the balancer keep their
-// state. Each kind has accessors of its own, so that no reader of settings has to know them. The
-// stored form is released; new state does not go there.
+// madeUp reports whether r is a pseudo-broker: a resource under which revocations or the balancer
+// store their state as if it were settings. Each kind has its own accessors, so that readers of
+// settings need not know about them. Released versions store this form, so it stays, but do not add
+// new state this way.
 func (r Resource) madeUp() bool {
 	_, revocation := r.revoked()
 	return revocation || r == Paces || r == Balanced
@@ -234,7 +237,8 @@ func configKey(r Resource) []byte {
 	return append([]byte{byte(r.Type)}, r.Name...)
 }
 
-// nearKey is the name with '_' for '.'; special is false when the name has neither.
+// nearKey returns the name with each '.' replaced by '_'. special is false if the name contains
+// neither character.
 func nearKey(name string) (key []byte, special bool) {
 	key = []byte(name)
 	for i, c := range key {

@@ -24,12 +24,12 @@ type Outcome int8
 const (
 	OutcomeAbort Outcome = iota
 	OutcomeCommit
-	OutcomeMixed // of a run that had to join commits and aborts; see maxKeptRuns
+	OutcomeMixed // commits and aborts were merged into one Decision; see maxKeptRuns
 )
 
 // Decision is the end of one transaction, or of a run of transactions that followed each other in a
-// partition and ended alike. One marker serves a whole run: a log loses only its end, so at most one
-// transaction of the run is open there, and nothing is left of the later ones.
+// partition and had the same outcome. One marker serves a whole run: a log loses only its end, so
+// at most one transaction of the run is open there, and nothing is left of the later ones.
 type Decision struct {
 	ProducerID int64
 	// FirstEpoch is the epoch in which the first transaction wrote its records.
@@ -40,7 +40,7 @@ type Decision struct {
 	// shows whether it has the marker. Otherwise only Revision does.
 	Bumped  bool
 	Outcome Outcome
-	// Revision is that of the transactional id while the last transaction was prepared.
+	// Revision is the transactional id's Txn.Revision while the last transaction was prepared.
 	Revision uint64
 	Millis   int64 // wall clock when the last transaction was decided
 }
@@ -50,7 +50,8 @@ func (d Decision) Covers(producerID int64, epoch int16) bool {
 	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.Bumped)
 }
 
-// Kept holds the kept decisions of one transactional id. It never changes.
+// Kept holds the outcomes of one transactional id's completed transactions whose markers may not be
+// synced yet. It never changes.
 type Kept struct {
 	ID         string
 	Partitions []KeptPartition // sorted
@@ -63,19 +64,21 @@ type KeptPartition struct {
 	Decisions []Decision // oldest first, at least one
 }
 
-// maxKeptRuns bounds the decisions of one id and partition. Beyond it the two oldest become one.
+// maxKeptRuns bounds the decisions kept for one transactional id and partition. Beyond it the two
+// oldest are merged.
 const maxKeptRuns = 1024
 
-// Ledger holds the kept decisions of an image. It is immutable.
+// Ledger holds the outcomes of completed transactions whose markers may not be synced yet, so that
+// a marker can be written again after a power cut. It is immutable.
 type Ledger struct{ byID radix.Tree[*Kept] }
 
-// LedgerOf returns the kept decisions of an image.
+// LedgerOf returns the image's outcomes of transactions whose markers may not be synced yet.
 func LedgerOf(im *Image) Ledger { return im.ledger }
 
 // Len is the number of transactional ids that have a kept or a prepared decision.
 func (l Ledger) Len() int { return l.byID.Len() }
 
-// All walks those ids in order.
+// All iterates over the transactional ids in the ledger, in order.
 func (l Ledger) All() iter.Seq[*Kept] { return l.byID.Values() }
 
 // Has reports whether a transactional id has a kept or a prepared decision.
@@ -131,8 +134,8 @@ func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Com
 
 const releaseMillis = -1
 
-// after returns the ledger after a command that turned before into im. applied is false if the
-// command was refused.
+// after returns the ledger after the command c, which turned the image before into im. applied is
+// false if the command was refused.
 func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
 	if c, ok := c.(AddToTxn); ok && !applied && c.NowMillis == releaseMillis {
 		return l.release(c)
@@ -199,7 +202,8 @@ func (run Decision) continuedBy(d Decision) bool {
 		(d.Bumped || run.Epoch == d.Epoch)
 }
 
-// release applies ReleaseDecisions. A run that has grown past the revision stays whole.
+// release applies ReleaseDecisions. A Decision that also covers transactions after the given
+// revision is kept entirely.
 func (l Ledger) release(c AddToTxn) Ledger {
 	released := slices.SortedFunc(slices.Values(c.Partitions), comparePartition)
 	k := l.get(c.ID)

@@ -7,10 +7,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The kept decisions stand in the end record of a snapshot, with a CRC of their own. That is the one
+// The Ledger is stored in the end record of a snapshot, with a CRC of its own. That is the only
 // record in which older releases ignore fields that they do not know.
 
-// maxLedgerBytes keeps the end record below maxRecordBytes. The ids beyond it are left out.
+// maxLedgerBytes keeps the end record below maxRecordBytes. Transactional ids that do not fit are
+// left out.
 const maxLedgerBytes = maxRecordBytes / 2
 
 // encodeInto adds the ledger to the end record of a snapshot.
@@ -27,7 +28,7 @@ func (l Ledger) encodeInto(end *PbEnd) error {
 			}
 			p.Partitions = append(p.Partitions, out)
 		}
-		// Encoded messages behind each other are one message with the ids of all.
+		// Concatenated protobuf messages decode as one message with all their ids.
 		b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(end.Ledger, &PbLedger{Ids: []*PbKept{p}})
 		if err != nil {
 			return err

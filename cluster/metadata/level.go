@@ -36,13 +36,13 @@ type feature struct {
 
 // features is sorted by level. A new row with the next number adds a level; a released level gets no more rows.
 var features = []feature{
-	// Level 1 ignores this setting.
+	// Brokers of level 1 ignore this setting.
 	clusterDefault(2, "karst.metadata.stall.ms"),
 	// Level 1 obeys these defaults but refuses to change or delete them, so the throttle could not be lifted.
 	clusterDefault(2, "leader.replication.throttled.rate"),
 	clusterDefault(2, "follower.replication.throttled.rate"),
 	clusterDefault(2, "replica.alter.log.dirs.io.max.bytes.per.second"),
-	// Level 1 cannot decode the commands or records of these.
+	// Brokers of level 1 cannot decode the commands or records of the following features.
 	recorded(2, "a SCRAM user", SCRAMUsers),
 	recorded(2, "an ACL", ACLs),
 	recorded(2, "a client quota", ClientQuotas),
@@ -52,7 +52,7 @@ var features = []feature{
 	recorded(2, "a streams group", StreamsGroups),
 	// Level 2 ignores revocations, so revoked bearer tokens would log in again.
 	recorded(RevocationLevel, "a revocation", Revocations),
-	// Level 2 cannot decode its command.
+	// Brokers of level 2 cannot decode AlterMirror.
 	recorded(MirrorLevel, "a mirror", MirrorFeature),
 	// Level 2 cannot decode the commands, and would let producers write into a copy.
 	recorded(CopyLevel, "a copied topic", Copies),
@@ -64,7 +64,8 @@ var features = []feature{
 	clusterDefault(BalanceLevel, "karst.balance.dead.ms"),
 	clusterDefault(BalanceLevel, "karst.balance.interval.ms"),
 	clusterDefault(BalanceLevel, "karst.balance.throttle.bytes"),
-	// Level 2 ignores these, and refuses every change of a topic that has one.
+	// Brokers of level 2 ignore the following settings, and refuse every change of a topic that has
+	// one.
 	topicSetting(SchemaLevel, "karst.registry.owner"),
 	topicSetting(SchemaLevel, "karst.schema.validation"),
 	topicSetting(SchemaLevel, "confluent.key.schema.validation"),
@@ -73,7 +74,8 @@ var features = []feature{
 	topicSetting(SchemaLevel, "confluent.value.subject.name.strategy"),
 }
 
-// recorded is a feature that stays in use after its first use.
+// recorded returns a feature whose first use is recorded in the image, and which counts as in use
+// from then on.
 func recorded(level Level, name string, f Feature) feature {
 	return feature{
 		level:  level,
@@ -85,7 +87,8 @@ func recorded(level Level, name string, f Feature) feature {
 
 var allBrokers = Resource{Type: ResourceBroker}
 
-// clusterDefault is the feature of setting an option for all brokers at run time.
+// clusterDefault returns a feature that is in use while an option is set as the default for all
+// brokers.
 func clusterDefault(level Level, option string) feature {
 	return feature{
 		level: level,
@@ -102,10 +105,10 @@ func clusterDefault(level Level, option string) feature {
 	}
 }
 
-// SchemaLevel is the level of brokers that have the schema registry.
+// SchemaLevel is the cluster level that the schema registry needs.
 const SchemaLevel Level = 3
 
-// topicSetting is the feature of giving a topic an option.
+// topicSetting returns a feature that is in use while any topic sets the option.
 func topicSetting(level Level, option string) feature {
 	has := func(set map[string]string) bool {
 		_, ok := set[option]
@@ -138,7 +141,7 @@ func SetLevel(l Level) SetConfigs {
 	return SetConfigs{Resource: allBrokers, Set: map[string]string{LevelSetting: strconv.Itoa(int(l))}}
 }
 
-// Level is the stored level. See Support.InForce for the one that counts.
+// Level returns the stored cluster level. Support.InForce returns the level that is in force.
 func (im *Image) Level() Level {
 	n, err := strconv.ParseInt(im.Configs(allBrokers)[LevelSetting], 10, 32)
 	if err != nil {
@@ -161,8 +164,9 @@ func (im *Image) FeaturesAbove(l Level) []string {
 // Support is the highest level that each member of a cluster supports.
 type Support map[BrokerID]Level
 
-// InForce is the stored level, or that of a member known to be below it. The two differ after a downgrade until the
-// controller stores the lower one, which a controller of FirstLevel never does.
+// InForce returns the stored level, or the level of a member that is known to support only a lower
+// one. The two differ after a downgrade until the controller stores the lower level, which a
+// controller of FirstLevel never does.
 func (s Support) InForce(im *Image) Level {
 	level := im.Level()
 	for _, l := range s {

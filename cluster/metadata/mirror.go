@@ -15,7 +15,7 @@ import (
 // AlterMirror carries the commands that belong to a change, such as the creation of a topic, so a
 // crash never leaves a copying topic without its mirror.
 
-// MirrorLevel is the level of brokers that have mirrors.
+// MirrorLevel is the cluster level that mirrors need.
 const MirrorLevel Level = 3
 
 // Mirrors is the part of an image that holds the mirrors. Images share it until it changes, so ==
@@ -37,11 +37,11 @@ type Mirror struct {
 // MirrorHead is a mirror without its topics. Maps and lists are shared: do not modify.
 type MirrorHead struct {
 	SourceID string            // the source's cluster id, pinned at creation
-	Settings map[string]string // secrets are sealed
+	Settings map[string]string // secrets are encrypted
 	// State is that of the mirror as a whole, and new topics of the source begin in it. Nothing is
 	// read from the source while it is MirrorPaused, and nothing is copied once it is MirrorStopped.
 	State MirrorState
-	// Made are the ACLs and quotas that the mirror has created. It touches no others.
+	// Made are the ACLs and quotas that the mirror has created. It never changes or deletes others.
 	Made []Record
 }
 
@@ -52,7 +52,7 @@ type MirrorState int8
 const (
 	MirrorMirroring MirrorState = iota
 	MirrorPaused
-	MirrorStopping  // a cut-over waits for the source to stand still
+	MirrorStopping  // a cut-over waits until the source gets no more writes
 	MirrorStopped   // the copy has ended; the leaders open the partitions by themselves
 	MirrorReturning // the topic is read-only while `kctl mirror back` sends its records to the source
 	MirrorReturned  // it has sent them; the topic stays read-only
@@ -72,7 +72,8 @@ type MirrorTopic struct {
 	SourceID uuid.UUID // zero if the source has no topic ids
 	State    MirrorState
 
-	// Partitions has those with something to record, sorted by number. Their leaders write them.
+	// Partitions holds the partitions that have any state to record, sorted by number. Their
+	// leaders write the entries.
 	Partitions []MirrorPartition
 	// Pending are the source's settings that wait for karst.mirror.delete.delay.ms, sorted by name.
 	Pending []PendingSetting
@@ -81,10 +82,11 @@ type MirrorTopic struct {
 	DeadlineMillis int64
 	Freeze         bool
 	// ApplyDeletions tells the leaders to follow the source's log start at once. A cut-over sets it
-	// when nothing else holds it up.
+	// when it waits for nothing else.
 	ApplyDeletions bool
-	// Frozen is set before the source's max.message.bytes is changed, and cleared after it has been
-	// put back. ThawTo is the topic's own earlier value there; "" if it had none.
+	// Frozen is set before the mirror blocks writes at the source by changing max.message.bytes
+	// there, and cleared after that setting is restored. ThawTo is the topic's earlier value at the
+	// source, or "" if it had none.
 	Frozen bool
 	ThawTo string
 
@@ -110,7 +112,8 @@ type BackMark struct {
 type MirrorPartition struct {
 	Partition int32
 	// Cause, unless it is zero, stops the copy until `kctl mirror recover`. At is the first local
-	// offset that is not the source's, and Anew says that a recovery must copy everything again.
+	// offset whose record differs from the source's. Anew says that a recovery must copy the whole
+	// partition again.
 	Cause  MirrorCause
 	At     int64
 	Anew   bool
@@ -193,7 +196,8 @@ func (m *Mirror) Topic(name string) (*MirrorTopic, bool) { return m.topics.Get([
 // Topics walks the mirror's topics in the order of their names.
 func (m *Mirror) Topics() iter.Seq[*MirrorTopic] { return m.topics.Values() }
 
-// Alter begins a command that holds only while the mirror is as it is now.
+// Alter returns an empty command for the mirror, which is refused if the mirror changes before it
+// is applied.
 func (m *Mirror) Alter() AlterMirror { return AlterMirror{Name: m.Name, Version: m.Version} }
 
 // AlterMirror creates, changes or deletes a mirror. All of it is applied, or nothing.
@@ -204,8 +208,8 @@ type AlterMirror struct {
 	Put     []MirrorTopic
 	Drop    []string // names of topics to forget
 	Delete  bool     // forget the whole mirror
-	// With are applied first, in order. Commands of transactions and mirrors and DeleteTopic are
-	// refused here.
+	// With are commands that are applied first, in order. Commands for transactions or mirrors, and
+	// DeleteTopic, are refused here.
 	With []Command
 }
 
@@ -216,8 +220,8 @@ func (c AlterMirror) IsEmpty() bool {
 	return c.Head == nil && !c.Delete && len(c.Put)+len(c.Drop)+len(c.With) == 0
 }
 
-// ReportMirror stores what leaders have found out. It skips a report whose leader epoch is over or
-// whose topic has stopped, and never takes back a failure.
+// ReportMirror stores the state that leaders report for their partitions. It skips a report whose
+// leader epoch is over or whose topic has stopped, and never clears a failure.
 type ReportMirror struct {
 	Name    string
 	Reports []MirrorReport
@@ -310,7 +314,7 @@ func (ms *Mirrors) alter(m Mirror, c AlterMirror, index uint64) {
 		ms.byName = ms.byName.Without([]byte(m.Name))
 		return
 	}
-	m.Version = max(m.Version+1, index) // the index keeps it apart from a deleted mirror's versions
+	m.Version = max(m.Version+1, index) // so it never repeats a version of a deleted mirror
 	if c.Head != nil {
 		m.MirrorHead = *c.Head
 	}
@@ -335,7 +339,7 @@ func (ms *Mirrors) dropTopic(m *Mirror, name string) {
 
 const hashMirror, hashMirrorTopic = 60, 61
 
-// sum covers the mirror without its topics.
+// sum hashes the mirror without its topics.
 func (m *Mirror) sum() uint64 {
 	h := newHasher(hashMirror)
 	h.text(1, m.Name)

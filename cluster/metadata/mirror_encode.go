@@ -6,7 +6,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// message hashes the encoding of a message without maps, which leaves out zero fields.
+// message adds the protobuf encoding of m as field n. m must have no maps. The encoding leaves out
+// zero fields, as the checksum requires.
 func (h *hasher) message(n uint64, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {

@@ -9,28 +9,30 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// BalanceLevel is the level of brokers that obey a Pace and can balance the cluster.
+// BalanceLevel is the cluster level that throttled moves (Pace) and automatic balancing need.
 const BalanceLevel Level = 3
 
-// The balancer's state is kept in settings that no client can name, because a broker's name must be
-// a number. So it needs no command of its own, and it cannot collide with a user's throttles.
+// The balancer's state is stored as the settings of two pseudo-brokers. No client can address them,
+// because a broker's name must be a number. So the state needs no command of its own, and cannot
+// collide with a user's throttles.
 var (
-	// Paces has a Pace for each throttled move, under PaceKey.
+	// Paces holds the throttle (a Pace) of each throttled move, under PaceKey.
 	Paces = Resource{Type: ResourceBroker, Name: "paces"}
-	// Balanced has a key for each broker that karst.balance=auto has given its share: its id.
+	// Balanced has the id of each broker that karst.balance=auto has given its share of the
+	// replicas, as a key.
 	Balanced = Resource{Type: ResourceBroker, Name: "balanced"}
 )
 
-// Pace throttles one reassignment. It is written before the reassignment begins, and has no effect
-// once that has ended or has been replaced. The controller then deletes it.
+// Pace is the throttle of one reassignment. It is written before the reassignment begins, and has
+// no effect once that has ended or has been replaced. The controller then deletes it.
 type Pace struct {
-	BytesPerSecond int64          // that each broker sends, and fetches, for all paced moves together
+	BytesPerSecond int64          // what each broker may send, and fetch, for all these moves together
 	Auto           bool           // karst.balance=auto began the move
 	Epoch          PartitionEpoch // on which the reassignment was decided
 	Target         []BrokerID
 }
 
-// PaceKey names the Pace of a partition.
+// PaceKey returns the key under which a partition's throttle is stored in Paces.
 func PaceKey(of PartitionID) string { return of.Topic.String() + "/" + strconv.Itoa(int(of.Partition)) }
 
 // String is the stored form: "52428800 true 7 1 2 4".
@@ -42,14 +44,14 @@ func (p Pace) String() string {
 	return text
 }
 
-// Governs reports whether the partition is on its way to the target. Reassignments keep the target
-// at the front of Replicas.
+// Governs reports whether the throttle applies to the partition: a reassignment is moving it to
+// p.Target. Reassignments keep their target at the front of Replicas.
 func (p Pace) Governs(part *Partition) bool {
 	return len(part.Adding) > 0 && slices.Equal(part.Replicas[:len(part.Replicas)-len(part.Removing)], p.Target)
 }
 
-// PacesOf parses all paces. Brokers write them, so a number that does not parse is not expected;
-// it reads as 0.
+// PacesOf returns the throttles of all moves. Only brokers write them, so a number that does not
+// parse is not expected, and reads as 0.
 func PacesOf(im *Image) map[PartitionID]Pace {
 	stored := im.Configs(Paces)
 	if len(stored) == 0 {
@@ -76,7 +78,7 @@ func PacesOf(im *Image) map[PartitionID]Pace {
 	return all
 }
 
-// pacesFeature is in use only while a throttled move runs.
+// pacesFeature is the feature of throttled moves. It is in use only while one runs.
 func pacesFeature() feature {
 	return feature{
 		level: BalanceLevel,

@@ -16,7 +16,8 @@ const (
 	// RestoreOpening begins when the first topic is opened for producers. Nothing can be cancelled
 	// from here on.
 	RestoreOpening
-	// RestorePoint is the last phase of a take-over, which writes the generation's first point.
+	// RestorePoint is the last phase of a restore that takes over the backup's prefix. It writes
+	// the first backup point of the new generation.
 	RestorePoint
 	RestoreDone
 	RestoreCancelled
@@ -33,11 +34,13 @@ type Restore struct {
 	Whole bool
 	// Partial lets the restore of a topic go on without the offsets of groups, if those are damaged.
 	Partial bool
-	// Generation is that of the claim which a take-over makes; otherwise 0.
+	// Generation is the generation in which the cluster owns the store, if the restore takes over
+	// the backup's prefix. Otherwise it is 0.
 	Generation uint32
 
 	Phase RestorePhase
-	// Failure stops the restore while it has a text. Attempt counts how often it was resumed.
+	// Failure, while its text is not empty, stops the restore. Attempt counts how often the restore
+	// was resumed.
 	Failure RestoreNote
 	Attempt int32
 	Notes   []RestoreNote
@@ -52,8 +55,8 @@ type Restore struct {
 type RestoreSource struct {
 	From  string // the URL of a foreign prefix; "": the cluster's own store
 	Point string
-	// Next, unless it is empty, is the point after Point. Its batches are copied too, until one is
-	// later than UntilMillis.
+	// Next, unless it is empty, is the backup point after Point. Its batches are copied too, up to
+	// the first one that is later than UntilMillis.
 	Next        string
 	UntilMillis int64
 }
@@ -72,7 +75,8 @@ type RestoreNote struct{ Topic, Text string }
 // RestoreOf returns the last restore, or nil if there never was one.
 func RestoreOf(im *Image) *Restore { return im.restore }
 
-// UnderWay reports whether the restore has not ended. One that has failed has not. r may be nil.
+// UnderWay reports whether the restore has not ended. A failed restore is still under way, because
+// it can be resumed. r may be nil.
 func (r *Restore) UnderWay() bool { return r != nil && r.Phase < RestoreDone }
 
 // Runs reports whether brokers work on the restore. r may be nil.
@@ -80,7 +84,8 @@ func (r *Restore) Runs() bool { return r.UnderWay() && r.Failure.Text == "" }
 
 // AlterRestore replaces the image's restore. All of it is applied, or nothing.
 type AlterRestore struct {
-	// Restore.Version is the precondition: the version of the stored restore, or 0 if there is none.
+	// Restore is the new state. Its Version is the precondition: the version of the stored restore,
+	// or 0 if there is none.
 	Restore Restore
 	// With are applied first, in order. Commands of transactions and restores are refused here.
 	With []Command

@@ -10,18 +10,19 @@ import (
 
 // A revocation is stored as the settings of a broker resource whose name is no broker id. No
 // request can address it, and brokers of level 2 keep it without reading it. Deleting a user
-// therefore needs no new command, and does not close the way back. Only `kctl user revoke` records
+// therefore needs no new command, and does not prevent a downgrade. Only `kctl user revoke` records
 // the feature Revocations, because its whole effect would be lost on an older broker.
 
-// RevocationLevel is the level of brokers that enforce revocations.
+// RevocationLevel is the cluster level at which all brokers enforce revocations.
 const RevocationLevel Level = 3
 
 const revokedPrefix, revokedKey, deletedKey = "revoked ", "revoked.ms", "deleted.ms"
 
-// Logins is what an image says about the logins that may go on.
+// Logins answers from an image whether a login is still valid: it looks up revocations, users and
+// tokens.
 type Logins struct{ im *Image }
 
-// LoginsOf returns that view of an image.
+// LoginsOf returns the Logins of an image.
 func LoginsOf(im *Image) Logins { return Logins{im} }
 
 func revocationOf(principal string) Resource {
@@ -34,7 +35,8 @@ func (r Resource) revoked() (principal string, ok bool) {
 	return principal, ok && r.Type == ResourceBroker
 }
 
-// MissingFrom returns the commands that give another cluster these revocations. What it has stays.
+// MissingFrom returns the commands that copy these revocations to another cluster's image.
+// Revocations that it already has are left as they are.
 func (l Logins) MissingFrom(other *Image) (cs []Command) {
 	for c := range l.im.configs.Values() {
 		if _, ok := c.resource.revoked(); !ok {
@@ -51,8 +53,9 @@ func (l Logins) MissingFrom(other *Image) (cs []Command) {
 	return cs
 }
 
-// RevokedAt returns the Unix milliseconds of a principal's last revocation or deletion; 0: none.
-// Each one has another value, so a login remembers the value and needs no clock.
+// RevokedAt returns the Unix milliseconds of a principal's last revocation or deletion, or 0 if
+// there is none. Each revocation has a different value, so a login only remembers the value and
+// compares no clocks.
 func (l Logins) RevokedAt(principal string) int64 { return l.revocationTime(principal, revokedKey) }
 
 // DeletedAt is RevokedAt for deletions only. The user may have been created again since.
@@ -105,8 +108,8 @@ func (s *Security) CredentialsOf(principal string) (found []Record) {
 	return found
 }
 
-// TokensOf lists the keys of the tokens that principals own or have requested: they know the
-// passwords of both kinds.
+// TokensOf lists the keys of the delegation tokens that the principals own or have requested for
+// others, since they know the passwords of both kinds.
 func (s *Security) TokensOf(principals ...string) (found []Record) {
 	asked := map[string]bool{}
 	for _, p := range principals {

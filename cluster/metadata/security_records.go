@@ -32,7 +32,8 @@ func CredentialKey(user string, m scram.Mechanism) SCRAMCredential {
 // ACL is one access rule. All fields form its key.
 type ACL acl.Binding
 
-// storable is weaker than acl.Binding.Check, which may change between releases while Apply must not.
+// storable reports whether an ACL may be stored in the image. It is weaker than acl.Binding.Check,
+// which may change between releases, whereas Apply must not.
 func (a ACL) storable() bool {
 	return a.Type >= acl.Topic && a.Type <= acl.User && (a.Pattern == acl.Literal || a.Pattern == acl.Prefixed)
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// TxnState is where a transactional id is, with the numbers and names of Kafka's TransactionState.
+// TxnState is the state of a transactional id, with the numbers and names of Kafka's
+// TransactionState.
 type TxnState int8
 
-// The states of a transactional id. PrepareCommit and PrepareAbort are decisions: markers are on their way, and will be
-// until all partitions have theirs.
+// The states of a transactional id. In PrepareCommit and PrepareAbort the outcome is decided, and
+// markers are being written until every partition has one.
 const (
 	TxnEmpty TxnState = iota
 	TxnOngoing
@@ -51,13 +52,15 @@ func comparePartition(a, b TxnPartition) int {
 type Txn struct {
 	ID         string
 	ProducerID int64
-	Epoch      int16 // of the producer; while markers are written, theirs
+	Epoch      int16 // the producer's epoch, or the markers' while they are written
 	// LastEpoch is the epoch before Epoch, or -1 if it belonged to another producer. It lets a producer retry a request whose response
 	// was lost (KIP-360, KIP-890).
 	LastEpoch int16
-	// PreviousProducerID is the producer id that LastEpoch belongs to when that is another one, else -1.
+	// PreviousProducerID is the producer id that LastEpoch belongs to, if that differs from the
+	// current id. Otherwise it is -1.
 	PreviousProducerID int64
-	// NextProducerID takes over when the transaction is over, since the epochs are used up; -1: none.
+	// NextProducerID replaces the producer id when the transaction ends, because its epochs are
+	// used up. Otherwise it is -1.
 	NextProducerID int64
 	State          TxnState
 	TimeoutMillis  int32
@@ -187,7 +190,7 @@ func (im *Image) putTxn(old *Txn, next Txn) (Delta, error) {
 	return im.replaceTxn(old, &next)
 }
 
-// replaceTxn puts next, nil for none, in the place of old.
+// replaceTxn replaces old with next, or removes old if next is nil.
 func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	switch {
 	case next == nil:
@@ -312,7 +315,7 @@ func (im *Image) forgetTxn(c ForgetTxn) (Delta, error) {
 	return im.replaceTxn(old, nil)
 }
 
-const hashTxn = 10 // the kind of thing, in the checksum
+const hashTxn = 10 // the item kind with which a Txn's hash begins
 
 func (t *Txn) sum() uint64 {
 	h := newHasher(hashTxn)

@@ -6,16 +6,18 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The archive wins. It has only committed records, but after an unclean election or a lost disk the
-// new leader may lack them. If that leader took writes, its records would reuse archived offsets,
-// and one empty replica would erase years of a topic. So a leader first checks that its log has the
-// archive's last epoch and end, and otherwise serves nobody until Repair has made it so.
+// If a log and its archive in the object store disagree, the archive is right. It has only
+// committed records, but after an unclean election or a lost disk the new leader may lack them. If
+// that leader took writes, its records would reuse archived offsets, and one empty replica would
+// erase years of a topic. So a leader first checks that its log has the archive's last epoch and
+// end, and otherwise serves no requests until the action of Repair has been carried out.
 //
-// A follower of a tiered topic never copies what only the archive has. It drops its log and goes on
-// at the archive's end.
+// A follower of a tiered topic never copies records that only the archive has. It drops its log and
+// continues at the archive's end.
 
-// Archived is what a partition's pointer says. It is zero if there is none, and also if the topic
-// is neither tiered nor backed up any more.
+// Archived is the range of a partition that the object store holds, according to its archive
+// pointer. It is zero if there is no pointer, and also if the topic is neither tiered nor backed up
+// any more.
 type Archived struct {
 	Start, End int64
 	LastEpoch  metadata.LeaderEpoch // of offset End-1; -1 if that was deleted before the archive began
@@ -39,27 +41,27 @@ func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.Leade
 // Outlived reports whether a log that is only backed up has gone on without its archive: it has
 // committed records of a later epoch. That follows a recovery of the metadata, or a time without
 // the store. A backup must not take acknowledged records back, so such a log leads as it is. Its
-// archive begins anew, and the points keep the old one.
+// archive begins anew, and the existing backup points keep the old archive.
 func (a Archived) Outlived(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	return !a.Tiered && log.LastEpoch > a.LastEpoch && epochAt(log.HighWatermark-1) > a.LastEpoch
 }
 
-// RepairInput is what Repair compares.
+// RepairInput describes the log and the archive that Repair compares.
 type RepairInput struct {
 	Log LogState
 	// EndOf searches the log as in Follower.HandleResponse.
 	EndOf func(metadata.LeaderEpoch) EpochEnd
-	// Epochs are the archive's, ascending, each with its end.
+	// Epochs are the leader epochs in the archive, ascending, each with its end offset.
 	Epochs []EpochEnd
-	// Compacted says that the log or the archive may lack records because of later ones.
+	// Compacted says that compaction may have removed records from the log or from the archive.
 	Compacted bool
 }
 
 // Repair returns what a leader does to a log that does not hold the archive: RestartAtArchive, or
 // Truncate or Restart, after which it copies the archive from the log's end on.
 //
-// A compacted log keeps nothing. It may have dropped records in favour of those that must go, and
-// the archive may have dropped tombstones that it needs.
+// A compacted log is dropped entirely. Compaction may have removed records in favour of those that
+// must now be truncated, and the archive may have dropped tombstones that it needs.
 func (a Archived) Repair(in RepairInput) Action {
 	to := a.divergence(in)
 	switch {
@@ -82,16 +84,17 @@ func (a Archived) divergence(in RepairInput) int64 {
 	return 0
 }
 
-// Skips reports whether a follower should try RestartAtArchive before it fetches: it has nothing to
-// keep (KIP-1023). If the store is away, it fetches as usual.
+// Skips reports whether an empty follower should skip the archived records with RestartAtArchive
+// instead of fetching them (KIP-1023). If the object store is down, the follower fetches as usual.
 func (a Archived) Skips(log LogState) bool { return log.Start == log.End && a.Passed(log) }
 
-// Passed reports whether RestartAtArchive would take a follower forward. It then loses nothing,
-// even in the ISR: each of its records is in the archive, or has lost against it.
+// Passed reports whether the archive of a tiered partition ends beyond the log, so that
+// RestartAtArchive would take a follower forward. The follower then loses nothing, even in the ISR:
+// each of its records is either in the archive or superseded by it.
 func (a Archived) Passed(log LogState) bool { return a.Tiered && log.End < a.End }
 
-// moved handles a fetch below the leader's local start. A follower whose image is behind the
-// leader's waits for it.
+// moved handles the response that the fetch offset is only in the archive. If the follower's image
+// does not show that archive yet, the follower waits.
 func (a Archived) moved(r FetchResponse, log LogState) Action {
 	if !a.Passed(log) {
 		return Action{Kind: Wait}

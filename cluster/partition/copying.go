@@ -8,7 +8,7 @@ import (
 )
 
 // A copying leader appends batches under the source's leader epochs. An epoch and an offset then no
-// longer name one leader's bytes: two leaders may cut the same offsets into other batches, or find
+// longer name one leader's bytes: two leaders may batch the same offsets differently, or find
 // them deleted at the source. Three rules keep the replicas equal all the same:
 //
 //  1. A leader copies only after each member of the ISR has matched its log. Until then the
@@ -28,8 +28,9 @@ func (l *Leader) TakesCopies(now time.Time) bool {
 // and nobody would copy the lost records or write the lost markers again.
 func (l *Leader) MayClearCopy(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
 
-// DoubtsTail reports whether rule 2 applies to a fetch, which must then go through Serve even if
-// its offset and epoch match. After a copy has ended, the gap in the epochs shows a copied tail.
+// DoubtsTail reports whether a follower must drop its uncommitted records before it fetches (rule 2
+// above). Its fetch must then go through Serve even if its offset and epoch match. After a copy has
+// ended, the gap in the leader epochs shows that the follower's last records were copied.
 func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
 	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap
 	if !l.view.Copying && !ended || q.From <= x.HighWatermark {
@@ -39,8 +40,9 @@ func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
 	return f != nil && f.end < 0 && !l.view.Eligible(x.Broker)
 }
 
-// crosses is rule 3. An empty log instead begins again at the batch, inside which the leader's
-// starts.
+// crosses reports whether the response's first batch straddles the end of the follower's log (rule
+// 3 above). It is false for an empty log, which simply restarts at that batch, since the leader's
+// log starts inside it.
 func (a FetchResponse) crosses(log LogState) bool {
 	return a.FirstBase < log.End && log.End < a.FirstEnd && log.Start < log.End
 }

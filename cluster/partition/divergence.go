@@ -11,8 +11,9 @@ import (
 // findDivergence checks the end of a follower's log against the leader's log.
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
 	a := FetchResponse{To: q}
-	// Retention passes only a follower that is not eligible, and that one is just out of range. An
-	// eligible one has records that this log may have lost, so it must refuse; see
+	// A follower that ends below the leader's log start is normally just out of range, because
+	// retention has overtaken it. That cannot happen to a follower in the ISR or the ELR. Such a
+	// follower has records that this log may have lost, so it must refuse to truncate; see
 	// protectCommitted.
 	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
 		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
@@ -20,7 +21,7 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	}
 	if q.LastEpoch >= 0 && q.From >= log.Start {
 		e := log.EndOf(q.LastEpoch)
-		if e.Epoch < 0 { // older than all that is here
+		if e.Epoch < 0 { // the follower's last epoch is older than every epoch in this log
 			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
 				return a
 			}
@@ -75,9 +76,10 @@ func protectCommitted(a Action, log LogState) Action {
 	return a
 }
 
-// dropDeleted is for an action that discards committed records which the leader has deleted, so
-// that nothing is lost. The leader asks for it only outside the ISR and the ELR. A follower that
-// still finds itself there has stale metadata, as after a pause, and waits for the new.
+// dropDeleted checks an action that discards committed records which the leader has already
+// deleted, so that nothing is lost. The leader asks that only of followers outside the ISR and the
+// ELR. A follower that still sees itself in one of them has stale metadata, as after a pause, and
+// waits for the new image.
 func dropDeleted(a Action, log LogState) Action {
 	if log.Eligible && log.End > log.Start {
 		return Action{Kind: Wait}

@@ -15,13 +15,14 @@ import (
 // its earlier fetches (KIP-841, KIP-903).
 type Member = metadata.Member
 
-// View is an immutable extract of one metadata image: a partition and the brokers of its replicas.
+// View is what the leader needs from one metadata image: a partition's state and the brokers of its
+// replicas. It is immutable.
 type View struct {
 	Leader         metadata.BrokerID
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
 	Replicas       []metadata.BrokerID
-	ISR            []metadata.BrokerID // the committed one
+	ISR            []metadata.BrokerID // as committed in the metadata log
 	// Peers are the registered brokers among Replicas, in any order.
 	Peers []Peer
 	// MinInsync is min.insync.replicas of the topic, from the same image.

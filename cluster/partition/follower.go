@@ -23,27 +23,29 @@ type Follower struct {
 	Epoch metadata.LeaderEpoch // of the leader it follows
 }
 
-// Action is what the shell does to the log. Exactly one of the kinds is asked for.
+// Action tells the caller what to do to the follower's log.
 type Action struct {
 	Kind ActionKind
 	// To is the offset to truncate to, or to restart at.
 	To int64
 	// Loses marks a Truncate that drops committed records which the leader lacks and has not deleted.
 	Loses bool
-	// HighWatermark and LogStart are the leader's. After Append the shell gives both to the log, the first one at most up
-	// to the log's new end, and the second at most up to the high watermark.
+	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
+	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
-	// Inherit must be given to the log before an Append writes anything, and also if it has no bytes.
+	// Inherit is the leader's record of removed tombstones and markers. The caller must store it in
+	// the log before an Append writes anything, and also if the Append has no records.
 	Inherit Removals
-	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. It lacks committed records, or its
-	// metadata is stale. The shell asks the controller to remove it.
+	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. The replica
+	// lacks committed records, or its metadata is stale. The caller asks the controller to remove
+	// it.
 	Resign bool
 }
 
-// ActionKind says what to do.
+// ActionKind is the kind of an Action.
 type ActionKind int
 
-// The kinds of actions. After each but Wait, Refuse and Recopy the shell fetches again at once.
+// The kinds of actions. Except after Wait, Refuse and Recopy, the caller fetches again at once.
 const (
 	Append   ActionKind = iota // write the bytes, if there are any
 	Truncate                   // truncate the log at To, and drop the epochs that begin at or after it
@@ -101,8 +103,9 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
-// passed reports whether a response with Diverging only says that retention has passed the log. It
-// then ends at the leader's start, or below that of an earlier release.
+// passed reports whether a response with Diverging only means that the leader's retention has
+// overtaken the follower. The follower's log then ends exactly at the leader's log start, or below
+// it if the leader runs an earlier release.
 func (a FetchResponse) passed(log LogState) bool {
 	if a.Diverging.Epoch < 0 {
 		return a.Diverging.End == log.End

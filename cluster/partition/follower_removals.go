@@ -11,7 +11,8 @@ import "math"
 // nothing more, which the offset alone does not show: a marker can go after later tombstones did.
 // The follower therefore compares versions, and the leader removes nothing until it has caught up.
 
-// Removals is what compaction has removed from a leader's log, as of the records in one response.
+// Removals describes the tombstones and markers that compaction has removed from a leader's log, at
+// the time when the records of one response were read.
 type Removals struct {
 	// Below is one past the highest offset of a removed tombstone or marker; 0 for none.
 	Below int64
@@ -19,11 +20,12 @@ type Removals struct {
 	Version int64
 }
 
-// Unreported is the Version of a leader that runs an earlier release. The shell then sets Below to
+// Unreported is the Version of a leader that runs an earlier release. The caller then sets Below to
 // the end of the last batch in the response that compaction has touched.
 const Unreported = -1
 
-// blank reports whether the log holds nothing that a missed tombstone or marker could concern.
+// blank reports whether the log has no records and no open transaction, so that a missed tombstone
+// or marker cannot affect it.
 func (log LogState) blank() bool { return log.End == max(log.Start, log.LocalStart) && !log.Undecided }
 
 // missedBy reports whether the leader may have removed a tombstone or marker that log still needs.
@@ -31,8 +33,9 @@ func (r Removals) missedBy(log LogState) bool {
 	return log.End < r.Below && !log.blank() && log.CopiedAt != r.Version
 }
 
-// inheritedBy returns what a log must record before it appends the response. A follower that has
-// received the tombstones inherits no offset: its own compaction will record it.
+// inheritedBy returns the Removals that a follower's log must store before it appends the response.
+// If the follower has already received the tombstones, Below is 0, because its own compaction will
+// record their removal.
 func (r Removals) inheritedBy(log LogState) Removals {
 	if log.End >= r.Below {
 		r.Below = 0
@@ -43,13 +46,15 @@ func (r Removals) inheritedBy(log LogState) Removals {
 	return r
 }
 
-// breaksCompactedLog reports whether a truncation would leave a log that copying cannot complete: one
-// that ends below the leader's removals, or that dropped records in favour of those now truncated.
+// breaksCompactedLog reports whether truncating to the given offset would leave a log that fetching
+// cannot complete. That is so if the log would end below the leader's removals, or if compaction
+// has dropped records in favour of those now truncated.
 func (r Removals) breaksCompactedLog(to int64, log LogState) bool {
 	return !log.Eligible && !log.blank() && to < max(r.Below, log.Compacted)
 }
 
-// recopy discards the log. A replica that may still be elected keeps it until it has lost that right.
+// recopy returns the action that discards the log and copies it again. A replica in the ISR or the
+// ELR must leave them first, because it could still be elected.
 func recopy(a FetchResponse, log LogState) Action {
 	if log.Eligible {
 		return Action{Kind: Wait, Resign: true}

@@ -25,7 +25,7 @@ type Leader struct {
 
 	began            time.Time
 	confirmWindow    time.Duration
-	controllerAt     time.Time // the controller last confirmed the leadership as of then; zero: never
+	controllerAt     time.Time // when the controller last confirmed the leadership; zero: never
 	unconfirmedSince time.Time // when Check first found it unconfirmed; zero: it is confirmed
 	verification     verification
 
@@ -43,7 +43,8 @@ type Leader struct {
 	retryAt  time.Time      // nothing is proposed before
 }
 
-// openProposal may have been applied, or may still be. While unknown is set, no later refusal closes it.
+// openProposal is an ISR change that may have been applied, or may still be. Once an attempt has
+// had an unknown outcome, a later refusal of the same ISR does not close it.
 type openProposal struct {
 	isr     []Member
 	unknown bool
@@ -55,11 +56,12 @@ type follower struct {
 	incarnation uuid.UUID // registered; zero: not registered
 	mayJoin     bool
 	committed   bool // member of the committed ISR
-	proposed    bool // of an open proposal
+	proposed    bool // member of the ISR in an open proposal
 
 	end, counted, logStart int64 // of its log, -1 until it fetched in this leadership
 	synced                 int64 // of its log, at most end; see SyncedEnd
-	// mustSync is what it must have synced to join the ISR; 0 until it has caught up. See syncedToJoin.
+	// mustSync is the offset up to which the follower must sync its log to join the ISR. It is 0
+	// until the follower has caught up. See syncedToJoin.
 	mustSync int64
 	caughtUp time.Time
 	// markEnd was the leader's log end at markAt. A follower that reaches it counts as caught up as of markAt.
@@ -67,23 +69,24 @@ type follower struct {
 	markAt  time.Time
 
 	surplus   surplus
-	fetchedAt time.Time // when it last named this partition
+	fetchedAt time.Time // when its fetch request last named this partition
 	session   Session   // nil until it fetched in this leadership, and after it left
-	before    Contact   // of its earlier sessions
+	before    Contact   // the last contact through its earlier sessions
 }
 
-// LeaderOptions is what a leadership begins with.
+// LeaderOptions is the state with which a leadership begins.
 type LeaderOptions struct {
 	Self Member
 	View View
-	// End is the log's end; Counted the end for the high watermark: the same, or the synced end with
-	// karst.durability=fsync.
+	// End is the log's end offset. Counted is the end that counts for the high watermark: End, or
+	// the synced end with karst.durability=fsync.
 	End, Counted  int64
 	HighWatermark int64         // as far as this replica knew it
 	MaxLag        time.Duration // replica.lag.time.max.ms
 	FetchWait     time.Duration // replica.fetch.wait.max.ms
 	Now           time.Time
-	// Tail is the replica's; the leader updates it. Nil counts as verified.
+	// Tail says whether the end of this replica's log is verified, and the leader updates it. Nil
+	// counts as verified.
 	Tail      *Tail
 	LastEpoch metadata.LeaderEpoch // of the log's last batch
 }
@@ -103,7 +106,7 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	return l, l.effects(false, o.Now)
 }
 
-// Effects is what the shell does after an event.
+// Effects is what the caller must do after an event of the leader's state machine.
 type Effects struct {
 	// HighWatermark is the current value. Set it on the log first, then notify waiters.
 	HighWatermark int64
@@ -130,13 +133,13 @@ type Change struct {
 // Reason is why a follower joins or leaves the ISR.
 type Reason int
 
-// The reasons. Only the first joins.
+// The reasons for an ISR change. CaughtUp adds a follower, and the others remove one.
 const (
 	CaughtUp    Reason = iota
 	Lagging            // it has not caught up for replica.lag.time.max.ms
 	Silent             // it has not fetched for as long
 	LostRecords        // it fetches from below the high watermark
-	Reasons            // their number
+	Reasons            // the number of reasons
 )
 
 // String is the reason's name in metrics and logs.
@@ -154,7 +157,8 @@ const (
 	Unknown                // it may have been applied, or may still be
 )
 
-// Update takes a newer image's view of the same leadership. An older partition epoch is ignored.
+// Update applies a newer View of the same leader epoch. It ignores a View with an older partition
+// epoch.
 func (l *Leader) Update(v View, now time.Time) Effects {
 	if v.LeaderEpoch != l.view.LeaderEpoch || v.PartitionEpoch < l.view.PartitionEpoch {
 		return l.effects(false, now)
@@ -225,12 +229,14 @@ func (l *Leader) Appended(end, counted int64) (hw int64, advanced bool) {
 // Fetch is the state that a follower reports in a fetch.
 type Fetch struct {
 	Member
-	// End is the offset it fetches from: it has everything below, which the shell has checked against the leader's epochs.
+	// End is the offset that the follower fetches from. It has all records below it, which the
+	// caller has checked against the leader's epochs.
 	End int64
-	// Counted is its end for the high watermark: End, or its synced end with karst.durability=fsync.
+	// Counted is the follower's end that counts for the high watermark: End, or its synced end with
+	// karst.durability=fsync.
 	Counted       int64
 	Synced        int64 // the end of what is on its disk; -1: not reported
-	LeaderSynced  int64 // the same of the leader
+	LeaderSynced  int64 // the end of what is on the leader's disk
 	LogStart      int64 // of its log
 	HighWatermark int64 // as far as it knows; 0: not reported
 	Session       Session
@@ -242,8 +248,9 @@ func (l *Leader) Accepts(m Member) bool {
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
 }
 
-// Fetched records a follower's fetch. The shell has called Appended with the log's end before. A fetch that Accepts refuses, or
-// from beyond the leader's end, changes nothing. Fetches of one follower must come in the order in which it sent them.
+// Fetched records a follower's fetch. The caller must first call Appended with the log's end. A
+// fetch that Accepts refuses, or from beyond the leader's end, changes nothing. Fetches of one
+// follower must come in the order in which it sent them.
 func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	f := l.follower(x.Broker)
 	if f == nil || !l.Accepts(x.Member) || x.End > l.end {
@@ -269,7 +276,8 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	return l.effects(true, now)
 }
 
-// Tick looks for followers that have fallen behind. The shell calls it a few times in replica.lag.time.max.ms.
+// Tick checks for followers that have fallen behind. Call it a few times per
+// replica.lag.time.max.ms.
 func (l *Leader) Tick(now time.Time) Effects {
 	for i := range l.followers { // a session does not repeat an idle partition, but its follower is still caught up
 		if f := &l.followers[i]; f.counted >= l.end {
@@ -286,7 +294,7 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 		l.retryAt = now.Add(retryAfter)
 	}
 	if p.PartitionEpoch != l.view.PartitionEpoch || p.LeaderEpoch != l.view.LeaderEpoch {
-		return l.effects(true, now) // the image has passed it
+		return l.effects(true, now) // a newer image has already settled the proposal
 	}
 	l.applied = o == Applied
 	i := slices.IndexFunc(l.open, func(q openProposal) bool { return slices.Equal(q.isr, p.ISR) })

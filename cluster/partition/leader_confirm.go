@@ -6,10 +6,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A leader that cannot receive does not learn that it was replaced, so it needs evidence that it
-// still leads. The fetches of its followers are the usual evidence. They cost nothing and need no
-// metadata quorum, so losing the quorum stops no partition whose ISR is alive. If too few followers
-// fetch, the controller can confirm the leadership instead.
+// A leader that is cut off from the network does not learn that it was replaced, so it needs
+// evidence that it still leads. The fetches of its followers are the usual evidence. They cost
+// nothing and need no metadata quorum, so losing the quorum stops no partition whose ISR is alive.
+// If too few followers fetch, the controller can confirm the leadership instead.
 
 // Session is the fetch session through which a follower follows a partition. An idle partition is not repeated in each
 // fetch, so every fetch of the session counts for it.
@@ -19,9 +19,10 @@ type Session interface {
 
 // Contact is the time of a follower's latest fetch.
 type Contact struct {
-	// Sent is a time before which the follower cannot have sent it.
+	// Sent is the earliest time at which the follower can have sent the fetch.
 	Sent time.Time
-	// Received is when it arrived. It equals Sent if the fetch may have waited in a socket while this process was paused.
+	// Received is when the fetch arrived. It equals Sent if the fetch may have waited in a socket
+	// while this process was paused.
 	Received time.Time
 }
 
@@ -67,10 +68,11 @@ func (l *Leader) followersConfirm(now time.Time) bool {
 	return l.othersCannotCommit(func(f *follower) bool { return !f.contact().Received.Before(since) })
 }
 
-// othersCannotCommit reports whether the replicas that do not follow this leader cannot commit without it:
-// none of them may lead, or they are too few for an ISR. Replicas outside the ISR count, because
-// they can join that of another leader. If nobody follows, their number proves nothing: an operator
-// may have added replicas or lowered min.insync.replicas since.
+// othersCannotCommit reports whether the replicas that do not follow this leader are unable to
+// commit records without it: none of them may lead, or they are too few for an ISR. Replicas
+// outside the ISR count, because they can join the ISR of another leader. If no replica follows,
+// their number proves nothing, because an operator may have added replicas or lowered
+// min.insync.replicas since.
 func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	silent, mayLead := 0, false
 	for i := range l.followers {
@@ -96,7 +98,8 @@ func (l *Leader) Left(id metadata.BrokerID, s Session) {
 	}
 }
 
-// use switches to another session, or to none. What earlier sessions confirmed remains.
+// use switches the follower to another fetch session, or to none if s is nil. The last contact
+// through the earlier session still counts.
 func (f *follower) use(s Session) {
 	if f.session != s {
 		f.before, f.session = f.contact(), s

@@ -6,51 +6,57 @@ import (
 )
 
 // A leader without a confirmation is nearly always healthy: its process or its followers stalled
-// for a moment. A refusal would cost each client a metadata refresh and a backoff, and could reorder
-// its records. Requests therefore wait for the confirmation. They are refused once the leadership
-// has lapsed, which means that no confirmation is to be expected.
+// for a moment. A refusal would cost each client a metadata refresh and a backoff, and could
+// reorder its records. Requests therefore wait for the confirmation. They are refused once the
+// leadership has expired (Standing.Lapsed), which means that no confirmation is to be expected.
 
 const (
 	// IsolationLimit is how long a broker may receive nothing from the others before it counts as cut
 	// off. By then the controller has replaced it, so its clients are better off elsewhere.
 	IsolationLimit = 3 * time.Second
-	// DoubtLimit is the longest wait for a confirmation while other brokers can be heard. After as
-	// long, a stalled disk counts as failed by default.
+	// DoubtLimit is the longest time that requests wait for a confirmation of the leadership while
+	// other brokers can be heard. It equals the default time after which a stalled disk counts as
+	// failed.
 	DoubtLimit = 10 * time.Second
 )
 
-// Doubt is why a leadership is unconfirmed.
+// Doubt is the reason why a leadership is unconfirmed.
 type Doubt int
 
-// The doubts.
+// The reasons why a leadership is unconfirmed.
 const (
 	NoDoubt         Doubt = iota
 	Paused                // the process was paused, and may have been replaced meanwhile
 	FollowersSilent       // too few followers fetch, and the controller has not confirmed it instead
 	Verifying             // see Leader.Verifying
-	Doubts                // their number
+	Doubts                // the number of values
 )
 
-// String is the doubt's name in metrics and logs.
+// String returns the reason's name in metrics and logs.
 func (d Doubt) String() string {
 	return [Doubts]string{"none", "paused", "followers_silent", "verifying"}[d]
 }
 
-// Evidence is what a broker knows about all its leaderships.
+// Evidence is what a broker knows that bears on all its leaderships: process pauses, and contact
+// with the controller and other brokers.
 type Evidence struct {
 	Resumed   time.Time // when a pause of the process ended; zero once the controller has confirmed it
 	Confirmed time.Time // see Leader.ControllerConfirmed; zero: never
 	Heard     time.Time // when a heartbeat or its response last arrived from any broker
 }
 
-// Standing says how a leader treats requests at one moment.
+// Standing is the status of a leadership at one moment: confirmed, unconfirmed or expired. It
+// decides whether requests are served, wait or are refused.
 type Standing struct {
-	// Doubt, if set, holds back every response that could be stale.
+	// Doubt is why the leadership is unconfirmed. Unless it is NoDoubt, every response that could
+	// be stale must wait.
 	Doubt Doubt
-	// Lapsed is set with a Doubt that is not about to end: refuse requests instead of waiting.
+	// Lapsed means that the leadership has expired: it is unconfirmed, and no confirmation is
+	// expected. Requests are then refused instead of waiting.
 	Lapsed bool
-	// NeedsController is set while the followers do not confirm the leadership. Ask the controller,
-	// also without a Doubt, so that its confirmation does not run out.
+	// NeedsController is set while the followers do not confirm the leadership. The caller must
+	// then ask the controller, even with NoDoubt, so that the controller's confirmation does not
+	// expire.
 	NeedsController bool
 }
 
@@ -60,7 +66,8 @@ func (s Standing) Appends() bool {
 	return s.Doubt == NoDoubt || s.Doubt == FollowersSilent && !s.Lapsed
 }
 
-// Check returns the leadership's standing. A doubt's age counts from the first Check that found it.
+// Check returns the leadership's current status. DoubtLimit counts from the first Check that found
+// the leadership unconfirmed.
 func (l *Leader) Check(e Evidence, now time.Time) Standing {
 	l.ControllerConfirmed(e.Confirmed)
 	s := Standing{Doubt: l.doubt(e.Resumed, now), NeedsController: !l.followersConfirm(now)}
@@ -91,8 +98,9 @@ func (l *Leader) doubt(resumed, now time.Time) Doubt {
 	return NoDoubt
 }
 
-// followedSince reports whether followers have confirmed the leadership at t or later. It takes at
-// least one, even if none may lead: an unclean election would not ask for that.
+// followedSince reports whether followers have confirmed the leadership at t or later. At least one
+// follower must have fetched, even if none is eligible to lead, because an unclean election can
+// choose any replica.
 func (l *Leader) followedSince(t time.Time) bool {
 	follows := func(f *follower) bool { return f.followedAt(t) }
 	some := slices.ContainsFunc(l.followers, func(f follower) bool { return follows(&f) })

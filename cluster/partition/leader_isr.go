@@ -73,9 +73,9 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
 
-// KeepOut names the brokers that join the ISR only while it is too small. The controller would
-// remove them again, although they may keep up with an idle partition. It takes effect with the
-// next event.
+// KeepOut sets the brokers that may join the ISR only while it is below min.insync.replicas. They
+// may keep up with an idle partition, but the controller would remove them again. It takes effect
+// with the next event.
 func (l *Leader) KeepOut(brokers []metadata.BrokerID) { l.keptOut = brokers }
 
 // reason explains why a follower's membership of the ISR is to change.

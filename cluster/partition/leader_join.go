@@ -5,8 +5,8 @@ package partition
 // cut would then take records that had been on a disk for long. So a follower joins only when it has synced
 // what the leader had synced at the moment it caught up. A target that kept moving could starve it.
 
-// noteMustSync sets a follower's target when it reaches the high watermark, and clears it once it is a
-// member.
+// noteMustSync sets the offset that a follower must sync to join the ISR, when the follower reaches
+// the high watermark. It clears the offset once the follower is a member.
 func (l *Leader) noteMustSync(f *follower, leaderSynced int64) {
 	switch {
 	case f.committed:
@@ -16,5 +16,6 @@ func (l *Leader) noteMustSync(f *follower, leaderSynced int64) {
 	}
 }
 
-// syncedToJoin is also true for followers of older releases, which do not report their syncs.
+// syncedToJoin reports whether the follower has synced enough to join the ISR. It is always true
+// for followers of older releases, which do not report their syncs.
 func (f *follower) syncedToJoin() bool { return f.synced < 0 || f.synced >= f.mustSync }

@@ -1,10 +1,12 @@
 package partition
 
 // SyncedEnd returns the offset below which every replica that could become the leader has synced
-// the log, so that a power cut of all of them loses nothing below it. own is the leader's synced end.
+// the log, so that a power cut of all of them loses nothing below it. own is the leader's synced
+// end.
 //
-// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown. A follower of
-// an older release reports its synced end only with karst.durability=fsync, and holds it back too.
+// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown. A follower
+// of an older release reports its synced end only with karst.durability=fsync, and otherwise makes
+// the result -1 too.
 func (l *Leader) SyncedEnd(own int64) int64 {
 	if len(l.view.ELR) > 0 {
 		return -1

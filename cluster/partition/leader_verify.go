@@ -11,19 +11,20 @@ import (
 const (
 	// verifyWait is how long a leader with an unverified tail waits for the other eligible replicas to fetch.
 	verifyWait = 2 * time.Second
-	// longerLogWait is how long it spares an ineligible replica whose log is longer. That replica cannot lead. Once it has
-	// truncated and joined the ISR, the eligible replicas that are still down lose their place and truncate too.
+	// longerLogWait is how long an unverified leader delays the truncation of a replica that has a
+	// longer log but is not eligible to lead. Once that replica has truncated and joined the ISR,
+	// the eligible replicas that are still down leave the ELR and truncate too.
 	longerLogWait = 30 * time.Second
 )
 
 // verification is a leadership's progress in checking its own log.
 type verification struct {
-	tail      *Tail     // the replica's; the first matching fetch of an eligible replica verifies it
-	initial   Tail      // when the leadership began
+	tail      *Tail     // verified by the first matching fetch of an eligible replica
+	initial   Tail      // the value of *tail when the leadership began
 	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
 }
 
-// surplus is what an eligible follower has that the leader lacks.
+// surplus says what kind of records an eligible follower has that the leader lacks.
 type surplus int
 
 const (
@@ -62,7 +63,8 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	return f.surplus != noSurplus
 }
 
-// unverified reports whether the tail is unverified and some other replica could verify it.
+// unverified reports whether the end of the leader's log has yet to be compared with another
+// replica's, and there is an eligible replica to compare it with.
 func (l *Leader) unverified() bool {
 	return !l.verification.tail.Verified() && len(l.view.ISR)+len(l.view.ELR) > 1
 }

@@ -14,12 +14,15 @@ type LeaderLog struct {
 	EndOf func(metadata.LeaderEpoch) EpochEnd
 }
 
-// Serve validates a follower's fetch. With neither Failure nor Diverging, the logs match below From: the shell then calls Fetched,
-// and adds records, high watermark and log start to the response.
+// Serve validates a follower's fetch. With neither Failure nor Diverging, the logs match below
+// From: the caller then calls Fetched, and adds records, high watermark and log start to the
+// response.
 //
-// Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of range (KAFKA-7414).
+// Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
+// range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets Elsewhere, and the effects propose it as the next leader.
+// A follower that has records which the leader may have lost gets Elsewhere, and the effects
+// propose it as the next leader.
 func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
 	wait := FetchResponse{To: q, Failure: Elsewhere}
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {

@@ -1,8 +1,9 @@
 package partition
 
-// Tail records whether the end of a replica's log has been compared with another replica's since the broker started.
-// Recovery cannot detect a file that was truncated exactly between two batches; only such a comparison can. A clean stop
-// proves nothing here: the run that it ended may have begun with such a file.
+// Tail records whether the end of a replica's log has been compared with another replica's since
+// the broker started. Recovery cannot detect a file that was truncated exactly between two batches;
+// only such a comparison can. A clean stop proves nothing here: the file may have been truncated
+// before the previous start.
 //
 // A Tail outlives leader epochs. The zero Tail is verified.
 type Tail struct {
@@ -24,7 +25,8 @@ func (t *Tail) lead(log EpochEnd) {
 	}
 }
 
-// shorterThan reports whether the log behind q is longer than the inherited one: by last epoch, then by end offset.
+// shorterThan reports whether the log that this replica had before it led is shorter than the log
+// of the follower that sent q. It compares the last epochs, and then the end offsets.
 func (t Tail) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }

@@ -9,21 +9,26 @@ import (
 type measure struct {
 	of   func(*part) int64
 	load []int64 // by broker
-	// sorted has the partitions that may move, the lightest first. It is made on first use.
+	// sorted holds the partitions that may move, in ascending order of this measure. It is built on
+	// first use.
 	sorted []*part
 }
 
-// effort says which trades are worth making.
+// effort holds the thresholds that decide whether a trade of replicas between two brokers is worth
+// making.
 type effort struct {
-	percent int64 // by which a broker must exceed another
+	percent int64 // one broker's load must exceed the other's by this percentage
 	least   int64 // and by at least this much
-	// price is how much may be copied for each unit by which both brokers get closer to their middle.
+	// price is how many units may be copied for each unit by which the two brokers' loads approach
+	// their mean.
 	price int64
-	// exact trades only from above the average to below it, and not beyond it.
+	// exact allows trades only from a broker above the average to one below it, and only until
+	// either reaches the average.
 	exact bool
 }
 
-// Evening begins at these differences. The efforts of polish end well below that of bytes.
+// Evening begins only at the differences of bytesBegin and trafficBegin. polish then goes on to the
+// much smaller ones of bytesFree and bytesEnd, so that a second plan moves nothing.
 var (
 	bytesBegin   = []effort{{percent: 14, price: 1, exact: true}, {percent: 14, price: 4}}
 	trafficBegin = []effort{{percent: 20, least: 1 << 20}, {percent: 50, least: 1 << 20, price: 2}}
@@ -31,8 +36,8 @@ var (
 	bytesEnd     = []effort{{percent: 6, price: 1, exact: true}, {percent: 10, price: 2}, {percent: 12, price: 6}}
 )
 
-// polishBudget bounds how many replicas polish examines. Only large clusters reach it, and their
-// many partitions leave little to polish.
+// polishBudget bounds how many replicas polish examines. Only large clusters reach it, and with
+// their many partitions they are nearly even already.
 const polishBudget = 2_000_000
 
 func (s *state) polish() {
@@ -43,8 +48,9 @@ func (s *state) polish() {
 	s.even(&s.bytes, efforts, polishBudget)
 }
 
-// even trades replicas until no effort finds a trade. After each gain it returns to the cheapest.
-// Every trade lowers the sum of the squared loads, so this ends.
+// even trades replicas between brokers until none of the efforts finds a trade. After each round
+// with a trade it starts again with the first, cheapest effort. Every trade lowers the sum of the
+// squared loads, so this ends.
 func (s *state) even(m *measure, efforts []effort, budget int) {
 	if s.open < 2 {
 		return
@@ -76,8 +82,9 @@ func (s *state) means(m *measure) []int64 {
 	return means
 }
 
-// trader moves load from a heavy broker to a light one. A trade is one replica, or an exchange of a
-// large one for a small one. Either leaves each topic as evenly spread as it was.
+// trader moves load from a heavily loaded broker to a lightly loaded one. A trade moves one
+// replica, or exchanges a large replica for a small one. Either leaves each topic as evenly spread
+// as it was.
 type trader struct {
 	*state
 	effort
@@ -85,8 +92,8 @@ type trader struct {
 	means, meanBytes []int64
 	budget           int
 	heavy, light     int
-	// held has the replicas by broker, the lightest first, and unpinned those that may change their
-	// rack. Both are made anew after a round with trades.
+	// held lists each broker's replicas, the smallest first. unpinned lists only those that may
+	// change their rack. Both are rebuilt after a round with trades.
 	held, unpinned [][]*part
 }
 
@@ -107,8 +114,9 @@ func (t *trader) round(e effort) {
 	}
 }
 
-// apart reports whether the two brokers differ enough for the effort. The percentage allows for
-// logs that grow, so it does not apply to minWeight.
+// apart reports whether the loads of the two brokers differ by more than the effort's thresholds.
+// The percentage is a tolerance for growing logs, so it applies only to real data and not to
+// minWeight.
 func (t *trader) apart() bool {
 	base := float64(t.m.load[t.light])
 	if t.m == &t.bytes {
@@ -117,7 +125,7 @@ func (t *trader) apart() bool {
 	return t.m.load[t.heavy]-t.m.load[t.light] > max(t.least, int64(base/100*float64(t.percent)))
 }
 
-// wanted is how much the heavy broker should still give to the light one.
+// wanted returns how much load should still move from the heavy broker to the light one.
 func (t *trader) wanted() int64 {
 	heavy, light := t.m.load[t.heavy], t.m.load[t.light]
 	switch {
@@ -126,7 +134,7 @@ func (t *trader) wanted() int64 {
 		if amount := min(heavy-t.means[t.heavy], mean-light); float64(amount) > float64(mean)*t.data/500 {
 			return amount
 		}
-		return 0 // a search for the last crumbs would take longer than all the rest
+		return 0 // searching for such small gains would dominate the planning time
 	case t.price > 0 && !t.apart():
 		return 0
 	}
@@ -169,7 +177,8 @@ func (t *trader) offers(from, to int) (parts []*part) {
 
 func (t *trader) offered(p *part, from, to int) bool { return p.isOn(from) && t.mayMove(p, from, to) }
 
-// movesWithoutExchange reports whether a replica can move without a second one of its topic in exchange.
+// movesWithoutExchange reports whether a replica can move without unbalancing its topic, so that no
+// replica of the same topic has to move back.
 func (p *part) movesWithoutExchange(from, to int) bool {
 	return p.topic.count[from] > p.topic.count[to]
 }
@@ -224,8 +233,8 @@ func (t *trader) exchange(gives []*part) {
 	}
 }
 
-// match returns the place in list of the best replica to get back for p, or nobody. It compares a
-// few on both sides of the ideal size.
+// match returns the index in list of the best replica to move back in exchange for p, or the
+// constant nobody. It compares a few replicas on both sides of the ideal size.
 func (t *trader) match(p *part, list []*part) int {
 	const reach = 8
 	ideal, _ := slices.BinarySearchFunc(list, t.m.of(p)-t.wanted(), func(q *part, w int64) int {
@@ -242,8 +251,8 @@ func (t *trader) match(p *part, list []*part) int {
 	return best
 }
 
-// gain is how much closer to their middle both brokers get if p goes to the light one and q, which
-// may be nil, comes back. It is 0 if the effort does not allow that.
+// gain returns how much closer to their mean the two brokers' loads get if p moves to the light
+// broker and q, which may be nil, moves back. It returns 0 if the effort does not allow that trade.
 func (t *trader) gain(p, q *part) int64 {
 	amount, bytes := t.m.of(p), p.weight()
 	cost := amount * int64(p.extraCopies(t.heavy, t.light))

@@ -2,10 +2,10 @@ package planner
 
 import "slices"
 
-// busy is the traffic, in bytes per second, from which it counts for the choice of leaders.
+// busy is the traffic, in bytes per second, above which traffic matters for the choice of leaders.
 const busy = 256 << 10
 
-// spreadLeaders chooses the preferred leaders, which copies nothing.
+// spreadLeaders chooses the preferred leaders. That only reorders replicas, and copies no data.
 func (s *state) spreadLeaders() {
 	led := make([]int64, len(s.brokers))
 	for i := range s.parts {
@@ -37,15 +37,17 @@ func (p *part) lead(b int) {
 	p.on[0], p.on[at] = p.on[at], p.on[0]
 }
 
-// mayLead keeps a leader that stays unless the goal is to spread.
+// mayLead reports whether the preferred leadership of p may pass between two brokers. A leader
+// whose replica stays is only replaced if the goal is at least Spread.
 func (s *state) mayLead(p *part, from, to int) bool {
 	keeps := s.Goal < Spread && len(p.origin) > 0 && from == p.origin[0]
 	return !p.Fixed && !keeps && from < s.open && to < s.open && p.isOn(to)
 }
 
-// evenLeaders evens out the leaderships over all topics: their traffic where that differs by a
-// quarter, and their number where that does the traffic no harm. It only hands on a leadership of a
-// topic that the broker has more of, so each topic stays as even as it is.
+// evenLeaders evens out the preferred leaderships over all topics. It evens their traffic if that
+// differs by a quarter, and their number if that does not unbalance the traffic. A broker only
+// gives up a leadership of a topic of which it leads more partitions than the receiver, so each
+// topic stays as even as it is.
 func (s *state) evenLeaders(led []int64) {
 	weight := func(p *part) int64 { return int64(oneIf(p.Traffic >= busy)) * p.Traffic }
 	traffic, count := make([]int64, len(s.brokers)), make([]int, len(s.brokers))

@@ -36,14 +36,16 @@ const (
 	Leaving             // gives up all replicas
 )
 
-// Broker is a place for replicas.
+// Broker is a broker as the planner sees it.
 type Broker struct {
 	ID   int32
 	Rack string // empty: a rack of its own
 	Role Role
-	// Away says that it is down or draining, so it leads nothing. That changes only a plan's sums.
+	// Away says that the broker is down or draining, so it leads nothing. That affects only the
+	// plan's summary, not its moves.
 	Away bool
-	// Capacity and Used are bytes, with foreign files; see Space. Capacity 0 is unknown.
+	// Capacity and Used are the size and usage of the broker's disks in bytes, including files that
+	// are not Karst's; see Space. Capacity is 0 if it is unknown.
 	Capacity, Used int64
 }
 
@@ -55,7 +57,7 @@ type Partition struct {
 	Factor   int     // how many replicas it should have; 0: as many as it has
 	Bytes    int64   // of one replica on a broker's disk, without what is only in the store; or Unknown
 	Traffic  int64   // bytes per second that producers write
-	Fixed    bool    // it counts, and must not change
+	Fixed    bool    // it adds to its brokers' load, but must not be moved
 	Avoid    []int32 // brokers that get no new replica of it
 }
 
@@ -73,7 +75,7 @@ const (
 // Request is the input of a plan.
 type Request struct {
 	Brokers    []Broker
-	Partitions []Partition // those of a topic stand together
+	Partitions []Partition // the partitions of a topic must be adjacent
 	Goal       Goal
 	// KeepRacks leaves a replica on a leaving broker if no other can take it, or only one that would
 	// leave its partition in fewer racks.
@@ -88,7 +90,7 @@ type Move struct {
 	Bytes    int64 // that are copied, for all new replicas together
 }
 
-// The sums of a plan are those that brokers send to kctl.
+// A plan's summary uses the types that brokers send to kctl.
 type (
 	Summary = private.Plan
 	Share   = private.Share
@@ -102,7 +104,8 @@ type Plan struct {
 }
 
 // Duration is how long the copying takes if each broker sends, and fetches, at most rate bytes per
-// second. If producers write faster than that, ends is false and d holds for when they stop.
+// second. If producers write faster than that, ends is false, and d is the time that it takes once
+// they stop.
 func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
 	const longest = 100 * 365 * 24 * 3600 // seconds; more would overflow
 	ends = !slices.ContainsFunc(s.Brokers, func(b Share) bool { return b.Traffic >= rate })
@@ -115,8 +118,8 @@ func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
 	return d, ends
 }
 
-// Headroom is how many bytes each open broker can take until a plan would relieve it. It is
-// negative for one that a plan would relieve now.
+// Headroom returns how many more bytes each open broker can take before a plan would move replicas
+// off its disk. It is negative for a broker that is already that full.
 func Headroom(brokers []Broker) map[int32]int64 {
 	s, all := newState(Request{Brokers: brokers}), map[int32]int64{}
 	for _, b := range s.brokers[:s.open] {
@@ -148,7 +151,8 @@ func Make(r Request) (Plan, error) {
 	return s.plan(), nil
 }
 
-// improve takes steps until no rule has one left, which is why a second plan is empty.
+// improve changes the placement until no rule can improve it further, which is why a second plan is
+// empty.
 func (s *state) improve() {
 	if s.Goal == Relieve {
 		s.relieve()

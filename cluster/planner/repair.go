@@ -7,7 +7,8 @@ import (
 
 const nobody = -1
 
-// repair takes the steps that are forced: off leaving brokers, and to each partition's Factor.
+// repair makes the moves that are mandatory: it empties leaving brokers, and adds or removes
+// replicas to reach each partition's Factor.
 func (s *state) repair() error {
 	leaves := func(b int) bool { return s.brokers[b].Role == Leaving }
 	factor := func(p *part) int { return cmp.Or(p.Factor, len(p.origin)) }
@@ -56,7 +57,8 @@ func oneIf(yes bool) int {
 	return 0
 }
 
-// bestPlace chooses the broker for a replica that leaves from, or is new; nobody if there is none.
+// bestPlace chooses the broker for a replica that leaves the broker from, or for a new replica. It
+// returns the constant nobody if no broker can take it.
 func (s *state) bestPlace(p *part, from int) int {
 	best, lowest := nobody, [5]int64{}
 	for to := range s.open {
@@ -74,8 +76,8 @@ func (s *state) bestPlace(p *part, from int) int {
 	return best
 }
 
-// drop removes the replica that is missed least. The preferred leader goes only if its broker
-// leaves.
+// drop removes the replica of p that is needed least. It removes the preferred leader only if its
+// broker is leaving or closed.
 func (s *state) drop(p *part) {
 	rank := func(b int) []int64 {
 		if b >= s.open {
@@ -106,7 +108,7 @@ func (s *state) spreadRacks() {
 	}
 }
 
-// pin finds the partitions that cannot change their racks.
+// pin marks the partitions whose replicas cannot change their racks.
 func (s *state) pin() {
 	racks := map[int]bool{}
 	for _, b := range s.brokers[:s.open] {
@@ -125,8 +127,8 @@ func (s *state) pin() {
 	}
 }
 
-// relieve moves replicas off full disks, down to the ceiling. It takes the largest that are not
-// more than needed, and then the smallest of the rest.
+// relieve moves replicas off full disks until their usage is below the ceiling. It first takes the
+// largest replicas that do not free more than is needed, and then the smallest of the rest.
 func (s *state) relieve() {
 	for from := range s.open {
 		b := &s.brokers[from]

@@ -11,9 +11,9 @@ import (
 //
 // A plan chooses brokers, and a broker spreads new logs evenly over its directories, whatever their
 // space. So a broker has room until its first disk is full, and an empty disk does not make up for
-// a full one. Each disk is scaled to what the whole broker would be if all its directories fared
-// alike, and the worst one stands for the broker: the fullest if any is above the ceiling, else the
-// one with the least room.
+// a full one. Each disk is scaled to what the whole broker would be if all its directories were
+// like that one, and the worst one stands for the broker: the fullest if any is above the ceiling,
+// else the one with the least room.
 func Space(dirs []private.Directory) (capacity, used int64) {
 	disks, all := private.Disks(dirs), 0
 	if len(disks) == 0 {

@@ -8,15 +8,16 @@ import (
 
 // spreader evens out how many replicas, or leaderships, of one topic each open broker has.
 //
-// It hands one at a time from the broker with the most to the one with the fewest, so nothing moves
+// It moves one at a time from the broker with the most to the one with the fewest, so nothing moves
 // twice. Where racks or replica lists allow no such step, a chain of steps over other brokers may.
 // When there is no chain either, no placement is more even.
 type spreader struct {
 	may  func(p *part, from, to int) bool
 	move func(p *part, from, to int)
-	// barred is true of two brokers between which nothing may move; it may be nil.
+	// barred reports whether nothing may move between two brokers. It may be nil.
 	barred func(from, to int) bool
-	// rank ranks the candidates for a step, of which choices are compared. The lowest is taken.
+	// rank rates a partition as the candidate for a step. Up to choices candidates are compared,
+	// and the one with the lowest rank is moved.
 	rank    func(p *part, from, to int) int64
 	choices int
 	load    []int64 // decides between brokers with the same count
@@ -59,7 +60,7 @@ func (x *spreader) spread(t *topic, holders func(*part) []int) {
 	}
 }
 
-// lead is how many more a has than b.
+// lead returns how many more replicas or leaderships of the topic broker a has than broker b.
 func (x *spreader) lead(a, b int) int { return len(x.held[a]) - len(x.held[b]) }
 
 func (x *spreader) step() bool {
@@ -82,7 +83,8 @@ func (x *spreader) step() bool {
 	return false
 }
 
-// pick returns the place in held of a partition for a step, or nobody.
+// pick returns the index in held[from] of the best partition to move between two brokers, or the
+// constant nobody.
 func (x *spreader) pick(from, to int) int {
 	if x.barred != nil && x.barred(from, to) {
 		return nobody
@@ -112,8 +114,8 @@ func (x *spreader) hand(at, from, to int) {
 	x.move(p, from, to)
 }
 
-// chain searches breadth first for brokers that can pass one along, from one with many to one with
-// at least two fewer.
+// chain searches breadth first for a chain of brokers in which each passes one replica or
+// leadership to the next, from a broker with many to one with at least two fewer.
 func (x *spreader) chain() bool {
 	previous := slices.Repeat([]int{nobody}, len(x.held))
 	for _, first := range slices.Backward(x.order) {
@@ -142,7 +144,7 @@ func (x *spreader) chain() bool {
 	return false
 }
 
-// pass takes the steps of a chain, the last one first, or none of them.
+// pass makes the moves of a chain, the last one first. If one is impossible, it makes none.
 func (x *spreader) pass(previous []int, first, to int) bool {
 	if to == first {
 		return true
@@ -188,5 +190,6 @@ func (s *state) spreadTopics() {
 	}
 }
 
-// extraCopies is how many more replicas the plan copies after a step: 1, 0 or -1.
+// extraCopies returns by how many replicas the plan's copying grows if p moves between two brokers:
+// 1, 0 or -1.
 func (p *part) extraCopies(from, to int) int { return oneIf(p.isOrigin(from)) - oneIf(p.isOrigin(to)) }

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// minWeight is what an empty replica weighs. So a cluster without data is evened by its replicas.
+// minWeight is the size that an empty replica counts as, so that a cluster without data is evened
+// out by its number of replicas.
 const minWeight = 8 << 10
 
-// state is the cluster with the steps so far carried out. Brokers are numbered by their place in
-// brokers, and the open ones come first.
+// state is the cluster after the plan's steps so far. Brokers are identified by their index in
+// brokers, and those with the role Open come first.
 type state struct {
 	Request
 	brokers        []broker
@@ -18,7 +19,7 @@ type state struct {
 	parts          []part
 	topics         []topic
 	bytes, traffic measure
-	data           float64 // the share of all weight that is no minWeight
+	data           float64 // the fraction of the total weight that is real data, not minWeight
 	steps          int
 }
 
@@ -34,15 +35,15 @@ func (b broker) headroom() int64 { return b.room + int64(margin*float64(b.Capaci
 type topic struct {
 	parts  []part
 	count  []int32 // replicas, by open broker
-	pinned bool    // all its partitions are
+	pinned bool    // all its partitions are pinned
 }
 
 type part struct {
 	origin, on []int  // its brokers before the plan, and now
-	inline     [6]int // holds both in the usual case, which saves a cache miss in every search
+	inline     [6]int // backs origin and on if they fit, which saves a cache miss
 	size       int64  // Bytes, or an estimate
-	// pinned says that every rack has the same number of its replicas, so none can change its rack.
-	// It only shortens searches.
+	// pinned says that every rack has the same number of this partition's replicas, so none can
+	// change its rack. It only shortens searches.
 	pinned bool
 	topic  *topic
 	Partition
@@ -81,7 +82,8 @@ func newState(r Request) *state {
 	return s
 }
 
-// numberBrokers returns the function that finds a broker's number, and adds those not listed.
+// numberBrokers indexes the brokers, and returns a function that maps a broker id to its index.
+// That function adds brokers that the request does not list.
 func (s *state) numberBrokers() func(id int32) int {
 	places, racks := map[int32]int{}, map[string]int{}
 	add := func(b Broker) int {
@@ -110,7 +112,8 @@ func (s *state) numberBrokers() func(id int32) int {
 	}
 }
 
-// groupTopics also estimates unknown sizes: as the topic's other partitions, else as the cluster's.
+// groupTopics groups the partitions by topic. It estimates an unknown size as the mean of the
+// topic's other partitions, or else of the cluster's.
 func (s *state) groupTopics() {
 	usual := meanSize(s.parts, 0)
 	for rest := s.parts; len(rest) > 0; {
@@ -146,8 +149,9 @@ func meanSize(parts []part, otherwise int64) int64 {
 	return sum / n
 }
 
-// A disk takes replicas up to the ceiling, and is relieved when it is a margin above that. In a
-// cluster that is fuller as a whole, the ceiling is a margin above the average.
+// A disk takes replicas until its usage reaches the ceiling. Replicas move off it once its usage is
+// a margin above the ceiling. If the cluster as a whole is fuller than that, the ceiling is a
+// margin above the average usage.
 const (
 	ceiling = 0.80
 	margin  = 0.05
@@ -171,7 +175,7 @@ func (s *state) measureRoom() {
 	}
 }
 
-// count adds a replica to the sums, or with -1 takes it out.
+// count adds a replica of p to the totals of broker b, or subtracts it if sign is -1.
 func (s *state) count(p *part, b int, sign int64) {
 	if b < s.open {
 		p.topic.count[b] += int32(sign)
@@ -181,7 +185,8 @@ func (s *state) count(p *part, b int, sign int64) {
 	s.brokers[b].room -= sign * p.size
 }
 
-// move is one step. The new replica takes the old one's place in the order.
+// move moves a replica of p between two brokers. The new replica takes the old one's position in
+// the replica list.
 func (s *state) move(p *part, from, to int) {
 	p.on[slices.Index(p.on, from)] = to
 	s.count(p, from, -1)
@@ -189,12 +194,14 @@ func (s *state) move(p *part, from, to int) {
 	s.steps++
 }
 
-// crowding is how many more of its replicas a replica would share a rack with after a move.
+// crowding returns how many more replicas of the same partition a replica would share its rack with
+// after a move.
 func (s *state) crowding(p *part, from, to int) int {
 	return s.neighbours(p, from, to) - s.neighbours(p, from, from)
 }
 
-// neighbours counts the replicas in the rack of b, without the one on except.
+// neighbours counts the replicas of p in the rack of broker b, without the one on the broker
+// except.
 func (s *state) neighbours(p *part, except, b int) (n int) {
 	for _, other := range p.on {
 		if other != except && s.brokers[other].rack == s.brokers[b].rack {
@@ -209,7 +216,8 @@ func (s *state) accepts(p *part, to int) bool {
 	return !p.isOn(to) && (p.isOrigin(to) || !slices.Contains(p.Avoid, s.brokers[to].ID))
 }
 
-// mayMove has the rules that hold for every step that is not forced.
+// mayMove reports whether a replica may move between two brokers, for any move that is not
+// mandatory.
 func (s *state) mayMove(p *part, from, to int) bool {
 	return !p.Fixed && (s.Goal >= Spread || !p.isOrigin(from)) && s.fits(p, from, to)
 }

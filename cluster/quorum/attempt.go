@@ -19,7 +19,7 @@ type attempt struct {
 	first, term uint64
 	commands    [][]byte
 	done        chan struct{} // closed when verdict is set
-	settled     func()        // called then; may be nil
+	settled     func()        // called when verdict is set; may be nil
 	verdict     verdict
 
 	answer          *Answer // the leader says it is applied
@@ -28,7 +28,7 @@ type attempt struct {
 
 // verdict is the outcome of an attempt.
 type verdict struct {
-	errs  []error // of each command; nil: see the others
+	errs  []error // one for each command; if nil, the other fields apply
 	retry bool    // nothing took effect, nor ever will
 	err   error
 }
@@ -39,7 +39,7 @@ type attempts struct {
 		sync.Mutex
 		next     uint64 // number of the next command
 		open     map[uint64]*attempt
-		term     uint64 // the newest that an applied entry had
+		term     uint64 // the newest term of an applied entry
 		restored uint64 // index of the newest snapshot put in place of entries
 		stopped  error
 	}
@@ -51,7 +51,7 @@ func newAttempts() *attempts {
 	return as
 }
 
-// begin makes an attempt. It may be settled at once.
+// begin registers a new attempt. The attempt may already have its verdict when begin returns.
 func (as *attempts) begin(term uint64, commands [][]byte, settled func()) *attempt {
 	a := &attempt{term: term, commands: commands, done: make(chan struct{}), settled: settled}
 	as.mu.Lock()
@@ -77,7 +77,7 @@ func (a *attempt) finish(v verdict) {
 	}
 }
 
-// settle ends an attempt, unless that has happened.
+// settle ends an attempt with the verdict v, unless it already has one.
 func (as *attempts) settle(a *attempt, v verdict) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -113,10 +113,10 @@ func (a *attempt) answerVerdict() verdict {
 	return v
 }
 
-// outcome is the result of applying one span of this node.
+// outcome is the result of applying one of this node's proposals.
 type outcome struct {
 	first uint64
-	void  bool // it was of another term
+	void  bool // it was appended in another term, and had no effect
 	errs  []error
 }
 

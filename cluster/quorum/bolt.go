@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// openBolt opens the log's file. It first compacts a file of at least large bytes that is mostly free.
+// openBolt opens the log's bbolt file. It first compacts the file if its size is at least large and
+// most of its pages are free.
 func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltStore, error) {
 	store, err := openBoltStore(path)
 	if err != nil {
@@ -58,7 +59,7 @@ func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
 		return nil, &DamageError{Path: path, Err: errors.Join(panicked, err)}
 	case errors.Is(err, bberrors.ErrTimeout):
 		return nil, &LockedError{path}
-	case err != nil: // of mmap, a sync or the like: checkBolt has found the pages sound
+	case err != nil: // an I/O error, not damage: checkBolt has validated the pages
 		return nil, fmt.Errorf("%s cannot be opened: %w", path, err)
 	}
 	return store, nil

@@ -56,7 +56,7 @@ func checkBolt(path string) error {
 	}
 	defer func() { _ = f.Close() }()
 	if err := awaitLock(path, func() error { return vfs.LockShared(f) }); err != nil {
-		return err // bbolt locks the same way; what it is writing would look damaged
+		return err // a file that another process is writing would look damaged
 	}
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
@@ -69,7 +69,8 @@ func checkBolt(path string) error {
 	return c.page(c.meta.root, bounds{}, 0)
 }
 
-// readMeta finds the newer of the two meta pages that are whole. The second one stands at a page's size.
+// readMeta returns the newer of the two meta pages that are intact. The second meta page is at the
+// offset of one page size.
 func (c *boltCheck) readMeta() (boltMeta, error) {
 	var best boltMeta
 	for _, at := range append([]int64{0}, pageSizes()...) {
@@ -133,7 +134,7 @@ func (c *boltCheck) page(id uint64, keys bounds, depth int) error {
 // read returns a page with its overflow.
 func (c *boltCheck) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= c.meta.top {
-		return nil, fmt.Errorf("page %d of 2 to %d", id, c.meta.top)
+		return nil, fmt.Errorf("page %d is outside the range 2 to %d", id, c.meta.top)
 	}
 	var head [boltHeader]byte
 	if _, err := c.file.ReadAt(head[:], int64(id)*c.meta.pageSize); err != nil {
@@ -202,7 +203,8 @@ func (c *boltCheck) leaf(id uint64, b []byte, keys bounds, depth int) error {
 	return nil
 }
 
-// bucket checks a tree within the tree, or one small enough to stand in its parent's leaf.
+// bucket checks a nested bucket, which is either a tree of its own or stored inline in its parent's
+// leaf.
 func (c *boltCheck) bucket(value []byte, depth int) error {
 	if len(value) < boltHeader {
 		return errors.New("no header")
@@ -224,7 +226,8 @@ type boltItem struct {
 	flags      uint32 // of a leaf
 }
 
-// elements reads the elements of a page: within it, in order, within bounds.
+// elements reads the elements of a page, and checks that they lie within the page and that their
+// keys are sorted and within bounds.
 func elements(b []byte, kind uint16, keys bounds) ([]boltItem, error) {
 	e := binary.NativeEndian
 	count := int(e.Uint16(b[10:]))
@@ -244,12 +247,12 @@ func elements(b []byte, kind uint16, keys bounds) ([]boltItem, error) {
 		}
 		start := uint64(at) + pos
 		if start+keySize+valueSize > uint64(len(b)) {
-			return nil, fmt.Errorf("element %d leaves its page", i)
+			return nil, fmt.Errorf("element %d extends beyond its page", i)
 		}
 		out[i].key = b[start : start+keySize]
 		out[i].value = b[start+keySize : start+keySize+valueSize]
 		if i > 0 && bytes.Compare(out[i-1].key, out[i].key) >= 0 {
-			return nil, fmt.Errorf("key %d is not behind the one before it", i)
+			return nil, fmt.Errorf("key %d is out of order", i)
 		}
 		if bytes.Compare(out[i].key, keys.from) < 0 || keys.before != nil && bytes.Compare(out[i].key, keys.before) >= 0 {
 			return nil, fmt.Errorf("key %d does not belong on this page", i)

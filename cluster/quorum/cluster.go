@@ -12,7 +12,7 @@ import (
 type Proposal struct {
 	Proposer uint64 // identifies one start of the proposing process
 	First    uint64 // number of the first command; the others follow
-	Term     uint64 // the leader's; in another term nothing may be appended
+	Term     uint64 // the leader's term; the proposal is void in any other
 	Commands [][]byte
 }
 
@@ -21,8 +21,8 @@ type Outcome int32
 
 // Outcomes. Only after OutcomeUnknown may something have been appended that is not applied yet.
 const (
-	OutcomeApplied   Outcome = 1 // by the leader, and so by everybody, at Index
-	OutcomeNotLeader Outcome = 2 // not in this term
+	OutcomeApplied   Outcome = 1 // the leader has applied it at Index, so every node will
+	OutcomeNotLeader Outcome = 2 // the node does not lead in the proposal's term
 	OutcomeBusy      Outcome = 3
 	OutcomeUnknown   Outcome = 4
 	OutcomeInvalid   Outcome = 5 // the leader cannot read it
@@ -32,7 +32,7 @@ const (
 type Answer struct {
 	Outcome Outcome
 	Term    uint64            // of the node that answers
-	Leader  metadata.BrokerID // as it knows it
+	Leader  metadata.BrokerID // the leader as far as that node knows
 	Index   uint64
 	Refused []int32 // positions of commands whose precondition did not hold
 }

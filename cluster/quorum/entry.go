@@ -19,8 +19,9 @@ const (
 	maxRuns      = maxPackedCommands
 )
 
-// span is one Proposal within an entry. It is void on all nodes unless the entry has the term that it names. The proposer therefore
-// knows the outcome once an entry of a newer term is applied.
+// span describes one Proposal within an entry; the format calls it a run. It is void on all nodes
+// unless the entry has the term that the span names. The proposer therefore knows the outcome once
+// an entry of a newer term is applied.
 type span struct {
 	proposer uint64
 	first    uint64
@@ -65,7 +66,7 @@ func decodeEntry(b []byte) (runs []span, cs []metadata.Command, err error) {
 
 func decodeRuns(b []byte) ([]span, []byte, error) {
 	d := entryDecoder{b: b}
-	d.byte() // the mark
+	d.byte() // skip the leading 0
 	if v := d.byte(); v != entryVersion && !d.bad {
 		return nil, nil, &metadata.CorruptError{Reason: fmt.Sprintf("entry of version %d", v)}
 	}

@@ -23,8 +23,8 @@ func (e *DamageError) Error() string {
 
 func (e *DamageError) Unwrap() error { return e.Err }
 
-// readFailure is a *DamageError unless the operating system failed to read a file that exists. The difference matters:
-// people delete what is reported as damaged.
+// readFailure wraps err in a *DamageError, unless the operating system failed to read a file that
+// exists. The difference matters, because people delete what is reported as damaged.
 func readFailure(path string, err error) error {
 	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s cannot be read: %w", path, err)

@@ -75,7 +75,8 @@ func (l *leadership) set(leading bool) {
 	}
 }
 
-// get also returns a channel that is closed when the answer, or the leader elsewhere, changes.
+// get reports whether this node leads. It also returns a channel that is closed at the next change
+// of leader.
 func (l *leadership) get() (leading bool, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// machine is the image behind Raft's FSM and BatchingFSM. Raft calls Apply, ApplyBatch, Restore and Snapshot from one
-// goroutine; what they publish may be read by any.
+// machine is Raft's state machine (FSM and BatchingFSM), whose state is the metadata image. Raft
+// calls Apply, ApplyBatch, Restore and Snapshot from one goroutine. Any goroutine may read the
+// image that they publish.
 type machine struct {
 	image      atomic.Pointer[metadata.Image]
 	members    atomic.Pointer[members]
@@ -32,7 +33,7 @@ type machine struct {
 	snapshot func() members // of the newest snapshot
 
 	self    raft.ServerID
-	member  bool   // self is one of the members, or was
+	member  bool   // this server is or was a member
 	removed func() // called when self is removed
 	last    uint64 // the index of the last snapshot that the leader sent
 	stuck   func() // called when the same snapshot arrives twice without progress
@@ -51,7 +52,7 @@ type members struct {
 
 // result is the result of one entry: one error for each command, or err when the entry was not applied.
 type result struct {
-	void []bool // by run: of another term
+	void []bool // for each span: it names another term, and was skipped
 	errs []error
 	err  error
 }
@@ -139,7 +140,8 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 	return im, r
 }
 
-// changes adds up deltas; the common case of one costs nothing.
+// changes merges the deltas of a batch of entries. It does no merging in the common case of a
+// single delta.
 type changes struct {
 	first  metadata.Delta
 	n      int
@@ -178,7 +180,7 @@ func (m *machine) publish(im *metadata.Image, d metadata.Delta) {
 	}
 }
 
-// Snapshot takes the image; it is written while more is applied.
+// Snapshot captures the current image. Raft writes it out while further entries are applied.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.failed != nil {
 		return nil, m.failed
@@ -219,7 +221,7 @@ func (m *machine) setMembers(c members) {
 	m.member = self
 }
 
-// install makes a snapshot the state.
+// install replaces the machine's state with a snapshot.
 func (m *machine) install(head snapshotHead, im *metadata.Image) {
 	m.generation.Store(max(1, head.generation))
 	m.index, m.term = max(head.index, im.Index()), head.term
@@ -238,7 +240,8 @@ type checksums struct {
 	}
 }
 
-// checksumsKept entries are some seconds of the busiest log.
+// checksumsKept is how many checksums are remembered, which covers a few seconds of the busiest
+// log.
 const checksumsKept = 8192
 
 func (c *checksums) add(index, sum uint64) {

@@ -35,7 +35,7 @@ type Server struct {
 // ServerID names a server. A broker that lost its directory becomes a new server, because it has forgotten its votes.
 func ServerID(broker metadata.BrokerID, dir uuid.UUID) string { return string(serverID(broker, dir)) }
 
-// ServerID is this server's own.
+// ServerID returns this server's id in the quorum.
 func (q *Quorum) ServerID() string { return string(q.serverID) }
 
 // Servers returns the last committed configuration known here, if any, and its index, which is the precondition of a change.
@@ -64,15 +64,16 @@ func (q *Quorum) AddNonvoter(ctx context.Context, server string, prevIndex uint6
 
 // AddVoter adds a voter or promotes a nonvoter. Errors as AddNonvoter.
 func (q *Quorum) AddVoter(ctx context.Context, server string, prevIndex uint64) error {
-	// Raft sends a promotion before it counts the new voter, and forgets an answer that comes in between. If the majority
-	// needs that answer, only a later entry commits the promotion.
+	// Raft replicates a promotion before it counts the new voter, and ignores an acknowledgement
+	// that arrives in between. If the majority needs that acknowledgement, only a later entry
+	// commits the promotion, so barriers are proposed meanwhile.
 	var nudge sync.WaitGroup
 	defer nudge.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	nudge.Go(func() {
 		if tick.Sleep(ctx.Done(), time.Second) {
-			_ = q.Barrier(ctx) // the change reports a failure
+			_ = q.Barrier(ctx) // the promotion itself reports any failure
 		}
 	})
 	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
@@ -198,8 +199,9 @@ func HandOver(ctx context.Context, q *Quorum) error {
 // writeProbeTimeout bounds the wait for the entry that shows which voters can write.
 const writeProbeTimeout = 200 * time.Millisecond
 
-// successor is the voter with the longest log among those that answer. Raft would take the longest
-// log, dead or alive. Heartbeats need no disk, so a new entry first shows whose disk works.
+// successor returns the voter with the longest log among those that answer. Raft itself would take
+// the longest log, even of a dead server. Heartbeats need no disk, so successor first appends an
+// entry to see whose disk works.
 func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
 	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.lead.isSilent(s.ID)
@@ -213,13 +215,14 @@ func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, b
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeProbeTimeout)
 	defer cancel()
-	_ = q.Barrier(ctx) // without it, earlier entries decide
+	_ = q.Barrier(ctx) // if it fails, earlier entries decide
 	return slices.MaxFunc(voters, func(a, b raft.Server) int {
 		return cmp.Compare(idle.acknowledged(a.ID), idle.acknowledged(b.ID))
 	}), true
 }
 
-// configuration is a copy of the latest that Raft has, committed or not. Raft's own is shared.
+// configuration returns a copy of Raft's latest configuration, committed or not. The original is
+// shared with Raft.
 func configuration(node *raft.Raft) raft.Configuration {
 	c := node.GetConfiguration().Configuration()
 	return c.Clone()

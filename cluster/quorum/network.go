@@ -54,7 +54,7 @@ func newStreams(self raft.ServerID, n *Network) *streams {
 	return s
 }
 
-// stream is an open connection that streams knows of.
+// stream is an open Raft connection, which streams closes when it shuts down.
 type stream struct {
 	net.Conn
 	of      *streams
@@ -73,7 +73,7 @@ func (s *streams) add(c net.Conn, accepted bool) (net.Conn, error) {
 	return &stream{Conn: c, of: s, accept: accepted}, nil
 }
 
-// Close takes the connection off the list as well.
+// Close closes the connection and removes it from its streams.
 func (c *stream) Close() error {
 	c.of.mu.Lock()
 	delete(c.of.mu.open, c.Conn)
@@ -81,7 +81,7 @@ func (c *stream) Close() error {
 	return c.Conn.Close()
 }
 
-// Read first checks that the dialer means this server.
+// Read reads from the stream. The first call checks that the dialer has named this server's id.
 func (c *stream) Read(b []byte) (int, error) {
 	if c.accept && !c.checked {
 		if err := c.check(); err != nil {
@@ -111,7 +111,7 @@ func (c *stream) check() error {
 	return c.SetReadDeadline(time.Time{})
 }
 
-// offer hands over an accepted connection; it is closed when nobody takes it any more.
+// offer passes an accepted connection to Accept, or closes it if the streams are closed.
 func (s *streams) offer(c net.Conn) {
 	c, err := s.add(c, true)
 	if err != nil {
@@ -163,7 +163,7 @@ func (s *streams) connect(ctx context.Context, id raft.ServerID) (net.Conn, erro
 	return s.dial(ctx, broker)
 }
 
-// loop is a stream of this server to itself.
+// loop returns a connection from this server to itself.
 func (s *streams) loop() (net.Conn, error) {
 	here, there := net.Pipe()
 	there, err := s.add(there, true)
@@ -277,7 +277,8 @@ func splitAppend(q *raft.AppendEntriesRequest) (part, rest *raft.AppendEntriesRe
 	for n, e := range q.Entries {
 		if bytes += len(e.Data); n > 0 && bytes > maxAppendBytes {
 			head, tail, last := *q, *q, q.Entries[n-1]
-			// The follower commits up to its own last entry, and those behind this part may be wrong.
+			// Cap the commit index at this part's last entry. The follower would commit up to its
+			// own last entry, and its entries after this part may be wrong.
 			head.Entries, head.LeaderCommitIndex = q.Entries[:n], min(q.LeaderCommitIndex, last.Index)
 			tail.Entries, tail.PrevLogEntry, tail.PrevLogTerm = q.Entries[n:], last.Index, last.Term
 			return &head, &tail

@@ -23,7 +23,7 @@ const (
 	compactSuffix = ".compact"
 	serverIDName  = "server-id"
 	snapshotsDir  = "snapshots" // as raft names it
-	// lockTimeout is how long another process may take to let go of the log.
+	// lockTimeout is how long Open waits for another process to release the log's lock.
 	lockTimeout = 250 * time.Millisecond
 	// mapBytes reserves address space, not memory. bbolt then need not remap, which would wait for readers.
 	mapBytes = 1 << 30
@@ -34,7 +34,7 @@ const (
 // termKey is the key under which Raft keeps its term.
 var termKey = []byte("CurrentTerm")
 
-// open sets up the parts that Run works with.
+// open opens the stores, restores the newest snapshot and builds the state machine.
 func (q *Quorum) open() error {
 	path := filepath.Join(q.o.Dir, boltName)
 	q.log = &logStore{
@@ -102,7 +102,8 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 		newest = max(newest, l.Term)
 	}
 	if term < newest {
-		return &DamageError{Path: q.log.path, Err: fmt.Errorf("term %d, but entries of term %d", term, newest)}
+		err := fmt.Errorf("the stored term is %d, but the log has entries of term %d", term, newest)
+		return &DamageError{Path: q.log.path, Err: err}
 	}
 	return nil
 }
@@ -243,7 +244,8 @@ func (q *Quorum) knownServerID() (bool, error) {
 	return true, nil
 }
 
-// newServerID writes the server-id file. The log must be empty; otherwise the file was lost.
+// newServerID writes the server-id file. It fails unless the log is empty, because otherwise the
+// file must have been lost.
 func (q *Quorum) newServerID() error {
 	used, err := raft.HasExistingState(q.log, q.stable, q.snaps)
 	if err != nil || used {
@@ -263,15 +265,16 @@ func (q *Quorum) newServerID() error {
 	return vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(q.o.Dir)) // Dir itself may be new
 }
 
-// restored is a snapshot; its index is 0 when there is none.
+// restored is the snapshot that was read at the start. Its index is 0 if there is none.
 type restored struct {
 	head  snapshotHead
 	image *metadata.Image
 	index uint64
 }
 
-// restore reads the newest snapshot. Raft would go on with an older one when it cannot be read, and skip one whose
-// description is unreadable; here both are damage, since the log may no longer reach back to the older one.
+// restore reads the newest snapshot. Raft would fall back to an older snapshot if the newest or its
+// description cannot be read. Here both cases count as damage, since the log may no longer reach
+// back to the older snapshot.
 func (q *Quorum) restore() (restored, error) {
 	list, err := q.snaps.List()
 	if err != nil {
@@ -301,7 +304,8 @@ func (q *Quorum) restore() (restored, error) {
 		return restored{}, readFailure(path, err)
 	}
 	if im.Index() > meta.Index {
-		return restored{}, &DamageError{Path: path, Err: fmt.Errorf("image of %d in a snapshot of %d", im.Index(), meta.Index)}
+		err := fmt.Errorf("the image has index %d, but its snapshot has index %d", im.Index(), meta.Index)
+		return restored{}, &DamageError{Path: path, Err: err}
 	}
 	return restored{head, im, meta.Index}, nil
 }
@@ -342,7 +346,7 @@ func (q *Quorum) bootstrap(snapshot uint64) error {
 		return err
 	}
 	if term > 1 {
-		return &DamageError{Path: q.log.path, Err: fmt.Errorf("no entries, but term %d", term)}
+		return &DamageError{Path: q.log.path, Err: fmt.Errorf("the log is empty, but the stored term is %d", term)}
 	}
 	if term == 1 {
 		if err := q.stable.SetUint64(termKey, 0); err != nil {

@@ -18,11 +18,12 @@ const (
 	enqueueTimeout    = 5 * time.Second
 )
 
-// proposal is what the packer puts into an entry: an attempt of this node, or a Proposal of another one.
+// proposal is one item that pack puts into an entry: an attempt of this node, or a Proposal
+// forwarded by another node.
 type proposal struct {
 	run      span
 	commands [][]byte
-	own      *attempt     // nil: of another node
+	own      *attempt     // nil if another node forwarded the proposal
 	answer   func(Answer) // of another node
 
 	sent, cancelled bool // guarded by the queue's mutex
@@ -81,7 +82,7 @@ func (q *queue) cancel(p *proposal) (sent bool) {
 	return p.sent
 }
 
-// close refuses new proposals; the packer answers those that wait.
+// close makes the queue refuse new proposals. pack still answers those that wait.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -202,7 +203,7 @@ func (q *Quorum) mustOpen(term uint64) bool {
 	return q.o.Network != nil || q.machine.attempts.olderThan(term)
 }
 
-// reject answers proposals of which nothing was appended.
+// reject answers proposals that were not appended to the log.
 func (q *Quorum) reject(items []*proposal) {
 	answer := Answer{Outcome: OutcomeNotLeader, Term: q.Term()}
 	answer.Leader, _ = q.Leader()
@@ -234,7 +235,7 @@ func (q *Quorum) send(items []*proposal) {
 		commands = append(commands, p.commands...)
 		size += p.bytes()
 	}
-	halted := *q.halted.Load() // load before the node, so that it never belongs to a newer one
+	halted := *q.halted.Load() // loaded first, so it never belongs to a newer Raft instance
 	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), runs, commands...), enqueueTimeout)
 	err := outcomeOf(future, halted)
 	if refused(err) {
@@ -260,7 +261,8 @@ func (q *Quorum) send(items []*proposal) {
 	}
 }
 
-// outcomeOf waits for a future. One whose entry was on its way to the machine when Raft stopped is never answered.
+// outcomeOf waits for a Raft future, or until Raft has stopped. Raft never completes a future whose
+// entry was on its way to the state machine when it stopped.
 func outcomeOf(future raft.ApplyFuture, halted <-chan struct{}) error {
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()

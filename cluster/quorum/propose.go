@@ -17,10 +17,13 @@ const (
 	settleTimeout = 2 * time.Second
 )
 
-// Propose puts commands into the log, in this order, and returns once they are applied to this node's image: nil, or the error of
-// Apply (several joined). Any node may propose: followers forward to the leader. Other errors: *BusyError, *metadata.LevelError,
-// *StoppedError, *NotLeaderError (when this node cannot ask the leader) and ctx's own, when nothing was proposed;
-// *UnknownOutcomeError. While nobody leads it waits.
+// Propose appends commands to the log in the given order, and returns once they are applied to this
+// node's image. The result is nil, or the joined errors of metadata.Image.Apply. Any node may
+// propose, since followers forward to the leader. While nobody leads, Propose waits.
+//
+// After *BusyError, *metadata.LevelError, *StoppedError, *NotLeaderError (this node cannot ask the
+// leader) or the error of ctx, nothing was proposed. After *UnknownOutcomeError the commands may
+// still be applied.
 func (q *Quorum) Propose(ctx context.Context, cs ...metadata.Command) error {
 	errs := q.ProposeEach(ctx, cs)
 	if len(errs) == 1 {
@@ -63,7 +66,7 @@ func (q *Quorum) memberLevels() metadata.Support {
 	return nil
 }
 
-// fitting is how many commands go into one Proposal.
+// fitting returns how many of the encoded commands fit into one Proposal.
 func fitting(encoded [][]byte) int {
 	bytes := 0
 	for n, c := range encoded {
@@ -123,7 +126,7 @@ func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error
 	}
 }
 
-// append makes an attempt on this node.
+// append makes one attempt to propose commands while this node is the leader.
 func (q *Quorum) append(ctx context.Context, term uint64, commands [][]byte) verdict {
 	a := q.machine.attempts.begin(term, commands, nil)
 	p := &proposal{run: q.runOf(a), commands: commands, own: a}
@@ -192,7 +195,7 @@ func (q *Quorum) wait(ctx context.Context, changed <-chan struct{}) error {
 	return nil
 }
 
-// forward makes an attempt with a leader elsewhere.
+// forward makes one attempt to propose commands through another node, which is the leader.
 func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uint64, commands [][]byte) verdict {
 	asking, settled := context.WithCancel(ctx)
 	defer settled()

@@ -31,8 +31,8 @@ const (
 	leaderLease      = 250 * time.Millisecond
 	// commitTimeout is how late a follower learns of a commit when nothing follows it.
 	commitTimeout = 5 * time.Millisecond
-	// KeptEntries stay after a snapshot, so that a follower that was away for a minute needs no snapshot.
-	// Fewer stay if they are large; see trimmer.
+	// KeptEntries is how many entries stay in the log after a snapshot, so that a follower that was
+	// away for a minute needs no snapshot. Fewer stay if they are large; see trimmer.
 	KeptEntries       = 100_000
 	snapshotThreshold = 20_000
 	snapshotInterval  = 30 * time.Second
@@ -93,7 +93,7 @@ type Quorum struct {
 	packed      chan struct{}                 // closed when nothing more is proposed
 	restart     chan struct{}                 // capacity 1: Raft must restart
 	fresh       bool                          // this start has written the first configuration
-	tune        func(*raft.Config)            // by tests, before Run
+	tune        func(*raft.Config)            // set only by tests, before Run
 
 	support atomic.Pointer[func() metadata.Support] // see SetSupport
 
@@ -196,13 +196,13 @@ func (q *Quorum) serve(ctx context.Context, run func() error) error {
 
 var errRestart = errors.New("raft must restart")
 
-// serveNode waits for the end of one Raft and stops it.
+// serveNode waits until one Raft instance must stop or restart, and stops it.
 func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 	var err error
 	select {
 	case <-ctx.Done():
 		select {
-		case err = <-q.fatal: // just now
+		case err = <-q.fatal: // a fatal error has arrived meanwhile
 		default:
 			q.handOver()
 		}
@@ -232,7 +232,8 @@ func (q *Quorum) drainProposals() {
 	}
 }
 
-// handOver gives leadership away before this node stops. It stops in any case.
+// handOver tries to transfer the leadership before this node stops. The node stops even if that
+// fails.
 func (q *Quorum) handOver() {
 	if q.o.Network == nil {
 		return
@@ -280,9 +281,9 @@ func (q *Quorum) config(notify chan<- bool) *raft.Config {
 	// One entry is in flight at a time. A buffered channel could strand it when Raft stops.
 	c.BatchApplyCh = false
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = KeptEntries, snapshotThreshold, snapshotInterval
-	c.NoSnapshotRestoreOnStart = true // Open has done it, and refuses what Raft would skip
+	c.NoSnapshotRestoreOnStart = true // Open has restored it, with stricter checks
 	c.NotifyCh = notify
-	c.ShutdownOnRemove = false // the machine sees it, also on a follower
+	c.ShutdownOnRemove = false // machine handles a removal, also on a follower
 	c.Logger = raftLogger(q.o.Logger)
 	c.NoLegacyTelemetry = true
 	if q.tune != nil {
@@ -334,7 +335,8 @@ func (q *Quorum) Close() error {
 	return q.closeErr
 }
 
-// Image is the cluster as this node knows it. It never changes; ask again for a newer one.
+// Image returns the newest metadata image that this node has applied. An image never changes; call
+// again for a newer one.
 func (q *Quorum) Image() *metadata.Image { return q.machine.image.Load() }
 
 // Leader is the node that leads the quorum, the cluster's controller; false when it is not known.

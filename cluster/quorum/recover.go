@@ -58,15 +58,17 @@ type Recovery struct {
 	Index      uint64   // of the last entry that is kept
 	Brokers    int      // in the image
 	Topics     int
-	// ReleasesStore says that the cluster gives up its claim on its object store, because the pointers
-	// into it may be old. It then neither uploads nor deletes, until it has claimed the store again.
+	// ReleasesStore says that the cluster gives up its ownership of its object store, because the
+	// archive pointers in the image may be out of date. The cluster then neither uploads nor
+	// deletes objects until it has taken ownership again.
 	ReleasesStore bool
 }
 
-// Recover makes the server of a directory the only member of its quorum, when too many of the others are lost for good. No process
-// may have the directory open (*LockedError). All entries of its log count as committed, also those that were not; what only the
-// lost servers had is gone. The raised generation keeps the other members, should they come back, from taking part: their
-// directories must be emptied and join again. With dry nothing is changed.
+// Recover makes the server of a directory the only member of its quorum, when too many of the
+// others are lost for good. No process may have the directory open (*LockedError). All entries in
+// its log count as committed, even those that were not. Entries that only the lost servers had are
+// gone. The raised generation keeps the other members, should they come back, from taking part:
+// their directories must be emptied and join again. With dry nothing is changed.
 func Recover(dir string, dry bool) (Recovery, error) {
 	server, ok, err := Existing(dir)
 	if err != nil {
@@ -129,7 +131,7 @@ func (q *Quorum) replayAll() error {
 	for i := q.machine.index + 1; i <= last; i++ {
 		var l raft.Log
 		if err := q.log.GetLog(i, &l); errors.Is(err, raft.ErrLogNotFound) {
-			continue // the snapshot has it; open has checked what follows that
+			continue // the snapshot covers this entry, and open has checked the later ones
 		} else if err != nil {
 			return err
 		}
@@ -141,7 +143,8 @@ func (q *Quorum) replayAll() error {
 	return nil
 }
 
-// recovering is a machine that has everything already.
+// recovering wraps a machine that has already applied the whole log, so that it ignores Raft's
+// restore of a snapshot.
 type recovering struct{ *machine }
 
 // Restore implements raft.FSM.

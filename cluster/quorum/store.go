@@ -65,10 +65,11 @@ const (
 // IsMonotonic implements raft.MonotonicLogStore.
 func (s *logStore) IsMonotonic() bool { return true }
 
-// begin makes work the one that writes. Before it, writes are made by the caller.
+// begin hands all further writes to the goroutine that runs work. Before begin, callers write
+// directly.
 func (s *logStore) begin() { s.working.Store(true) }
 
-// work writes until stop.
+// work performs the queued writes until stop is called.
 func (s *logStore) work() {
 	defer close(s.exited)
 	for {
@@ -94,11 +95,11 @@ func (s *logStore) write(job *storeJob) {
 	}
 	first, last := job.logs[0].Index, job.logs[len(job.logs)-1].Index
 	if err := s.LogStore.DeleteRange(first, last); err != nil {
-		s.watch.fatal(fmt.Errorf("delete entries %d to %d, which came late: %w", first, last, err))
+		s.watch.fatal(fmt.Errorf("delete entries %d to %d, which were written too late: %w", first, last, err))
 	}
 }
 
-// stop ends work. A write that does not end is left behind.
+// stop ends the goroutine that runs work. It does not wait for a write that hangs.
 func (s *logStore) stop() {
 	close(s.done)
 	select {
@@ -173,7 +174,8 @@ func (s *logStore) storeInTime(logs []*raft.Log) error {
 	return job.err
 }
 
-// store writes copies that carry a checksum: Raft shares the entries with goroutines that read them.
+// store writes the entries with a checksum added. It copies them first, because Raft shares them
+// with goroutines that read them.
 func (s *logStore) store(logs []*raft.Log) error {
 	out := make([]*raft.Log, len(logs))
 	for i, l := range logs {
@@ -184,8 +186,8 @@ func (s *logStore) store(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(out)
 }
 
-// GetLog implements raft.LogStore. What is not there as it was written is a *DamageError, except for entries that are not there at
-// all.
+// GetLog implements raft.LogStore. An entry that fails its checksum gives a *DamageError. A missing
+// entry does not.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	if r := s.replay.Load(); r != nil && index >= r.first && index-r.first < uint64(len(r.logs)) {
 		*l = r.logs[index-r.first]
@@ -223,7 +225,7 @@ func (s *logStore) applied(index uint64) {
 	}
 }
 
-// checksum is a CRC-32C of all that counts in an entry.
+// checksum returns a CRC-32C of the entry's significant fields.
 func checksum(l *raft.Log) []byte {
 	var head [17]byte
 	binary.BigEndian.PutUint64(head[:], l.Index)
@@ -234,7 +236,7 @@ func checksum(l *raft.Log) []byte {
 	return binary.BigEndian.AppendUint32(nil, sum)
 }
 
-// check reads the entries after the snapshot, as Raft will: each must be there and be what was written.
+// check reads the entries after the snapshot, as Raft will, and fails if one is missing or damaged.
 func (s *logStore) check(snapshot uint64) error {
 	first, err := s.FirstIndex()
 	if err != nil {

@@ -37,7 +37,8 @@ func (t *tail) add(logs []*raft.Log) {
 	}
 }
 
-// overfullLocked spares an oldest entry that is too large by itself. It is a failover's, and Raft
+// overfullLocked reports whether the cache must drop its oldest entry. The size of that entry is
+// not counted if it exceeds tailBytes by itself. Such an entry comes from a failover, and Raft
 // reads it for each attempt to reach the dead broker.
 func (t *tail) overfullLocked() bool {
 	bytes := t.mu.bytes
@@ -47,7 +48,7 @@ func (t *tail) overfullLocked() bool {
 	return bytes > tailBytes || len(t.mu.logs) > maxTail
 }
 
-// maxTail bounds the number of small entries.
+// maxTail bounds the number of cached entries.
 const maxTail = 1024
 
 func (t *tail) get(index uint64, l *raft.Log) bool {
@@ -70,7 +71,8 @@ func (t *tail) last() uint64 {
 	return 0
 }
 
-// remove forgets all entries, unless the deleted ones end before them, as after most snapshots.
+// remove empties the cache after the entries up to last were deleted from the log, unless all
+// cached entries are later, as after most snapshots.
 func (t *tail) remove(last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

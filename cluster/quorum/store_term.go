@@ -12,7 +12,8 @@ import (
 type termStore struct {
 	raft.StableStore
 	watch *watchdog
-	// stored holds the term on disk. A writer takes it out, since heartbeats set terms concurrently with Raft's main loop.
+	// stored holds the term that is on disk, and serves as a lock: a writer takes the value out
+	// while it writes. Heartbeats set terms concurrently with Raft's main loop.
 	stored chan uint64
 }
 
@@ -36,7 +37,7 @@ func (s *termStore) SetUint64(key []byte, value uint64) error {
 	}
 	stored := <-s.stored
 	defer func() { s.stored <- stored }()
-	if value <= stored { // as in NewRaft, which therefore never waits here
+	if value <= stored { // NewRaft stores the same term again, and must not wait for the disk
 		return nil
 	}
 	if s.watch.retry(write) != nil {

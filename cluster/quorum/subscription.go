@@ -33,7 +33,8 @@ func (q *Quorum) Subscribe() *Subscription {
 	return s
 }
 
-// add is called with the machine's subs locked, and does not wait.
+// add merges a change into the subscription without blocking. The caller holds the machine's lock
+// on its subscriptions.
 func (s *Subscription) add(im *metadata.Image, d metadata.Delta) {
 	s.mu.Lock()
 	s.mu.image = im

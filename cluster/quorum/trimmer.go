@@ -23,7 +23,8 @@ type trimmer struct {
 	due            chan struct{}
 }
 
-// add counts written entries. If a failover's fills the span, the snapshot waits for the next.
+// add counts written entries, and triggers a snapshot once they fill a span. If a single large
+// entry fills it, as in a failover, the snapshot waits for the next entry.
 func (t *trimmer) add(logs []*raft.Log) {
 	t.entries.Add(int64(len(logs)))
 	waits := false

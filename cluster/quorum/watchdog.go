@@ -103,7 +103,8 @@ func (w *watchdog) record(err error) error {
 		return nil
 	}
 	w.failure.Store(&err)
-	// On a full disk small writes succeed between the failures, so the first failure of a run is not rare enough.
+	// Limit the warnings by time. On a full disk small writes succeed between the failures, so a
+	// warning at each first failure would flood the log.
 	if last := w.warned.Load(); last == nil || time.Since(*last) >= warnInterval {
 		now := time.Now()
 		w.warned.Store(&now)
@@ -112,14 +113,16 @@ func (w *watchdog) record(err error) error {
 	return err
 }
 
-// write makes a write whose failure Raft can handle.
+// write performs a timed write, and returns its error to Raft.
 func (w *watchdog) write(op func() error) error {
 	defer w.start(nil)()
 	return w.record(op())
 }
 
-// retry makes a write whose failure Raft cannot handle. It fails only when Raft shuts down, at the latest after the limit.
-// An I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success proves nothing.
+// retry performs a write whose failure Raft cannot handle, and repeats it until it succeeds. It
+// returns an error only when Raft shuts down, which happens after the stall limit at the latest. An
+// I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success
+// proves nothing.
 func (w *watchdog) retry(op func() error) error {
 	defer w.start(nil)()
 	for {

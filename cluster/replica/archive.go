@@ -7,10 +7,16 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Every replica knows its partition's pointer, and its log deletes and compacts by it. Package
-// partition says what a log must do that is behind the archive, and catch_up.go does it.
+// The archive of a partition is the copy of its committed records in the object store. The metadata
+// image has a pointer (metadata.Pointer) that says which offsets the archive holds. Every replica
+// passes that pointer to its log, whose retention and compaction depend on it.
+//
+// This file also checks each newly elected leader against the pointer. A leader that lacks archived
+// records would give their offsets to new records, so it serves no requests until it has caught up.
+// Package partition decides what such a log must do, and catch_up.go does it.
 
-// PointerOf returns the pointer that a replica has applied; the zero Pointer for none.
+// PointerOf returns the archive pointer that the replica has applied, or the zero Pointer if the
+// partition has no archive.
 func PointerOf(p *Partition) metadata.Pointer {
 	if pointer := p.pointer.Load(); pointer != nil {
 		return *pointer
@@ -22,7 +28,8 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 	return metadata.PartitionID{Topic: topic, Partition: index}
 }
 
-// archived returns the pointer as the state machines take it.
+// archived returns the archive pointer in the form that package partition takes. The result is zero
+// if there is no pointer, or if the topic is neither tiered nor backed up.
 func (p *Partition) archived() partition.Archived {
 	pointer := p.pointer.Load()
 	if pointer == nil || !p.Settings().archives() {
@@ -35,7 +42,8 @@ func (p *Partition) archived() partition.Archived {
 
 func (s *Settings) archives() bool { return s.Topic.Archive.Tiered || s.Topic.Archive.Backup }
 
-// logConfigAt returns the settings of a partition's log in an image, given those of its topic.
+// logConfigAt returns the configuration of a partition's log. It combines the topic's settings, the
+// partition's copy state c, and its archive pointer in the image.
 func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
 ) commitlog.Config {
 	config, archives := settings.logConfigIn(c), metadata.ArchivesOf(im)
@@ -43,12 +51,15 @@ func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.Pa
 	if pointer.Exists() && settings.archives() {
 		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.owned
 	}
-	// Without the claim the metadata may be that of a recovery, and older than the log.
+	// Dropped lets the log forget records that only the archive had. It is set only while the
+	// cluster owns the store: after a recovery from a lost quorum, the metadata may be older than
+	// the log.
 	a.Dropped = archives.Claim().State == metadata.ClaimHeld && !(a.Tiered && a.Exists)
 	return config
 }
 
-// followArchives applies the pointers that have changed.
+// followArchives reconfigures the replicas whose archive pointer has changed, or all replicas if
+// the cluster's ownership of the object store has changed.
 func (s *Set) followArchives(im *metadata.Image, delta metadata.Delta) {
 	if delta.Claim {
 		for p := range s.partitions {
@@ -65,7 +76,8 @@ func (s *Set) followArchives(im *metadata.Image, delta metadata.Delta) {
 	}
 }
 
-// configure gives a replica its topic's settings, its pointer in im, and the copy state c.
+// configure gives a replica's log the topic's settings, the archive pointer in im and the copy
+// state c. It raises the log start if the archive's start has moved.
 func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	if p.log == nil {
 		return
@@ -75,7 +87,7 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	p.log.SetConfig(config)
 	start := int64(0)
 	if pointer := metadata.ArchivesOf(im).Pointer(id.Topic, id.Partition); pointer.Exists() {
-		kept := pointer // only this one escapes
+		kept := pointer // a copy, so that only this branch allocates
 		p.pointer.Store(&kept)
 		if config.Archive.Tiered {
 			start = pointer.Start
@@ -86,7 +98,8 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	if config.Archive.Dropped {
 		start = p.log.LocalStart()
 	}
-	// If the disk refuses, the next pointer, the leader or the next round of retention raises it.
+	// An error of the disk is ignored: the next pointer, the leader or the next round of retention
+	// raises the log start again.
 	if start > p.log.Start() && p.followStart(start) == nil {
 		p.advance(-1, 0, nil) // notify the followers
 	}
@@ -95,7 +108,8 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	}
 }
 
-// holdsArchive reports whether a replica may lead. atRest avoids loading an idle log.
+// holdsArchive reports whether the log has all archived records, or has legitimately gone on
+// without them, so that the replica may lead. With atRest, an idle log is not loaded for the check.
 func (p *Partition) holdsArchive(atRest bool) bool {
 	a, log := p.archived(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
@@ -107,8 +121,9 @@ func (p *Partition) holdsArchive(atRest bool) bool {
 	return a.HeldBy(log, epochAt) || a.Outlived(log, epochAt)
 }
 
-// checkArchive decides whether a replica must catch up with the archive before it leads in m. old
-// is its role before this image. It returns the work, which the caller queues after Become.
+// checkArchive decides whether a replica must catch up with the archive before it leads in the new
+// state m. old is the replica's previous role. It returns nil if not, and otherwise the job, which
+// the caller queues after Become.
 func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metadata.Partition) *catchUp {
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.Leader == old.meta.Leader {
 		return nil
@@ -121,8 +136,8 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 	if m.Leader != s.self || p.pointer.Load() == nil && !unclaimed || p.role.Load().err != nil {
 		return nil
 	}
-	// First the epoch, so that no earlier leader's truncation follows the check. Become reports
-	// errors.
+	// Set the epoch first, so that a fetcher of an earlier epoch cannot truncate the log after the
+	// check. If that fails, Become reports the error.
 	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && p.holdsArchive(true) {
 		return nil
 	}
@@ -132,7 +147,7 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 		return w
 	}
 	report := s.logger.Warn
-	if m.Copying != nil && m.Copying.Hold { // a take-over begins with empty logs
+	if m.Copying != nil && m.Copying.Hold { // expected: restoring a whole cluster begins with empty logs
 		report = s.logger.Info
 	}
 	report("new leader lacks archived records, and serves nobody until it has them", "topic", p.Topic(),
@@ -140,7 +155,8 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 	return w
 }
 
-// endWait lets a leader serve that has waited for the archive. The caller holds applying.
+// endWait ends a leader's wait for the archive and lets it serve requests. The caller holds
+// s.applying.
 func (s *Set) endWait(w *catchUp, im *metadata.Image) {
 	w.stop()
 	if w.p.awaitsArchive.CompareAndSwap(w, nil) {
@@ -148,7 +164,8 @@ func (s *Set) endWait(w *catchUp, im *metadata.Image) {
 	}
 }
 
-// awaitedArchive returns why a leader does not serve yet, or nil.
+// awaitedArchive returns an error that describes the wait if this leader is still catching up with
+// the archive, and otherwise nil.
 func (p *Partition) awaitedArchive() *AwaitsArchiveError {
 	w := p.awaitsArchive.Load()
 	if w == nil || p.role.Load().err != nil {
@@ -161,8 +178,9 @@ func (p *Partition) awaitedArchive() *AwaitsArchiveError {
 	return e
 }
 
-// LacksStore reports whether this broker has replicas of a tiered or backed-up topic, and no store.
-// Their retention or compaction then waits for uploads that never come.
+// LacksStore reports whether this broker has replicas of a tiered or backed-up topic although it
+// has no object store configured. Their retention or compaction then waits for uploads that never
+// happen.
 func LacksStore(s *Set) bool {
 	if s.env.remote == nil && metadata.ArchivesOf(s.Image()).Claim().State != metadata.ClaimNone {
 		for t := range s.byID.all() {

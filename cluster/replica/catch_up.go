@@ -15,15 +15,26 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Replicas that are behind their archive read the store in a few workers of their own. Neither the
-// image nor a fetcher may wait for it, because they serve other partitions too.
+// A replica can be behind its partition's archive in the object store: a leader after an unclean
+// election or a lost disk, or a follower that needs records which only the archive has.
+//
+// A leader serves no requests until its log continues the archive. A tiered log is simply restarted
+// at the archive's end. A log that is only backed up is truncated to what it shares with the
+// archive, and then downloads the rest. A follower of a tiered topic downloads no records: it
+// restarts its log at the archive's end, and fetches the rest from its leader.
+//
+// A few dedicated workers do this. The goroutine that applies the image and the fetchers must not
+// wait for the store, because they serve other partitions too. A job belongs to one leader epoch,
+// and catchUp.stop guarantees that it changes the log no more once that epoch is over.
 
 const (
 	catchUpWorkers = 16
-	// catchUpStep is how many bytes a leader copies before it lets others have the worker.
+	// catchUpStep is how many bytes a worker downloads for one leader before it turns to the next
+	// job.
 	catchUpStep = 64 << 20
-	// skipTimeout is how long a follower waits for a catalog. After it, the store counts as away
-	// for as long again, so that thousands of empty followers do not each wait in turn.
+	// skipTimeout is how long an empty follower waits for the archive's catalog. After a timeout
+	// the store counts as down for as long again, so that thousands of empty followers do not each
+	// wait in turn.
 	skipTimeout = 5 * time.Second
 
 	minCatchUpPause = 50 * time.Millisecond
@@ -32,23 +43,25 @@ const (
 
 var (
 	errStopped   = errors.New("the partition no longer waits for its archive")
-	errMore      = errors.New("more is to be copied")
+	errMore      = errors.New("more archived records remain to be copied")
 	errUnclaimed = errors.New("run kctl store claim")
 )
 
-// catchUp brings one replica up to its archive, in one leader epoch. One worker has it at a time.
+// catchUp is the job of bringing one replica up to its archive, in one leader epoch. Only one
+// worker runs it at a time.
 type catchUp struct {
 	p     *Partition
 	epoch metadata.LeaderEpoch
-	// follower is nil for a leader. A follower is not fetched meanwhile.
+	// follower is nil if the replica leads. A follower does not fetch while the job runs.
 	follower *followedPartition
-	moved    bool  // the follower's leader lacks the records; otherwise the store may be skipped
+	moved    bool  // only the archive has the records; if false, the leader can send them too
 	start    int64 // the log start that the follower's leader has reported
 
-	// unclaimed is set for a tiered leader that was elected after a recovery of the metadata. newer
-	// says that the store is known to be ahead of its pointer.
+	// unclaimed is set for a tiered leader that was elected after a recovery of the metadata,
+	// before the cluster took ownership of the store again. newer is set once the store is known to
+	// have a later catalog than the one that the leader's pointer names.
 	unclaimed, newer bool
-	generation       uint32 // of the claim at the election
+	generation       uint32 // of the ownership of the store, when the leader was elected
 
 	prepared bool // the leader's log is a prefix of the archive
 	failures int
@@ -60,7 +73,8 @@ type catchUp struct {
 	}
 }
 
-// stop returns once the log is not changed any more. It does not wait for the store.
+// stop cancels the job. After it returns, the job changes the log no more. It does not wait for a
+// request to the store.
 func (c *catchUp) stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +90,7 @@ func (c *catchUp) change(f func(*commitlog.Log) error) error {
 	return f(c.p.log)
 }
 
-// catchUpQueue holds the work that no worker has.
+// catchUpQueue holds the jobs that wait for a worker.
 type catchUpQueue struct {
 	more           chan struct{}
 	storeDownUntil atomic.Pointer[time.Time] // see skipTimeout
@@ -97,7 +111,7 @@ func (q *catchUpQueue) add(c *catchUp) {
 	notify(q.more)
 }
 
-// take returns nil once ctx has ended.
+// take waits for the next job. It returns nil once ctx has ended.
 func (q *catchUpQueue) take(ctx context.Context) *catchUp {
 	for ctx.Err() == nil {
 		q.mu.Lock()
@@ -117,7 +131,7 @@ func (q *catchUpQueue) take(ctx context.Context) *catchUp {
 	return nil
 }
 
-// runCatchUps is one worker.
+// runCatchUps is the loop of one worker: it runs jobs from the queue until ctx ends.
 func (s *Set) runCatchUps(ctx context.Context) {
 	for c := s.env.catchUps.take(ctx); c != nil; c = s.env.catchUps.take(ctx) {
 		if c.follower != nil {
@@ -128,7 +142,9 @@ func (s *Set) runCatchUps(ctx context.Context) {
 	}
 }
 
-// restartFollower makes one attempt. If it fails, the next fetch shows whether it takes another.
+// restartFollower makes one attempt to restart a follower's log at the archive's end, and returns
+// the partition to its fetcher. After a failure, the next fetch response shows whether another
+// attempt is needed.
 func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
 	d, p := c.follower, c.p
 	err := c.skipToArchive(ctx)
@@ -180,7 +196,8 @@ func (c *catchUp) restartAfter(at metadata.Pointer, state RemoteState, start int
 	})
 }
 
-// repairLeader takes one step, and then lets the leader serve or queues the next.
+// repairLeader takes one step of a leader's job. It then lets the leader serve if the log has
+// caught up, and otherwise queues the job again.
 func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 	p := c.p
 	err := c.awaitClaim(ctx, s.Image())
@@ -209,8 +226,9 @@ func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 	}
 }
 
-// awaitClaim fails while a claim may still bring a newer archive. That would win against all that
-// is written until then, and a tiered log cannot do without its archive.
+// awaitClaim returns an error while the store has a newer archive that the cluster has yet to adopt
+// with `kctl store claim`. That archive would replace all records written until then, and a tiered
+// log cannot do without its archive.
 func (c *catchUp) awaitClaim(ctx context.Context, im *metadata.Image) (err error) {
 	claim := metadata.ArchivesOf(im).Claim()
 	claimed := claim.State == metadata.ClaimHeld && claim.Generation > c.generation
@@ -226,7 +244,8 @@ func (c *catchUp) awaitClaim(ctx context.Context, im *metadata.Image) (err error
 	return err
 }
 
-// repair returns nil when the log holds the archive, and errMore after catchUpStep bytes.
+// repair makes the leader's log continue the archive. It returns nil when that is done, and errMore
+// after it has downloaded catchUpStep bytes.
 func (c *catchUp) repair(ctx context.Context) error {
 	p := c.p
 	pointer, archived := PointerOf(p), p.archived()
@@ -247,7 +266,7 @@ func (c *catchUp) repair(ctx context.Context) error {
 		if a.Kind == partition.RestartAtArchive {
 			return c.restartAfter(pointer, state, a.LogStart)
 		}
-		if a.To < p.log.HighWatermark() { // committed records go only if the store can replace them
+		if a.To < p.log.HighWatermark() { // truncate committed records only if the store can be read
 			alive := func([]byte) error { return c.change(func(*commitlog.Log) error { return nil }) }
 			if err := p.env.remote.Batches(ctx, c.id(), pointer, a.To, alive); err != nil {
 				return err
@@ -265,7 +284,8 @@ func (c *catchUp) compacted() bool {
 	return c.p.Settings().Log.Compact || c.p.log.Removals().Compacted() > 0
 }
 
-// prepare cuts the log back to what it shares with an archive that ends at end.
+// prepare truncates the log to the records that it shares with the archive. end is the archive's
+// end offset.
 func (c *catchUp) prepare(log *commitlog.Log, a partition.Action, end int64) error {
 	if a.Kind == partition.Truncate {
 		return log.TruncateTo(int32(c.epoch), a.To)
@@ -298,17 +318,18 @@ func (c *catchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) err
 			return err
 		}
 	}
-	if end := p.log.End(); end < pointer.End { // compaction has left nothing there
+	if end := p.log.End(); end < pointer.End { // compaction has removed the last records of the archive
 		if err := take(batch.Empty(end, pointer.End, int32(pointer.LastEpoch))); err != nil {
 			return err
 		}
 	}
-	// Followers join the ISR once they have synced what their leader has. The start may lie inside
-	// the first batch.
+	// Sync the log, because followers join the ISR once they have synced as much as their leader.
+	// Raise the log start, because the archive's start may lie inside the first batch.
 	return c.change(func(log *commitlog.Log) error { return errors.Join(log.Sync(), p.followStart(pointer.Start)) })
 }
 
-// epochEnds turns the starts of epochs into their ends, in a log that ends at end.
+// epochEnds converts the start offsets of leader epochs to their end offsets. The last epoch ends
+// at end.
 func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 	ends := make([]partition.EpochEnd, len(starts))
 	for i, e := range starts {
@@ -320,8 +341,9 @@ func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 	return ends
 }
 
-// restartAtArchive takes a follower out of its fetcher's requests until a worker has tried that.
-// moved and start are as in catchUp.
+// restartAtArchive queues a job that restarts the follower's log at the archive's end. The
+// partition is not fetched until a worker has run the job. moved and start set the fields of
+// catchUp.
 func (d *followedPartition) restartAtArchive(moved bool, start int64) {
 	if !d.restarting.Swap(true) {
 		d.p.env.catchUps.add(&catchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})

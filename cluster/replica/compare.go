@@ -9,14 +9,19 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Batches with valid checksums may still differ between replicas, after a bug or an unclean election. So a follower compares each
-// range that its scrubber has read with the leader's. Either copy may be the right one, so a difference is only reported.
+// Replicas can differ although every batch has a valid checksum, after a bug or an unclean
+// election. To find that, a follower takes the checksum of each range of offsets that its scrubber
+// has read anyway, and asks the leader for the checksum of the same range.
+//
+// A difference counts only if it is still there after a pause, since the follower may be about to
+// truncate the range. Either replica may be the right one, so a difference is only reported, and
+// never repaired. Compacted logs differ in their bytes by design; compare_tables.go compares those.
 
-// SumRequest asks a leader for the sum of a range of offsets below its high watermark.
+// SumRequest asks a leader for the checksum of a range of offsets below its high watermark.
 type SumRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
-	Epoch     metadata.LeaderEpoch // of the leadership that is asked
+	Epoch     metadata.LeaderEpoch // the leader epoch that the follower expects
 	From, To  int64
 }
 
@@ -24,7 +29,7 @@ type SumRequest struct {
 type Difference struct {
 	From, To int64
 	Leader   metadata.BrokerID
-	Reason   string // how the tables of a compacted log differ, as a full clause; empty for other bytes
+	Reason   string // how compacted logs differ, as a full clause; empty if checksums differ
 }
 
 const (
@@ -74,7 +79,8 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	}
 }
 
-// sameAs reports whether the leader has the same bytes in a range; nil: not known.
+// sameAs asks the leader whether it has the same bytes in the range that mine covers. same is nil
+// if that cannot be determined now.
 func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()
 	leader = r.meta.Leader
@@ -91,9 +97,10 @@ func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (sam
 	return &ok, leader
 }
 
-// Sum answers a follower. Where the topic is compacted, the sum is not whole.
+// Sum returns the checksum of a range of the leader's log, for a follower's Compare. For a
+// compacted topic it returns a Sum without Whole, which the follower skips.
 //
-// Errors: *NotLeaderError in another leadership, those of Get and commitlog.Log.Sum.
+// Errors: *NotLeaderError in another leader epoch, those of Get and commitlog.Log.Sum.
 func (s *Set) Sum(ctx context.Context, q SumRequest) (commitlog.Sum, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
@@ -113,5 +120,5 @@ func (s *Set) Sum(ctx context.Context, q SumRequest) (commitlog.Sum, error) {
 	return p.log.Sum(ctx, q.From, q.To)
 }
 
-// Difference is where the replica was found to differ from its leader; nil: nowhere.
+// Difference returns the range in which the replica was found to differ from its leader, or nil.
 func (p *Partition) Difference() *Difference { return p.differs.Load() }

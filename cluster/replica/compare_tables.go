@@ -14,13 +14,14 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Replicas of a compacted log have different bytes, so the scrubber cannot compare those. An in-sync
-// follower compares what a consumer at read_committed would end up with instead: the last value of
-// each key, and the transactions that are still open. That finds the replicas which missed
-// tombstones or markers under an earlier release.
+// Replicas of a compacted log have different bytes, because each is compacted by itself. So an
+// in-sync follower compares the log's table instead. The table is what a read_committed consumer
+// would end up with: the last value of each key, and the transactions that are still open. That
+// finds the replicas which missed tombstones or markers under an earlier release.
 //
-// The follower takes its table first and asks the leader for the same offsets; see Tables.Answer.
-// A table with more keys than fit into memory is compared in parts, with one read of the log each.
+// The follower opens its table first, and asks the leader for a checksum over the same offsets; see
+// Tables.Answer. If the keys do not fit into memory, they are split into parts, and the log is read
+// once for each part. As in compare.go, a difference is only reported.
 
 // TableOptions configure the comparison of compacted logs. The zero value disables it.
 type TableOptions struct {
@@ -37,8 +38,9 @@ const (
 	tableCheckInterval = time.Minute
 )
 
-// Tables compares compacted logs: those that this broker follows with their leaders', and the other
-// way round on request. Each direction reads one log at a time.
+// Tables compares the compacted logs that this broker follows with those of their leaders, and
+// answers the same requests from its own followers. Each of these two tasks reads one log at a
+// time.
 type Tables struct {
 	set *Set
 	o   TableOptions
@@ -53,7 +55,7 @@ type comparison struct {
 	difference *Difference // nil: none
 }
 
-// NewTables starts nothing; Run does.
+// NewTables returns a Tables for the replicas of s. It starts no goroutine; call Run.
 func NewTables(s *Set, o TableOptions) *Tables {
 	setDefault(&o.Interval, 7*24*time.Hour)
 	if o.keyBytes == 0 {
@@ -64,7 +66,7 @@ func NewTables(s *Set, o TableOptions) *Tables {
 	return t
 }
 
-// Run compares, and serves other brokers, until ctx ends.
+// Run compares this broker's followers and answers the requests of other brokers, until ctx ends.
 func (t *Tables) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -75,7 +77,8 @@ func (t *Tables) Run(ctx context.Context) error {
 
 func (t *Tables) enabled() bool { return t.o.Ask != nil && t.o.BytesPerSecond > 0 }
 
-// compare compares each partition once in an interval, and once with each new leader, until ctx ends.
+// compare checks each partition once per interval and once after each change of leader, until ctx
+// ends.
 func (t *Tables) compare(ctx context.Context) {
 	for t.enabled() && tick.Sleep(ctx.Done(), max(time.Second, min(tableCheckInterval, t.o.Interval))) {
 		next := map[*Partition]comparison{}
@@ -88,14 +91,15 @@ func (t *Tables) compare(ctx context.Context) {
 	}
 }
 
-// compareIfDue returns the partition's latest comparison, if it has one.
+// compareIfDue compares a partition with its leader if that is due. It returns the partition's
+// latest comparison, and false if there is none.
 func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bool) {
 	last, known := t.last[p]
 	r := p.role.Load()
 	switch {
 	case r.err != nil || ctx.Err() != nil:
 		return last, known
-	case r.leads || !p.isCompacted(): // a leader's followers report the difference now, if it is still there
+	case r.leads || !p.isCompacted(): // if this broker now leads, its followers report any difference
 		p.differs.CompareAndSwap(last.difference, nil)
 		return comparison{}, false
 	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < t.o.Interval,
@@ -131,7 +135,8 @@ func (a *fetchers) leaderHasTables(p *Partition) bool {
 	return d != nil && d.reportsRemovals.Load()
 }
 
-// compareParts returns the first difference, or nil. A difference counts when it is seen twice.
+// compareParts compares the table part by part, and returns the first difference or nil. A
+// difference counts only if a second comparison finds it too.
 func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Partition) (*Difference, error) {
 	for parts := []commitlog.TablePart{{Parts: 1}}; len(parts) > 0; parts = parts[1:] {
 		d, err := t.comparePart(ctx, p, m, parts[0])
@@ -151,7 +156,7 @@ func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Par
 
 var (
 	errNotComparable = errors.New("the replicas are at different offsets or in different leaderships")
-	errTooManyKeys   = errors.New("the part has too many keys")
+	errTooManyKeys   = errors.New("this part of the compacted log has too many keys to compare in memory")
 )
 
 func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Partition, part commitlog.TablePart,
@@ -203,14 +208,15 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	return differs(part.From, part.To, "broker %d, the leader, has other values for some keys", m.Leader)
 }
 
-// missesMarker reports whether a holds a transaction open that b had decided with no more records
-// committed. A replica need not know of a transaction that began below from, the higher log start.
+// missesMarker reports whether replica a still has a transaction open that replica b has ended,
+// although a's high watermark is at least b's. It ignores transactions that began below from, the
+// higher of the two log starts.
 func missesMarker(a, b commitlog.Progress, from int64) bool {
 	return a.HighWatermark >= b.HighWatermark && a.Undecided >= from && a.Undecided < b.Stable
 }
 
-// progressAfter returns a follower's progress. If the leader has decided a transaction that was open
-// here, it gives the marker some time to arrive.
+// progressAfter returns the follower's current progress. If the leader has ended a transaction that
+// is still open here, it first waits up to comparePause for the marker to arrive.
 func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
 	for range 20 {
 		behind := mine.Undecided >= 0 && mine.Undecided < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
@@ -222,7 +228,7 @@ func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Pr
 	return mine
 }
 
-// ask repeats a request until the leader has read its log.
+// ask sends a request to the leader, and repeats it for as long as the answer is TablePending.
 func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
 	backoff := tick.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {
@@ -238,7 +244,8 @@ func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableReque
 	}
 }
 
-// sum reads a part of a table at the scrubber's rate.
+// sum computes the checksum of one part of a table. It reads the log no faster than the scrubber
+// does.
 func (t *Tables) sum(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
 	pacer := pace.Pacer{Slack: tick.Base}
 	pacer.SetRate(float64(t.o.BytesPerSecond))

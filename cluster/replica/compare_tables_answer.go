@@ -9,19 +9,20 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// TableRequest asks a leader for the sum of a part of its table.
+// TableRequest asks a leader for the checksum of one part of a compacted log's table, which is the
+// last value of each key.
 type TableRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
-	Epoch     metadata.LeaderEpoch // of the leadership that is asked
+	Epoch     metadata.LeaderEpoch // the leader epoch that the follower expects
 	commitlog.TablePart
 }
 
 // TableAnswer is a leader's response to a TableRequest.
 type TableAnswer struct {
 	Outcome TableOutcome
-	// From is the request's, or the leader's log start if that is higher. It and Progress are set
-	// unless the request is pending or refused.
+	// From is the first offset that was compared: that of the request, or the leader's log start if
+	// that is higher. From and Progress are set unless the request is pending or refused.
 	From int64
 	commitlog.Progress
 	Sum commitlog.TableSum
@@ -30,28 +31,29 @@ type TableAnswer struct {
 // TableOutcome says what became of a TableRequest. The numbers are sent between brokers.
 type TableOutcome int32
 
-// The outcomes.
+// The outcomes of a TableRequest.
 const (
 	TableRefused    TableOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
 	TablePending                        // ask again
 	TableSummed                         // Sum is set
-	TableOutOfRange                     // the leader has not decided up to the part's end, or has compacted beyond it
+	TableOutOfRange                     // the part ends above the last stable offset, or below compaction's
 )
 
-// tableJobs is the leader's side of Tables.
+// tableJobs holds the followers' requests that this leader is working on or has answered.
 type tableJobs struct {
-	requests chan TableRequest // has room unless busy is set
+	requests chan TableRequest // a send does not block while busy is false
 
 	sync.Mutex
 	busy    bool
-	answers map[TableRequest]TableAnswer // not collected yet
+	answers map[TableRequest]TableAnswer // results that the followers have not asked for again yet
 }
 
 // maxTableAnswers bounds the answers that wait for followers which may have gone.
 const maxTableAnswers = 256
 
-// Answer never blocks: reading a log can take hours, and the connection carries heartbeats too. It
-// starts the work unless another request is being served, and returns the result to a later call.
+// Answer handles a follower's request without blocking, because reading a log can take hours and
+// the connection carries heartbeats too. It starts the work unless another request is being served,
+// and returns TablePending. The follower repeats the request until it gets the result.
 func (t *Tables) Answer(q TableRequest) TableAnswer {
 	if !t.enabled() || q.Part >= q.Parts {
 		return TableAnswer{Outcome: TableRefused}

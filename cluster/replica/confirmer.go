@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Lease is what this broker knows about its own place in the cluster. *cluster.Lease is one. Its
-// methods do not block.
+// Lease tells the leaders on this broker whether the process was paused, and when the controller
+// last confirmed their leaderships. *cluster.Lease implements it. Its methods do not block.
 type Lease interface {
 	// Resumed, Confirmed and Heard return the fields of partition.Evidence.
 	Resumed() time.Time
@@ -22,15 +22,22 @@ type Lease interface {
 }
 
 // renewInterval is the age at which the controller's confirmation is renewed while a leader depends
-// on it. It is valid for at least four times as long.
+// on it. A confirmation is valid for at least four times as long.
 const renewInterval = 500 * time.Millisecond
 
-// confirmer holds requests back while a leadership is in doubt; see partition.Standing.
+// confirmer holds requests back while this broker is not sure that it still leads a partition. A
+// leader that was paused or cut off may have been replaced without knowing it. It would then report
+// a stale log end to consumers, or append records that are truncated later.
+//
+// Recent fetches of the followers confirm a leadership, and so does the controller; see
+// partition.Leader.Check. Without a confirmation a request waits, because the cause is usually a
+// short stall, and a refusal would cost the client a metadata refresh and could reorder its
+// records. Requests are refused only once the leadership has expired (partition.Standing.Lapsed).
 //
 // A request waits in its handler, so the later requests of its connection stay behind it and keep
 // their order. It polls, because waits are rare and a confirmation has several sources.
 type confirmer struct {
-	lease           Lease // nil: the process is never paused, and nothing waits or lapses
+	lease           Lease // if nil, no request waits and no leadership expires
 	log             *rateLimitedLog
 	waits, refusals [partition.Doubts]atomic.Int64
 	fetches         fetchSignal
@@ -43,7 +50,8 @@ func (c *confirmer) evidence() partition.Evidence {
 	return partition.Evidence{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), Heard: c.lease.Heard()}
 }
 
-// resumed reports whether the process was paused and the controller has not confirmed it since.
+// resumed reports whether the process was paused and the controller has not confirmed its
+// leaderships since.
 func (e *env) resumed() bool {
 	return e.confirmer.lease != nil && !e.confirmer.lease.Resumed().IsZero()
 }
@@ -54,10 +62,11 @@ func (c *confirmer) renew(since time.Time) {
 	}
 }
 
-// check returns the standing of the leadership of r, and requests the confirmation that it lacks.
-// It fails if that leadership is over.
+// check returns whether the leadership that r describes is confirmed, and asks the controller or
+// the followers for a confirmation if one is needed. It returns an error if that leadership has
+// ended.
 func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
-	evidence := c.evidence() // first: it must not be newer than the role
+	evidence := c.evidence() // read first, because it must not be newer than the role
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
@@ -78,7 +87,8 @@ func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
 	return s, nil
 }
 
-// awaitRead returns once the leadership of r is confirmed.
+// awaitRead waits until the leadership that r describes is confirmed, so that a read cannot be
+// stale. It returns an error if the leadership ends or expires first.
 func (c *confirmer) awaitRead(p *Partition, r *role) error {
 	if len(r.meta.Replicas) == 1 {
 		return r.leading()
@@ -87,7 +97,7 @@ func (c *confirmer) awaitRead(p *Partition, r *role) error {
 	return c.await(p, r, confirmed, func() bool { return true })
 }
 
-// awaitAppend returns once the leader of r may append. It usually takes no lock.
+// awaitAppend waits until the leader may append, at most until deadline. It usually takes no lock.
 func (c *confirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error {
 	if !p.maybeUnconfirmed.Load() && (len(r.meta.Replicas) == 1 || !p.env.resumed()) {
 		return nil
@@ -95,7 +105,8 @@ func (c *confirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error
 	return c.await(p, r, partition.Standing.Appends, func() bool { return p.env.mono().Before(deadline) })
 }
 
-// await waits for a sufficient standing while the request is patient.
+// await polls the leadership's status until enough accepts it. It gives up with an error when the
+// leadership ends or expires, or when mayWait returns false.
 func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, mayWait func() bool) error {
 	s, err := c.check(p, r)
 	pending := func() bool { return err == nil && !enough(s) && !s.Lapsed && c.lease != nil && mayWait() }
@@ -106,7 +117,7 @@ func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing)
 			s, err = c.check(p, r)
 			return pending()
 		})
-		if doubt != partition.Verifying { // which is part of every restart
+		if doubt != partition.Verifying { // verifying is part of every restart, so it is not logged
 			c.log.warn("requests waited for a confirmation of the leadership", doubt.String(),
 				"topic", p.Topic(), "partition", p.Index(), "waited", p.env.mono().Sub(began).String())
 		}
@@ -130,12 +141,13 @@ func poll(pending func() bool) {
 	}
 }
 
-// leadershipExpired reports whether p has a leadership that has lapsed. It usually takes no lock.
+// leadershipExpired reports whether this broker leads p but has lacked a confirmation for so long
+// that it refuses requests. It usually takes no lock.
 func (c *confirmer) leadershipExpired(p *Partition) bool {
 	if !p.maybeUnconfirmed.Load() {
 		return false
 	}
-	s, _ := c.check(p, p.role.Load()) // a leadership that is over has no standing
+	s, _ := c.check(p, p.role.Load()) // if the leadership has ended, s is zero
 	return s.Lapsed
 }
 
@@ -146,7 +158,8 @@ func (s *Set) Lapsed(topic uuid.UUID, index int32) bool {
 	return err == nil && s.env.confirmer.leadershipExpired(p)
 }
 
-// LapsedLeaders counts the partitions for which Lapsed is true.
+// LapsedLeaders counts the partitions that this broker leads according to its image, although it
+// has probably been replaced. See Lapsed.
 func (s *Set) LapsedLeaders() (n int) {
 	for p := range s.partitions {
 		n += count(s.env.confirmer.leadershipExpired(p))
@@ -161,22 +174,24 @@ func (s *Set) Isolated() bool {
 	return s.env.confirmer.lease != nil && e.Heard.Before(since) && e.Resumed.Before(since)
 }
 
-// isIdleSoleReplica reports whether a leader has no other replica and nothing to settle. Time changes nothing
-// for it, and visiting many such leaders would be most of what a broker does at rest.
+// isIdleSoleReplica reports whether the leader is the partition's only replica and has committed
+// its whole log. The periodic check skips such leaders: it could change nothing for them, and
+// visiting them would be most of the work of an idle broker.
 func (r *role) isIdleSoleReplica(p *Partition) bool {
 	return r.err == nil && len(r.meta.Replicas) == 1 && len(r.meta.ELR) == 0 && !p.maybeUnconfirmed.Load() &&
 		p.log.HighWatermark() == p.log.End()
 }
 
-// tickLeaders checks each leader's standing, and reports whether one depends on the controller.
-// Once in so many turns a leader also looks for followers that have fallen behind.
+// tickLeaders checks whether each leadership is confirmed, and reports whether any of them depends
+// on the controller's confirmation. In one out of turns rounds, a leader also checks for followers
+// that have fallen behind.
 func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 	for p := range s.partitions {
 		if r := p.role.Load(); r.leads && !r.isIdleSoleReplica(p) {
 			if (int(p.topic.id[0])+round)%turns == 0 {
 				p.tick()
 			}
-			status, _ := s.env.confirmer.check(p, r) // a leadership that is over has no standing
+			status, _ := s.env.confirmer.check(p, r) // if the leadership has ended, status is zero
 			needsController = needsController || status.NeedsController
 		}
 	}

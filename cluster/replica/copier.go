@@ -14,12 +14,17 @@ import (
 // producer waits for them, so without a bound they would fall out of the ISR.
 const maxUncommittedCopy = 32 << 20
 
-// Copier is a partition as its source sees it, while it leads and is copying (metadata.Copy). The
-// log's end is the progress, so a caller keeps nothing but the leader epoch in which it has read
-// it.
+// Copier is the interface through which a mirror or a restore writes to a partition that this
+// broker leads and that is copying (metadata.Copy). Batches keep the offsets and leader epochs that
+// they have in the other cluster or in the backup. Followers replicate them as usual, and producers
+// are refused until the copy has ended.
+//
+// The partition's leader epoch always stays above the copied epochs; see RaiseAbove. The log's end
+// is the only record of progress, so no checkpoint can disagree with it. A caller keeps nothing but
+// the leader epoch in which it has read that end, and every append names this epoch.
 type Copier struct{ p *Partition }
 
-// CopierOf returns that view of a partition.
+// CopierOf returns the Copier for a partition.
 func CopierOf(p *Partition) Copier { return Copier{p} }
 
 // CopyState is a snapshot of a copying leader.
@@ -27,11 +32,11 @@ type CopyState struct {
 	Epoch                     metadata.LeaderEpoch // of this leadership
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // of the last batch; -1 for none
-	// Synced is the end of what all in-sync replicas have on their disks; -1 if that is unknown. In
-	// CopyDraining they sync at once. Nothing is copied again after EndCopy, so a copy that must be
-	// complete ends only once Synced has reached the source's end.
+	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
+	// unknown. In CopyDraining they sync after every append. Nothing is copied again after EndCopy,
+	// so a copy that must be complete ends only once Synced has reached the source's end.
 	Synced int64
-	// Blocked is the error that AppendCopied would return now; nil if it takes batches.
+	// Blocked is the error that AppendCopied would return now, or nil if it would accept batches.
 	Blocked error
 }
 
@@ -74,13 +79,14 @@ func (c Copier) blocked(r *role) error {
 	return p.log.Unwritable()
 }
 
-// AppendCopied appends the whole batches of a source's log with their offsets and leader epochs.
-// No rule of the topic applies. They must begin at or above the log's end; a gap stays a gap. It
-// does not wait for followers, and may write into batches. epoch is that of State.
+// AppendCopied appends whole batches of the source's log with their offsets and leader epochs. It
+// does not validate them against the topic's settings. They must begin at or above the log's end,
+// and a gap in the offsets is kept. It does not wait for followers, and may modify batches. epoch
+// is the leader epoch that State returned.
 //
-// After a *commitlog.CopyEpochError the leader raises its epoch. Call State again later then, and
-// after a *NotEnoughReplicasError or a *CopyBacklogError. Other errors: *NotLeaderError,
-// *NotCopyingError, and those of commitlog.Log.AppendAsFollower.
+// After a *commitlog.CopyEpochError the leader raises its epoch. After that error, a
+// *NotEnoughReplicasError or a *CopyBacklogError, call State again later. Other errors:
+// *NotLeaderError, *NotCopyingError, and those of commitlog.Log.AppendAsFollower.
 func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p
 	r := p.role.Load()
@@ -110,9 +116,10 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	return p.appendFailed(err)
 }
 
-// RaiseAbove reports whether the partition's leader epoch is above one of the source. If not, it
-// has it raised soon, which begins a new leadership. Call it for each epoch that the source
-// reports: clients that come from there ignore metadata with a lower one.
+// RaiseAbove reports whether the partition's leader epoch is above the given leader epoch of the
+// source. If not, it queues a command that raises the epoch, which begins a new leadership. Call it
+// for each epoch that the source reports, because clients that move over from the source ignore
+// metadata with a lower epoch.
 func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 	r := c.p.role.Load()
 	if r.meta.LeaderEpoch > source {
@@ -124,7 +131,8 @@ func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 	return false
 }
 
-// AdvanceStart raises the log start, at most to the high watermark. Followers follow.
+// AdvanceStart raises the log start, at most to the high watermark. The followers learn of it with
+// their next fetch.
 //
 // Errors: *NotLeaderError, *NotCopyingError, those of the disk.
 func (c Copier) AdvanceStart(to int64) error {
@@ -176,10 +184,12 @@ func (c Copier) Last() (batch.Batch, error) {
 // LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
 func (c Copier) LastAppend() time.Time { return c.p.log.LastAppend() }
 
-// Foreign is metadata.Copy.Foreign for the partition's current state.
+// Foreign reports whether the log's offsets and transactions still belong to the source of the
+// copy.
 func (c Copier) Foreign() bool { return c.p.role.Load().meta.Copying.Foreign() }
 
-// Refusal returns why a leader refuses producers because of its copy, or nil.
+// Refusal returns the error that producers get because the partition is being copied, or nil if it
+// is not.
 //
 // Errors: *metadata.CopyingError, *CopyEndsError.
 func (c Copier) Refusal() error { return c.p.role.Load().copyRefusal(c.p.topic.name) }
@@ -200,8 +210,9 @@ func copyNearsEnd(c *metadata.Copy) bool {
 	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }
 
-// logConfigIn returns a log's settings while its partition has the copy state c, which may be nil.
-// Ids that may collide do not expire, so that each replica still knows them when the copy ends.
+// logConfigIn returns the configuration of a log whose partition has the copy state c, which may be
+// nil. During a copy, producer ids that may collide with local ones do not expire, so that each
+// replica still knows them when the copy ends.
 func (s *Settings) logConfigIn(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
@@ -211,8 +222,8 @@ func (s *Settings) logConfigIn(c *metadata.Copy) commitlog.Config {
 	return config
 }
 
-// prepareCopy brings a log in line with the copy state and the rewind in m, before its partition
-// takes the role that m gives it.
+// prepareCopy reconfigures a log for the copy state in m, and truncates it if m has a new
+// metadata.Rewind. It runs before the partition takes the role that m gives it.
 func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	if old.err != nil || m.LeaderEpoch < old.meta.LeaderEpoch {

@@ -11,11 +11,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Copying leaders change the metadata twice: to raise their epoch, and to open the partition at the
-// end. One loop does both for the whole broker, with one command for all partitions that are ready.
-// It sleeps while there is nothing to do.
+// The leader of a copying partition needs two changes of the metadata: one raises its leader epoch
+// above the source's, and one opens the partition for producers when the copy ends. One loop
+// proposes both for the whole broker, with one command for all partitions that are ready, and
+// sleeps while the queue is empty.
+//
+// A partition is opened only after its closing markers are synced on all in-sync replicas. The
+// metadata would survive a power cut, and nobody would copy lost records again. Each round reads
+// the partition's current role and log, so a failed round is simply repeated.
 
-// The pause between two rounds grows from the first to the second while nothing gets done.
+// While partitions keep waiting, the pause between two rounds grows from minCopyPause to
+// maxCopyPause.
 const (
 	minCopyPause = 5 * time.Millisecond
 	maxCopyPause = 200 * time.Millisecond
@@ -27,7 +33,8 @@ type copyQueue struct {
 	more  chan struct{}
 	mu    struct {
 		sync.Mutex
-		// waiting has the source's epoch for a raise, and -1 for a copy that is ending.
+		// waiting maps a partition to the source's epoch that its leader epoch must exceed, or to
+		// -1 if its copy is ending.
 		waiting map[*Partition]metadata.LeaderEpoch
 	}
 }
@@ -78,7 +85,8 @@ func (q *copyQueue) run(ctx context.Context, log *rateLimitedLog) {
 	}
 }
 
-// round proposes what is ready, and reports whether any partition still waits.
+// round proposes the changes of all partitions that are ready, and reports whether any partition
+// still waits.
 func (q *copyQueue) round(ctx context.Context, log *rateLimitedLog) (left bool) {
 	var changes []metadata.CopyChange
 	var proposed []*Partition
@@ -129,13 +137,15 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 	return nil
 }
 
-// syncsAtOnce reports whether somebody waits for the syncs of a replica.
+// syncsAtOnce reports whether the replica syncs after every append, which it does with
+// karst.durability=fsync and while a copy is about to end.
 func (p *Partition) syncsAtOnce() bool {
 	return p.Settings().Log.Fsync || copyNearsEnd(p.role.Load().meta.Copying)
 }
 
-// closeCopy appends the markers that end a copy, and reports whether the partition may be opened.
-// It derives everything from the log, so it is simply repeated, also by the next leader.
+// closeCopy appends the transaction markers that end a copy, and reports whether the partition may
+// be opened for producers. It derives everything from the log, so it is safe to repeat, also for
+// the next leader.
 func (p *Partition) closeCopy(r *role) (ready bool, err error) {
 	if err := p.loadable(); err != nil {
 		return false, p.readFailed(err)

@@ -8,31 +8,35 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Departures records the replicas that the metadata log has taken from this broker while it was
-// away. An image only shows that a log is not assigned, which is also true of the last copy of a
-// topic that a recovery of the metadata has forgotten, or that an import has left out. So a log
-// counts as moved or deleted only if this process has applied that very change.
+// Departures records which of this broker's replicas were moved or deleted while it was down. It
+// learns that as the broker replays the metadata log at its start. An image only shows that a log
+// is not assigned here, which is also true of the last copy of a topic that a recovery of the
+// metadata has forgotten, or that an import has left out. So a log counts as moved or deleted only
+// if this process has applied that very change.
 //
-// Nothing is stored. After a restart the strays that are left are unexplained, and stay.
+// Nothing is stored on disk. After a restart, nothing explains the stray logs that remain, so they
+// are not deleted early.
 type Departures struct {
 	self metadata.BrokerID
 	mu   struct {
 		sync.Mutex
 		deleted map[uuid.UUID]bool
 		moved   map[metadata.PartitionID]bool
-		// current is set once the broker has caught up. From then on the Set sees each departure.
+		// current is set once the broker has caught up with the metadata log. From then on the Set
+		// itself sees each replica that is moved or deleted.
 		current bool
 	}
 }
 
-// NewDepartures makes the record of a broker.
+// NewDepartures returns an empty Departures for the broker self.
 func NewDepartures(self metadata.BrokerID) *Departures {
 	d := &Departures{self: self}
 	d.mu.deleted, d.mu.moved = map[uuid.UUID]bool{}, map[metadata.PartitionID]bool{}
 	return d
 }
 
-// Observe is for quorum.Options.OnTopics.
+// Observe records the topics that changes delete, and the replicas that they move off this broker.
+// Pass it as quorum.Options.OnTopics.
 func (d *Departures) Observe(changes []metadata.TopicChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

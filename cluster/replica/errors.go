@@ -16,8 +16,9 @@ func (e *UnknownPartitionError) Error() string {
 	return fmt.Sprintf("topic %q has no partition %d", e.Topic, e.Partition)
 }
 
-// NotLeaderError refuses what only the leader may do, and ends waits whose leadership is over. Leader is -1 when nobody
-// leads; Epoch is the newest leader epoch this broker knows.
+// NotLeaderError refuses a request that only the leader may serve. Waiting requests also end with
+// it when the leadership ends. Leader is -1 if nobody leads. Epoch is the newest leader epoch that
+// this broker knows.
 type NotLeaderError struct {
 	Leader metadata.BrokerID
 	Epoch  metadata.LeaderEpoch
@@ -91,7 +92,8 @@ func (e *RemovedError) Error() string {
 	return fmt.Sprintf("the replica was moved elsewhere; broker %d leads in epoch %d", e.Leader, e.Epoch)
 }
 
-// DeleteRecordsTimeoutError means that not every live replica had deleted the records in time. They are deleted on this one.
+// DeleteRecordsTimeoutError means that not every live replica had deleted the records in time. The
+// leader has deleted them.
 type DeleteRecordsTimeoutError struct{}
 
 func (e *DeleteRecordsTimeoutError) Error() string {
@@ -105,7 +107,8 @@ func (e *CopyEndsError) Error() string {
 	return fmt.Sprintf("topic %s opens for producers when %s has ended its copy", e.Topic, e.Owner)
 }
 
-// NotCopyingError refuses copied batches in a partition that takes none, or no more.
+// NotCopyingError refuses copied batches for a partition that is not being copied, or whose copy
+// has ended.
 type NotCopyingError struct{}
 
 func (e *NotCopyingError) Error() string { return "the partition is not being copied" }
@@ -119,8 +122,8 @@ func (e *CopyBacklogError) Error() string { return "the copy waits for its in-sy
 // has them.
 type AwaitsArchiveError struct {
 	End, ArchiveEnd int64
-	Unclaimed       bool  // the archive's true end is unknown until the store is claimed
-	Err             error // of its last attempt to get them; nil if that has not failed
+	Unclaimed       bool  // the archive's end is unknown until `kctl store claim` has run
+	Err             error // from the last attempt to read the archive, or nil
 }
 
 func (e *AwaitsArchiveError) Error() string {

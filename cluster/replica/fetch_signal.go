@@ -5,12 +5,13 @@ import (
 	"time"
 )
 
-// eagerPoll is how long a wait follows each fetch. It is bounded, because each check solicits
-// another fetch.
+// eagerPoll is how long fetchSignal.poll rechecks its condition after every fetch of a follower.
+// The time is limited because each check triggers another fetch.
 const eagerPoll = 2 * time.Millisecond
 
-// fetchSignal wakes those who wait for any follower's next fetch. That takes a tenth of a
-// millisecond, and an idle process sleeps for a whole one at least.
+// fetchSignal wakes the goroutines that wait for the next fetch of any follower. A timer would be
+// too slow: the fetch arrives within a tenth of a millisecond, but an idle process sleeps for at
+// least a whole one.
 type fetchSignal struct{ next atomic.Pointer[chan struct{}] }
 
 func (s *fetchSignal) notify() {

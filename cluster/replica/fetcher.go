@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// FetchSettings is how followers fetch.
+// FetchSettings are the broker settings for the fetch requests of followers.
 type FetchSettings struct {
 	MaxWait          time.Duration // replica.fetch.wait.max.ms; 0: half a second
 	MinBytes         int32         // replica.fetch.min.bytes; 0: one
@@ -40,14 +40,24 @@ func setDefault[T int32 | time.Duration](p *T, value T) {
 	}
 }
 
-// minBackoff is the first pause after an error: the leader is often only a few milliseconds behind in the metadata.
+// minBackoff is the first pause after an error. It is short because the leader has often just not
+// applied the latest metadata yet, which takes a few milliseconds.
 const minBackoff = 5 * time.Millisecond
 
 func (s FetchSettings) backoff() tick.Backoff {
 	return tick.Backoff{First: minBackoff, Max: s.MaxBackoff}
 }
 
-// fetchers holds one fetcher for each broker that leads a partition which this broker follows.
+// fetchers is the follower's side of replication. It holds one fetcher for each broker that leads a
+// partition which this broker follows. All those partitions share one connection and one fetch
+// session.
+//
+// A request names only the dirty partitions: those that are new, or whose last response was
+// applied, or that have a sync to report. The leader remembers the others, so an idle partition
+// costs nothing. Because the partitions share a connection, none of them may hold it up: after an
+// error or under a throttle, only that partition is delayed, and slow repairs go to other
+// goroutines. A followedPartition belongs to one leader epoch, and the log refuses its appends in a
+// later one.
 type fetchers struct {
 	set      *Set
 	settings FetchSettings
@@ -57,7 +67,7 @@ type fetchers struct {
 		sync.Mutex
 		bySource map[metadata.BrokerID]*fetcher
 		of       map[*Partition]*followedPartition
-		fresh    []*fetcher           // not running yet
+		fresh    []*fetcher           // fetchers that run has yet to start
 		outdated []*followedPartition // see reportOutdated
 	}
 	more        chan struct{}
@@ -66,7 +76,7 @@ type fetchers struct {
 	lost        atomic.Int64 // truncations that dropped committed records
 }
 
-// fetcher gets the records of all partitions that one other broker leads and this one follows.
+// fetcher fetches all partitions that one other broker leads and this broker follows.
 type fetcher struct {
 	all    *fetchers
 	source metadata.BrokerID
@@ -79,31 +89,32 @@ type fetcher struct {
 		delayed   []*followedPartition
 	}
 	writing atomic.Bool   // its session is applying a response to the logs
-	wake    chan struct{} // something is dirty, or nothing is left
+	wake    chan struct{} // signalled when a partition is dirty, delayed or removed
 }
 
-// followedPartition is one partition of a fetcher, in one leadership.
+// followedPartition is a fetcher's state for one partition, in one leader epoch.
 type followedPartition struct {
 	p       *Partition
 	f       *fetcher
 	key     partitionKey
 	machine partition.Follower
-	begun   atomic.Bool // the machine's Begin is done
+	begun   atomic.Bool // machine.Begin has prepared the log for the first fetch
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 	// reportsRemovals is set once the leader has sent partition.Removals; earlier releases do not.
 	reportsRemovals atomic.Bool
-	// restarting is set while a worker has the log; see restartAtArchive. After that, restarted is
-	// set whatever the outcome: a log that is still empty, or empty again, is filled by the leader.
+	// restarting is set while a worker restarts the log at the archive's end; see restartAtArchive.
+	// restarted is set afterwards, even if that failed: a log that is still empty, or empty again,
+	// is then fetched from the leader.
 	restarting, restarted atomic.Bool
-	// syncWanted is where the log ended when the leader last asked for a sync.
+	// syncWanted is the log's end offset at the time when the leader last asked for a sync.
 	syncWanted atomic.Int64
 
 	// Guarded by f.mu.
-	listed      bool                   // in dirty
-	lastRequest partition.FetchRequest // the last one sent
+	listed      bool                   // it is in f.mu.dirty
+	lastRequest partition.FetchRequest // the last request sent for this partition
 	synced      int64                  // synced end last reported to the leader
 	backoffs    int
-	until       time.Time // in delayed until then
+	until       time.Time // it stays in f.mu.delayed until this time
 	gone        bool
 }
 
@@ -152,7 +163,8 @@ func (a *fetchers) drop(p *Partition) {
 	}
 }
 
-// isBlocked reports whether the disk keeps p from copying: it refused a write, or p's session hangs in one.
+// isBlocked reports whether the disk keeps p from replicating: it has refused a write, or p's
+// fetcher hangs in a write.
 func (a *fetchers) isBlocked(p *Partition) bool {
 	a.mu.Lock()
 	d := a.mu.of[p]
@@ -160,9 +172,10 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
-// synced reports the log's synced end to the leader with the next request. With karst.durability=fsync
-// producers wait for it, outside the ISR the follower's admission does, and the leader may have
-// asked for it. That request then does not wait for the response to the last one.
+// synced reports the log's synced end offset to the leader with the next request. That request is
+// sent at once, without waiting for the previous response, if anybody waits for the sync: producers
+// with karst.durability=fsync, a follower that wants to join the ISR, or a leader that has asked
+// for it.
 func (a *fetchers) synced(p *Partition) {
 	a.report(p, func(d *followedPartition) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced
@@ -171,9 +184,9 @@ func (a *fetchers) synced(p *Partition) {
 	})
 }
 
-// report puts a follower's state into the next request to its leader, if news says that the leader
-// lacks it. news runs under the fetcher's lock. An urgent request does not wait for the response to
-// the last one.
+// report adds p to the next request to its leader, if the callback news returns fresh. If it also
+// returns urgent, the request is sent without waiting for the previous response. news runs under
+// the fetcher's lock.
 func (a *fetchers) report(p *Partition, news func(*followedPartition) (fresh, urgent bool)) {
 	a.mu.Lock()
 	d := a.mu.of[p]
@@ -195,8 +208,9 @@ func (a *fetchers) report(p *Partition, news func(*followedPartition) (fresh, ur
 	}
 }
 
-// mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its
-// throttle. The fetch after the pause reports everything.
+// mayReportLocked reports whether the partition may be added to a request just to report its state.
+// It may not while it is delayed, because a report is a fetch and would bypass the throttle. The
+// fetch after the delay reports everything.
 func (d *followedPartition) mayReportLocked() bool {
 	return d.begun.Load() && !d.gone && d.until.IsZero()
 }
@@ -228,7 +242,7 @@ func (f *fetcher) dirtyLocked(d *followedPartition) {
 	}
 }
 
-// remove forgets a partition; the leader is told with the next request.
+// remove stops fetching a partition. The next request tells the leader to drop it from the session.
 func (f *fetcher) remove(d *followedPartition) {
 	f.mu.Lock()
 	d.gone = true
@@ -240,7 +254,7 @@ func (f *fetcher) remove(d *followedPartition) {
 	notify(f.wake)
 }
 
-// idle reports whether there is nothing to follow.
+// idle reports whether the fetcher has no partitions.
 func (f *fetcher) idle() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -287,7 +301,7 @@ func (f *fetcher) due(now time.Time) (next time.Duration) {
 	kept := f.mu.delayed[:0]
 	for _, d := range f.mu.delayed {
 		left := d.until.Sub(now)
-		if left <= 0 { // a throttle's debt may outlast the longest pause
+		if left <= 0 { // a throttle may ask for a further pause
 			left = d.p.fetchDelay(0)
 			d.until = now.Add(left)
 		}
@@ -308,7 +322,8 @@ func (f *fetcher) due(now time.Time) (next time.Duration) {
 	return next
 }
 
-// run keeps a session with the source while there is something to follow.
+// run keeps a fetch session with the leading broker open while the fetcher has partitions, and
+// reconnects with a backoff after errors.
 func (f *fetcher) run(ctx context.Context) {
 	log := f.all.set.logger.With("broker", f.source)
 	failures := 0

@@ -24,7 +24,8 @@ func (s *session) restartAtLeaderStart(d *followedPartition, a partition.Action)
 	return log.TruncateFully(epoch, a.To)
 }
 
-// reportRefusedTruncation reports, once, that the leader lacks committed records from an offset on.
+// reportRefusedTruncation records that this follower keeps committed records, from the given offset
+// on, which its leader lacks. It logs that only the first time.
 func (s *session) reportRefusedTruncation(d *followedPartition, from int64) {
 	hw := d.p.log.HighWatermark()
 	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {

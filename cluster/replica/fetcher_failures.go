@@ -22,7 +22,8 @@ func (d *followedPartition) report(err error) {
 	set.env.failures.Report(work, err)
 }
 
-// Ended reports whether the partition is no longer fetched in this way.
+// Ended reports whether the fetcher has dropped the partition, so that the failure tracker can
+// forget its errors.
 func (d *followedPartition) Ended() bool {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()

@@ -102,7 +102,7 @@ func (s *session) applyAction(d *followedPartition, a partition.Action, records 
 	return nil
 }
 
-// copy appends the leader's records, and takes over its high watermark and log start.
+// copy appends the leader's records, and adopts the leader's high watermark and log start.
 func (s *session) copy(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
 	start := log.Start()
@@ -110,7 +110,7 @@ func (s *session) copy(d *followedPartition, a partition.Action, records []byte)
 	if err == nil && len(records) > 0 {
 		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
 	}
-	if _, full := errors.AsType[*files.FullError](err); full { // deleted records may be what makes room
+	if _, full := errors.AsType[*files.FullError](err); full { // raising the log start may free space
 		return errors.Join(err, d.p.followStart(a.LogStart))
 	}
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *session) copy(d *followedPartition, a partition.Action, records []byte)
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
 		return err
 	}
-	if log.Start() > start { // the leader waits for it
+	if log.Start() > start { // report the new start, which a DeleteRecords waits for
 		s.f.refetch(d)
 	}
 	return nil
@@ -132,7 +132,7 @@ func (s *session) logger(d *followedPartition) *slog.Logger {
 	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
 }
 
-// failed handles an error of one partition. The others continue.
+// failed handles an error in writing one partition. The session's other partitions continue.
 func (s *session) failed(d *followedPartition, err error) {
 	var off *files.OfflineError
 	var damaged *files.CorruptError

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// session is one connection of a fetcher. Each response triggers the next request. While that is parked at the leader, a second one
-// may carry urgent updates: a newly followed partition, or a synced log.
+// session is one connection of a fetcher to the leading broker. Each response triggers the next
+// request. While that request waits at the leader for records, a second request may carry urgent
+// updates: a newly followed partition, or a log that was synced.
 type session struct {
 	f        *fetcher
 	conn     net.Conn
@@ -29,7 +30,7 @@ type session struct {
 		sync.Mutex  // held while the request is written: requests must not overtake each other
 		waiting     int
 		correlation int32
-		id, epoch   int32 // of the session at the leader; id 0: not begun
+		id, epoch   int32 // of the fetch session; id is 0 until the leader assigns one
 		req         protocol.FetchRequest
 		parts       []protocol.FetchPartition
 		buf         []byte
@@ -42,10 +43,12 @@ const dialTimeout = 5 * time.Second
 // maxInFlight bounds the requests that await a response.
 const maxInFlight = 2
 
-// maxRequestPartitions is how many partitions one request names; the others come with the next.
+// maxRequestPartitions is how many partitions one request names at most. Further ones wait for the
+// next request.
 const maxRequestPartitions = 20_000
 
-// session connects, and follows until the connection breaks, ctx ends, or nothing is left to follow (nil).
+// session connects to the leader and fetches until the connection breaks or ctx ends. It returns
+// nil if it ended because no partition is left to follow.
 func (f *fetcher) session(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -120,7 +123,8 @@ func (s *session) sendUpdates(ctx context.Context) {
 	}
 }
 
-// request sends a fetch if none is in flight, or if there are updates and only one is.
+// request sends a fetch if none is in flight. If one is in flight, it sends a second only if there
+// are updates.
 func (s *session) request() error {
 	s.send.Lock()
 	defer s.send.Unlock()
@@ -179,7 +183,8 @@ func (s *session) build() bool {
 	return len(o.req.Topics) > 0 || len(forgotten) > 0
 }
 
-// start runs Follower.Begin before the first fetch. If that fails, the partition is retried later.
+// start prepares a partition's log for its first fetch with Follower.Begin. If that fails, the
+// partition is retried later.
 func (s *session) start(d *followedPartition) {
 	for !d.begun.Load() {
 		a := d.p.begin(d.machine)
@@ -253,8 +258,9 @@ func (s *session) receive() error {
 	return nil
 }
 
-// refused restarts the session on the same connection if the leader has lost it. If the new session fails too, it returns an error
-// so that the fetcher backs off.
+// refused handles an error code for the whole response. If the leader has lost the session, it
+// begins a new one on the same connection. If that fails too, it returns an error so that the
+// fetcher backs off.
 func (s *session) refused(err error) error {
 	if !errors.Is(err, kerr.FetchSessionIDNotFound) && !errors.Is(err, kerr.InvalidFetchSessionEpoch) {
 		return fmt.Errorf("answer to a fetch: %w", err)
@@ -277,7 +283,7 @@ type frameReader struct {
 	conn  net.Conn
 	buf   []byte
 	r, w  int
-	small int // frames in a row that were small
+	small int // consecutive frames of at most keptFrameBuffer bytes
 }
 
 const (
@@ -299,7 +305,7 @@ func (f *frameReader) next() ([]byte, error) {
 	}
 	n := int(int32(binary.BigEndian.Uint32(f.buf[f.r:])))
 	if n < 4 || n > largestFrame {
-		return nil, fmt.Errorf("answer of %d bytes", n)
+		return nil, fmt.Errorf("fetch response has an invalid size of %d bytes", n)
 	}
 	if err := f.need(4 + n); err != nil {
 		return nil, err
@@ -313,7 +319,7 @@ func (f *frameReader) next() ([]byte, error) {
 	return p, nil
 }
 
-// need reads until n bytes of the frame are there.
+// need reads from the connection until the buffer holds n unread bytes.
 func (f *frameReader) need(n int) error {
 	if f.r+n > len(f.buf) {
 		to := f.buf

@@ -12,15 +12,21 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Follower is the incarnation of a broker that fetches from this one.
+// Follower identifies one start of a broker that fetches from this broker.
 type Follower struct {
 	Broker metadata.BrokerID
 	Epoch  int64 // see BrokerEpoch
 }
 
-// FollowerSession is the leader's side of one follower's fetch session. It tracks the followed partitions and queues those with
-// changes. A fetch reads only that queue, so idle partitions cost nothing. It resembles KIP-227, but a follower lists a partition
-// again only after it has processed the last response for it.
+// FollowerSession is the leader's side of one follower's fetch session. It has a cursor for each
+// followed partition, and a queue of the cursors that have something to send. A partition queues
+// its cursors when its log changes. A fetch reads only that queue instead of visiting every
+// partition, so idle partitions cost nothing.
+//
+// It resembles KIP-227, with one difference: after a response with records or an error, a partition
+// is not sent again until the follower has named it in a new request. So the follower gets no
+// records twice, although it may have two requests in flight. Each broker has at most one session,
+// and a late request of a replaced session changes nothing.
 type FollowerSession struct {
 	set      *Set
 	follower Follower
@@ -30,27 +36,28 @@ type FollowerSession struct {
 		sync.Mutex
 		cursors map[partitionKey]*cursor
 		ready   cursorList
-		urgent  int        // of ready: with records, or an error
-		wake    func(bool) // of the fetch that waits; nil: none
+		urgent  int        // how many cursors in ready have records or an error
+		wake    func(bool) // wakes the waiting fetch; nil if none waits
 		ended   bool
 		contact partition.Contact
 	}
 }
 
-// partitionKey names a partition across topics of the same name.
+// partitionKey names a partition by its topic's id, which tells a recreated topic from a deleted
+// one of the same name.
 type partitionKey struct {
 	topic uuid.UUID
 	index int32
 }
 
-// cursor is one partition of a FollowerSession.
+// cursor is a follower's position in one partition of its FollowerSession.
 type cursor struct {
 	session *FollowerSession
 	key     partitionKey
-	p       *Partition // nil: not here; err says why
+	p       *Partition // nil if this broker has no open replica; err then says why
 
 	// Guarded by p.mu. While p is nil, only the fetching goroutine uses them.
-	kept        bool  // on the partition's list
+	kept        bool  // the cursor is in p.mu.cursors
 	awaitsFetch bool  // records or an error were sent, and the follower has not fetched since
 	from        int64 // the fetch offset
 	maxBytes    int32
@@ -66,7 +73,7 @@ type cursor struct {
 	next           *cursor
 }
 
-// cursorList is a queue.
+// cursorList is a FIFO queue of cursors, linked through cursor.next.
 type cursorList struct{ head, tail *cursor }
 
 func (l *cursorList) push(c *cursor) {
@@ -91,22 +98,25 @@ func (l *cursorList) pop() *cursor {
 	return c
 }
 
-// followerSessions are the sessions of all followers, one for each broker: a newer one ends the older.
+// followerSessions holds the sessions of all followers, one for each broker. A broker's new session
+// ends its old one.
 type followerSessions struct {
 	lastID atomic.Int32
 	mu     struct {
 		sync.Mutex
 		byBroker  map[metadata.BrokerID]*FollowerSession
-		closed    []map[partitionKey]*cursor // of large sessions; their partitions still list them
-		postponed bool                       // the last call of tidy has left them
+		closed    []map[partitionKey]*cursor // cursors of large sessions, still attached to partitions
+		postponed bool                       // the last call of detachClosed left closed for the next
 	}
 }
 
-// largeSession is the number of partitions from which Close leaves their visit to tidy.
+// largeSession is the number of partitions from which Close does not detach a session's cursors
+// itself, but leaves that to detachClosed.
 const largeSession = 5000
 
-// detachClosed takes closed sessions off their partitions, at the second call after a close. The first
-// returns true: a large session usually ends with its broker, and the failover needs the CPU.
+// detachClosed removes the cursors of large closed sessions from their partitions. The first call
+// after a close only returns true, and the second does the work: a large session usually ends
+// because its broker has failed, and the failover needs the CPU.
 func (f *followerSessions) detachClosed() (busy bool) {
 	f.mu.Lock()
 	closed := f.mu.closed
@@ -129,7 +139,8 @@ func detachAll(cursors map[partitionKey]*cursor) {
 	}
 }
 
-// nextID is a positive number that no other session has; 0 asks for a new one (KIP-227).
+// nextID returns a new positive session id. It skips 0, with which a request asks for a new session
+// (KIP-227).
 func (f *followerSessions) nextID() int32 {
 	for {
 		if id := f.lastID.Add(1) & math.MaxInt32; id != 0 {
@@ -152,13 +163,13 @@ func (s *Set) OpenFollowerSession(f Follower) *FollowerSession {
 	return opened
 }
 
-// ID is the session's id, not zero.
+// ID returns the session's id, which is never zero.
 func (f *FollowerSession) ID() int32 { return f.id }
 
-// Follower is whose session it is.
+// Follower returns the broker that the session belongs to.
 func (f *FollowerSession) Follower() Follower { return f.follower }
 
-// Close ends the session. A fetch that waits is woken.
+// Close ends the session, and wakes its waiting fetch, if there is one.
 func (f *FollowerSession) Close() {
 	f.set.sessions.mu.Lock()
 	if f.set.sessions.mu.byBroker[f.follower.Broker] == f {
@@ -190,7 +201,8 @@ func (f *FollowerSession) Ended() bool {
 	return f.mu.ended
 }
 
-// Touch records a fetch that the follower sent at t or later. Call it after Fetch and Forget.
+// Touch records that a fetch request has arrived, which confirms this broker's leaderships. The
+// follower sent the request at t or later. Call it after the request's calls of Fetch and Forget.
 func (f *FollowerSession) Touch(t time.Time) {
 	env := f.set.env
 	c := partition.Contact{Sent: t, Received: env.mono()}
@@ -200,7 +212,7 @@ func (f *FollowerSession) Touch(t time.Time) {
 	defer env.confirmer.fetches.notify()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.mu.ended { // Forget was ignored, and until tidy the partitions would count the contact
+	if !f.mu.ended { // an ended session may still be attached to partitions, and must not confirm them
 		f.mu.contact = c
 	}
 }
@@ -212,7 +224,7 @@ func (f *FollowerSession) LastContact() partition.Contact {
 	return f.mu.contact
 }
 
-// answerNow ends the wait of a parked fetch.
+// answerNow makes the session's waiting fetch respond at once.
 func (f *FollowerSession) answerNow() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -227,7 +239,7 @@ type FollowerFetch struct {
 	From                int64
 	LastEpoch           metadata.LeaderEpoch // of its last batch; -1 none
 	LogStart, SyncedEnd int64                // of its log; SyncedEnd -1: not reported
-	HighWatermark       int64                // as far as it knows; 0: not reported
+	HighWatermark       int64                // as far as the follower knows; 0: not reported
 	MaxBytes            int32
 }
 
@@ -267,7 +279,7 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	if err != nil {
 		p.mu.Lock()
 		c.err, c.awaitsFetch = err, false
-		p.leftLocked(c) // it may follow a newer epoch
+		p.leftLocked(c) // the follower may have moved on to a newer epoch
 		p.mu.Unlock()
 		f.ready(c, true)
 	}
@@ -284,9 +296,9 @@ func (f *FollowerSession) Forget(topic uuid.UUID, index int32) {
 	}
 }
 
-// awaitEpoch holds a fetch of a follower that knows of a later leadership than r. The change of
-// epoch answers it with an error, so the follower asks again once instead of polling. It returns
-// false if the role has changed.
+// awaitEpoch holds the fetch of a follower that knows a later leader epoch than this broker's role
+// r. When this broker applies that epoch, the fetch is answered with an error, so the follower
+// retries once instead of polling. It returns false if the role is no longer r.
 func (c *cursor) awaitEpoch(r *role) bool {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
@@ -300,7 +312,9 @@ func (c *cursor) awaitEpoch(r *role) bool {
 	return true
 }
 
-// offerLocked is called with the partition's lock when its end, high watermark or log start may have moved.
+// offerLocked queues the cursor for the next response if the follower has something to learn. It is
+// called with the partition's lock held whenever the log's end, high watermark or start may have
+// moved.
 func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
 	start := c.p.log.Start()
 	switch {
@@ -314,7 +328,8 @@ func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
 	}
 }
 
-// pauseLocked offers nothing for a while. The partition's lock is held.
+// pauseLocked keeps the cursor out of responses for the duration of pause, to throttle the
+// follower. The caller holds the partition's lock.
 func (c *cursor) pauseLocked(pause time.Duration) {
 	if c.paused {
 		return
@@ -340,7 +355,7 @@ func (w *Wakeups) add(f *FollowerSession) {
 	}
 }
 
-// Fire wakes them. It must be called after the last append.
+// Fire wakes the followers that w has collected. It must be called after the request's last append.
 func (w *Wakeups) Fire() {
 	for _, f := range w.sessions {
 		f.mu.Lock()
@@ -356,7 +371,8 @@ func (w *Wakeups) Fire() {
 // ready queues a cursor for the next response and notifies the parked fetch. It never blocks.
 func (f *FollowerSession) ready(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
 
-// enqueue queues a cursor. Without wake, it only reports whether a fetch is parked.
+// enqueue queues a cursor for the next response. With wake, it also notifies the waiting fetch. It
+// reports whether a fetch still waits.
 func (f *FollowerSession) enqueue(c *cursor, urgent, wake bool) (waits bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -386,9 +402,11 @@ func (f *FollowerSession) wakeLocked(urgent bool) {
 	}
 }
 
-// Wait parks a fetch. wake is called under a lock and must not block. It gets true, at most once, for urgent data or the end of the
-// session. It gets false for each other update, which the caller may batch. If urgent data is already queued or the session has
-// ended, waits is false and nothing is registered. lesser reports whether other updates are queued.
+// Wait registers a fetch that waits for data. wake is called under a lock and must not block. It
+// gets true, at most once, for records, an error or the end of the session. It gets false for each
+// change of only a high watermark or log start, which the caller may batch. If urgent data is
+// already queued or the session has ended, waits is false and nothing is registered. hasUpdates
+// reports whether changes that are not urgent are queued.
 func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, hasUpdates bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -441,7 +459,7 @@ func (f *FollowerSession) Read(maxBytes int, into []FollowerRead) []FollowerRead
 	return into
 }
 
-// read reads for one cursor; false when it was answered already.
+// read returns the response for one cursor. It returns false if there is nothing to send now.
 func (c *cursor) read(maxBytes int) (FollowerRead, bool) {
 	if c.p == nil {
 		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Err: c.err}, true

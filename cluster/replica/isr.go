@@ -16,11 +16,18 @@ import (
 const changeTimeout = 5 * time.Second
 
 const (
-	maxISRBatch = 512 // changes that travel together
-	isrWorkers  = 2   // rounds at a time
+	maxISRBatch = 512 // changes that are proposed together
+	isrWorkers  = 2   // batches in flight at a time
 )
 
-// isrQueue batches the ISR proposals of this broker's leaders for the controller.
+// isrQueue carries the ISR changes of this broker's leaders to the metadata log. A leader's state
+// machine proposes a change under the partition's lock, where it must not wait. Workers send the
+// proposals in batches, because one slow broker changes the ISRs of thousands of partitions.
+//
+// Each partition has at most one proposal in flight. A proposed member holds the high watermark
+// back from the moment of the proposal, since the controller may elect it as soon as the change
+// commits. For the same reason a timeout is not taken for a refusal: the change may still be
+// applied, so the leader goes on counting those members and proposes again.
 type isrQueue struct {
 	change func(context.Context, []controller.ISRChange) []error
 	log    *rateLimitedLog
@@ -46,7 +53,7 @@ func (q *isrQueue) add(p *Partition, c *partition.Proposal) {
 	notify(q.more)
 }
 
-// run proposes queued changes in batches until ctx ends. Several may run.
+// run proposes queued changes in batches until ctx ends. Several goroutines may run it at once.
 func (q *isrQueue) run(ctx context.Context) {
 	for {
 		select {

@@ -11,9 +11,13 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// DeleteRecords is how people erase data, so its answer must hold after a crash. A log's start moves
-// in memory at once. The leader counts it, and a follower reports it, only once it is on the disk.
-// Saving runs in the background, because a fetcher must not wait for one partition's disk.
+// DeleteRecords is how people erase data, so its response must stay true after a crash. A log's
+// start offset moves in memory at once. But the leader counts it towards the low watermark, and a
+// follower reports it to the leader, only once it is saved on disk.
+//
+// One background goroutine saves the start offsets of all logs, and then completes the waiting
+// requests or has the follower report. A fetcher does not save them itself, because it serves other
+// partitions too and must not wait for one partition's disk.
 
 // saveRetryDelay is the pause after a start offset could not be saved.
 const saveRetryDelay = 500 * time.Millisecond
@@ -39,7 +43,8 @@ func (q *startSaver) take() []*Partition {
 	return slices.Collect(maps.Keys(q.unsaved))
 }
 
-// durableStart returns the log start that would survive a crash, and has a newer one saved.
+// durableStart returns the log start that would survive a crash. If the start in memory is higher,
+// it queues the partition for saving.
 func (p *Partition) durableStart() int64 {
 	start, saved := p.log.Start(), p.savedStart.Load()
 	switch {

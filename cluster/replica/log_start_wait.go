@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// minStartWait is the time that the only replica gets to save its log start.
+// minStartWait is the least time that a partition with a single replica gets to save its log start,
+// whatever the request's timeout.
 const minStartWait = 10 * time.Second
 
 // startWait is a DeleteRecords that waits until the logs of all live replicas durably begin at its offset
@@ -20,7 +21,8 @@ type startWait struct {
 	listed bool // guarded by p.mu
 }
 
-// startWaits are completed waits. finish runs their callbacks.
+// startWaits is a set of DeleteRecords waits that have ended, with their result. Call finish after
+// unlocking the partition to run their callbacks.
 type startWaits struct {
 	waits []*startWait
 	low   int64
@@ -66,7 +68,8 @@ func (w *startWait) expire() {
 	}
 }
 
-// takeReachedWaitsLocked takes the waits that all live replicas have reached off the list.
+// takeReachedWaitsLocked removes and returns the DeleteRecords waits whose offset all live replicas
+// have reached.
 func (p *Partition) takeReachedWaitsLocked() startWaits {
 	if len(p.mu.waits) == 0 || p.mu.lead == nil {
 		return startWaits{}

@@ -13,8 +13,8 @@ import (
 // maxDetailed is the largest number of partitions for which per-partition series are exported.
 const maxDetailed = 2000
 
-// collector reads the counters of topics and the ends of partitions at scrape time: nothing is kept twice, and the produce path
-// pays for an atomic addition only.
+// collector exports the metrics of a Set. It reads the topics' counters and the partitions' offsets
+// at scrape time, so nothing is stored twice, and a produce only pays for atomic additions.
 type collector struct {
 	set *Set
 
@@ -156,7 +156,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.reasons(out)
 }
 
-// reasons collects the counters that have a reason.
+// reasons collects the counters that have the label "reason".
 func (c *collector) reasons(out chan<- prometheus.Metric) {
 	counter := func(d *prometheus.Desc, n int64, reason string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), reason)
@@ -180,7 +180,7 @@ type lag struct {
 	time    time.Duration
 }
 
-// lags raises each follower's entry in of to its lag on this partition.
+// lags raises each follower's entry in the map to its lag on this partition, if that is larger.
 func (p *Partition) lags(of map[metadata.BrokerID]lag) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -39,21 +39,24 @@ type Partition struct {
 	log   *commitlog.Log // nil when it could not be opened; then role.err says why
 
 	role     atomic.Pointer[role]
-	readable atomic.Int64 // bytes that ever came below the high watermark since the start; see Waiter
-	appended atomic.Int64 // bytes ever appended since the start
+	readable atomic.Int64 // total bytes committed since the log was opened; see Waiter
+	appended atomic.Int64 // total bytes appended since the log was opened
 	differs  atomic.Pointer[Difference]
-	// ahead is set while this follower refuses to truncate committed records.
+	// ahead is set while this follower refuses to truncate committed records that its leader lacks.
 	ahead atomic.Pointer[Difference]
-	// throttledRead is nil until the limit on replays holds back a consumer.
+	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
+	// partition.
 	throttledRead atomic.Pointer[throttledRead]
-	// savedStart is a log start that is on the disk. See durableStart.
+	// savedStart is the log start offset that was last saved on disk. See durableStart.
 	savedStart atomic.Int64
-	// maybeUnconfirmed is set if the leadership may be in doubt; see confirmer. It changes under mu.
+	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check
+	// it under the lock; see confirmer. It changes under mu.
 	maybeUnconfirmed atomic.Bool
 	// rewindFailed is set if the partition went offline because its log could not be rewound.
 	rewindFailed atomic.Bool
-	// pointer is nil without an archive. awaits is set while this broker was elected, but its log
-	// lacks archived records. Both change under Set.applying.
+	// pointer is the partition's archive pointer, or nil if it has no archive. awaitsArchive is set
+	// while this broker is the elected leader but its log lacks archived records. Both change under
+	// Set.applying.
 	pointer       atomic.Pointer[metadata.Pointer]
 	awaitsArchive atomic.Pointer[catchUp]
 
@@ -65,11 +68,11 @@ type Partition struct {
 		peers   []partition.Peer  // the registered brokers among the role's replicas
 		tail    partition.Tail
 		cursors []*cursor    // of the followers, while this broker leads
-		waits   []*startWait // for the replicas' log starts
+		waits   []*startWait // DeleteRecords requests that wait for the replicas
 	}
 }
 
-// env is what all partitions of a Set share.
+// env holds the settings, callbacks and queues that all partitions of a Set share.
 type env struct {
 	self        metadata.BrokerID
 	incarnation func() uuid.UUID // of this process; zero while it is not registered
@@ -80,12 +83,12 @@ type env struct {
 	requestSync func(*commitlog.Log)
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
-	// synced is notified of syncs of a follower's log with karst.durability=fsync.
+	// synced is called after each sync of a follower's log, to report the sync to the leader.
 	synced   func(*Partition)
 	failures *failing.Tracker
-	// stuck is Options.Stuck.
+	// stuck returns the brokers that cannot write the metadata log; see Options.Stuck.
 	stuck func() []metadata.BrokerID
-	// rackOf returns a broker's rack; nil: clients are not sent to followers.
+	// rackOf returns a broker's rack. If it is nil, clients are not sent to followers.
 	rackOf                           func(metadata.BrokerID) string
 	leaderThrottle, followerThrottle pace.Pacer // outgoing and incoming throttled replication
 	moveThrottles                    moveThrottles
@@ -121,7 +124,7 @@ var noRole = role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 
 func (r *role) notLeader() error {
 	if r.awaitsArchive {
-		return r.unconfirmed() // a client that was sent here would return without a pause
+		return r.unconfirmed() // naming this broker as leader would make the client retry at once
 	}
 	return &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
 }
@@ -137,7 +140,8 @@ func (r *role) leading() error {
 	return nil
 }
 
-// serving returns an error unless this broker may serve a consumer: as the leader, or with anywhere also as a follower (KIP-392).
+// serving returns an error unless this broker may serve a consumer. The leader always may. If
+// anywhere is set, a follower may too (KIP-392).
 func (r *role) serving(anywhere bool) error {
 	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
 		return nil
@@ -193,7 +197,7 @@ func (p *Partition) Index() int32 { return p.index }
 // Settings returns the topic's settings in force.
 func (p *Partition) Settings() *Settings { return p.topic.settings.Load() }
 
-// Rules returns what an appended batch must obey. The caller sets Now on a copy.
+// Rules returns the rules for validating a produced batch. The caller copies them and sets Now.
 func (p *Partition) Rules() *batch.Rules { return &p.topic.settings.Load().Rules }
 
 // Leader returns the leader and the leader epoch as this broker knows them; -1 when there is none.
@@ -202,8 +206,8 @@ func (p *Partition) Leader() (metadata.BrokerID, metadata.LeaderEpoch) {
 	return r.meta.Leader, r.meta.LeaderEpoch
 }
 
-// Gone reports whether the topic was deleted, or the replica moved to another broker: a cached pointer is then of no use
-// any more.
+// Gone reports whether the topic was deleted or the replica was moved to another broker. A caller
+// that has cached p must then look the partition up again.
 func (p *Partition) Gone() bool {
 	switch p.role.Load().err.(type) {
 	case *metadata.UnknownTopicIDError, *RemovedError:
@@ -212,9 +216,10 @@ func (p *Partition) Gone() bool {
 	return false
 }
 
-// Become takes the state that the image gives this partition, and the registered brokers among its replicas. An older
-// leader epoch than the one in force is ignored. When the leadership changes, all waits end: produces with
-// *NotLeaderError, fetches by reading again.
+// Become gives the replica its role from m, the partition's state in the metadata image. peers are
+// the registered brokers among the replicas. A state with an older epoch than the current one is
+// ignored. When the leadership changes, all waiting requests end: produces fail with
+// *NotLeaderError, and fetches read again.
 func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	p.mu.Lock()
 	old := p.role.Load()
@@ -237,7 +242,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	var woken []*Waiter
 	if moved {
 		p.ahead.Store(nil)
-		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the role lets an append in
+		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the new role allows appends
 		ended = p.mu.commits.take(maxOffset, cmp.Or(next.err, next.notLeader()))
 		woken = p.mu.parked.all(nil)
 		p.dropCursorsLocked(cmp.Or(next.err, next.notLeader()))
@@ -272,7 +277,8 @@ func (p *Partition) offlineError(err error) *files.OfflineError {
 	return &files.OfflineError{Dir: fmt.Sprintf("%s-%d", p.topic.name, p.index), Err: err}
 }
 
-// fail takes the partition offline, or ends it when its topic was deleted or its replica removed. All waits end with err.
+// fail takes the partition offline, or ends it for good if err says that its topic was deleted or
+// its replica was moved. All waiting requests end with err.
 func (p *Partition) fail(err error) {
 	p.mu.Lock()
 	if p.Gone() {

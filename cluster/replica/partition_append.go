@@ -12,21 +12,32 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
+// An append writes to the log without the partition's lock, in the leader epoch of the role that it
+// has read. If the leadership has ended meanwhile, the log refuses that epoch. The append then
+// takes the lock to advance the high watermark, which package partition computes from the log ends
+// of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
+//
+// All of these go through advanceLocked, which queues new records for the followers and collects
+// the produces and fetches that can now be answered. Their callbacks run after the lock is
+// released. Role and high watermark change under the same lock, so a produce is never acknowledged
+// because a later leader has committed other records at its offsets.
+
 const maxOffset = math.MaxInt64
 
-// AppendOptions is what an append needs besides its batch.
+// AppendOptions are the options of Partition.Append.
 type AppendOptions struct {
 	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the ISR must be large enough
 	Now     time.Time // wall clock, once per request
 	Records int       // for the topic's counter
-	// Deadline is how long the append may wait for a leadership in doubt to be confirmed. Zero: it is
-	// refused at once, as it must be in a handler of the cluster port.
+	// Deadline is until when the append may wait for an unconfirmed leadership to be confirmed.
+	// With the zero value it is refused at once. Handlers of the cluster port must not wait, and
+	// leave it zero.
 	Deadline time.Time
 	// Guard is set for the first batch of a transaction. It was taken before the coordinator was asked about the transaction.
 	Guard *producer.TxnGuard
 	// Wakes, if set, collects the followers to be woken; the caller fires it after its last append.
 	Wakes  *Wakeups
-	marker bool // b ends a transaction
+	marker bool // the batch is a transaction marker
 }
 
 // Appended holds a batch's offsets, its leader epoch, and whether the high watermark has already passed it.
@@ -101,7 +112,9 @@ func (p *Partition) appendFailed(err error) error {
 	return err
 }
 
-// advance moves the high watermark after an append and reports whether it has passed end in the given leader epoch.
+// advance moves the high watermark as far as the ISR allows, and completes the waiting requests. It
+// reports whether the high watermark has reached end in the given leader epoch. Callers that only
+// want to notify the followers pass the epoch -1.
 func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
 	var space [8]*Waiter
 	p.mu.Lock()
@@ -119,7 +132,8 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	if p.mu.lead == nil {
 		return nil, woken
 	}
-	// Load this before the log end. An append that it misses calls advanceLocked itself.
+	// Load the byte count before the log end. An append that comes in between calls advanceLocked
+	// itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
 	if to, _ := p.mu.lead.Appended(end, p.countedEnd(end)); to > before {
@@ -139,7 +153,8 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	return p.mu.commits.take(after, p.isrShrunkError(p.role.Load())), woken
 }
 
-// countedEnd is the end of this replica's log for the high watermark: with karst.durability=fsync what is on disk.
+// countedEnd returns how much of the leader's own log counts for the high watermark: the log end,
+// or only the synced end with karst.durability=fsync.
 func (p *Partition) countedEnd(end int64) int64 {
 	if p.Settings().Log.Fsync {
 		return p.log.SyncedEnd()
@@ -147,8 +162,10 @@ func (p *Partition) countedEnd(end int64) int64 {
 	return end
 }
 
-// countReadable updates the count of bytes below the high watermark, which moved from before to hw. Short of the log end it is a
-// monotonic estimate, proportional to offsets and at least one byte per move. That suffices, because it only wakes parked fetches.
+// countReadable updates and returns the count of bytes below the high watermark, which has moved
+// from before to hw. While hw is below the log end, the count is an estimate that is proportional
+// to the offsets and grows by at least one byte per move. That suffices, because it is only used to
+// wake waiting fetches.
 func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	readable := p.readable.Load()
 	switch {
@@ -162,7 +179,8 @@ func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	return readable
 }
 
-// isrShrunkError returns *ShrunkAfterAppendError when the ISR has become too small for what was appended before.
+// isrShrunkError returns a *ShrunkAfterAppendError if the ISR is now smaller than
+// min.insync.replicas, and otherwise nil.
 func (p *Partition) isrShrunkError(r *role) error {
 	if have, want := p.inSync(r); have < want {
 		return &ShrunkAfterAppendError{InSync: have, Wanted: want}
@@ -194,7 +212,8 @@ func (p *Partition) Await(w *CommitWait) {
 	w.Done.Committed(w, err)
 }
 
-// Forget cancels a wait. It returns false if Done was called or is about to be.
+// Forget cancels a wait that Await has registered. It returns false if w.Done was called or is
+// about to be.
 func (p *Partition) Forget(w *CommitWait) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

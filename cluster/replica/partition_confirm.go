@@ -8,8 +8,8 @@ import (
 )
 
 // Confirmed reports whether this broker leads, and its followers or the controller have recently
-// confirmed that. An unconfirmed leader may have been replaced: it must give no answer that could
-// send a client back or leave it waiting. Confirmed does not wait.
+// confirmed that. An unconfirmed leader may have been replaced, so it must not report a stale log
+// end or an offset as out of range. Confirmed does not wait.
 func (p *Partition) Confirmed() bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {
@@ -19,19 +19,21 @@ func (p *Partition) Confirmed() bool {
 	return err == nil && s.Doubt == partition.NoDoubt
 }
 
-// AwaitConfirmed waits until Confirmed is true, or the leadership has ended or lapsed. That can take
-// seconds, so call it only for a client's request, and never from a handler of the cluster port.
+// AwaitConfirmed waits until Confirmed is true, or the leadership has ended or expired. That can
+// take seconds, so call it only for a client's request, and never from a handler of the cluster
+// port.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) AwaitConfirmed() error { return p.env.confirmer.awaitRead(p, p.role.Load()) }
 
-// unconfirmed is the refusal of a leader that cannot tell who leads.
+// unconfirmed returns the error of a leader that may have been replaced. It names no leader, so the
+// client refreshes its metadata.
 func (r *role) unconfirmed() error {
 	return &NotLeaderError{Leader: metadata.NoBroker, Epoch: r.meta.LeaderEpoch}
 }
 
-// awaitConfirmation reports whether the leadership of r was still the only one at the time asked
-// (zero: now). It blocks for a round trip to the followers, so it is for rare answers only.
+// awaitConfirmation reports whether this broker was still the only leader at the time asked, or now
+// if asked is zero. It blocks for a round trip to the followers, so use it only for rare responses.
 func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool) {
 	began := p.env.mono()
 	if asked.IsZero() {
@@ -47,7 +49,8 @@ func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool)
 	return confirmed
 }
 
-// solicitConfirmation checks for a confirmation that is not older than asked, and requests one.
+// solicitConfirmation reports whether the leadership was confirmed at or after the time asked. If
+// not, and a confirmation can be expected soon, it requests one and returns pending.
 func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pending bool) {
 	c := &p.env.confirmer
 	evidence := c.evidence()
@@ -77,9 +80,9 @@ func (p *Partition) solicitFetchesLocked() {
 	}
 }
 
-// confirmEpoch checks that the leader may tell a client where an epoch ends. An epoch newer than its
-// own means that there is a newer leader, unless the followers confirm this one: then the client has
-// it from a deleted topic of the same name.
+// confirmEpoch checks that the leader may tell a client where a leader epoch ends. If the client's
+// epoch is newer than the leader's own, there is a newer leader, unless the followers confirm this
+// one. In that case the client has the epoch from a deleted topic of the same name.
 func (p *Partition) confirmEpoch(r *role, epoch metadata.LeaderEpoch, asked time.Time) error {
 	if epoch > r.meta.LeaderEpoch && !p.awaitConfirmation(r, asked) {
 		return &UnknownEpochError{Asked: epoch, Current: r.meta.LeaderEpoch}

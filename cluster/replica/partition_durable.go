@@ -8,9 +8,10 @@ import (
 )
 
 const (
-	// durablePoll is how often a wait looks whether the disks have answered.
+	// durablePoll is how often a wait checks whether the replicas have synced.
 	durablePoll = 2 * time.Millisecond
-	// pollsPerSyncRequest is after how many looks the followers are asked again, since a session may have ended.
+	// pollsPerSyncRequest is the number of polls after which the followers are asked for a sync
+	// again, because the request is lost if their session ends.
 	pollsPerSyncRequest = 50
 )
 
@@ -50,7 +51,7 @@ func (p *Partition) RequestDurable(end int64) {
 	}
 }
 
-// askForSyncLocked has the next response to each follower ask for a sync.
+// askForSyncLocked makes the next response to each follower ask it to sync its log.
 func (p *Partition) askForSyncLocked() {
 	for _, c := range p.mu.cursors {
 		c.syncNow = true
@@ -67,10 +68,14 @@ func WaitOnDisk(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, e
 	return p.pollCommitted(ctx, epoch, end, synced)
 }
 
-// pollCommitted waits until end is committed in the epoch and synced is true.
-func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoch, end int64, synced func() bool) error {
+// pollCommitted waits until the records below end are committed in the given leader epoch and
+// synced returns true.
+func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoch, end int64,
+	synced func() bool,
+) error {
 	for {
-		// The epoch is checked afterwards: in a later one, other records may have these offsets.
+		// Check the sync first and the epoch afterwards, because in a later epoch other records may
+		// have these offsets.
 		done := synced()
 		if err := WaitCommitted(ctx, p, epoch, end); err != nil || done {
 			return err

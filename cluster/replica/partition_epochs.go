@@ -10,8 +10,8 @@ import (
 // their offsets. Whoever keeps a position elsewhere (a committed offset, share state) keeps the leader
 // epoch with it, and compares the two here.
 
-// EpochBelow returns the leader epoch of the record before an offset. It is false if this replica
-// lacks the record, or has one there that its leader may not have.
+// EpochBelow returns the leader epoch of the record before an offset. It returns false if this
+// replica lacks that record, or if the record is uncommitted and the leader may not have it.
 func EpochBelow(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 	r := p.role.Load()
 	if r.err != nil || offset > p.log.HighWatermark() && p.log.LastEpoch() != int32(r.meta.LeaderEpoch) {
@@ -21,8 +21,9 @@ func EpochBelow(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 	return epoch, epoch >= 0
 }
 
-// FirstAfter returns the offset from which on all records are of a later leader epoch than the given
-// one. It is false if there are none yet, unless this broker leads in a later epoch.
+// FirstAfter returns the first offset whose record has a later leader epoch than the given one. If
+// there is no such record yet, a leader in a later epoch returns its log end, and any other replica
+// returns false.
 func FirstAfter(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
 	r := p.role.Load()
 	if r.err != nil || epoch >= r.meta.LeaderEpoch {

@@ -20,7 +20,7 @@ func (p *Partition) logState() partition.LogState {
 	}
 }
 
-// begin returns what the follower does to its log before its first fetch.
+// begin returns the action that the follower must apply to its log before its first fetch.
 func (p *Partition) begin(f partition.Follower) partition.Action {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -30,7 +30,8 @@ func (p *Partition) begin(f partition.Follower) partition.Action {
 	return f.Begin(p.logState(), &p.mu.tail)
 }
 
-// loadable returns why the log cannot be loaded. Such a log knows no epoch, which must not be taken for a divergence.
+// loadable loads the log if it is idle, and returns the error if that fails. A log that cannot be
+// loaded knows no leader epochs, which must not be mistaken for a divergence.
 func (p *Partition) loadable() error {
 	_, err := p.log.Read(commitlog.ReadOptions{From: p.log.End()})
 	if _, truncated := errors.AsType[*commitlog.OffsetRangeError](err); truncated {
@@ -44,13 +45,14 @@ func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
 	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: e.End}
 }
 
-// follows reports whether this broker follows in that leadership.
+// follows reports whether this broker is a follower in the given leader epoch.
 func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	r := p.role.Load()
 	return r.err == nil && !r.leads && !r.awaitsArchive && r.meta.LeaderEpoch == epoch
 }
 
-// adoptLeaderOffsets applies the leader's high watermark and log start after a copy of the given size, and wakes local consumers.
+// adoptLeaderOffsets applies the leader's high watermark and log start after the follower has
+// appended the given number of bytes, and wakes the consumers that read from this follower.
 func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action, bytes int) error {
 	p.mu.Lock()
 	if !p.follows(f.Epoch) {
@@ -77,7 +79,7 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 	return p.followStart(a.LogStart)
 }
 
-// followStart deletes the committed records that the leader has deleted.
+// followStart raises the log start to start, but not above the high watermark.
 func (p *Partition) followStart(start int64) error {
 	if start = min(start, p.log.HighWatermark()); start > p.log.Start() {
 		return p.log.AdvanceStart(start)

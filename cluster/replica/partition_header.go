@@ -5,8 +5,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Header returns the header of the batch that holds an offset below the high watermark, without its records; false when
-// there is none on this broker's disk. Only the leader answers.
+// Header returns the header of the committed batch that holds an offset. It returns false if this
+// broker does not lead, or has no such batch on its disk.
 func (p *Partition) Header(offset int64) (batch.Batch, bool) {
 	if p.role.Load().leading() != nil {
 		return nil, false

@@ -6,8 +6,9 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// syncToJoinLocked asks for a sync of a follower that may join the ISR, because the leader admits it only
-// after one. The background flush would take longer, and can be switched off.
+// syncToJoinLocked requests a sync of the log if this follower is outside the ISR and may join it,
+// because the leader admits a follower only after a sync. The background flush would take longer,
+// and can be switched off.
 func (p *Partition) syncToJoinLocked() {
 	r, self := p.role.Load(), p.env.self
 	if r.err != nil || slices.Contains(r.meta.ISR, self) || p.log.SyncedEnd() >= p.log.End() {

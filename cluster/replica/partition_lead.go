@@ -48,7 +48,7 @@ func (p *Partition) settingsChanged() {
 	})
 }
 
-// tick lets the leader look for followers that have fallen behind.
+// tick lets the leader check for followers that have fallen behind.
 func (p *Partition) tick() {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		l.KeepOut(p.env.stuckBrokers())
@@ -56,7 +56,7 @@ func (p *Partition) tick() {
 	})
 }
 
-// proposalDone takes the outcome of a proposal.
+// proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
 func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
@@ -76,7 +76,7 @@ func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partiti
 	fire(woken)
 }
 
-// queueProposal queues a proposal, if there is one.
+// queueProposal queues an ISR change for the controller. It does nothing if c is nil.
 func (p *Partition) queueProposal(c *partition.Proposal) {
 	if c != nil && p.env.propose != nil {
 		p.env.propose(p, c)
@@ -126,9 +126,9 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	}
 }
 
-// matchFollowerLog returns where a follower's last epoch ends in this log. It nearly always proves
-// the match without loading the log: the follower's last batch is of this leader epoch, or both
-// logs end at the same offset and epoch.
+// matchFollowerLog returns where the follower's last leader epoch ends in the leader's log. proven
+// is true if the logs are known to match without loading the leader's, which is the usual case: the
+// follower's last batch is of the current epoch, or both logs end at the same offset and epoch.
 func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
@@ -205,7 +205,7 @@ func (p *Partition) registeredLocked(f Follower) (uuid.UUID, error) {
 	return uuid.UUID{}, &NotReplicaError{Broker: f.Broker}
 }
 
-// attachLocked puts a cursor on the partition's list.
+// attachLocked adds a follower's cursor to the partition, so that appends queue it.
 func (p *Partition) attachLocked(c *cursor) {
 	if !c.kept {
 		c.kept = true
@@ -213,7 +213,7 @@ func (p *Partition) attachLocked(c *cursor) {
 	}
 }
 
-// leave takes a cursor off the partition's list.
+// leave removes a follower's cursor from the partition.
 func (p *Partition) leave(c *cursor) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -255,8 +255,9 @@ type FollowerRead struct {
 	SyncNow                      bool
 }
 
-// readForFollower reads at a cursor. After records or an error, the follower must fetch the partition again before it gets more.
-// Until then readForFollower returns false.
+// readForFollower reads the records at a follower's cursor. After records or an error, the follower
+// must fetch the partition again before it gets more. Until then, and while the follower is
+// throttled, readForFollower returns false.
 func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index}
 	p.mu.Lock()
@@ -292,7 +293,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
 	case from < p.log.LocalStart():
 		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
-	case c.answer.Failure != partition.None: // it was out of range when it was asked
+	case c.answer.Failure != partition.None: // the offset was out of range when the fetch arrived
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
@@ -311,7 +312,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Slice, res.Err = commitlog.Slice{}, now.notLeader()
 	case err != nil:
 		res.Err = p.readFailed(err)
-	case res.Slice.Len() == 0: // the start of the log moved: ask the log again at the next change
+	case res.Slice.Len() == 0: // the log start has moved; read again at the next change
 		p.mu.Lock()
 		c.awaitsFetch = false
 		p.mu.Unlock()

@@ -25,7 +25,7 @@ type ReadRequest struct {
 	CurrentEpoch metadata.LeaderEpoch // the client's leader epoch; -1 none (KIP-320)
 	FetchedEpoch metadata.LeaderEpoch // epoch of the last record the client has; -1 none (KIP-595)
 	Anywhere     bool                 // a follower may answer (KIP-392)
-	Rack         string               // the client's, if it asks which replica to read from; empty: it does not
+	Rack         string               // the client's rack, if it asks which replica to read from
 	Asked        time.Time            // when the request arrived; zero: now
 	LocalOnly    bool                 // the response has no more room for archived records, which take memory
 	Reader       uint64               // the client's connection; see commitlog.ReadOptions
@@ -42,16 +42,20 @@ type ReadResult struct {
 	Diverging     *commitlog.EpochEnd // set: the client's log differs from here on; no records
 	Preferred     metadata.BrokerID   // with HasPreferred: read from this follower, which is in the client's rack; no records
 	HasPreferred  bool
-	// Pending, if set, is done when the read should be repeated: its records are being loaded.
+	// Pending is set if the records are being loaded from the object store. Repeat the read when it
+	// is done.
 	Pending context.Context
 }
 
-// Read returns records below the high watermark, or below the last stable offset. An offset between that and the log end
-// gives no records and no error; outside the log *commitlog.OffsetRangeError. An unconfirmed leader gives committed
-// records. For any other answer it waits as AwaitConfirmed does. It never waits for the store.
+// Read returns records below the high watermark, or below the last stable offset for
+// read_committed. An offset between that limit and the log end gives no records and no error. An
+// offset outside the log gives a *commitlog.OffsetRangeError. An unconfirmed leader returns
+// committed records at once, but waits as AwaitConfirmed does before any other answer. Read never
+// waits for the object store.
 //
-// Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError, *metadata.UnknownTopicIDError,
-// *RemoteError, and of a follower that is behind *HighWatermarkBehindError.
+// Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError,
+// *metadata.UnknownTopicIDError, *RemoteError, and *HighWatermarkBehindError from a follower that
+// is behind.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
 	if err := r.serving(q.Anywhere); err != nil {
@@ -94,9 +98,10 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	return res, nil
 }
 
-// readRecords fills in the records below before, from the log or else from the archive. Local
-// retention may remove segments at any moment, so each answer is checked against the local start
-// afterwards. A list of aborted transactions with a hole would expose their records.
+// readRecords fills res with records below the offset before, from the local log or else from the
+// archive. Local retention may remove segments at any moment, so each result is checked against the
+// local log start afterwards, and the read is repeated if necessary. An incomplete list of aborted
+// transactions would expose their records.
 func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (err error) {
 	for again := true; again; {
 		if q.From < p.log.LocalStart() {
@@ -120,7 +125,8 @@ func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (ag
 	return q.From < p.log.LocalStart(), err
 }
 
-// readArchived moves q.From over a gap, and then asks to be repeated.
+// readArchived reads from the archive. If compaction has left no records at q.From, it advances
+// q.From and returns again, so that the caller repeats the read.
 func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
 	localStart := p.log.LocalStart()
 	switch start := p.log.Start(); {
@@ -155,8 +161,9 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	return got.Through < p.log.LocalStart(), err
 }
 
-// outOfRange refuses an offset outside the log. "Out of range" makes a client reset its position, so only a broker that is
-// sure says it.
+// outOfRange returns the error for an offset outside the log. "Out of range" makes a client reset
+// its position, so a follower that may be behind, or an unconfirmed leader, returns a retriable
+// error instead.
 func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
 	switch {
 	case !r.leads && q.From > end: // the client knows more than this follower has
@@ -167,8 +174,10 @@ func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
 
-// preferred chooses the in-sync follower in the client's rack that has most of the log; false when the leader is in that rack
-// itself or no follower is and has the offset (Kafka's RackAwareReplicaSelector).
+// preferred chooses the replica that a client should read from, like Kafka's
+// RackAwareReplicaSelector: the in-sync follower in the client's rack that has the offset and the
+// longest log. It returns false if the leader is in that rack itself, or if there is no such
+// follower.
 func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool) {
 	if p.env.rackOf == nil || p.env.rackOf(p.env.self) == rack {
 		return 0, false
@@ -187,8 +196,8 @@ func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool)
 	return best.Broker, best.End >= 0
 }
 
-// slice reads below before. A first batch that does not fit gives nothing rather than a part of it (KIP-74); what follows
-// may be cut anywhere.
+// slice reads local records below the offset before. If the first batch does not fit, it returns
+// nothing rather than a part of it (KIP-74). A later batch may be incomplete.
 func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) {
 	if q.MaxBytes <= 0 && !q.WholeFirst {
 		return commitlog.Slice{}, nil
@@ -227,7 +236,8 @@ func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
 // peekBytes is the size of the batch prefix that includes its length.
 const peekBytes = 12
 
-// checkConsumerEpoch compares the epoch of the client's last record with this log's history. It overrides "out of range".
+// checkConsumerEpoch compares the leader epoch of the client's last record with this log, and
+// returns where the two diverge, or nil. A divergence takes precedence over "out of range".
 func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.EpochEnd, error) {
 	e, err := p.epochEnd(q.FetchedEpoch)
 	if err != nil || e.Epoch == int32(q.FetchedEpoch) && e.End >= q.From {
@@ -257,7 +267,7 @@ func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, er
 }
 
 func (p *Partition) readFailed(err error) error {
-	if _, remote := err.(*RemoteError); remote { // whatever it wraps, the log is sound
+	if _, remote := err.(*RemoteError); remote { // an error of the object store says nothing about the local log
 		return err
 	}
 	var outside *commitlog.OffsetRangeError
@@ -270,7 +280,7 @@ func (p *Partition) readFailed(err error) error {
 	case errors.As(err, &off), errors.As(err, &damaged), p.unloadable() != nil:
 		err = p.offlineError(err)
 		p.fail(err)
-	case errors.As(err, new(syscall.Errno)): // one file, and the client retries
+	case errors.As(err, new(syscall.Errno)): // only one file is affected, and the client retries
 		p.env.failures.Report(failing.Work{
 			Part: failing.Reads, Topic: p.Topic(), Partition: p.index, Grace: failing.Failover, Expiry: failing.Recent,
 		}, err)
@@ -282,7 +292,8 @@ func (p *Partition) readFailed(err error) error {
 // Park, so that nothing that arrives in between is missed.
 func (p *Partition) Readable() int64 { return p.readable.Load() }
 
-// Park registers an armed w, whose reader has seen everything up to the counter value seen. It may wake at once.
+// Park makes the armed Waiter w wait for records of this partition. seen is the value that Readable
+// had before the fetch last read. w wakes at once if enough bytes have arrived since.
 func (p *Partition) Park(w *Waiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
@@ -351,7 +362,8 @@ func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
 	return e, err
 }
 
-// EpochAt returns the leader epoch in which the record at offset was appended, -1 when it is not known.
+// EpochAt returns the leader epoch in which the record at offset was appended, or -1 if that is not
+// known.
 func (p *Partition) EpochAt(offset int64) metadata.LeaderEpoch {
 	return metadata.LeaderEpoch(p.log.EpochAt(offset))
 }
@@ -389,9 +401,10 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 	return p.epochEnd(epoch)
 }
 
-// DeleteRecords moves the log start to offset, -1 meaning the high watermark, and returns the log start that is then in
-// force: an offset below it changes nothing. The other replicas follow (AwaitStarts).
-// Above the high watermark or otherwise negative: *commitlog.OffsetRangeError.
+// DeleteRecords moves the log start to offset, or to the high watermark if offset is -1, and
+// returns the resulting log start. An offset below the current start changes nothing. Use
+// AwaitStarts to wait for the other replicas. An offset above the high watermark or below -1 gives
+// a *commitlog.OffsetRangeError.
 func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) {
 	r := p.role.Load()
 	if err := r.leading(); err != nil {
@@ -416,7 +429,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	return p.log.Start(), nil
 }
 
-// Parked is how many fetches wait on the partition.
+// Parked returns how many fetches are waiting for records of the partition.
 func (p *Partition) Parked() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

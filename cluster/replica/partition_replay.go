@@ -6,9 +6,10 @@ import "time"
 // replays a compacted log needs it to know whether it has missed a tombstone.
 func RemovalsOf(p *Partition) (below, version int64) { return p.log.Removals().Get() }
 
-// Unrivalled reports whether no other leader can have committed anything before the call. Confirmed
-// allows that for a moment after a network cut. Unrivalled waits for a round trip to the followers,
-// so a handler of the cluster port needs a connection of its own for it.
+// Unrivalled reports whether this broker is certainly still the leader: no other leader can have
+// committed anything before the call. Confirmed is weaker, because it stays true for a moment after
+// a network partition. Unrivalled waits for a round trip to the followers, so a handler of the
+// cluster port that calls it needs a connection of its own.
 func Unrivalled(p *Partition) bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {

@@ -9,14 +9,16 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// A search by time takes the archive first and then the log. It begins again if local retention has
-// moved records from one to the other meanwhile.
+// A search by timestamp looks in the archive first and then in the local log. It starts over if
+// local retention has deleted segments meanwhile, because their records were in neither search.
 
-// searchWorkBytes is a search's place in the line for memory: that of a small batch.
+// searchWorkBytes is the amount of work that a search declares when it queues for memory, so that
+// it is ranked like a small batch.
 const searchWorkBytes = 64 << 10
 
-// OffsetForTime returns the first record below before whose timestamp is at least ts (ms); false
-// when there is none. It may wait for the store. budget may be nil.
+// OffsetForTime returns the first record below the offset before whose timestamp is at least ts, in
+// milliseconds. found is false if there is none. It may wait for the object store. budget may be
+// nil.
 func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget *memory.Budget,
 ) (at commitlog.TimeOffset, found bool, err error) {
 	for {
@@ -46,7 +48,7 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 // empty. It may wait for the store. budget may be nil.
 func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
 	at, found, err := p.searchLog(ctx, budget, p.log.MaxTimestamp)
-	q := p.remoteRange(math.MaxInt64) // afterwards, so that it covers what the log has lost meanwhile
+	q := p.remoteRange(math.MaxInt64) // afterwards, to cover segments that were deleted meanwhile
 	if err != nil || q.Start >= q.LocalStart {
 		return at, found, err
 	}
@@ -77,11 +79,11 @@ func QueueSearch(p *Partition, search func()) error {
 }
 
 func (p *Partition) remoteRange(before int64) RemoteRange {
-	localStart := p.log.LocalStart() // first: without an archive it is never above a later start
+	localStart := p.log.LocalStart() // read before Start, so that without an archive it is never larger
 	return RemoteRange{RemoteLog: p.remoteLog(), Start: p.log.Start(), LocalStart: localStart, Before: before}
 }
 
-// searchLog claims the memory to decompress one batch.
+// searchLog runs a search of the local log, after reserving the memory to decompress one batch.
 func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
 	search func() (commitlog.TimeOffset, bool, error),
 ) (commitlog.TimeOffset, bool, error) {

@@ -5,9 +5,9 @@ import "time"
 // throttledFor is how long a consumer counts as throttled after its last fetch that was held back.
 const throttledFor = 5 * time.Second
 
-// throttledRead is the furthest offset at which the limit on replays has lately held a consumer
-// back. A fetch does not name its group. But a group at that offset or below has records to read
-// that are at least as old, so the limit applies to it too.
+// throttledRead is the highest offset at which karst.replay.bytes.per.second has recently slowed a
+// consumer. A fetch does not name its consumer group. But any group at that offset or below has
+// records to read that are at least as old, so the limit applies to it too.
 type throttledRead struct {
 	offset int64
 	at     time.Time
@@ -21,7 +21,7 @@ func (p *Partition) NoteThrottled(offset int64) {
 	}
 }
 
-// throttledBelow is LogStats.ThrottledBelow.
+// throttledBelow returns the offset below which consumers are being throttled, or 0 if none is.
 func (p *Partition) throttledBelow() int64 {
 	if last := p.throttledRead.Load(); last != nil && p.env.mono().Sub(last.at) < throttledFor {
 		return last.offset + 1

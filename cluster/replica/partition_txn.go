@@ -32,9 +32,9 @@ type MarkerOptions struct {
 	Now   time.Time
 }
 
-// AppendMarker writes a control batch that ends a transaction, as leader. Like Append it does not wait: the end of the
-// transaction counts once the high watermark has passed the marker. A copy acknowledges the marker
-// and does not write it.
+// AppendMarker writes a control batch that ends a transaction, as leader. Like Append it does not
+// wait: the end of the transaction counts once the high watermark has passed the marker. A
+// partition that is being copied acknowledges the marker without writing it.
 //
 // Errors: those of Append, *producer.CoordinatorEpochError, *producer.TxnChangedError.
 func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, error) {
@@ -42,7 +42,7 @@ func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, erro
 	if r.err == nil && o.Epoch >= 0 && r.meta.LeaderEpoch != o.Epoch {
 		return Appended{}, r.notLeader()
 	}
-	if r.leading() == nil && r.meta.Copying.Foreign() { // it would take one of the source's offsets
+	if r.leading() == nil && r.meta.Copying.Foreign() { // the marker would use an offset that belongs to the source
 		none := commitlog.Appended{First: -1, Last: -1, AppendTime: -1, LogStart: p.log.Start(), End: p.log.End()}
 		return Appended{Appended: none, Epoch: r.meta.LeaderEpoch, Committed: true}, nil
 	}

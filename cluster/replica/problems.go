@@ -20,7 +20,7 @@ type Problem struct {
 	Awaits   *AwaitsArchiveError // it was elected, and serves nobody yet
 }
 
-// Problems lists what is wrong with replicas on this broker.
+// Problems lists the problems of all replicas on this broker.
 func (s *Set) Problems() (all []Problem) {
 	for p := range s.partitions {
 		all = append(all, p.problems()...)
@@ -68,8 +68,8 @@ func (p *Partition) problems() (all []Problem) {
 	return all
 }
 
-// unloadable returns the error of a log that was left closed at the start, and that its first use
-// could not open. It refuses everything until a restart.
+// unloadable returns the error of an idle log that was not loaded when the broker started, and that
+// failed to load at its first use. Such a log refuses all requests until a restart.
 func (p *Partition) unloadable() error {
 	if p.log == nil {
 		return nil

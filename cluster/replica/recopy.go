@@ -13,12 +13,18 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// A follower that has missed tombstones or markers copies its log again; partition.Removals says
-// why and when. Its fetcher only reports it and backs off, because it serves other partitions too.
-// The loop in resign.go then replaces the log.
+// Compaction eventually removes tombstones and transaction markers. A follower that was away for
+// that long would keep a deleted key or an open transaction for ever, so it copies its whole log
+// again. partition.Removals says how it notices that.
+//
+// The fetcher only reports such a follower and backs off, because it serves other partitions too.
+// The loop in resign.go then replaces the log with an empty one. A replica that may still be
+// elected first leaves the ISR and the ELR, so that an empty log cannot become the leader. The old
+// log is kept until the new one is in sync.
 
-// removalsIn returns what a response says about removals. A leader of an earlier release says
-// nothing, so every gap in a compacted log may have been a tombstone.
+// removalsIn returns what a fetch response says about the tombstones and markers that the leader
+// has removed. A leader of an earlier release reports nothing, so every gap in the offsets of a
+// compacted log must count as a removed tombstone.
 func removalsIn(res *protocol.FollowedPartition, from int64, compacted bool) partition.Removals {
 	if res.RemovalVersion != 0 || !compacted {
 		return partition.Removals{Below: res.RemovedBelow, Version: res.RemovalVersion}
@@ -35,7 +41,8 @@ func removalsIn(res *protocol.FollowedPartition, from int64, compacted bool) par
 	return r
 }
 
-// readWithRemovals is readForFollower with the removals that belong to the bytes that it has read.
+// readWithRemovals calls readForFollower, and adds the state of the log's removed tombstones and
+// markers that matches the records read.
 func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	if c.p.log == nil {
 		return c.p.readForFollower(c, maxBytes)
@@ -44,7 +51,7 @@ func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	_, before := removals.Get()
 	res, ok := c.p.readForFollower(c, maxBytes)
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
-	if res.RemovalVersion != before { // the bytes may be of either version, so they get one of their own
+	if res.RemovalVersion != before { // compaction ran during the read, so report a third version
 		res.RemovalVersion ^= before
 	}
 	return res, ok
@@ -64,7 +71,7 @@ func (p *Partition) keepForFollowers() {
 	})
 }
 
-// reportOutdated hands a follower that cannot continue its log to Set.recopyOutdated.
+// reportOutdated queues a follower whose log must be copied again for Set.recopyOutdated.
 func (a *fetchers) reportOutdated(d *followedPartition) {
 	a.mu.Lock()
 	if !slices.Contains(a.mu.outdated, d) {
@@ -117,8 +124,9 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	return false
 }
 
-// releaseReplaced deletes the old logs of replicas that are in sync again, or no longer needed. An
-// unfinished copy that was elected may be worse than the old log, which then stays for some days.
+// releaseReplaced deletes the old logs that recopy has set aside, once the replica is in sync again
+// or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished copy may
+// have been elected and may be worse than the old log, which then stays for some days.
 func (s *Set) releaseReplaced(im *metadata.Image) {
 	for tp, index := range s.dirs.Replaced() {
 		if im.Index() < index { // a start replays images from before the log was replaced

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Remote is the archive as the partitions see it. It verifies all that it returns.
+// Remote gives the partitions access to their archives in the object store. It verifies all data
+// that it returns.
 type Remote interface {
 	// Read returns records from memory, or starts to load them. It never waits.
 	Read(id RemoteLog, q RemoteRead) (RemoteResult, error)
@@ -19,19 +20,21 @@ type Remote interface {
 	OffsetForTime(ctx context.Context, q RemoteRange, ts int64) (commitlog.TimeOffset, bool, error)
 	// MaxTimestamp returns the largest timestamp from q.Start on, or floor if that is larger.
 	MaxTimestamp(ctx context.Context, q RemoteRange, floor int64) (int64, error)
-	// Queue has a search run on another goroutine. It reports false if too many are waiting.
+	// Queue runs a search on another goroutine. It returns false if too many searches are waiting.
 	Queue(search func()) bool
 
-	// State returns what a log needs to go on at the pointer's end.
+	// State returns the leader epochs and producer state that a log needs to continue at the
+	// archive's end.
 	State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (RemoteState, error)
-	// Newer reports whether the store has a catalog that a claim might prefer to the pointer's.
+	// Newer reports whether the store has a catalog of the partition that `kctl store claim` might
+	// adopt in place of the one that than names.
 	Newer(ctx context.Context, id metadata.PartitionID, than metadata.Pointer) (bool, error)
 	// Batches passes whole batches to f, from the one that holds from to the pointer's end.
 	Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64, f func([]byte) error) error
 }
 
-// RemoteLog names a partition in one leader epoch. What was read in another must not be served from
-// a cache: a mirror that copies anew has other records at the same offsets.
+// RemoteLog names a partition in one leader epoch. Records that were cached in another epoch must
+// not be served, because a mirror that starts its copy over has other records at the same offsets.
 type RemoteLog struct {
 	metadata.PartitionID
 	Epoch metadata.LeaderEpoch
@@ -41,10 +44,10 @@ func (p *Partition) remoteLog() RemoteLog {
 	return RemoteLog{partitionID(p.topic.id, p.index), p.role.Load().meta.LeaderEpoch}
 }
 
-// RemoteRead is a read below a log's local start.
+// RemoteRead is a request for records that are only in the archive, below the local log's start.
 type RemoteRead struct {
 	commitlog.ReadOptions
-	// LocalStart is how far the archive must reach. The reader takes the rest from the log.
+	// LocalStart is the first offset of the local log. The archive must reach up to it.
 	LocalStart int64
 	Committed  bool // the reader needs the aborted transactions
 }
@@ -63,7 +66,8 @@ type RemoteResult struct {
 	Through int64
 }
 
-// RemoteRange is the offsets [Start, Before) of a partition whose log has those from LocalStart on.
+// RemoteRange is the range of offsets [Start, Before) of a partition. The local log has the offsets
+// from LocalStart on, and only the archive has those below.
 type RemoteRange struct {
 	RemoteLog
 	Start, LocalStart, Before int64
@@ -75,8 +79,8 @@ type RemoteState struct {
 	Producers []byte // in the format of producer.EncodeSnapshot
 }
 
-// RemoteError means that archived records cannot be read now. They are not lost for the client,
-// which must retry at the same offset.
+// RemoteError means that archived records cannot be read now. The client must retry at the same
+// offset, and not skip them.
 type RemoteError struct{ Err error }
 
 func (e *RemoteError) Error() string { return fmt.Sprintf("read the archive: %v", e.Err) }

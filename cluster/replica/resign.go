@@ -17,12 +17,20 @@ import (
 // resignInterval is how often the set checks for replicas that cannot be served or written.
 const resignInterval = time.Second
 
-// idleChecks is how many partitions are checked per resignInterval while nothing is wrong. Failures
-// are reported, so they do not wait for their turn.
+// idleChecks slows the periodic check on a healthy broker, which waits one resignInterval for every
+// idleChecks partitions in the cluster. A log that fails triggers a check at once.
 const idleChecks = 5000
 
-// resign handles replicas whose logs cannot be served or written. They leave the ISR and the leadership if others can take over,
-// and damaged logs are copied from their leaders. A sole copy is left untouched for the operator.
+// resign is the loop that handles replicas whose logs cannot be served or written. The controller
+// does not notice when a single log fails, because this broker still sends heartbeats. Producers
+// with acks=all would wait replica.lag.time.max.ms for a follower that cannot write. So the broker
+// itself gives up the leadership and leaves the ISR, if other replicas can take over.
+//
+// A damaged log is set aside and copied again from the leader, but only after the replica has left
+// the ISR and the ELR, so that an empty log cannot be elected. The only copy of a partition is left
+// untouched for the operator. A log that failed to open for a transient reason, such as a full
+// disk, is opened again. Each round starts from the current state, so a request that failed is
+// repeated.
 func (s *Set) resign(ctx context.Context) {
 	var again <-chan time.Time
 	for rest := 0; ; {
@@ -58,10 +66,10 @@ func (s *Set) resign(ctx context.Context) {
 	}
 }
 
-// failures are the replicas that need an action, by that action.
+// failures groups the failed replicas by the action that they need.
 type failures struct {
 	some       bool                   // a replica is broken, even if it needs no action yet
-	unservable []controller.Partition // eligible, and so is another replica
+	unservable []controller.Partition // in the ISR or ELR, and another replica can take over
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
 	damaged    []*Partition           // no longer eligible, with a leader to copy from
 	unopened   []*Partition           // a transient error kept the log from being opened or rewound
@@ -77,7 +85,7 @@ func (s *Set) findFailures() (f failures) {
 			continue
 		}
 		f.some = true
-		s.fetchers.drop(p) // or its leader would let it rejoin
+		s.fetchers.drop(p) // otherwise its leader would let it rejoin the ISR
 		switch m := &r.meta; {
 		case eligible(m, s.self):
 			if len(m.ISR)+len(m.ELR) > 1 {
@@ -103,7 +111,8 @@ func (s *Set) holdsUpISR(p *Partition, r *role) bool {
 	return have > want && s.fetchers.isBlocked(p)
 }
 
-// withdraw asks the controller to take this broker out of some partitions.
+// withdraw calls ask to take this broker out of the ISRs of the partitions in from, and logs the
+// message why if that succeeds.
 func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context, []controller.Partition) error, from []controller.Partition) {
 	if len(from) == 0 || ask == nil {
 		return
@@ -144,7 +153,8 @@ func (p *Partition) isDamaged() bool {
 // Offline reports whether the replica's log could not be opened or has failed.
 func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone() }
 
-// Damaged tells the set of damage that was found in a log: it is called by storage.DirsOptions.OnDamaged.
+// Damaged tells the set that a log was found to be damaged. It is called by
+// storage.DirsOptions.OnDamaged.
 func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { notify(s.broken) }
 
 // rebuild sets a damaged log aside and begins a new one, which the leader fills.
@@ -185,7 +195,8 @@ func (p *Partition) openRequest() storage.OpenRequest {
 	}
 }
 
-// onPartitionFailed is notified of partitions that went offline.
+// onPartitionFailed wakes the resign loop for a partition that went offline, unless the partition
+// was only deleted or moved.
 func (s *Set) onPartitionFailed(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError

@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Subscription delivers images in order, several changes merged into one when the reader is slow. quorum.Subscription
-// is one.
+// Subscription delivers metadata images in order. If the reader is slow, several changes are merged
+// into one delta. quorum.Subscription implements it.
 type Subscription interface {
 	Next(ctx context.Context) (*metadata.Image, metadata.Delta, error)
 }
@@ -40,31 +40,36 @@ type Options struct {
 
 	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
 
-	// Incarnation is this start of the process, as it is registered.
+	// Incarnation returns the id under which this start of the process is registered.
 	Incarnation func() uuid.UUID
-	// Dial opens a connection for Kafka-framed requests to another broker's cluster port, on which that serves
+	// Dial opens a connection to another broker's cluster port, for the Kafka requests in
 	// broker.InternalAPIs.
 	Dial func(context.Context, metadata.BrokerID) (net.Conn, error)
 	// ChangeISR proposes ISRs of partitions that this broker leads: cluster.Cluster.ChangeISR.
 	ChangeISR func(context.Context, []controller.ISRChange) []error
-	// Resign leaves ISRs and leaderships of partitions whose logs cannot be served here: cluster.Cluster.Resign.
+	// Resign gives up the ISR membership and the leadership of partitions whose logs this broker
+	// cannot serve. See cluster.Cluster.Resign.
 	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
-	// Stuck names the brokers that leaders keep out of their ISRs: cluster.Cluster.Stuck. Nil:
-	// none.
+	// Stuck returns the brokers that cannot write the metadata log, which leaders keep out of their
+	// ISRs. It may be nil. See cluster.Cluster.Stuck.
 	Stuck func() []metadata.BrokerID
-	// AlterCopies proposes for copying leaders, also on a single broker. Nil: no copy can end.
+	// AlterCopies proposes the metadata changes that the leaders of copying partitions need. A
+	// single broker needs it too: if it is nil, no copy can end.
 	AlterCopies func(context.Context, metadata.AlterCopies) error
-	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
+	// SumOf asks a leader for the checksum of a range of a partition; see Set.Sum. If it is nil,
+	// replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
-	// HeldBy asks a leader whether the replicas in sync have a stray's records, which it answers by
-	// Set.Holds. Nil: there is no other broker.
+	// HeldBy asks a leader whether the in-sync replicas have all records of a stray log; see
+	// Set.Holds. It is nil if there is no other broker.
 	HeldBy func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
-	// Departures has seen the metadata log since the start. Nil: no stray is deleted early.
+	// Departures records which replicas were moved or deleted while this broker was down. If it is
+	// nil, their logs are not deleted before they expire.
 	Departures  *Departures
 	DeleteGrace time.Duration // karst.delete.grace
-	// Lease tells the leaders about process pauses and about the controller. Nil: there are neither.
+	// Lease tells the leaders about process pauses and the controller's confirmations. If it is
+	// nil, no request waits for a confirmation.
 	Lease  Lease
 	Mono   func() time.Time // for time spans; nil: time.Now
 	MaxLag time.Duration    // replica.lag.time.max.ms; 0: Kafka's default of 30 seconds
@@ -72,14 +77,22 @@ type Options struct {
 	RackAware bool
 	Fetch     FetchSettings
 
-	// Remote reads the archive. Nil: this broker has no store.
+	// Remote reads the archive. It is nil if this broker has no object store.
 	Remote Remote
-	// Owned reports whether the store's prefix is known to be this cluster's. Local retention
-	// deletes nothing otherwise. It must not block. Nil: never.
+	// Owned reports whether the prefix in the object store is known to belong to this cluster.
+	// Local retention deletes nothing otherwise. It must not block. Nil counts as false.
 	Owned func() bool
 }
 
-// Set is all partitions of which this broker has a replica. It follows the metadata image: Run applies what changes.
+// Set holds all partitions of which this broker has a replica, and keeps them in line with the
+// metadata image. Nobody sends a broker its roles: Run reads each new image, opens and deletes
+// logs, and tells each partition whether it leads or follows.
+//
+// Images are applied one at a time, under the lock applying, while requests find their partitions
+// without a lock. New leaderships are applied first, because producers wait for them. An image is
+// published through Image only when all its roles are in force, so the broker never names itself as
+// the leader of a partition that would refuse writes. A log that cannot be opened takes only its
+// own partition offline.
 type Set struct {
 	self      metadata.BrokerID
 	dirs      *storage.Dirs
@@ -101,10 +114,10 @@ type Set struct {
 	leaveISR func(context.Context, []controller.Partition) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
 	strays   strayCleaner
-	broken   chan struct{}        // a log cannot be served any more
-	applying struct{ sync.Mutex } // held while partitions come and go
+	broken   chan struct{}        // wakes the resign loop when a log fails
+	applying struct{ sync.Mutex } // held while partitions are opened, removed or given a role
 
-	incoming atomic.Pointer[metadata.Image] // being applied; knows topics whose logs are not open yet
+	incoming atomic.Pointer[metadata.Image] // the image being applied; its logs may not be open yet
 	applied  atomic.Pointer[metadata.Image]
 	mu       struct {
 		sync.Mutex
@@ -129,7 +142,7 @@ func NewSet(o Options) *Set {
 	return s
 }
 
-// replicate sets up replication.
+// replicate fills in the defaults of o, and builds the fetchers and queues that replication needs.
 func (s *Set) replicate(o Options) {
 	if o.Mono == nil {
 		o.Mono = time.Now
@@ -202,12 +215,13 @@ func (s *Set) Run(ctx context.Context) error {
 	return s.apply(ctx)
 }
 
-// watch ticks the leaders a few times in replica.lag.time.max.ms, and often enough to keep up the
-// controller's confirmation while one of them needs it.
+// watch makes the leaders check their followers a few times per replica.lag.time.max.ms. It runs
+// more often while a leader depends on the controller's confirmation, to renew that in time.
 func (s *Set) watch(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
 	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {
-		// A failover may have this round's CPU, unless the broker could count as cut off by the next.
+		// Skip this round to leave the CPU to a failover, unless the broker could count as isolated
+		// before the next round.
 		quiet := s.env.mono().Sub(s.env.confirmer.evidence().Heard)
 		if s.sessions.detachClosed() && pause == usual && quiet < partition.IsolationLimit-usual {
 			continue
@@ -235,7 +249,7 @@ func (s *Set) partitions(yield func(*Partition) bool) {
 	}
 }
 
-// apply follows the image.
+// apply applies each new metadata image until ctx ends.
 func (s *Set) apply(ctx context.Context) error {
 	sub := s.sub()
 	for {
@@ -252,11 +266,11 @@ func (s *Set) apply(ctx context.Context) error {
 	}
 }
 
-// Image returns the newest image that this set has applied. Metadata is answered from it, so that no client learns of a leader
-// before it takes writes.
+// Image returns the newest image that this set has applied. Metadata requests are answered from it,
+// so that no client learns of a leader before that leader accepts writes.
 func (s *Set) Image() *metadata.Image { return s.applied.Load() }
 
-// WaitApplied returns once the image of index, or a newer one, has been applied here.
+// WaitApplied waits until this set has applied the image with the given Raft index, or a newer one.
 func (s *Set) WaitApplied(ctx context.Context, index uint64) error {
 	for {
 		s.mu.Lock()
@@ -323,7 +337,7 @@ func (s *Set) Synced(l *commitlog.Log) {
 	}
 }
 
-// offline takes the given partitions offline: their directory failed.
+// offline takes the given partitions offline because their log directory has failed.
 func (s *Set) offline(err error, lost []files.TopicPartition) {
 	for _, tp := range lost {
 		if t, ok := s.byName.get(tp.Topic); ok {

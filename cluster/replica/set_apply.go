@@ -20,7 +20,8 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
 				config := settings().logConfigIn(t.Partitions[i].Copying)
-				// im may predate a pointer, or the topic's tiering. Apply brings the current one.
+				// im may be older than the archive pointer or the topic's tiering, so retention and
+				// compaction wait until Apply brings the current settings.
 				config.Hold = config.Hold || s.env.remote != nil
 				requests = append(requests, storage.OpenRequest{
 					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
@@ -32,10 +33,12 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 	return s.dirs.OpenAll(ctx, requests, func(files.TopicPartition, *commitlog.Log, error) {})
 }
 
-// Apply brings the set to the state of im, which delta leads to. The first call ignores delta and opens everything that
-// im assigns to this broker, many logs at a time. One call at a time; only Run and tests call it.
+// Apply brings the set to the state of im. delta is the change since the previous image. The first
+// call ignores delta and opens all logs that im assigns to this broker, many at a time. Only Run
+// and tests call it, one call at a time.
 //
-// A log that cannot be opened leaves its partition offline and is no error. Error: ctx ended.
+// A log that cannot be opened leaves its partition offline and is no error. Apply fails only if ctx
+// has ended.
 func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delta) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -76,7 +79,8 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	return nil
 }
 
-// become gives a partition its role, and a place at the fetcher of the broker it follows.
+// become gives a partition its role from m. It adds a follower to the fetcher for its leader, and
+// removes any other replica from the fetchers.
 func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
@@ -90,7 +94,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		if p.log.SyncedEnd() < p.log.End() {
 			s.env.requestSync(p.log)
 		} else if !r.leads {
-			s.fetchers.synced(p) // an earlier sync was not urgent
+			s.fetchers.synced(p) // an earlier sync may not have been reported yet
 		}
 		if r.leads && r.meta.Copying.Ending() {
 			s.env.copies.end(p)
@@ -100,7 +104,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		notify(s.broken)
 	}
 	switch {
-	case r.leads && old.leads: // no fetcher has it
+	case r.leads && old.leads: // it led before, so no fetcher has it
 	case r.err != nil || p.isBroken() || r.leads || r.awaitsArchive || r.meta.Leader < 0:
 		s.fetchers.drop(p)
 	default:
@@ -108,8 +112,8 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	}
 }
 
-// refreshPeers updates the partitions that have a replica on one of the changed brokers, except for
-// those that have changed themselves: follow has updated them.
+// refreshPeers updates the partitions that have a replica on one of the changed brokers. It skips
+// partitions that have changed themselves, because follow has already updated them.
 func (s *Set) refreshPeers(before, im *metadata.Image, changed []metadata.BrokerID) {
 	concerned := func(id metadata.BrokerID) bool { return slices.Contains(changed, id) }
 	for here := range s.byID.all() {
@@ -150,8 +154,9 @@ func elected(self metadata.BrokerID, before, after *metadata.Partition) bool {
 	return after.Leader == self && before.Leader != self
 }
 
-// follow tells the open partitions of a topic their new state and adds those that are to be opened. At the first image
-// nothing counts as new: its log may be in a directory that is offline.
+// follow gives the open partitions of a changed topic their new state, and appends the logs that
+// must be opened to opens. In the first image no partition counts as new, because its log may exist
+// in a directory that is offline.
 func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, opens []storage.OpenRequest,
 ) []storage.OpenRequest {
 	t, old := c.After, 0
@@ -174,7 +179,7 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 		here.grow(len(t.Partitions))
 		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || elected(s.self, &c.Before.Partitions[i], &m))
 		if settled && here.partition(int32(i)) != nil {
-			continue // nothing has changed in this one, or takeOver has had it
+			continue // this partition is unchanged, or takeOver has updated it
 		}
 		if p := here.partition(int32(i)); p != nil {
 			s.become(p, im, m)
@@ -189,8 +194,9 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 	return opens
 }
 
-// sameEpochs compares the leader epoch too: a topic that is created again under its old id counts
-// its partition epochs from 0.
+// sameEpochs reports whether two states of a partition have the same epochs. The partition epoch
+// alone would not do: a topic that is created again under its old id counts partition epochs from
+// 0.
 func sameEpochs(a, b *metadata.Partition) bool {
 	return a.PartitionEpoch == b.PartitionEpoch && a.LeaderEpoch == b.LeaderEpoch
 }
@@ -218,12 +224,13 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 			old.fail(&RemovedError{Leader: leader, Epoch: epoch})
 		}
 		if err == nil {
-			// No checksum covers a batch's epoch, and no later batch contradicts that of the last.
+			// No checksum covers a batch's leader epoch, and damage to that of the last batch shows
+			// only by comparing it with the image.
 			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
 				err = log.DisputeEpoch(epoch)
 			}
 		}
-		if err != nil && ctx.Err() == nil { // else the start was called off
+		if err != nil && ctx.Err() == nil { // otherwise the broker is shutting down
 			s.logger.Error("partition is offline", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 		}
 		p := newPartition(partitionOptions{
@@ -241,15 +248,16 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 	})
 }
 
-// publish lets others find a partition that has its role. A follower is already fetching by then, and
-// Synced has had to ignore its syncs.
+// publish makes a partition that has its role visible to requests. A follower is already fetching
+// by then, and Set.Synced could not find it, so any sync until now is reported here.
 func (p *Partition) publish(f *fetchers) {
 	p.topic.set(p.index, p)
 	f.synced(p)
 }
 
-// leave ends a replica that was moved to another broker, and deletes its log in the background. A
-// broker that was fenced meanwhile may have been given up with the last copy, and sets it aside.
+// leave stops a replica that was moved to another broker, and deletes its log in the background. If
+// this broker was fenced meanwhile, an operator may have given the replica up although it was the
+// last copy. The log is then only set aside.
 func (s *Set) leave(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {
@@ -281,7 +289,7 @@ func (s *Set) end(p *Partition, why error, remove func(files.TopicPartition) err
 	}
 }
 
-// remove ends the partitions of a deleted topic and deletes their logs in the background.
+// remove stops the partitions of a deleted topic and deletes their logs in the background.
 func (s *Set) remove(t *metadata.Topic) {
 	here, ok := s.byID.get(t.ID)
 	if !ok {

@@ -11,7 +11,7 @@ import (
 // peerLists lets partitions with the same replicas share one list of peers.
 type peerLists struct {
 	mu      sync.Mutex
-	brokers []*metadata.Broker // that the lists were made from
+	brokers []*metadata.Broker // the registered brokers when the lists were made
 	lists   map[[usualReplicas]metadata.BrokerID][]partition.Peer
 }
 

@@ -24,7 +24,8 @@ type LogStats struct {
 	// Leads reports whether this is a confirmed leader whose high watermark may be shown to clients.
 	Leads                                   bool
 	Start, Stable, HighWatermark, End, Size int64
-	// ThrottledBelow is the offset below which the limit on replays is slowing consumers down.
+	// ThrottledBelow is the offset below which karst.replay.bytes.per.second is slowing consumers
+	// down.
 	ThrottledBelow int64
 }
 
@@ -58,7 +59,8 @@ func LogBytes(s *Set) (bytes int64) {
 	return bytes
 }
 
-// LeaderStats is the part of Stats for the partitions whose metadata names this broker as the leader.
+// LeaderStats returns the LogStats of those partitions of a topic whose metadata names this broker
+// as the leader.
 func LeaderStats(s *Set, meta *metadata.Topic) (logs []LogStats) {
 	if t, ok := s.byID.get(meta.ID); ok {
 		for i := range meta.Partitions {

@@ -17,16 +17,17 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A broker that was away finds logs that are not assigned to it any more. Each may be the last copy
-// of its records, so all are set aside. One is deleted before it expires only with a proof:
+// A stray is a log that is not assigned to this broker any more, which a broker finds after it was
+// down. Each stray may be the last copy of its records, so all are set aside: they are renamed, and
+// kept until they expire. A stray is deleted earlier only with a proof that it is not needed:
 //
 //   - Departures has seen its topic's id deleted, or
 //   - Departures has seen the replica moved, all replicas are in sync, and the leader has committed
 //     the stray's last leader epoch up to the stray's end. By the same test a follower knows that
 //     its log is a prefix of the leader's (KIP-101).
 //
-// A longer stray stays. Its tail may never have been acknowledged, but the image does not record
-// unclean elections, so nothing proves that.
+// A stray that is longer than the leader's log is kept. Its extra records may never have been
+// acknowledged, but the image does not record unclean elections, so nothing proves that.
 
 const (
 	minStrayPause = 250 * time.Millisecond
@@ -58,24 +59,25 @@ func (s *Set) SetStraysAside() error {
 	return s.dirs.Stray(strays...)
 }
 
-// HoldRequest describes a stray to the leader of its partition.
+// HoldRequest asks a partition's leader whether the replicas have all records of a stray log.
 type HoldRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
 	Last      commitlog.EpochEnd // see commitlog.EndAtRest
 }
 
-// Holding says whether the replicas of a partition have a stray's records. The values are sent.
+// Holding is the answer to a HoldRequest. Its values are sent between brokers.
 type Holding string
 
-// The answers. A leader of an earlier release gives none.
+// The answers to a HoldRequest. A leader of an earlier release gives none.
 const (
 	Held       Holding = "held"
 	HeldNotYet Holding = "not yet" // replicas are out of sync
 	NotHeld    Holding = "lacking"
 )
 
-// Holds answers for a partition that is led here. Errors: those of ByID and Partition.EndOf.
+// Holds tells whether the replicas of a partition that this broker leads have all records of
+// another broker's stray log. Errors: those of ByID and Partition.EndOf.
 func (s *Set) Holds(q HoldRequest) (Holding, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
@@ -100,7 +102,8 @@ func (s *Set) Holds(q HoldRequest) (Holding, error) {
 	return Held, nil
 }
 
-// Stray is a log that is set aside, with the reason why it is still there.
+// Stray is a log that was set aside because it is not assigned to this broker, with the reason why
+// it has not been deleted.
 type Stray struct {
 	storage.Stray
 	Reason string // a full clause
@@ -129,7 +132,7 @@ func (s *Set) Strays() (all []Stray) {
 	return all
 }
 
-// strayCleaner deletes the strays that are provably not needed.
+// strayCleaner deletes the stray logs that are provably not needed.
 type strayCleaner struct {
 	set        *Set
 	departures *Departures
@@ -142,11 +145,11 @@ type strayCleaner struct {
 	}
 }
 
-// verdict is what the last look at a stray has found.
+// verdict is the result of the last check of a stray log.
 type verdict struct {
-	reason string              // why it stays
-	final  bool                // another look would find the same
-	last   *commitlog.EpochEnd // nil until it has been read
+	reason string              // why the log is not deleted
+	final  bool                // checking again would give the same result
+	last   *commitlog.EpochEnd // the log's last epoch and end; nil until read
 }
 
 func (j *strayCleaner) configure(s *Set, o Options) {
@@ -160,7 +163,8 @@ func (j *strayCleaner) verdictOn(path string) verdict {
 	return j.mu.verdicts[path]
 }
 
-// run sleeps unless a verdict is open.
+// run checks the strays whenever logs were set aside, and again with a backoff while any verdict is
+// not final.
 func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
 	backoff := tick.Backoff{First: minStrayPause, Max: maxStrayPause}

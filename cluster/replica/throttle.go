@@ -11,8 +11,15 @@ import (
 	"github.com/karstlog/karst/internal/pace"
 )
 
-// A broker limits its replication traffic, usually that of moves, with a pacer for each direction.
-// ISR members are never throttled, because producers wait for them (KIP-73).
+// Throttles keep a replica that is catching up, usually in a reassignment, from taking the
+// bandwidth that clients need. There are two independent kinds: Kafka's throttled.rate and
+// throttled.replicas settings (KIP-73), and the throttle that belongs to a move (metadata.Pace).
+// Each kind has one rate limiter for the bytes that this broker sends, and one for those that it
+// fetches.
+//
+// ISR members are never delayed, because producers wait for them. A throttle never sleeps on the
+// connection, which other partitions share. The leader leaves the partition out of its responses
+// for a while, and the follower leaves it out of its requests.
 const (
 	throttleBurst = time.Second
 	shortestPause = 10 * time.Millisecond
@@ -26,7 +33,8 @@ func throttlePause(p *pace.Pacer, n int, now time.Time) time.Duration {
 	return 0
 }
 
-// throttled is which replicas of a topic are slowed: from leader.replication.throttled.replicas or the follower's.
+// throttled is the parsed value of leader.replication.throttled.replicas or
+// follower.replication.throttled.replicas: the replicas of a topic that are throttled.
 type throttled struct {
 	all   bool
 	pairs []throttledReplica
@@ -37,7 +45,8 @@ type throttledReplica struct {
 	broker    metadata.BrokerID
 }
 
-// parseThrottled reads "*" or partition:broker pairs; what is neither was refused when it was set.
+// parseThrottled parses "*" or a list of partition:broker pairs. It skips anything else, since the
+// setting was validated when it was set.
 func parseThrottled(list []string) throttled {
 	var t throttled
 	for _, s := range list {
@@ -62,13 +71,13 @@ func (t *throttled) has(partition int32, broker metadata.BrokerID) bool {
 	return t.all || slices.Contains(t.pairs, throttledReplica{partition, broker})
 }
 
-// The rates, as brokers' settings.
+// The names of the broker settings for the throttle rates.
 const (
 	leaderRate   = "leader.replication.throttled.rate"
 	followerRate = "follower.replication.throttled.rate"
 )
 
-// rates reads this broker's rates from the image.
+// rates sets this broker's throttle rates from its settings in the image.
 func (s *Set) rates(im *metadata.Image) {
 	l := s.Layers(im, "")
 	read := func(name string) int64 {
@@ -85,14 +94,16 @@ func (s *Set) rates(im *metadata.Image) {
 	s.env.followerThrottle.SetRate(float64(read(followerRate)))
 }
 
-// moveThrottles throttles the moves that have a metadata.Pace. Its pacers are apart from those of
-// Kafka's settings, so neither throttle changes the other.
+// moveThrottles limits the reassignments that have a throttle of their own (metadata.Pace). Its
+// rate limiters are separate from those of Kafka's settings, so neither kind of throttle changes
+// the other.
 type moveThrottles struct {
 	all                atomic.Pointer[map[metadata.PartitionID]metadata.Pace] // nil: there are none
 	leading, following pace.Pacer
 }
 
-// read takes the paces from the image. Where their rates differ, the lowest counts.
+// read loads the throttles of moves from the image. If their rates differ, the lowest applies to
+// all.
 func (m *moveThrottles) read(im *metadata.Image) {
 	all := metadata.PacesOf(im)
 	if len(all) == 0 {
@@ -108,7 +119,8 @@ func (m *moveThrottles) read(im *metadata.Image) {
 	m.all.Store(&all)
 }
 
-// isThrottledMove reports whether a paced move adds the follower, which is not in sync yet.
+// isThrottledMove reports whether a throttled reassignment is adding the follower, and the follower
+// is not in sync yet.
 func (p *Partition) isThrottledMove(follower metadata.BrokerID) bool {
 	all := p.env.moveThrottles.all.Load()
 	if all == nil {
@@ -124,7 +136,8 @@ func (p *Partition) leadsThrottled() bool {
 	return p.env.leaderThrottle.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
 }
 
-// throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
+// throttleDelay returns how long the leader must hold records back from a throttled follower
+// outside the ISR, or 0.
 func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
 	if p.leadsThrottled() && !slices.Contains(isr, follower) {
 		pause = throttlePause(&p.env.leaderThrottle, 0, p.env.mono())
@@ -135,7 +148,7 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 	return pause
 }
 
-// countSent counts bytes that a follower was sent.
+// countSent charges n bytes that were sent to a follower to the throttles that apply.
 func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	if p.leadsThrottled() {
 		p.env.leaderThrottle.Take(int64(n), p.env.mono())
@@ -145,8 +158,8 @@ func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	}
 }
 
-// fetchDelay counts n fetched bytes. It returns how long this broker, as a throttled follower
-// outside of the ISR, must wait before it fetches more; 0: it need not.
+// fetchDelay charges n fetched bytes to the throttles that apply. It returns how long this broker,
+// as a throttled follower outside the ISR, must wait before it fetches the partition again, or 0.
 func (p *Partition) fetchDelay(n int) (pause time.Duration) {
 	if p.env.followerThrottle.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self) {

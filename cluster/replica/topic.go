@@ -51,5 +51,6 @@ func (t *topic) grow(n int) {
 	t.slots.Store(&slots)
 }
 
-// set places p, or nil, at an index that grow made room for. Any goroutine may call it.
+// set stores p, which may be nil, as partition i. grow must have made room for it. Any goroutine
+// may call it.
 func (t *topic) set(i int32, p *Partition) { (*t.slots.Load())[i].Store(p) }

@@ -7,15 +7,16 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// LeaderLog returns the log for the uploader, if this broker serves the partition as its leader in
-// that epoch. The leadership may end while the log is read: the commit of the upload is the fence.
+// LeaderLog returns the log for the archive's uploader, if this broker leads the partition in the
+// given epoch. The leadership may end while the log is read. That is safe, because the metadata log
+// then refuses to commit the upload.
 func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.Source, error) {
 	r := p.role.Load()
 	return commitlog.Source{Log: p.log}, cmp.Or(r.leading(), r.checkEpoch(epoch))
 }
 
-// RaiseStart applies retention to a tiered partition. Unlike DeleteRecords, it also works on a
-// copy.
+// RaiseStart raises the log start of a tiered partition to apply its retention. Unlike
+// DeleteRecords, it also works while the partition is being copied.
 func RaiseStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {
 	log, err := LeaderLog(p, epoch)
 	if err != nil {

@@ -7,6 +7,15 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
+// Two kinds of requests wait on a partition: a produce with acks=all waits for the high watermark
+// (CommitWait), and a fetch waits for enough committed bytes (Waiter). Neither blocks a goroutine,
+// so the connection can go on with its next request. The caller owns the wait's memory, and the
+// partition only links it into a list under its lock.
+//
+// Each wait ends exactly once. Whoever moves the high watermark or changes the role collects the
+// waits under the lock, and runs their callbacks after releasing it. A fetch counts the bytes that
+// it still needs, so an append wakes it without anybody reading the log again.
+
 // CommitWait is one wait until a partition's high watermark has reached End in the given leader epoch: a produce with acks=all. It
 // belongs to the caller, who must not move or reuse it before Done was called or Forget returned true.
 type CommitWait struct {
@@ -15,13 +24,14 @@ type CommitWait struct {
 	Done  Committer
 
 	prev, next *CommitWait
-	err        error // between taking it off the list and telling Done
+	err        error // the result, from take until finish passes it to Done
 	listed     bool  // guarded by the partition's mutex
 }
 
-// Committer learns how a CommitWait ended: nil when the records are committed, *NotLeaderError when the leadership they
-// were appended in is over, *files.OfflineError, or *ShrunkAfterAppendError. It is called exactly once, without a lock held,
-// on the goroutine that moved the high watermark, and must not block.
+// Committer receives the result of a CommitWait: nil if the records are committed, *NotLeaderError
+// if the leadership in which they were appended has ended, *files.OfflineError, or
+// *ShrunkAfterAppendError. Committed is called exactly once, without a lock held, on the goroutine
+// that ended the wait. It must not block.
 type Committer interface {
 	Committed(w *CommitWait, err error)
 }
@@ -93,8 +103,9 @@ func finish(w *CommitWait) {
 	}
 }
 
-// Waiter is one parked fetch, registered on every partition that it reads. It wakes exactly once: when enough bytes are readable or
-// a partition's role changes. Unpark then removes it from all partitions.
+// Waiter is one waiting ("parked") fetch, registered on every partition that it reads. It wakes
+// exactly once: when enough bytes are readable or a partition's role changes. Unpark then removes
+// it from all partitions.
 type Waiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.
@@ -105,19 +116,20 @@ type Waiter struct {
 	need    atomic.Int64 // bytes still missing
 	armed   atomic.Bool
 	entries []parkedFetch
-	loads   []func() bool // each ends a FireAfter
+	loads   []func() bool // each cancels one call of FireAfter
 }
 
-// parkedFetch is a Waiter's place on one partition's list.
+// parkedFetch is a Waiter's entry in one partition's list of waiting fetches.
 type parkedFetch struct {
 	w          *Waiter
 	p          *Partition
-	seen       int64 // p's readable-bytes counter up to which need is already reduced
+	seen       int64 // the value of p.readable that w.need already accounts for
 	prev, next *parkedFetch
 	listed     bool
 }
 
-// Arm prepares w for needBytes (at least 1) on up to n partitions. It must not be parked.
+// Arm prepares w to wait for needBytes, at least 1, on up to n partitions. w must not be parked on
+// any partition.
 func (w *Waiter) Arm(needBytes int64, n int) {
 	w.need.Store(max(needBytes, 1))
 	if cap(w.entries) < n {
@@ -127,14 +139,15 @@ func (w *Waiter) Arm(needBytes int64, n int) {
 	w.armed.Store(true)
 }
 
-// Fire wakes w unless that has happened already: for the deadline of its owner.
+// Fire wakes w, unless it has been woken already. The owner calls it when the fetch's deadline
+// passes.
 func (w *Waiter) Fire() {
 	if w.armed.CompareAndSwap(true, false) {
 		w.Wake()
 	}
 }
 
-// FireAfter also wakes an armed w when a ReadResult's Pending is done.
+// FireAfter makes w also wake when pending is done, which is a ReadResult.Pending.
 func (w *Waiter) FireAfter(pending context.Context) {
 	w.loads = append(w.loads, context.AfterFunc(pending, w.Fire))
 }
@@ -156,7 +169,7 @@ func (w *Waiter) Unpark() {
 	w.loads = nil
 }
 
-// parkedList is the parked fetches of one partition, in no particular order.
+// parkedList holds the fetches that wait on one partition, in no particular order.
 type parkedList struct{ head *parkedFetch }
 
 func (l *parkedList) insert(s *parkedFetch) {
@@ -179,7 +192,8 @@ func (l *parkedList) remove(s *parkedFetch) {
 	s.prev, s.next, s.listed = nil, nil, false
 }
 
-// arrived counts the bytes up to total and returns those waiters that have enough now. They are fired after the lock.
+// arrived credits each waiting fetch with the bytes that became readable, given the partition's new
+// total. It appends those that now have enough to into. The caller fires them after unlocking.
 func (l *parkedList) arrived(total int64, into []*Waiter) []*Waiter {
 	for s := l.head; s != nil; s = s.next {
 		fresh := total - s.seen

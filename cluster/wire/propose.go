@@ -25,7 +25,7 @@ func Forward(c Caller, notSent func(error) bool) func(context.Context, metadata.
 	}
 }
 
-// ServePropose is the row of the internal table that takes proposals for q.
+// ServePropose returns the cluster port's handler for proposals that other nodes forward to q.
 func ServePropose(q *quorum.Quorum) protocol.API {
 	return Propose.Route(func(c *protocol.Call, p *PbPropose) {
 		q.HandlePropose(quorum.Proposal{

@@ -8,7 +8,7 @@ import "google.golang.org/protobuf/types/known/emptypb"
 var (
 	// ReadSchemas asks the leader of the registry's topic for committed batches.
 	ReadSchemas = Method[PbSchemaRead, PbSchemaPage, *PbSchemaRead, *PbSchemaPage]{Key: 10200}
-	// WriteSchemas has that leader decide on a change and write it.
+	// WriteSchemas asks the leader of the registry's topic to validate a change and write it.
 	WriteSchemas = Method[PbSchemaWrite, PbSchemaWritten, *PbSchemaWrite, *PbSchemaWritten]{Key: 10201}
 	// SchemaGroups asks a coordinator whether another registry is running.
 	SchemaGroups = Method[emptypb.Empty, PbSchemaGroups, *emptypb.Empty, *PbSchemaGroups]{Key: 10202}

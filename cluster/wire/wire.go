@@ -63,7 +63,8 @@ func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr s
 	return m.answer(resp)
 }
 
-// Route is the row that serves the method. serve answers with Reply, then or later.
+// Route returns the cluster port's handler for the method. serve must answer with Reply, at once or
+// later.
 func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API {
 	return protocol.RouteNew(m.Key, 0, 0, func() *request { return m.request(new(Q)) }, func(c *protocol.Call, r *request) {
 		q, ok := r.body.(PQ)
@@ -92,7 +93,8 @@ func (m Method[Q, A, PQ, PA]) answer(resp kmsg.Response) (*A, error) {
 	return nil, fmt.Errorf("wire: call %d was answered with a %T", m.Key, resp)
 }
 
-// frame is what request and response share of kmsg's interfaces: one version, tagged header, protobuf body.
+// frame implements the methods that kmsg.Request and kmsg.Response share. A frame has a single
+// version, a flexible header and a protobuf body.
 type frame struct {
 	key  int16
 	body proto.Message
