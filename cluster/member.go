@@ -178,7 +178,7 @@ func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) erro
 		cmd,
 		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
 	}
-	if m.alone() { // it runs no controller loop
+	if m.alone() { // a single broker has no controller loop to store the level
 		cmds = append(cmds, m.levelChange()...)
 	}
 	errs := m.log.propose(ctx, cmds)

@@ -70,10 +70,10 @@ type Confirmation int8
 
 // The confirmations.
 const (
-	Confirmed    Confirmation = iota + 1 // it has closed the connections
+	Confirmed    Confirmation = iota + 1 // the broker has closed the connections
 	Stopped                              // its port refuses connections; it catches up before it serves again
-	Unreached                            // it may still serve the principal
-	OlderRelease                         // it does not end connections
+	Unreached                            // the broker did not answer, and may still serve the principal
+	OlderRelease                         // the broker's release does not enforce revocations
 )
 
 // RevocationAPI returns the cluster port's handler for wire.EndRevoked, which calls endRevoked to

@@ -12,7 +12,7 @@ import (
 
 // CreateOptions are the options of one CreateTopics request.
 type CreateOptions struct {
-	ValidateOnly bool // all is checked, nothing created
+	ValidateOnly bool // validate the topics without creating them
 }
 
 // CreateResult is one topic as it was created, or would be with ValidateOnly.

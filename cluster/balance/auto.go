@@ -36,7 +36,7 @@ type Facts struct {
 	Now     time.Time
 	View    controller.View
 	Level   metadata.Level
-	DeadFor func(metadata.BrokerID) time.Duration // of a fenced broker
+	DeadFor func(metadata.BrokerID) time.Duration // how long a fenced broker has been dead
 	// Measure returns the sizes of partitions and disks. trouble says why they are incomplete or
 	// why a disk is unhealthy, and is empty otherwise. Unless fresh is set, the sizes may be a few
 	// seconds old.

@@ -58,7 +58,7 @@ type JoinRequest struct {
 // JoinAnswer is the response to a JoinRequest. Refused is final; Wait means retry.
 type JoinAnswer struct {
 	Directory uuid.UUID         // of the responder
-	ClusterID uuid.UUID         // that it belongs to; zero: none
+	ClusterID uuid.UUID         // the responder's cluster; zero: none
 	Promise   uuid.UUID         // the cluster that it has promised to form; zero: none
 	Node      metadata.BrokerID // of the requester
 	Leader    string            // the leader's cluster port, if the responder does not lead

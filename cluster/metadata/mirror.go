@@ -117,7 +117,7 @@ type MirrorPartition struct {
 	Cause  MirrorCause
 	At     int64
 	Anew   bool
-	Reason string // for people
+	Reason string // explains Cause to the operator
 	// PendingStart is a log start of the source that waits for karst.mirror.delete.delay.ms, since
 	// PendingSinceMillis.
 	PendingStart       int64

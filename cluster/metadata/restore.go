@@ -66,7 +66,7 @@ type RestoredTopic struct {
 	Name   string
 	ID     uuid.UUID
 	Source uuid.UUID // its id in the backup
-	Bytes  int64     // to copy
+	Bytes  int64     // how many bytes the restore has to copy
 }
 
 // RestoreNote is a sentence for people. Topic is set if it names one.

@@ -137,7 +137,7 @@ type Reason int
 const (
 	CaughtUp    Reason = iota
 	Lagging            // it has not caught up for replica.lag.time.max.ms
-	Silent             // it has not fetched for as long
+	Silent             // it has not fetched for replica.lag.time.max.ms
 	LostRecords        // it fetches from below the high watermark
 	Reasons            // the number of reasons
 )
@@ -192,7 +192,7 @@ func (l *Leader) follow(now time.Time) {
 		}
 		if !l.view.Eligible(id) {
 			f.surplus = noSurplus
-		} else if f.end >= 0 { // it has joined the ISR
+		} else if f.end >= 0 { // an eligible follower has matched this log, which verifies its end
 			*l.verification.tail = Tail{}
 		}
 		f.proposed = l.isProposed(id)

@@ -30,7 +30,7 @@ type machine struct {
 	topics   func([]metadata.TopicChange) // see Options.OnTopics
 	proposer uint64                       // this process, whose outcomes go to attempts
 	attempts *attempts
-	snapshot func() members // of the newest snapshot
+	snapshot func() members // returns the members in the newest snapshot
 
 	self    raft.ServerID
 	member  bool   // this server is or was a member

@@ -24,7 +24,7 @@ type proposal struct {
 	run      span
 	commands [][]byte
 	own      *attempt     // nil if another node forwarded the proposal
-	answer   func(Answer) // of another node
+	answer   func(Answer) // responds to the node that forwarded the proposal
 
 	sent, cancelled bool // guarded by the queue's mutex
 }
@@ -45,7 +45,7 @@ type queue struct {
 	mu struct {
 		sync.Mutex
 		list     []*proposal
-		commands int // of those in the list
+		commands int // the number of commands in the queued proposals
 		closed   bool
 	}
 	wake chan struct{} // capacity 1

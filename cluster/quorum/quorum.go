@@ -85,9 +85,9 @@ type Quorum struct {
 	lead        *leadership
 	metrics     *metrics
 	node        atomic.Pointer[raft.Raft]      // nil before Run
-	trans       atomic.Pointer[raft.Transport] // of node
-	streams     atomic.Pointer[streams]        // of trans; nil without a Network
-	idle        atomic.Pointer[coalescer]      // of trans; nil without a Network
+	trans       atomic.Pointer[raft.Transport] // the transport of node
+	streams     atomic.Pointer[streams]        // the connections of trans; nil without a Network
+	idle        atomic.Pointer[coalescer]      // delays the empty requests of trans; nil without a Network
 	deadBrokers chan metadata.BrokerID
 	halted      atomic.Pointer[chan struct{}] // closed when node has stopped
 	packed      chan struct{}                 // closed when nothing more is proposed

@@ -65,7 +65,7 @@ type catchUp struct {
 
 	prepared bool // the leader's log is a prefix of the archive
 	failures int
-	failure  atomic.Pointer[error] // of the last attempt
+	failure  atomic.Pointer[error] // the error of the last attempt, or nil
 
 	mu struct { // held while the log is changed
 		sync.Mutex

@@ -34,7 +34,7 @@ type TableOptions struct {
 
 const (
 	tableKeyBytes = 32 << 20 // 1.25 million keys
-	// tableCheckInterval is how often a follower looks for comparisons that are due.
+	// tableCheckInterval is how often a follower checks whether any comparison is due.
 	tableCheckInterval = time.Minute
 )
 

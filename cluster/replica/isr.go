@@ -36,7 +36,7 @@ type isrQueue struct {
 		waiting []pendingChange
 	}
 	more    chan struct{}
-	ended   [3]atomic.Int64 // by partition.Outcome
+	ended   [3]atomic.Int64 // counts finished proposals by partition.Outcome
 	changed [partition.Reasons]atomic.Int64
 }
 

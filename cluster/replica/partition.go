@@ -67,7 +67,7 @@ type Partition struct {
 		lead    *partition.Leader // set while this broker leads and the log can be used
 		peers   []partition.Peer  // the registered brokers among the role's replicas
 		tail    partition.Tail
-		cursors []*cursor    // of the followers, while this broker leads
+		cursors []*cursor    // one for each follower's session, while this broker leads
 		waits   []*startWait // DeleteRecords requests that wait for the replicas
 	}
 }

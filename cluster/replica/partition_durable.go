@@ -16,8 +16,12 @@ const (
 )
 
 // WaitDurable is WaitCommitted, and also waits until all in-sync replicas have synced the log up to
-// end. Use it before you record elsewhere that the records exist: that other log may be synced
-// first. The leader's copy is not enough, because it may leave the ISR before the others lose power.
+// end. Use it before you record in another log that these records exist. That log may be synced
+// first, and after a power cut it would then refer to records that are gone.
+//
+// A sync of the leader alone is not enough, because the leader may leave the ISR before the others
+// lose power. So the leader asks its followers for a sync in its fetch responses, and they report
+// their synced offsets in their next requests. That works with any karst.durability.
 func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	if err := WaitOnDisk(ctx, p, epoch, end); err != nil || end <= 0 {
 		return err

@@ -16,6 +16,16 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
+// Consumers see only committed records, so any replica that has them can return them without
+// checking its role again, and a read usually takes no lock of the partition. The answers that need
+// care are those without records. "Nothing new" and "out of range" may be wrong on a leader that
+// was replaced, and the second makes a client reset its position. So a leader gives them only while
+// its leadership is confirmed; see confirmer.
+//
+// Records below the local log's start come from the archive. A read never waits for the object
+// store, which would delay the other partitions of the same fetch. It starts a load and returns
+// ReadResult.Pending instead.
+
 // ReadRequest is what a consumer's fetch asks of one partition.
 type ReadRequest struct {
 	From         int64

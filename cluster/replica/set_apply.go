@@ -216,7 +216,7 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		if !ok {
 			return
 		}
-		if old := t.partition(tp.Partition); old != nil { // it is rebuilt or reopened
+		if old := t.partition(tp.Partition); old != nil { // the log is rebuilt or reopened
 			if isTransient(err) && isTransient(old.role.Load().err) {
 				return
 			}
