@@ -95,7 +95,7 @@ func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) er
 	})
 	if err == nil && server != string(q.serverID) {
 		node := q.node.Load()
-		_ = within(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil }) // the server may be down
+		_ = within(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil }) // it may be gone
 	}
 	return err
 }
