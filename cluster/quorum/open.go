@@ -346,7 +346,7 @@ func (q *Quorum) bootstrap(snapshot uint64) error {
 		return err
 	}
 	if term > 1 {
-		return &DamageError{Path: q.log.path, Err: fmt.Errorf("the log is empty, but the stored term is %d", term)}
+		return &DamageError{Path: q.log.path, Err: fmt.Errorf("the log has no entries, but term %d is stored", term)}
 	}
 	if term == 1 {
 		if err := q.stable.SetUint64(termKey, 0); err != nil {
