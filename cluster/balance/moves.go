@@ -14,13 +14,14 @@ import (
 const (
 	// maxRunning bounds the moves that run at a time.
 	maxRunning = 200
-	// batchSeconds is for how long a broker is given data to fetch. A pause takes effect after that.
+	// batchSeconds limits the running moves to what a broker can fetch in this many seconds. So
+	// pausing the balancer takes effect within about that time.
 	batchSeconds = 10
 )
 
-const outrun = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
+const cannotCatchUp = "a partition is written faster than karst.balance.throttle.bytes allows to copy it"
 
-// move is a partition that moves, or may.
+// move is a partition that is being moved, or is a candidate for a move.
 type move struct {
 	topic *metadata.Topic
 	index int32
@@ -39,9 +40,9 @@ func (s *step) find(topic string, index int32) (move, bool) {
 	return move{t, index, &t.Partitions[index]}, true
 }
 
-// tendRunning finds the automatic moves that run. It cancels those that wait for a broker which is
-// away or whose disk has filled, and gives the others the current rate.
-func (s *step) tendRunning() {
+// checkRunning finds the running automatic moves. It cancels those whose target broker is
+// unavailable or has a full disk, and updates the throttle of the others to the current rate.
+func (s *step) checkRunning() {
 	var cancelled, slowed []metadata.PartitionChange
 	var measures controller.Measures
 	var headroom map[int32]int64
@@ -60,7 +61,7 @@ func (s *step) tendRunning() {
 			measures, _ = s.Measure(false)
 			headroom = s.headroom(measures)
 		}
-		s.outrun = s.outrun || measures.Topics[t.ID].Traffic >= s.rate
+		s.cannotCatchUp = s.cannotCatchUp || measures.Topics[t.ID].Traffic >= s.rate
 		futile := func(id metadata.BrokerID) bool { return s.isAway(id) || headroom[int32(id)] < 0 }
 		if slices.ContainsFunc(m.Adding, futile) && s.mayCancel(m) {
 			cancelled = s.appendChange(cancelled, controller.Reassignment{Partition: m.name()})
@@ -77,15 +78,16 @@ func (s *step) tendRunning() {
 	s.alter(cancelled)
 }
 
-// mayCancel is false if a new replica is in sync and stands in for an old one that is not.
+// mayCancel reports whether a move can be cancelled safely. It cannot if a new replica is in sync
+// and replaces an old one that is not.
 func (s *step) mayCancel(m move) bool {
 	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.lacksReplicas(m.Partition) &&
 		!slices.ContainsFunc(m.Removing, s.isLost) ||
 		!slices.ContainsFunc(m.Adding, func(id metadata.BrokerID) bool { return slices.Contains(m.ISR, id) })
 }
 
-// appendChange leaves out a reassignment that the controller refuses: the image has changed, and
-// the next step sees that.
+// appendChange appends the partition change for a reassignment. If the controller refuses the
+// reassignment, it is left out: the image has changed, and the next step sees that.
 func (s *step) appendChange(to []metadata.PartitionChange, r controller.Reassignment) []metadata.PartitionChange {
 	if c, err := s.View.Reassign(r); err == nil {
 		return append(to, c)
@@ -124,8 +126,8 @@ func (s *step) isTaken(m move) bool {
 	return controller.Reassigning(m.Partition) && !slices.Contains(s.stranded, m.Partition)
 }
 
-// unfit says why a partition must not move now, or "".
-func (s *step) unfit(m move, measures controller.Measures) string {
+// whyNotMovable says why a partition must not move now, or "".
+func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 	switch {
 	case s.isTaken(m):
 		return "a partition is moving already"
@@ -144,21 +146,21 @@ func (s *step) unfit(m move, measures controller.Measures) string {
 	return ""
 }
 
-// intake is what a broker has to fetch for the running moves.
-type intake struct{ bytes, traffic int64 }
+// pendingCopy is what a broker has to fetch for the running moves.
+type pendingCopy struct{ bytes, traffic int64 }
 
-// begin starts as many moves of the queue as their brokers can take.
+// begin starts as many of the queued moves as their target brokers can take.
 func (s *step) begin() {
 	measures, trouble := s.Measure(false)
 	if s.goal != planner.Repair {
-		if s.Paused = cmp.Or(s.unwell(), trouble); s.Paused != "" {
+		if s.Paused = cmp.Or(s.unhealthyReason(), trouble); s.Paused != "" {
 			return
 		}
 	}
-	busy, headroom := map[int32]intake{}, s.headroom(measures)
+	busy, headroom := map[int32]pendingCopy{}, s.headroom(measures)
 	take := func(m move, id int32) {
 		t := measures.Topics[m.topic.ID]
-		busy[id] = intake{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
+		busy[id] = pendingCopy{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
 	}
 	for _, m := range s.running {
 		for _, id := range m.Adding {
@@ -174,19 +176,21 @@ func (s *step) begin() {
 		m, _ := s.find(planned.Topic, planned.Index)
 		traffic := measures.Topics[m.topic.ID].Traffic
 		added := slices.DeleteFunc(slices.Clone(planned.To), func(id int32) bool { return slices.Contains(planned.From, id) })
-		// A replica catches up only with what its producers leave of the rate.
+		// A new replica catches up only with the part of the throttle rate that producers' traffic
+		// leaves, so do not overload a broker.
 		if slices.ContainsFunc(added, func(id int32) bool {
 			in, works := busy[id]
 			return works && (in.bytes/batchSeconds >= s.rate || in.traffic+traffic > s.rate/2)
 		}) {
 			continue
 		}
-		reason := s.unfit(m, measures)
+		reason := s.whyNotMovable(m, measures)
 		for _, id := range added {
 			if traffic >= s.rate {
-				reason = cmp.Or(reason, outrun)
+				reason = cmp.Or(reason, cannotCatchUp)
 			}
-			// Disks and partitions have grown since the plan was made.
+			// Check the space again, because disks and partitions have grown since the plan was
+			// made.
 			if room, known := headroom[id]; !known || busy[id].bytes+measures.Topics[m.topic.ID].Size(int(m.index)) > room {
 				reason = cmp.Or(reason, fmt.Sprintf("the disk of broker %d has no room, or has not been measured", id))
 			}
@@ -202,7 +206,8 @@ func (s *step) begin() {
 	}
 	s.Paused = ""
 	if len(s.running)+len(changes) == 0 {
-		// What is left cannot begin. It must not keep a later cause from being seen.
+		// None of the queued moves can begin. Drop them, because a queue that is not empty prevents
+		// a new plan.
 		s.Paused, s.queue, s.sharing, s.next = obstacle, nil, false, s.Now.Add(s.interval)
 	}
 	s.begun = len(changes)

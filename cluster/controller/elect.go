@@ -38,8 +38,9 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 	return c, nil
 }
 
-// ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It loses as little as
-// possible: the longest log that can be served leads. Without any answer the order of replicas decides.
+// ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It
+// loses as little as possible: the longest log that can be served leads. If no replica has reported
+// its log end, the order of the replicas decides.
 func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChange, error) {
 	c, err := v.ElectLeader(of, true)
 	if err != nil || c.Kind != metadata.ChangeUnclean || len(ends) == 0 {
@@ -47,7 +48,7 @@ func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChang
 	}
 	var best *LogEnd
 	for _, id := range c.Replicas {
-		if e := endOf(v, id, ends); e != nil && v.usable(id) && e.beats(best) {
+		if e := v.endOf(id, ends); e != nil && v.usable(id) && e.beats(best) {
 			best = e
 		}
 	}

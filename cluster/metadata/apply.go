@@ -8,9 +8,10 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Apply returns the image after c, which is at this index of the Raft log (several commands may share one). An error means that c's
-// precondition failed, as it does on every broker. Only the index changes then, and the delta is empty.
-// The kept decisions (see Ledger) follow both kinds of commands.
+// Apply returns the image after the command c, which is at the given index of the Raft log. Several
+// commands may share an index. An error means that c's precondition failed, which happens on every
+// broker alike. Only the index changes then, and the delta is empty. The Ledger of transaction
+// decisions is updated for refused commands too.
 func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	next := *im
 	next.index = index
@@ -24,7 +25,8 @@ func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	return &next, d, nil
 }
 
-// apply changes im, a fresh copy whose trees and lists are still shared.
+// apply applies c to im, which is a fresh shallow copy: its trees and lists are still shared with
+// the previous image.
 func (im *Image) apply(c Command) (Delta, error) {
 	switch c := c.(type) {
 	case SetClusterID:
@@ -64,25 +66,25 @@ func (im *Image) apply(c Command) (Delta, error) {
 	case ForgetTxn:
 		return im.forgetTxn(c)
 	case AlterSecurity:
-		return alterSecurity(im, c, featuresOf(c))
+		return im.alterSecurity(c, featuresOf(c))
 	case UseFeature:
-		return alterSecurity(im, AlterSecurity{}, c.Feature)
+		return im.alterSecurity(AlterSecurity{}, c.Feature)
 	case AlterCopies:
-		return alterCopies(im, c)
+		return im.alterCopies(c)
 	case AlterMirror:
-		return alterMirror(im, c)
+		return im.alterMirror(c)
 	case ReportMirror:
-		return reportMirror(im, c)
+		return im.reportMirror(c)
 	case SetClaim:
-		return setClaim(im, c)
+		return im.setClaim(c)
 	case ReleaseClaim:
-		return releaseClaim(im), nil
+		return im.releaseClaim(), nil
 	case CommitArchives:
-		return commitArchives(im, c)
+		return im.commitArchives(c)
 	case AdoptArchives:
-		return adoptArchives(im, c)
+		return im.adoptArchives(c)
 	case AlterRestore:
-		return alterRestore(im, c)
+		return im.alterRestore(c)
 	case SyncTxns:
 		return Delta{}, nil
 	}
@@ -107,7 +109,7 @@ func (im *Image) setClusterID(c SetClusterID) (Delta, error) {
 	return Delta{ClusterID: true}, nil
 }
 
-// putTopics writes changes of existing topics, in one transaction of the trees.
+// putTopics stores changes of existing topics, in one transaction of the radix trees.
 func (im *Image) putTopics(changes []TopicChange) {
 	if len(changes) == 0 {
 		return
@@ -128,7 +130,7 @@ func (im *Image) createTopic(c CreateTopic) (Delta, error) {
 		return Delta{}, err
 	}
 	t := &Topic{ID: c.ID, Name: c.Name, Partitions: im.newPartitions(c.Partitions, c.LeaderEpoch)}
-	d, err := createAsCopies(im, t.Partitions, c.Copy)
+	d, err := im.createAsCopies(t.Partitions, c.Copy)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -221,8 +223,8 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
-	rememberEpochs(im, t)
-	forgetPointers(im, t.ID)
+	im.rememberEpochs(t)
+	im.forgetPointers(t.ID)
 	d := Delta{Topics: []TopicChange{{t.ID, t.Name, t, nil}}}
 	r := Resource{ResourceTopic, t.Name}
 	if im.ConfigVersion(r) > 0 {
@@ -248,7 +250,7 @@ func (im *Image) createPartitions(c CreatePartitions) (Delta, error) {
 	}
 	next := &Topic{ID: t.ID, Name: t.Name}
 	next.Partitions = append(slices.Clip(t.Partitions), im.newPartitions(c.New, 0)...)
-	d, err := createAsCopies(im, next.Partitions[c.Count:], c.Copy)
+	d, err := im.createAsCopies(next.Partitions[c.Count:], c.Copy)
 	if err != nil {
 		return Delta{}, err
 	}

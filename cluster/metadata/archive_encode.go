@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Nothing here adds a byte or changes a checksum before the cluster's first claim.
+// Until the cluster first takes ownership of a store, nothing in this file adds to a snapshot or
+// changes a checksum, so older releases can still read and compare them.
 
 func (c Claim) sum() uint64 {
 	if c == (Claim{}) {
@@ -96,7 +97,7 @@ func claimFromProto(p *PbClaim) (Claim, error) {
 	return Claim{ClaimState(p.GetState()), p.GetGeneration()}, knows(p)
 }
 
-// pointersToProto serves commits, adoptions and snapshots; see PbPointer.
+// pointersToProto encodes pointers for CommitArchives, AdoptArchives and snapshots; see PbPointer.
 func pointersToProto(generation uint32, entries []ArchiveCommit) *PbPointers {
 	out := &PbPointers{Generation: generation, Pointers: make([]*PbPointer, len(entries))}
 	for i := range entries {
@@ -159,7 +160,7 @@ func (s *snapshotWriter) archives(a Archives) {
 
 func (s *snapshotReader) claim(p *PbClaim) error {
 	c, err := claimFromProto(p)
-	putClaim(s.im, c)
+	s.im.putClaim(c)
 	return err
 }
 
@@ -167,7 +168,7 @@ func (s *snapshotReader) pointers(p *PbPointers) error {
 	entries, err := pointersFromProto(p)
 	edit := pointerEdit{im: s.im}
 	for _, e := range entries {
-		if _, err := topicWith(s.im, e.PartitionID); err != nil {
+		if _, err := s.im.topicWith(e.PartitionID); err != nil {
 			return &CorruptError{"archive pointer: " + err.Error()}
 		}
 		e.Pointer.Committed = e.Previous

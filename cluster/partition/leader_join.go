@@ -1,12 +1,14 @@
 package partition
 
-// A follower copies hours of records in seconds, and holds the last of them only in its page cache. Once it
-// is in the ISR, a reassignment deletes the old replica and transactions forget their decisions. A power
-// cut would then take records that had been on a disk for long. So a follower joins only when it has synced
-// what the leader had synced at the moment it caught up. A target that kept moving could starve it.
+// A follower copies hours of records in seconds, and holds the last of them only in its page cache.
+// Once it is in the ISR, a reassignment deletes the old replica and the outcomes of completed
+// transactions are dropped from the metadata. A power cut would then take records that had been on
+// a disk for long. So a follower joins only when it has synced what the leader had synced at the
+// moment it caught up. If that offset followed the leader's later syncs, the follower might never
+// reach it.
 
-// noteMustSync sets a follower's target when it reaches the high watermark, and clears it once it is a
-// member.
+// noteMustSync sets the offset that a follower must sync to join the ISR, when the follower reaches
+// the high watermark. It clears the offset once the follower is a member.
 func (l *Leader) noteMustSync(f *follower, leaderSynced int64) {
 	switch {
 	case f.committed:
@@ -16,5 +18,6 @@ func (l *Leader) noteMustSync(f *follower, leaderSynced int64) {
 	}
 }
 
-// syncedToJoin is also true for followers of older releases, which do not report their syncs.
+// syncedToJoin reports whether the follower has synced enough to join the ISR. It is always true
+// for followers of older releases, which do not report their syncs.
 func (f *follower) syncedToJoin() bool { return f.synced < 0 || f.synced >= f.mustSync }

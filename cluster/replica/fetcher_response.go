@@ -71,7 +71,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	d.refused.Store(false)
 	d.report(nil)
 	if res.SyncNow {
-		d.awaited.Store(d.p.log.End())
+		d.syncWanted.Store(d.p.log.End())
 		d.p.env.requestSync(d.p.log)
 		f.all.synced(d.p) // an earlier sync may not be reported yet
 	}
@@ -87,7 +87,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 }
 
 // applyAction executes the follower's action on the log.
-func (s *session) applyAction(d *followed, a partition.Action, records []byte) error {
+func (s *session) applyAction(d *followedPartition, a partition.Action, records []byte) error {
 	if d.p.ahead.Load() != nil {
 		d.p.ahead.Store(nil)
 	}
@@ -102,38 +102,38 @@ func (s *session) applyAction(d *followed, a partition.Action, records []byte) e
 	return nil
 }
 
-// copy appends the leader's records, and takes over its high watermark and log start.
-func (s *session) copy(d *followed, a partition.Action, records []byte) error {
+// copy appends the leader's records, and adopts the leader's high watermark and log start.
+func (s *session) copy(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
 	start := log.Start()
 	err := log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
 	if err == nil && len(records) > 0 {
 		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
 	}
-	if _, full := errors.AsType[*files.FullError](err); full { // deleted records may be what makes room
+	if _, full := errors.AsType[*files.FullError](err); full { // raising the log start may free space
 		return errors.Join(err, d.p.followStart(a.LogStart))
 	}
 	if err != nil {
 		return err
 	}
-	if len(records) > 0 && syncsAtOnce(d.p) {
+	if len(records) > 0 && d.p.syncsAtOnce() {
 		d.p.env.requestSync(log)
 	}
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
 		return err
 	}
-	if log.Start() > start { // the leader waits for it
+	if log.Start() > start { // report the new start, which a DeleteRecords waits for
 		s.f.refetch(d)
 	}
 	return nil
 }
 
-func (s *session) logger(d *followed) *slog.Logger {
+func (s *session) logger(d *followedPartition) *slog.Logger {
 	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
 }
 
-// failed handles an error of one partition. The others continue.
-func (s *session) failed(d *followed, err error) {
+// failed handles an error in writing one partition. The session's other partitions continue.
+func (s *session) failed(d *followedPartition, err error) {
 	var off *files.OfflineError
 	var damaged *files.CorruptError
 	var late *commitlog.ContinuityError
@@ -142,7 +142,7 @@ func (s *session) failed(d *followed, err error) {
 	log := s.logger(d)
 	switch {
 	case errors.As(err, &off), errors.As(err, &damaged):
-		d.p.fail(offline(d.p, err))
+		d.p.fail(d.p.offlineError(err))
 		s.f.all.drop(d.p)
 		return
 	case errors.As(err, &late): // the response to a duplicate request

@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// minStartWait is the time that the only replica gets to save its log start.
+// minStartWait is the least time that a partition with a single replica gets to save its log start,
+// whatever the request's timeout.
 const minStartWait = 10 * time.Second
 
 // startWait is a DeleteRecords that waits until the logs of all live replicas durably begin at its offset
@@ -20,7 +21,8 @@ type startWait struct {
 	listed bool // guarded by p.mu
 }
 
-// startWaits are completed waits. finish runs their callbacks.
+// startWaits is a set of DeleteRecords waits that have ended, with their result. Call finish after
+// unlocking the partition to run their callbacks.
 type startWaits struct {
 	waits []*startWait
 	low   int64
@@ -49,7 +51,7 @@ func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(l
 	}
 	w.timer = time.AfterFunc(timeout, w.expire)
 	p.mu.waits = append(p.mu.waits, w)
-	over := p.startedLocked()
+	over := p.takeReachedWaitsLocked()
 	p.mu.Unlock()
 	over.finish()
 }
@@ -66,8 +68,9 @@ func (w *startWait) expire() {
 	}
 }
 
-// startedLocked takes the waits that all live replicas have reached off the list.
-func (p *Partition) startedLocked() startWaits {
+// takeReachedWaitsLocked removes and returns the DeleteRecords waits whose offset all live replicas
+// have reached.
+func (p *Partition) takeReachedWaitsLocked() startWaits {
 	if len(p.mu.waits) == 0 || p.mu.lead == nil {
 		return startWaits{}
 	}

@@ -8,38 +8,43 @@ import (
 )
 
 const (
-	// durablePoll is how often a wait looks whether the disks have answered.
+	// durablePoll is how often a wait checks whether the replicas have synced.
 	durablePoll = 2 * time.Millisecond
-	// askEvery is after how many looks the followers are asked again, since a session may have ended.
-	askEvery = 50
+	// pollsPerSyncRequest is the number of polls after which the followers are asked for a sync
+	// again, because the request is lost if their session ends.
+	pollsPerSyncRequest = 50
 )
 
 // WaitDurable is WaitCommitted, and also waits until all in-sync replicas have synced the log up to
-// end. Use it before you record elsewhere that the records exist: that other log may be synced
-// first. The leader's copy is not enough, because it may leave the ISR before the others lose power.
+// end. Use it before you record in another log that these records exist. That log may be synced
+// first, and after a power cut it would then refer to records that are gone.
+//
+// A sync of the leader alone is not enough, because the leader may leave the ISR before the others
+// lose power. So the leader asks its followers for a sync in its fetch responses, and they report
+// their synced offsets in their next requests. That works with any karst.durability.
 func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	if err := WaitOnDisk(ctx, p, epoch, end); err != nil || end <= 0 {
 		return err
 	}
-	looks := 0
-	return pollCommitted(ctx, p, epoch, end, func() bool {
+	polls := 0
+	return p.pollCommitted(ctx, epoch, end, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.mu.lead == nil {
 			return false
 		}
 		synced := p.mu.lead.FollowersSynced(end)
-		if !synced && looks%askEvery == 0 {
+		if !synced && polls%pollsPerSyncRequest == 0 {
 			p.askForSyncLocked()
 		}
-		looks++
+		polls++
 		return synced
 	})
 }
 
 // RequestDurable starts the syncs that WaitDurable waits for. Call it for several partitions first,
 // so that all their replicas sync at the same time.
-func RequestDurable(p *Partition, end int64) {
+func (p *Partition) RequestDurable(end int64) {
 	if p.log.SyncedEnd() < end {
 		p.env.requestSync(p.log)
 	}
@@ -50,7 +55,7 @@ func RequestDurable(p *Partition, end int64) {
 	}
 }
 
-// askForSyncLocked has the next response to each follower ask for a sync.
+// askForSyncLocked makes the next response to each follower ask it to sync its log.
 func (p *Partition) askForSyncLocked() {
 	for _, c := range p.mu.cursors {
 		c.syncNow = true
@@ -64,13 +69,17 @@ func WaitOnDisk(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, e
 	if !synced() {
 		p.env.requestSync(p.log)
 	}
-	return pollCommitted(ctx, p, epoch, end, synced)
+	return p.pollCommitted(ctx, epoch, end, synced)
 }
 
-// pollCommitted waits until end is committed in the epoch and synced is true.
-func pollCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64, synced func() bool) error {
+// pollCommitted waits until the records below end are committed in the given leader epoch and
+// synced returns true.
+func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoch, end int64,
+	synced func() bool,
+) error {
 	for {
-		// The epoch is checked afterwards: in a later one, other records may have these offsets.
+		// Check the sync first and the epoch afterwards, because in a later epoch other records may
+		// have these offsets.
 		done := synced()
 		if err := WaitCommitted(ctx, p, epoch, end); err != nil || done {
 			return err

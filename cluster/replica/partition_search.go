@@ -9,18 +9,20 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// A search by time takes the archive first and then the log. It begins again if local retention has
-// moved records from one to the other meanwhile.
+// A search by timestamp looks in the archive first and then in the local log. It starts over if
+// local retention has deleted segments meanwhile, because their records were in neither search.
 
-// searchWork is a search's place in the line for memory: that of a small batch.
-const searchWork = 64 << 10
+// searchWorkBytes is the amount of work that a search declares when it queues for memory, so that
+// it is ranked like a small batch.
+const searchWorkBytes = 64 << 10
 
-// OffsetForTime returns the first record below before whose timestamp is at least ts (ms); false
-// when there is none. It may wait for the store. budget may be nil.
+// OffsetForTime returns the first record below the offset before whose timestamp is at least ts, in
+// milliseconds. found is false if there is none. It may wait for the object store. budget may be
+// nil.
 func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget *memory.Budget,
 ) (at commitlog.TimeOffset, found bool, err error) {
 	for {
-		q := remoteRange(p, before)
+		q := p.remoteRange(before)
 		if q.Start < q.LocalStart {
 			if p.env.remote == nil {
 				return at, false, &RemoteError{errNoStore}
@@ -32,7 +34,7 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 		if found {
 			return at, true, nil
 		}
-		at, found, err = searchLog(ctx, p, budget, func() (commitlog.TimeOffset, bool, error) {
+		at, found, err = p.searchLog(ctx, budget, func() (commitlog.TimeOffset, bool, error) {
 			return p.log.OffsetForTime(ts, before)
 		})
 		if err != nil || p.log.LocalStart() == q.LocalStart {
@@ -45,8 +47,8 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 // MaxTimestamp returns the first record that has the largest timestamp; false when the log is
 // empty. It may wait for the store. budget may be nil.
 func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
-	at, found, err := searchLog(ctx, p, budget, p.log.MaxTimestamp)
-	q := remoteRange(p, math.MaxInt64) // afterwards, so that it covers what the log has lost meanwhile
+	at, found, err := p.searchLog(ctx, budget, p.log.MaxTimestamp)
+	q := p.remoteRange(math.MaxInt64) // afterwards, to cover segments that were deleted meanwhile
 	if err != nil || q.Start >= q.LocalStart {
 		return at, found, err
 	}
@@ -76,18 +78,18 @@ func QueueSearch(p *Partition, search func()) error {
 	return nil
 }
 
-func remoteRange(p *Partition, before int64) RemoteRange {
-	localStart := p.log.LocalStart() // first: without an archive it is never above a later start
-	return RemoteRange{RemoteLog: remoteLog(p), Start: p.log.Start(), LocalStart: localStart, Before: before}
+func (p *Partition) remoteRange(before int64) RemoteRange {
+	localStart := p.log.LocalStart() // read before Start, so that without an archive it is never larger
+	return RemoteRange{RemoteLog: p.remoteLog(), Start: p.log.Start(), LocalStart: localStart, Before: before}
 }
 
-// searchLog claims the memory to decompress one batch.
-func searchLog(ctx context.Context, p *Partition, budget *memory.Budget,
+// searchLog runs a search of the local log, after reserving the memory to decompress one batch.
+func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
 	search func() (commitlog.TimeOffset, bool, error),
 ) (commitlog.TimeOffset, bool, error) {
 	if budget != nil {
 		need := batch.StoredDecodeBytes + min(p.Rules().MaxBytes, budget.RecordBytes)
-		claim, err := budget.Reading.WaitToWork(ctx, need, searchWork)
+		claim, err := budget.Reading.WaitToWork(ctx, need, searchWorkBytes)
 		if err != nil {
 			return commitlog.TimeOffset{}, false, err
 		}

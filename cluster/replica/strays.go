@@ -17,16 +17,17 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A broker that was away finds logs that are not assigned to it any more. Each may be the last copy
-// of its records, so all are set aside. One is deleted before it expires only with a proof:
+// A stray is a log that is not assigned to this broker any more, which a broker finds after it was
+// down. Each stray may be the last copy of its records, so all are set aside: they are renamed, and
+// kept until they expire. A stray is deleted earlier only with a proof that it is not needed:
 //
 //   - Departures has seen its topic's id deleted, or
 //   - Departures has seen the replica moved, all replicas are in sync, and the leader has committed
 //     the stray's last leader epoch up to the stray's end. By the same test a follower knows that
 //     its log is a prefix of the leader's (KIP-101).
 //
-// A longer stray stays. Its tail may never have been acknowledged, but the image does not record
-// unclean elections, so nothing proves that.
+// A stray that is longer than the leader's log is kept. Its extra records may never have been
+// acknowledged, but the image does not record unclean elections, so nothing proves that.
 
 const (
 	minStrayPause = 250 * time.Millisecond
@@ -58,24 +59,25 @@ func (s *Set) SetStraysAside() error {
 	return s.dirs.Stray(strays...)
 }
 
-// HoldRequest describes a stray to the leader of its partition.
+// HoldRequest asks a partition's leader whether the replicas have all records of a stray log.
 type HoldRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
 	Last      commitlog.EpochEnd // see commitlog.EndAtRest
 }
 
-// Holding says whether the replicas of a partition have a stray's records. The values are sent.
+// Holding is the answer to a HoldRequest. Its values are sent between brokers.
 type Holding string
 
-// The answers. A leader of an earlier release gives none.
+// The answers to a HoldRequest. A leader of an earlier release gives none.
 const (
 	Held       Holding = "held"
 	HeldNotYet Holding = "not yet" // replicas are out of sync
 	NotHeld    Holding = "lacking"
 )
 
-// Holds answers for a partition that is led here. Errors: those of ByID and Partition.EndOf.
+// Holds tells whether the replicas of a partition that this broker leads have all records of
+// another broker's stray log. Errors: those of ByID and Partition.EndOf.
 func (s *Set) Holds(q HoldRequest) (Holding, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
@@ -100,7 +102,8 @@ func (s *Set) Holds(q HoldRequest) (Holding, error) {
 	return Held, nil
 }
 
-// Stray is a log that is set aside, with the reason why it is still there.
+// Stray is a log that was set aside because it is not assigned to this broker, with the reason why
+// it has not been deleted.
 type Stray struct {
 	storage.Stray
 	Reason string // a full clause
@@ -129,8 +132,8 @@ func (s *Set) Strays() (all []Stray) {
 	return all
 }
 
-// strayJudge deletes the strays that are provably not needed.
-type strayJudge struct {
+// strayCleaner deletes the stray logs that are provably not needed.
+type strayCleaner struct {
 	set        *Set
 	departures *Departures
 	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
@@ -142,26 +145,27 @@ type strayJudge struct {
 	}
 }
 
-// verdict is what the last look at a stray has found.
+// verdict is the result of the last check of a stray log.
 type verdict struct {
-	reason string              // why it stays
-	final  bool                // another look would find the same
-	last   *commitlog.EpochEnd // nil until it has been read
+	reason string              // why the log is not deleted
+	final  bool                // checking again would give the same result
+	last   *commitlog.EpochEnd // the log's last epoch and end; nil until read
 }
 
-func (j *strayJudge) configure(s *Set, o Options) {
+func (j *strayCleaner) configure(s *Set, o Options) {
 	j.set, j.heldBy, j.grace, j.more = s, o.HeldBy, o.DeleteGrace, make(chan struct{}, 1)
 	j.departures = cmp.Or(o.Departures, NewDepartures(o.BrokerID))
 }
 
-func (j *strayJudge) verdictOn(path string) verdict {
+func (j *strayCleaner) verdictOn(path string) verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.mu.verdicts[path]
 }
 
-// run sleeps unless a verdict is open.
-func (j *strayJudge) run(ctx context.Context) {
+// run checks the strays whenever logs were set aside, and again with a backoff while any verdict is
+// not final.
+func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
 	backoff := tick.Backoff{First: minStrayPause, Max: maxStrayPause}
 	for repeats := 0; ; {
@@ -173,18 +177,18 @@ func (j *strayJudge) run(ctx context.Context) {
 		case <-again:
 			repeats++
 		}
-		if j.judgeAll(ctx) {
+		if j.checkAll(ctx) {
 			again = time.After(backoff.Pause(repeats))
 		}
 	}
 }
 
-func (j *strayJudge) judgeAll(ctx context.Context) (open bool) {
+func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	verdicts := map[string]verdict{}
 	for _, stray := range j.set.dirs.Strays() {
 		v := j.verdictOn(stray.Path)
 		if stray.Recent && !stray.Kept && !v.final && ctx.Err() == nil {
-			v = j.judge(ctx, stray, v.last)
+			v = j.check(ctx, stray, v.last)
 			open = open || !v.final
 		}
 		verdicts[stray.Path] = v
@@ -195,14 +199,14 @@ func (j *strayJudge) judgeAll(ctx context.Context) (open bool) {
 	return open
 }
 
-func (j *strayJudge) judge(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) verdict {
+func (j *strayCleaner) check(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) verdict {
 	moved, deleted := j.departures.of(partitionID(stray.TopicID, stray.Partition))
 	t, known := j.set.Image().TopicByID(stray.TopicID)
 	switch {
 	case !known && deleted && j.set.env.mono().Sub(stray.Since) < j.grace:
 		return verdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
 	case !known && deleted:
-		return j.free(stray, "its topic was deleted")
+		return j.deleteStray(stray, "its topic was deleted")
 	case !known || !moved || int(stray.Partition) >= len(t.Partitions):
 		return verdict{final: true}
 	}
@@ -218,14 +222,14 @@ func (j *strayJudge) judge(ctx context.Context, stray storage.Stray, last *commi
 	case err != nil:
 		return verdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
 	case holding == Held:
-		return j.free(stray, "the replicas have all its records")
+		return j.deleteStray(stray, "the replicas have all its records")
 	case holding == NotHeld:
 		return verdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
 	}
 	return verdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
 }
 
-func (j *strayJudge) ask(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
+func (j *strayCleaner) ask(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
 	if leader == j.set.self {
 		return j.set.Holds(q)
 	}
@@ -237,7 +241,7 @@ func (j *strayJudge) ask(ctx context.Context, leader metadata.BrokerID, q HoldRe
 	return j.heldBy(ctx, leader, q)
 }
 
-func (j *strayJudge) free(stray storage.Stray, why string) verdict {
+func (j *strayCleaner) deleteStray(stray storage.Stray, why string) verdict {
 	if err := j.set.dirs.DeleteStray(stray, why); err != nil {
 		return verdict{reason: why + ", but it cannot be deleted: " + err.Error()}
 	}

@@ -11,8 +11,15 @@ import (
 	"github.com/karstlog/karst/internal/pace"
 )
 
-// A broker limits its replication traffic, usually that of moves, with a pacer for each direction.
-// ISR members are never throttled, because producers wait for them (KIP-73).
+// Throttles keep a replica that is catching up, usually in a reassignment, from taking the
+// bandwidth that clients need. There are two independent kinds: Kafka's throttled.rate and
+// throttled.replicas settings (KIP-73), and the throttle that belongs to a move (metadata.Pace).
+// Each kind has one rate limiter for the bytes that this broker sends, and one for those that it
+// fetches.
+//
+// ISR members are never delayed, because producers wait for them. A throttle never sleeps on the
+// connection, which other partitions share. The leader leaves the partition out of its responses
+// for a while, and the follower leaves it out of its requests.
 const (
 	throttleBurst = time.Second
 	shortestPause = 10 * time.Millisecond
@@ -26,7 +33,8 @@ func throttlePause(p *pace.Pacer, n int, now time.Time) time.Duration {
 	return 0
 }
 
-// throttled is which replicas of a topic are slowed: from leader.replication.throttled.replicas or the follower's.
+// throttled is the parsed value of leader.replication.throttled.replicas or
+// follower.replication.throttled.replicas: the replicas of a topic that are throttled.
 type throttled struct {
 	all   bool
 	pairs []throttledReplica
@@ -37,7 +45,8 @@ type throttledReplica struct {
 	broker    metadata.BrokerID
 }
 
-// parseThrottled reads "*" or partition:broker pairs; what is neither was refused when it was set.
+// parseThrottled parses "*" or a list of partition:broker pairs. It skips anything else, since the
+// setting was validated when it was set.
 func parseThrottled(list []string) throttled {
 	var t throttled
 	for _, s := range list {
@@ -62,13 +71,13 @@ func (t *throttled) has(partition int32, broker metadata.BrokerID) bool {
 	return t.all || slices.Contains(t.pairs, throttledReplica{partition, broker})
 }
 
-// The rates, as brokers' settings.
+// The names of the broker settings for the throttle rates.
 const (
 	leaderRate   = "leader.replication.throttled.rate"
 	followerRate = "follower.replication.throttled.rate"
 )
 
-// rates reads this broker's rates from the image.
+// rates sets this broker's throttle rates from its settings in the image.
 func (s *Set) rates(im *metadata.Image) {
 	l := s.Layers(im, "")
 	read := func(name string) int64 {
@@ -81,19 +90,21 @@ func (s *Set) rates(im *metadata.Image) {
 		}
 		return math.MaxInt64
 	}
-	s.env.leading.SetRate(float64(read(leaderRate)))
-	s.env.following.SetRate(float64(read(followerRate)))
+	s.env.leaderThrottle.SetRate(float64(read(leaderRate)))
+	s.env.followerThrottle.SetRate(float64(read(followerRate)))
 }
 
-// pacedMoves throttles the moves that have a metadata.Pace. Its pacers are apart from those of
-// Kafka's settings, so neither throttle changes the other.
-type pacedMoves struct {
+// moveThrottles limits the reassignments that have a throttle of their own (metadata.Pace). Its
+// rate limiters are separate from those of Kafka's settings, so neither kind of throttle changes
+// the other.
+type moveThrottles struct {
 	all                atomic.Pointer[map[metadata.PartitionID]metadata.Pace] // nil: there are none
 	leading, following pace.Pacer
 }
 
-// read takes the paces from the image. Where their rates differ, the lowest counts.
-func (m *pacedMoves) read(im *metadata.Image) {
+// read loads the throttles of moves from the image. If their rates differ, the lowest applies to
+// all.
+func (m *moveThrottles) read(im *metadata.Image) {
 	all := metadata.PacesOf(im)
 	if len(all) == 0 {
 		m.all.Store(nil)
@@ -108,9 +119,10 @@ func (m *pacedMoves) read(im *metadata.Image) {
 	m.all.Store(&all)
 }
 
-// isPaced reports whether a paced move adds the follower, which is not in sync yet.
-func isPaced(p *Partition, follower metadata.BrokerID) bool {
-	all := p.env.paced.all.Load()
+// isThrottledMove reports whether a throttled reassignment is adding the follower, and the follower
+// is not in sync yet.
+func (p *Partition) isThrottledMove(follower metadata.BrokerID) bool {
+	all := p.env.moveThrottles.all.Load()
 	if all == nil {
 		return false
 	}
@@ -120,40 +132,41 @@ func isPaced(p *Partition, follower metadata.BrokerID) bool {
 }
 
 // leadsThrottled reports whether Kafka's settings throttle this broker as the leader.
-func leadsThrottled(p *Partition) bool {
-	return p.env.leading.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
+func (p *Partition) leadsThrottled() bool {
+	return p.env.leaderThrottle.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
 }
 
-// throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
+// throttleDelay returns how long the leader must hold records back from a throttled follower
+// outside the ISR, or 0.
 func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
-	if leadsThrottled(p) && !slices.Contains(isr, follower) {
-		pause = throttlePause(&p.env.leading, 0, p.env.mono())
+	if p.leadsThrottled() && !slices.Contains(isr, follower) {
+		pause = throttlePause(&p.env.leaderThrottle, 0, p.env.mono())
 	}
-	if isPaced(p, follower) {
-		pause = max(pause, throttlePause(&p.env.paced.leading, 0, p.env.mono()))
+	if p.isThrottledMove(follower) {
+		pause = max(pause, throttlePause(&p.env.moveThrottles.leading, 0, p.env.mono()))
 	}
 	return pause
 }
 
-// countSent counts bytes that a follower was sent.
-func countSent(p *Partition, follower metadata.BrokerID, n int) {
-	if leadsThrottled(p) {
-		p.env.leading.Take(int64(n), p.env.mono())
+// countSent charges n bytes that were sent to a follower to the throttles that apply.
+func (p *Partition) countSent(follower metadata.BrokerID, n int) {
+	if p.leadsThrottled() {
+		p.env.leaderThrottle.Take(int64(n), p.env.mono())
 	}
-	if isPaced(p, follower) {
-		p.env.paced.leading.Take(int64(n), p.env.mono())
+	if p.isThrottledMove(follower) {
+		p.env.moveThrottles.leading.Take(int64(n), p.env.mono())
 	}
 }
 
-// fetchDelay counts n fetched bytes. It returns how long this broker, as a throttled follower
-// outside of the ISR, must wait before it fetches more; 0: it need not.
+// fetchDelay charges n fetched bytes to the throttles that apply. It returns how long this broker,
+// as a throttled follower outside the ISR, must wait before it fetches the partition again, or 0.
 func (p *Partition) fetchDelay(n int) (pause time.Duration) {
-	if p.env.following.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
+	if p.env.followerThrottle.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self) {
-		pause = throttlePause(&p.env.following, n, p.env.mono())
+		pause = throttlePause(&p.env.followerThrottle, n, p.env.mono())
 	}
-	if isPaced(p, p.env.self) {
-		pause = max(pause, throttlePause(&p.env.paced.following, n, p.env.mono()))
+	if p.isThrottledMove(p.env.self) {
+		pause = max(pause, throttlePause(&p.env.moveThrottles.following, n, p.env.mono()))
 	}
 	return pause
 }
