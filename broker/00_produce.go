@@ -84,14 +84,14 @@ type produce struct {
 	denied error // the caller may not use the transactional id
 
 	rules     batch.Rules
-	rebuilt   memory.Claim // for a recompressed or converted batch, until it is stored
+	rebuilt   memory.Claim // memory for a recompressed or converted batch, until it is stored
 	opts      replica.AppendOptions
 	seen      map[*replica.Partition]struct{} // only in requests for several partitions
 	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
 	firstErr  error                           // with acks=0, the reason to close the connection
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
-	taken   atomic.Int32   // how many of waits have been given to a goroutine
+	taken   atomic.Int32   // how many entries of waits have been given to a goroutine
 	helpers sync.WaitGroup // see produce_helpers.go
 
 	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
@@ -100,14 +100,14 @@ type produce struct {
 	expired atomic.Bool // the timer has fired
 }
 
-// produceWait is a partition's records on their way into the log and below its high watermark.
+// produceWait tracks one partition of a request, from the append until its records are committed.
 type produceWait struct {
 	replica.CommitWait
 	produce   *produce
 	partition *replica.Partition
 	records   []byte // until they are appended
 	result    *protocol.ProducePartitionResult
-	err       error // how it ended
+	err       error // the result of the append or of the wait
 }
 
 func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}} }

@@ -68,7 +68,7 @@ type fetch struct {
 	maxBytes  int
 	deadline  time.Time
 	committed bool // isolation level read_committed
-	follower  bool // claims to be a broker
+	follower  bool // the client says that it is a broker
 	anywhere  bool // the client can fetch from followers
 	throttled bool // over its quota: gets no records
 	rack      string
@@ -81,9 +81,9 @@ type fetch struct {
 	wait  replica.Waiter
 	timer *time.Timer
 	timed bool // the timer was started for this request
-	holds int  // its share of fetchAPI.parked
+	holds int  // the partitions that it adds to fetchAPI.parked
 	out   fetchAnswer
-	// paused is set once it has waited only because of the limit on replays.
+	// paused is set once the fetch has waited only because of karst.replay.bytes.per.second.
 	paused bool
 
 	converting conversion
@@ -105,7 +105,7 @@ func newFetch() any {
 	return f
 }
 
-// connectionCheck is fetchAPI.check outside of tests.
+// connectionCheck is the default of fetchAPI.check. Tests use other intervals.
 const connectionCheck = 5 * time.Second
 
 func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
@@ -140,7 +140,8 @@ func (f *fetch) resume() {
 	}
 }
 
-// attempt reports that f was answered and may be reused.
+// attempt reads the partitions once, and then answers or parks. It reports whether f was answered
+// and may be reused.
 func (f *fetch) attempt() (reuse bool) {
 	f.wait.Unpark()
 	bytes, due, replay := f.readLimited()
@@ -166,7 +167,7 @@ func (f *fetch) attempt() (reuse bool) {
 	return !f.timed || f.timer.Stop()
 }
 
-// readLimited is read under the limit on replays, if there is one.
+// readLimited calls read under the rate limit for replays (reads from the disk), if there is one.
 func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
 	r := f.api.quotas.replayer(f.call)
 	if r == nil {
@@ -184,7 +185,7 @@ func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
 	return bytes, due || replay.served, replay
 }
 
-// answerWithin brings the deadline forward.
+// answerWithin moves the deadline to at most d from now.
 func (f *fetch) answerWithin(d time.Duration) {
 	if at := time.Now().Add(d); at.Before(f.deadline) {
 		f.deadline = at
@@ -198,7 +199,8 @@ func (f *fetch) answerWithin(d time.Duration) {
 func (f *fetch) read(replays *replayer) (bytes int, due bool) {
 	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
-	// Every attempt authorizes again, so that a revoked right also stops a session and a parked fetch.
+	// Every attempt authorizes again, so that a revoked permission also stops a session and a
+	// parked fetch.
 	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
 	for i := range f.items {
 		it := &f.items[i]
@@ -255,7 +257,8 @@ func (it *fetchItem) find(f *fetch) {
 	}
 }
 
-// findByID keeps a session's partition of a deleted topic, whose name reports whether the topic was created again (KIP-516).
+// findByID looks up the partition by its topic id. If the topic was deleted, a session keeps its
+// old partition, whose name shows whether the topic was created again (KIP-516).
 func (it *fetchItem) findByID(set *replica.Set) {
 	old := it.part
 	it.part, it.err = set.ByID(it.id, it.partition)
@@ -273,7 +276,8 @@ const (
 	// that would exceed the bound responds at once.
 	maxParked   = 500_000
 	parkedBytes = 400
-	// narrowFetch is the number of partitions up to which a fetch may use the last quarter of the bound.
+	// narrowFetch is the most partitions that a fetch may have to count as small. The last quarter
+	// of maxParked is reserved for small fetches.
 	narrowFetch = 16
 )
 
@@ -295,7 +299,7 @@ func (f *fetch) mayPark() bool {
 		return false
 	}
 	f.holds = n
-	if cap(f.items) > 2*n+narrowFetch { // left from a wider fetch, and not counted
+	if cap(f.items) > 2*n+narrowFetch { // the capacity is left from a larger fetch, and is not counted
 		f.items, f.out = slices.Clone(f.items), fetchAnswer{}
 	}
 	return true

@@ -43,7 +43,7 @@ func (h *followerAPI) apis() []protocol.API {
 type follower struct {
 	api  *followerAPI
 	feed *replica.FollowerSession
-	wake func(urgent bool) // what the feed calls
+	wake func(urgent bool) // called by the feed when there is something to send
 
 	mu struct {
 		sync.Mutex              // serializes the fetches of the session
@@ -72,7 +72,8 @@ const (
 	offsetUpdateDelay = 3 * time.Millisecond
 )
 
-// until is when a fetch that finds nothing is answered: on a tick, so that an idle process wakes once for all followers.
+// pollDeadline returns when a fetch that finds nothing is answered. The time is rounded to a shared
+// tick, so that an idle process wakes once for all followers.
 func until(received time.Time, wait time.Duration) time.Time {
 	end := received.Add(wait)
 	if wait >= 2*tick.Base {
@@ -151,8 +152,9 @@ func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	}
 }
 
-// sentAfter returns a time before which the follower cannot have sent r. It sends a request when it has all earlier answers,
-// or all but the last if the request carries changes and the session's id is known.
+// sentAfter returns a time before which the follower cannot have sent r. A follower sends a request
+// only when it has received all earlier answers, or all but the last if the request carries changes
+// and the session's id is known.
 func (s *follower) sentAfter(r *protocol.FetchRequest) time.Time {
 	if len(r.Topics)+len(r.Forgotten) > 0 && r.SessionEpoch != 1 {
 		return s.mu.answered[1]
@@ -223,7 +225,8 @@ func (s *follower) woken(urgent bool) {
 	}
 }
 
-// resume answers the fetch that waited, unless the next one has answered it.
+// resume answers the parked fetch, unless the arrival of a newer fetch has already caused its
+// answer.
 func (s *follower) resume(c *protocol.Call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -305,8 +308,8 @@ func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult)
 	}
 }
 
-// unmapped keeps a follower's records out of mappings, which save it no CPU time and raise the p99
-// of producers.
+// unmapped wraps a file range so that a follower's records are not sent from a memory mapping.
+// Mappings save no CPU time there, and raise the p99 latency of producers.
 type unmapped struct{ *commitlog.Slice }
 
 func (unmapped) Mapped() []byte { return nil }

@@ -132,7 +132,7 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 	})
 }
 
-// searches is the lookups of one request that wait for the store.
+// searches holds the lookups of one request that wait for the object store.
 type searches struct {
 	mu      sync.Mutex
 	lookups []offsetLookup // nil from the reply on
@@ -174,7 +174,7 @@ func (l *offsetLookup) open(set *replica.Set, r *kmsg.ListOffsetsRequest, topic 
 	if l.part, err = set.Get(topic, q.Partition); err != nil {
 		return err
 	}
-	_ = l.part.AwaitConfirmed() // ConfirmedEnds refuses in the right order
+	_ = l.part.AwaitConfirmed() // ConfirmedEnds reports the same error, in the right order
 	l.ends, err = l.part.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
 	l.visible = l.ends.HighWatermark
 	if r.IsolationLevel == 1 {
@@ -285,7 +285,7 @@ func oldStyleOffsets(p *replica.Partition, ends replica.Ends, q *kmsg.ListOffset
 	if q.Timestamp == tsEarliest {
 		list = []int64{ends.Start}
 	} else {
-		whole := true // everything that comes later is older than asked
+		whole := true // all segments seen so far are older than the requested time
 		if ends.Start < ends.LocalStart {
 			list = append(list, ends.Start) // the archive counts as one segment
 		}

@@ -68,7 +68,7 @@ func byIDTooEarly(req *kmsg.MetadataRequest) bool {
 	return false
 }
 
-// asked describes the topics that the request names, each once.
+// requestedTopics describes the topics that the request names, each once.
 func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.MetadataResponseTopic {
 	out := []kmsg.MetadataResponseTopic{}
 	type wanted struct {
@@ -122,7 +122,8 @@ func (a *adminAPI) topicByID(c *protocol.Call, im *metadata.Image, req *kmsg.Met
 	return out
 }
 
-// topicByName refuses a missing topic that the request would create unless the caller may create it.
+// topicByName describes one topic. If the topic is missing and the request would create it, the
+// caller needs the permission to create it.
 func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest, name string) kmsg.MetadataResponseTopic {
 	t, exists := im.Topic(name)
 	code := codeUnknownTopic
@@ -159,7 +160,7 @@ func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.Meta
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
 	out.AuthorizedOperations = operations
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
-	const lookBack = 6 // the orders of three replicas
+	const lookBack = 6 // three replicas have six possible orders
 	for i := range t.Partitions {
 		p, rp := &t.Partitions[i], &out.Partitions[i]
 		rp.Partition, rp.Leader, rp.LeaderEpoch = int32(i), int32(p.Leader), int32(p.LeaderEpoch)

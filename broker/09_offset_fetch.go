@@ -140,16 +140,18 @@ type offsetFetch struct {
 	image   *metadata.Image
 	version int16
 	out     *kmsg.OffsetFetchResponseGroup
-	again   *repeats[groupOffset] // of the whole request
-	failed  int16                 // the code of every partition
+	again   *repeats[groupOffset] // tracks repeated partitions across the whole request
+	failed  int16                 // if not 0, the error code for every partition
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
 	unstable func(topic string, partition int32) bool
-	// noted has the offsets in the answer that may lie behind lost records.
+	// noted holds the offsets in the answer that may point past records which the partition has
+	// lost.
 	noted map[group.TopicPartition]group.Offset
 }
 
-// resume replaces the noted offsets by those at which the group goes on.
+// resume replaces each noted offset with the offset at which the group should resume after the
+// loss.
 func (f *offsetFetch) resume(groups *coordinator.Coordinator) {
 	for _, t := range f.out.Topics {
 		for i := range t.Partitions {
@@ -220,7 +222,8 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 	f.out.Topics = append(f.out.Topics, t)
 }
 
-// repeatsTooMuch reports whether to leave out an offset whose metadata the response has already.
+// repeatsTooMuch reports whether to omit an offset because the request has named it too often; see
+// repeats.
 func (f *offsetFetch) repeatsTooMuch(topic string, partition int32, metadata string) bool {
 	omit := f.again.omit(groupOffset{f.out.Group, group.TopicPartition{Topic: topic, Partition: partition}})
 	f.again.answered(0, len(metadata))

@@ -49,7 +49,8 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 	h.dismissals.reply(c, resp, slices.ContainsFunc(resp.Coordinators, h.cannotKnow))
 }
 
-// cannotKnow reports whether k names no coordinator, and another broker may well know one.
+// cannotKnow reports whether k names no coordinator although another broker may well know the
+// coordinator.
 func (h *groupAPI) cannotKnow(k kmsg.FindCoordinatorResponseCoordinator) bool {
 	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated()
 }

@@ -45,7 +45,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 				continue
 			}
 			topics = append(topics, newTopic(t))
-		case n > 1: // answered once
+		case n > 1: // a duplicate topic gets a single result
 			names[t.Topic] = 0
 			resp.Topics = append(resp.Topics, createdTopic(t.Topic, errDuplicateTopic))
 		}

@@ -24,7 +24,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 	}
 	quota := a.quotas.mutations(c, 5, false)
 	var doomed []uuid.UUID
-	var rows []int // of doomed in resp.Topics
+	var rows []int // for each doomed topic, its index in resp.Topics
 	seen := map[uuid.UUID]int{}
 	for _, t := range req.Topics {
 		row := len(resp.Topics)

@@ -47,7 +47,8 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 	done()
 }
 
-// deleteTo calls done once.
+// deleteTo advances the log start offset of one partition, and calls done exactly once with the
+// result.
 func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPartition, timeout time.Duration,
 	done func(lowWatermark int64, err error),
 ) {

@@ -74,7 +74,8 @@ func (h *txnAPI) mayInit(c *protocol.Call, txnID *string) error {
 	return h.guard.check(c, acl.Write, acl.TransactionalID, *txnID)
 }
 
-// logRefusedTimeout logs the two values, which the answer has no field for. It logs at most once a second.
+// logRefusedTimeout logs the requested and the maximum transaction timeout, because the response
+// has no field for them. It logs at most once a second.
 func (h *txnAPI) logRefusedTimeout(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
 	if now := c.Received().Unix(); h.loggedAt.Swap(now) != now {
 		h.logger.Warn("transaction timeout refused", "client", c.ClientID(), "txn", *r.TransactionalID,

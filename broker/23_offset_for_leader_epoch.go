@@ -50,8 +50,8 @@ func (h *offsetsAPI) endOf(topic string, q kmsg.OffsetForLeaderEpochRequestTopic
 	if err != nil {
 		return none, err
 	}
-	// An epoch that is older than all records ends where the log begins. A client that got -1 would take its
-	// position for lost and apply auto.offset.reset.
+	// An epoch that is older than all records ends where the log begins. A client that got -1 would
+	// consider its position lost and apply auto.offset.reset.
 	if e.Epoch < 0 && q.LeaderEpoch >= 0 {
 		if first, ok := replica.FirstAfter(p, metadata.LeaderEpoch(q.LeaderEpoch)); ok {
 			return commitlog.EpochEnd{Epoch: q.LeaderEpoch, End: first}, nil

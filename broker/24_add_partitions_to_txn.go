@@ -51,7 +51,8 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 	c.Reply(resp)
 }
 
-// addForClient adds nothing, and reveals nothing about the producer, if the caller lacks a right.
+// addForClient adds nothing, and reveals nothing about the producer, if the caller lacks a
+// permission.
 func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnAdd {
 	a := newTxnAdd(h.set.Image())
 	idDenied := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID)
@@ -65,7 +66,7 @@ func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequ
 		case denied != nil:
 			allowed = false
 			a.refuse(len(t.Partitions), denied)
-		case metadata.IsInternal(t.Topic): // only AddOffsetsToTxn leads there
+		case metadata.IsInternal(t.Topic): // internal topics are added only by AddOffsetsToTxn
 			a.refuse(len(t.Partitions), errInternalInTxn)
 		default:
 			a.topic(t.Topic, t.Partitions)
@@ -115,7 +116,7 @@ type txnAdd struct {
 	image *metadata.Image
 	at    []metadata.TxnPartition
 	errs  [][]error
-	bad   bool // some cannot be added
+	bad   bool // some partition cannot be added
 }
 
 func newTxnAdd(im *metadata.Image) *txnAdd { return &txnAdd{image: im} }
@@ -146,7 +147,7 @@ func (a *txnAdd) fail(err error) {
 	}
 }
 
-// add adds all, or none when one does not exist.
+// add adds all partitions to the transaction, or none if any of them does not exist.
 func (h *txnAPI) add(c *protocol.Call, id string, p txn.Producer, a *txnAdd) {
 	switch {
 	case id == "":

@@ -76,7 +76,8 @@ type txnOffsetCommit struct {
 	set  commitSet
 }
 
-// topic answers for partitions that do not exist and leaves the others to the group.
+// topic sets the error for partitions that do not exist, and queues the others for the group's
+// coordinator.
 func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	name, missing := o.set.name(o.call, t.Topic, t.TopicID)

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// ACLStore keeps ACLs in the metadata log. cluster.Security is one.
+// ACLStore keeps ACLs in the metadata log. cluster.Security implements it.
 type ACLStore interface {
 	Sync(ctx context.Context) error
 	CreateACLs(ctx context.Context, acls []acl.Binding) error
@@ -37,7 +37,8 @@ func (h aclAPI) catchUp(c *protocol.Call) {
 	_ = h.guard.Store.Sync(ctx)
 }
 
-// admit checks that there is an authorizer and that the caller has a right on the cluster.
+// admit checks that there is an authorizer and that the caller has the given permission on the
+// cluster.
 func (h aclAPI) admit(c *protocol.Call, op acl.Operation, detail string) error {
 	if !h.guard.enforces() {
 		return errNoAuthorizer

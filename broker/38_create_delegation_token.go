@@ -66,7 +66,7 @@ func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int6
 		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
 		return err
 	})
-	// A revocation that was committed just before the token has not seen it.
+	// A revocation that was committed just before the token could not delete it, so check again.
 	refusal := h.checkNotRevoked(c, *t)
 	if refusal != nil && t.IssuedMillis != 0 {
 		h.guard.changed(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)

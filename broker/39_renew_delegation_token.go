@@ -23,7 +23,8 @@ func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationToke
 	c.Reply(resp)
 }
 
-// replaceToken does not bring back a token that was deleted in the meantime.
+// replaceToken returns the command that updates a token. The command does not bring back a token
+// that was deleted in the meantime.
 func replaceToken(t delegation.Token) metadata.AlterSecurity {
 	return metadata.AlterSecurity{
 		Put:       []metadata.Record{metadata.DelegationToken(t)},

@@ -19,7 +19,7 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{metadata.DelegationToken(t)}
 			return nil
 		}
-		if !t.MayChange(c.Identity().Principal) { // an administrator only shortens it, and for good
+		if !t.MayChange(c.Identity().Principal) { // an administrator can only shorten the token's life, permanently
 			t.MaxMillis = now + min(req.ExpiryPeriodMillis, t.ExpiresMillis-now)
 		}
 		t, err := delegation.ExpireAfter(t, now, req.ExpiryPeriodMillis)
@@ -34,7 +34,8 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 	c.Reply(resp)
 }
 
-// endsAnyToken is false without an authorizer, where nobody is an administrator.
+// endsAnyToken reports whether the caller may expire the tokens of others. Without an authorizer
+// nobody may.
 func (h *accountsAPI) endsAnyToken(c *protocol.Call) bool {
 	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.guard.enforces() &&
 		h.guard.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)

@@ -24,7 +24,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	}
 	r := &group.DeleteOffsets{}
 	type place struct{ topic, partition int }
-	var at []place // of r.Partitions in resp
+	var at []place // for each of r.Partitions, its position in resp
 	for i, t := range req.Topics {
 		out := kmsg.NewOffsetDeleteResponseTopic()
 		out.Topic = t.Topic

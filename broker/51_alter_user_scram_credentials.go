@@ -52,8 +52,8 @@ func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCrede
 	c.Reply(resp)
 }
 
-// revokeDeleted ends the access of the users that have lost their last credential. The response has
-// no place for brokers that do not confirm it; they follow when they catch up.
+// revokeDeleted ends the access of the users that have lost their last credential. The response
+// cannot report brokers that did not confirm the revocation. Those apply it when they catch up.
 func (h *accountsAPI) revokeDeleted(c *protocol.Call, changes []*userChange) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
 	defer cancel()

@@ -53,8 +53,8 @@ type txnFilter struct {
 	producers []int64       // sorted
 	open      time.Duration // minimum time open; negative: no filter
 	now       time.Time
-	pattern   *regexp.Regexp // of the whole id
-	unknown   []string       // states that there are not
+	pattern   *regexp.Regexp // must match the whole transactional id
+	unknown   []string       // requested states that do not exist
 	none      bool           // all states that were asked for are unknown
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
-// telemetryAPI receives the metrics of clients. As in Kafka, it needs no rights.
+// telemetryAPI receives the metrics of clients. As in Kafka, it needs no permissions.
 type telemetryAPI struct{ receiver *telemetry.Receiver }
 
 func (h telemetryAPI) apis() []protocol.API {

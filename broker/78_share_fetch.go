@@ -69,7 +69,8 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	}
 }
 
-// serveSession authorizes a request and passes it on, unless it has a fault. Either it returns an error or reply is called.
+// serveSession authorizes a share request and passes it on to its session. A non-empty fault says
+// why the request is invalid. Either serveSession returns an error or reply is called.
 func (h *shareAPI) serveSession(c *protocol.Call, r delivery.Request, fault string, reply func(delivery.Response)) error {
 	if err := h.admit(c, acl.Read, r.Group); err != nil {
 		return err

@@ -135,7 +135,8 @@ func (h streamsAPI) answer(
 }
 
 // createInternalTopics starts the creation in the background. failure says why a topic is not
-// created. A missing right is no error, as in Kafka: the member waits until somebody creates it.
+// created. A missing permission is no error, as in Kafka: the member waits until somebody creates
+// it.
 func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []streams.InternalTopic) (failure string) {
 	for _, t := range topics[:min(len(topics), maxCreatedPerHeartbeat)] {
 		if err := h.guard.createTopic(c, t.Name, "internal topic of the streams group "+id); err != nil {

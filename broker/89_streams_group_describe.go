@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// descriptionNotStored is the status of a topology description that was asked for.
+// descriptionNotStored is the status sent to a client that asks for a topology description. Karst
+// stores none.
 const descriptionNotStored = 1
 
 // StreamsGroupDescribe, key 89, versions 0-1 (KIP-1071).

@@ -29,7 +29,8 @@ func (h *shareAPI) describeShareOffsets(c *protocol.Call, req *kmsg.DescribeShar
 	c.Reply(resp)
 }
 
-// shareOffsets describes the asked partitions, or with nil all that the caller may see.
+// shareOffsets describes the requested partitions. If asked is nil, it describes all that the
+// caller may see.
 func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.DescribeShareGroupOffsetsRequestGroupTopic,
 ) (topics []kmsg.DescribeShareGroupOffsetsResponseGroupTopic, err error) {
 	if err := h.admit(c, acl.Describe, id); err != nil {

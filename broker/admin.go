@@ -149,7 +149,7 @@ func offline(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// message is err's text for the answer; nil when there is not an error.
+// message returns err's text for a response, or nil if err is nil.
 func message(err error) *string {
 	if err == nil {
 		return nil

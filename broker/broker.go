@@ -54,13 +54,14 @@ type Options struct {
 	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
-	// AfterCut runs a deletion of records, once no backup under way needs them. It may be nil.
+	// AfterCut runs a deletion of records as soon as no running backup needs those records. A cut
+	// is the moment at which a backup fixes its offsets. AfterCut may be nil.
 	AfterCut func(*replica.Partition, func())
 
 	// Schemas serves the topics that validate schemas.
 	Schemas validation.Registry
 
-	Telemetry *telemetry.Receiver // nil: one without subscriptions
+	Telemetry *telemetry.Receiver // nil: a receiver without subscriptions is used
 }
 
 // Broker is the table of handlers.
@@ -146,7 +147,7 @@ func InternalAPIs(o InternalOptions) []protocol.API {
 // SetVerification changes transaction.partition.verification.enable for later requests.
 func (b *Broker) SetVerification(on bool) { b.verify.Store(on) }
 
-// APIs returns the rows of all handlers, for protocol.NewServer.
+// APIs returns the routes of all handlers, for protocol.NewServer.
 func (b *Broker) APIs() []protocol.API {
 	var all []protocol.API
 	for _, g := range b.groups {

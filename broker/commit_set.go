@@ -13,7 +13,7 @@ type commitSet struct {
 	im      *metadata.Image
 	byID    bool // topics have ids instead of names
 	guard   *Guard
-	denied  error // the caller lacks a right to the group or the transactional id
+	denied  error // the caller may not use the group or the transactional id
 	at      []commitPlace
 	offsets []group.CommitOffset
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// maxDefaultsBytes bounds the answers about groups and subscriptions that have no settings. Any
-// name has those, so the cluster's size does not bound them. It is enough for 20,000 groups.
+// maxDefaultsBytes limits how much of a response may describe groups and subscriptions that have no
+// settings. A client can ask about any number of such names, so the cluster's size is no bound. The
+// limit is enough for 20,000 groups.
 const maxDefaultsBytes = 24 << 20
 
 var errManyDefaults = fmt.Errorf("%w: it names too many groups or subscriptions; use several requests",
@@ -22,7 +23,7 @@ type configRows struct {
 	*kmsg.DescribeConfigsResponse // without resources
 	rows                          [][]byte
 	scratch                       []byte
-	defaults                      int // bytes
+	defaults                      int // bytes of the resources that have only default settings
 }
 
 // onlyDefaults reports whether a resource is answered although nothing is stored about it.

@@ -25,8 +25,8 @@ func produceCode(err error, version int16) int16 {
 	return code
 }
 
-// endTxnCode gives clients that predate TRANSACTION_ABORTABLE the one code after which they abort
-// and go on (KIP-360).
+// endTxnCode gives clients that predate TRANSACTION_ABORTABLE the only code that makes them abort
+// the transaction and continue (KIP-360).
 func endTxnCode(err error, version int16) int16 {
 	if codeOf(err) == codeTransactionAbortable {
 		return codeSince(err, version, 4)

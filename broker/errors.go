@@ -37,7 +37,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Kafka's error codes, as far as this broker answers them (org.apache.kafka.common.protocol.Errors).
+// Kafka's error codes that this broker uses (org.apache.kafka.common.protocol.Errors).
 const (
 	codeUnknown              int16 = -1
 	codeNone                 int16 = 0
@@ -209,7 +209,8 @@ var errorTable = []errorRow{
 	value(telemetry.ErrCodec, codeUnsupportedCodec),
 	value(telemetry.ErrMalformed, codeInvalidRecord),
 
-	// Before the errors of storage: they wrap why the partition of a group could not be written, which is not for its members.
+	// These rows come before the storage errors. They wrap the reason why a group's partition could
+	// not be written, and the group's members must not get the code of that reason.
 	value(coordinator.ErrNotCoordinator, codeNotCoordinator),
 	value(coordinator.ErrLoading, codeLoading),
 	value(coordinator.ErrNotAvailable, codeNoCoordinator),
@@ -281,7 +282,7 @@ var errorTable = []errorRow{
 	typed[*replica.NotEnoughReplicasError](codeNotEnoughReplicas),
 	typed[*replica.ShrunkAfterAppendError](codeShrunkAfterAppend),
 	typed[*replica.CopyEndsError](codeNotEnoughReplicas), // every client retries it
-	// Only the source of a copy gets these three.
+	// Only a mirror or a restore that appends copied batches gets these three errors.
 	typed[*replica.CopyBacklogError](codeUnknown),
 	typed[*replica.NotCopyingError](codeUnknown),
 	typed[*commitlog.CopyEpochError](codeUnknown),

@@ -31,8 +31,8 @@ var features = []feature{
 	{name: protocol.FeatureStreamsGroups, max: 1, finalized: 1, since: groupLevel},
 }
 
-// Features is what ApiVersions says about features. The epoch is the image's index: a client that stays connected over
-// an upgrade accepts new levels only with a higher epoch.
+// Features is what ApiVersions says about features. The epoch is the image's index: a client that
+// stays connected across an upgrade accepts new levels only with a higher epoch.
 func (b *Broker) Features() protocol.Features {
 	all := protocol.Features{FinalizedEpoch: int64(b.set.Image().Index())}
 	level := b.admin.Support().InForce(b.admin.Image())
@@ -63,7 +63,8 @@ func checkGroupLevel(admin Admin, what string) error {
 	return checkLevel(admin, what, groupLevel, errVersionTooOld)
 }
 
-// checkLevel wraps refusal with the brokers that keep the cluster below a level.
+// checkLevel returns nil if the cluster has reached the needed level. Otherwise it wraps refusal in
+// an error that names the brokers which keep the level down.
 func checkLevel(admin Admin, what string, need metadata.Level, refusal error) error {
 	support := admin.Support()
 	if have := support.InForce(admin.Image()); have < need {

@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Old consumers get message sets, which are made in memory. A response claims the memory for its
-// conversions once, and is charged to its connection from the reply on. While unread responses fill
-// their pool, only small ones are converted: the others have no records, and the client asks again.
+// Old consumers get message sets, which the broker converts in memory. A response reserves the
+// memory for its conversions once, and is charged to its connection from the reply on. While unread
+// responses fill their pool, only small responses are converted. Larger ones are sent without
+// records, and the client asks again.
 
 const (
 	// lastConverted is the last Fetch version that needs down-conversion.
@@ -26,20 +27,21 @@ const (
 	snappyRatio = 22
 )
 
-// conversions counts the bytes that down-conversions have claimed, for a metric.
+// conversions counts the bytes that down-conversions have reserved, for a metric.
 type conversions struct{ held atomic.Int64 }
 
 func newConversions() *conversions { return &conversions{} }
 
-// conversion is the memory of one response.
+// conversion is the memory that one response has reserved for down-conversion.
 type conversion struct {
 	claim       memory.Claim
 	claimed     int
-	raw         int // bytes of batches that the claim covers; 0: nothing may be converted
-	recordBytes int // the largest record that it covers
+	raw         int // bytes of batches that the reservation covers; 0: nothing may be converted
+	recordBytes int // the largest record that the reservation covers
 }
 
-// bytesInMemory bounds the converted or archived records of a response, so that several fit.
+// bytesInMemory bounds the converted or archived records of a response, so that several responses
+// fit in the memory pool.
 func bytesInMemory(b *memory.Budget) int { return int(min(b.Clients.Responses.Size()/8, 8<<20)) }
 
 // beginConversion waits for the memory to convert raw bytes of batches with records up to a size.
@@ -95,7 +97,8 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 	}
 }
 
-// convertSlice claims more memory for a large record if it must. next is that of batch.DownConvert.
+// convertSlice converts one slice of the log, and reserves more memory if a large record needs it.
+// next has the same meaning as in batch.DownConvert.
 func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
 	set, next, err = f.convertClaimed(it, slice)
 	largest := max(f.call.Memory().RecordBytes, it.part.Rules().MaxBytes)
@@ -109,7 +112,8 @@ func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte,
 	return f.convertClaimed(it, slice)
 }
 
-// convertClaimed keeps to the client's limits, except for the first batch. The topic's decompression limit also applies.
+// convertReserved converts a slice within the memory that is already reserved. It keeps to the
+// client's size limits, except for the first batch. The topic's decompression limit also applies.
 func (f *fetch) convertClaimed(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
 	if slice.Len() > f.converting.raw || f.out.spent > 0 && f.out.spent >= f.maxBytes {
 		return nil, it.from, nil

@@ -16,34 +16,39 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// karst.replay.bytes.per.second is a fetch quota on the records that must come from the disk; see
-// commitlog.Replay. All connections share it, and take turns: a connection gets one portion when
-// all that was sent up to its last portion is paid for. The portion goes to those of its partitions
-// that have waited longest, and has at least one batch, so every partition makes progress.
+// karst.replay.bytes.per.second is a fetch quota on replays: reads of records that must come from
+// the disk; see commitlog.Replay. All connections share the quota and take turns. A connection gets
+// its next portion of bytes once the rate has covered everything that was sent up to its last
+// portion. The portion goes to those of its partitions that have waited longest, and holds at least
+// one batch, so every partition makes progress.
 //
-// It differs from consumer_byte_rate in that it concerns only some partitions of a fetch. Those are
-// held back, and the others are served as always. So it never mutes a connection, and it reports a
-// throttle time only to one that reads nothing else, because clients pause for that time.
+// Unlike consumer_byte_rate, this quota concerns only some partitions of a fetch. Those are held
+// back, and the others are served as usual. So it never mutes a connection. It reports a throttle
+// time only to a connection that reads nothing else, because clients pause for that time.
 
 const (
 	// replayPause is the longest that a fetch with held partitions waits, and so the longest
 	// throttle time. A portion is what the rate allows in that time.
 	replayPause = 100 * time.Millisecond
-	// brieflyPaused replaces it for a fetch that lacks its connection's other partitions. The Java
-	// client leaves out those of which it has records in its buffer, and has one fetch in flight.
+	// shortReplayPause replaces replayPause for a fetch that omits the other partitions which its
+	// connection reads. The Java client omits partitions for which it has buffered records, and has
+	// only one fetch in flight.
 	brieflyPaused = 10 * time.Millisecond
-	// gainOnEnd times a partition's growth is free for each of its readers, so that all catch up.
+	// growthCreditFactor times the bytes appended to a partition may be read by each of its readers
+	// outside the quota, so that every reader catches up.
 	gainOnEnd = 2
-	// probeEvery is how often a held partition is looked for in the page cache.
+	// probeEvery is how often to check whether a throttled partition's records are now in the page
+	// cache.
 	probeEvery = 250 * time.Millisecond
-	// lately is how long a connection's last fetch counts as what it is doing.
+	// recentFetchWindow is how long a connection's last fetch is taken to show what the connection
+	// reads.
 	lately = time.Second
 	// forgetAfter is how long a partition keeps its credit without a fetch: the default of
 	// max.poll.interval.ms.
 	forgetAfter = 5 * time.Minute
 )
 
-// replays is the state of the limit on replays.
+// replays holds the broker's state for karst.replay.bytes.per.second.
 type replays struct {
 	pacer     pace.Pacer
 	portion   atomic.Int64 // bytes
@@ -72,8 +77,8 @@ func (all *replays) setRate(perSecond int64) {
 	all.pacer.SetRate(float64(perSecond))
 }
 
-// replayer returns the state of the call's connection, or nil if no limit applies. None does to the
-// console and the HTTP API, whose requests share connections and need an answer at once.
+// replayer returns the state of the call's connection, or nil if no limit applies. No limit applies
+// to the console and the HTTP API, whose requests share connections and need an answer at once.
 func (q *Quotas) replayer(c *protocol.Call) *replayer {
 	if q == nil || !q.replays.pacer.Limits() || c.Relayed() {
 		return nil
@@ -91,21 +96,22 @@ func (all *replays) newReplayer(now time.Time) *replayer {
 	return &replayer{all: all, turn: all.pacer.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
 }
 
-// replayer is one connection. A fetch calls begin, then allow and got for each partition, and then
-// end. It holds mu meanwhile, since a connection may have several fetches in flight.
+// replayer applies the replay quota to one connection. A fetch calls begin, then allow and got for
+// each partition, and then end. It holds mu meanwhile, since a connection may have several fetches
+// in flight.
 type replayer struct {
 	all *replays
 
 	mu       sync.Mutex
 	turn     pace.Turn
-	parts    map[*replica.Partition]*replayed // that it has replayed
+	parts    map[*replica.Partition]*replayed // the partitions that the connection has replayed
 	sweptAt  time.Time
 	othersAt time.Time // when it last fetched a partition that it does not replay
-	heldAt   time.Time // of its last attempt, if that held a partition back
+	heldAt   time.Time // time of the last attempt, if that held a partition back
 
 	// The rest is about the current attempt.
 	now                  time.Time
-	spare                int              // of the portion, for partitions that turn out to be replayed
+	spare                int              // unassigned bytes of the portion, for newly found replays
 	limit                commitlog.Replay // of the current read
 	charged              int64
 	held, served, others bool
@@ -114,16 +120,17 @@ type replayer struct {
 // replayed is a partition that a connection replays, or has replayed.
 type replayed struct {
 	readable  int64     // the partition's counter of bytes at the last read
-	credit    int64     // bytes that are free because it has grown; negative after a larger batch
-	share     int       // of the current portion
-	wanted    int       // bytes, at the last read; 0: that was no replay
+	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
+	share     int       // its bytes of the current portion
+	wanted    int       // bytes wanted by the last read; 0: that read was no replay
 	from      int64     // offset of that read
-	since     time.Time // of its first replay
+	since     time.Time // time of its first replay
 	probedAt  time.Time // the time of that read
 	offeredAt time.Time // when it last got a share
 }
 
-// begin deals out a portion if it is the connection's turn.
+// begin starts an attempt. If it is the connection's turn, it divides a portion among the
+// partitions.
 func (r *replayer) begin(items []fetchItem, now time.Time) {
 	r.now, r.spare, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
 	if now.Sub(r.sweptAt) > forgetAfter {
@@ -151,7 +158,8 @@ func (r *replayer) begin(items []fetchItem, now time.Time) {
 	}
 }
 
-// allow returns the limit for a read of the item, or nil if the item is held back without one.
+// allow returns the limit for a read of the item, or nil if the item is held back and must not be
+// read.
 func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
 	p := r.parts[it.part]
 	if p == nil {
@@ -205,13 +213,13 @@ func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
 
 // replayOutcome is what the limit on replays means for the response to a fetch.
 type replayOutcome struct {
-	served bool          // it has bytes that were counted, so it must not be read again
+	served bool          // the response has counted bytes, so the fetch must not read again
 	held   bool          // a partition is held back
-	pause  time.Duration // with held: the longest that it may wait
+	pause  time.Duration // if held: the longest that the fetch may wait
 	alone  bool          // the connection reads nothing but replays
 }
 
-// end pays for what the attempt has read.
+// end finishes an attempt and charges the bytes that it has read to the quota.
 func (r *replayer) end() replayOutcome {
 	if r.charged > 0 {
 		r.turn = r.all.pacer.Queue(r.charged, r.now)

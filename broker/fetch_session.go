@@ -25,7 +25,8 @@ type fetchTarget struct {
 	fetchedEpoch int32 // -1 not given
 }
 
-// tooLong reports a name that no topic can have. A session must not keep it: it may have 32 KiB.
+// tooLong reports whether the name is longer than any topic's. A session must not keep such a name,
+// which may have 32 KiB.
 func (t fetchTarget) tooLong() bool { return len(t.name) > 249 }
 
 // sentState is a partition's state as last sent to the session's client. Only changes are sent (KIP-227).
@@ -218,7 +219,7 @@ func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 		return false
 	}
 	if _, n := victim.use(); c.mu.partitions-n+size > c.maxPartitions {
-		return false // one place is not enough
+		return false // evicting one session would not make enough room
 	}
 	c.removeLocked(victim)
 	c.mu.evictions++

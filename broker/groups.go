@@ -136,8 +136,8 @@ func (h *groupAPI) view(c *protocol.Call, id string, look func(*group.Group)) er
 	return h.groups.View(id, look)
 }
 
-// useGroupType records the first use of a group type before r writes records that an older broker would skip. That is when
-// r creates a group or reaches an imported one.
+// useGroupType records the first use of a group type before r writes records that an older broker
+// would skip. That happens when r creates a group or reaches an imported one.
 func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
 	if h.admin.Image().Security().InUse(f) {
 		return nil

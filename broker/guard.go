@@ -40,7 +40,7 @@ var (
 // enforces reports whether there is an authorizer.
 func (g *Guard) enforces() bool { return g != nil && g.Policy != nil }
 
-// Decide answers a request from the current ACLs. It records nothing.
+// Decide answers a request from the current ACLs. It writes nothing to the audit log.
 func (g *Guard) Decide(q acl.Request) acl.Decision {
 	if !g.enforces() {
 		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
@@ -52,7 +52,8 @@ func accessBy(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name
 	return acl.Request{Principal: who.Principal, Host: who.Host, Operation: op, Type: t, Name: name}
 }
 
-// allows is for resources that the client did not name, such as the entries of a list. It records nothing.
+// allows reports whether the caller has a permission, without writing to the audit log. It is for
+// resources that the client did not name, such as the entries of a list.
 func (g *Guard) allows(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) bool {
 	return !g.enforces() || g.Decide(accessBy(c.Identity(), op, t, name)).Allowed
 }
@@ -63,17 +64,18 @@ func (g *Guard) filter(c *protocol.Call, op acl.Operation, t acl.ResourceType) f
 	return func(name string) bool { return g.Decide(accessBy(who, op, t, name)).Allowed }
 }
 
-// check returns an error unless the caller has the right. It audits a refusal, and also an allowed change.
+// check returns an error unless the caller has the permission. It audits a refusal, and also an
+// allowed change.
 func (g *Guard) check(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) error {
 	return g.checkChange(c, op, t, name, "")
 }
 
-// cluster is check for the cluster resource.
+// cluster calls check for the cluster resource.
 func (g *Guard) cluster(c *protocol.Call, op acl.Operation) error {
 	return g.check(c, op, acl.Cluster, acl.ClusterName)
 }
 
-// alterCluster is checkChange for Alter on the cluster.
+// alterCluster requires Alter on the cluster, and describes the change for the audit log.
 func (g *Guard) alterCluster(c *protocol.Call, format string, args ...any) error {
 	if g == nil {
 		return nil
@@ -146,7 +148,7 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 	}
 }
 
-// isChange reports whether a request uses the right for an administrative change.
+// isChange reports whether a request uses the permission for an administrative change.
 func isChange(key int16, q acl.Request) bool {
 	switch q.Operation {
 	case acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs, acl.CreateTokens:

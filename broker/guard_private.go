@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// PrivateAPIs puts kctl's private calls behind their rights on the cluster, and adds private.CheckACL.
+// PrivateAPIs wraps kctl's private APIs so that each checks its permission on the cluster, and adds
+// private.CheckACL.
 func (g *Guard) PrivateAPIs(apis []protocol.API) []protocol.API {
 	apis = append(slices.Clone(apis), private.CheckACL.Route(aclAPI{g}.checkACL))
 	for i, api := range apis {
@@ -26,7 +27,8 @@ func (g *Guard) PrivateAPIs(apis []protocol.API) []protocol.API {
 	return apis
 }
 
-// checkPrivate audits the request's JSON as the detail of a change.
+// checkPrivate authorizes a private request. For a change, the audit log gets the request's JSON as
+// the detail.
 func (g *Guard) checkPrivate(c *protocol.Call, op acl.Operation) error {
 	const maxDetail = 512
 	body := private.Audited(c.Key(), c.Body())

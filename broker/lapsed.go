@@ -12,13 +12,14 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// A broker that is cut off from the others keeps an image in which it leads. A client that it refuses
-// asks who leads now, and most clients ask the broker that they are connected to. They would be sent
-// back to it for as long as the cut lasts. So such a broker names no leader or coordinator where its
-// own leadership has lapsed, and closes the connection of a client that keeps asking. That client
-// then has no reason to return, and tries another broker.
+// A broker that is partitioned from the others keeps an image in which it is still the leader. A
+// client that it refuses asks who leads now, and most clients ask the broker that they are
+// connected to. They would be sent back to that broker for as long as the network partition lasts.
+// So the broker names no leader or coordinator where its own leadership has lapsed, and closes the
+// connection of a client that keeps asking. That client then tries another broker.
 
-// dismissAfter is how long a connection gets such answers. A tool that asks once is not disturbed.
+// dismissAfter is how long a connection may get responses that withhold a leader before it is
+// closed. A tool that asks once is not affected.
 const dismissAfter = time.Second
 
 // dismissals remembers when each connection first got an answer that lacked a leader.

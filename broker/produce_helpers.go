@@ -12,8 +12,8 @@ import (
 // therefore shares its remaining partitions with idle cores. The handler returns once all of them
 // are appended, so each partition keeps the order of the requests.
 const (
-	// A request gets a helper for each helperWork that it has left, judging by its first slowAfter.
-	// Less would not pay for waking a thread.
+	// A request gets one helper goroutine for each helperWork of remaining work, estimated from its
+	// progress in the first slowAfter. Less work would not pay for waking a thread.
 	slowAfter  = 100 * time.Microsecond
 	helperWork = 200 * time.Microsecond
 	maxHelpers = 3
@@ -46,7 +46,8 @@ func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
 	p.helpers.Wait()
 }
 
-// startHelper lends a helper the state for one append at a time, from the pool of requests.
+// startHelper starts a goroutine that appends partitions of this request. The goroutine takes its
+// working state from the pool of produce requests.
 func (p *produce) startHelper(r *protocol.ProduceRequest) {
 	h := p.api.pool.Get().(*produce)
 	h.api, h.call, h.opts = p.api, p.call, p.opts

@@ -8,8 +8,8 @@ import (
 )
 
 // A small batch can decompress to gigabytes, and its header does not say so. While the pool for
-// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If it
-// fails there, it joins the line with the large ones and is validated again.
+// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If
+// it fails there, it queues with the large batches and is validated again.
 const (
 	smallBatchBytes        = 64 << 10
 	smallDecompressedBytes = 1 << 20
@@ -19,7 +19,7 @@ const (
 type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
 
 // admit validates records once the budget has room for their decoder. If it makes a new batch,
-// p.rebuilt holds the claim for it.
+// p.rebuilt holds the memory reservation for that batch.
 func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error) {
 	budget := p.call.Memory()
 	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
@@ -54,7 +54,8 @@ func (p *produce) admitWaiting(pool *memory.Pool, records []byte, admit admitFun
 	return p.admitClaimed(records, admit)
 }
 
-// admitClaimed gives the decoder's memory back before the append, which may wait.
+// admitReserved validates records within reserved memory. It releases the decoder's memory before
+// the append, which may wait.
 func (p *produce) admitClaimed(records []byte, admit admitFunc) (batch.Admitted, error) {
 	a, err := admit(records, &p.rules)
 	if a.Rebuilt {

@@ -9,8 +9,9 @@ import (
 )
 
 // admitWithSchemas is admit for a topic that validates schemas. If this broker's copy of the
-// registry may be out of date, it catches up, with no lock and no claim for a decoder. A
-// record that needs more memory than was claimed goes the same way, to a larger claim.
+// registry may be out of date, it first catches up, holding no lock and no memory for a decoder. If
+// a record needs more memory than was reserved, the validation likewise starts again, with a larger
+// reservation.
 func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admit admitFunc) (batch.Admitted, error) {
 	rules := &part.Settings().Topic.Schemas
 	if !rules.Key.Validate && !rules.Value.Validate {

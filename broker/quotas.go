@@ -49,7 +49,7 @@ type quotaIndex struct {
 	rules  *quota.Rules
 }
 
-// NewQuotas enforces the quotas of the state that the function returns.
+// NewQuotas returns a Quotas that enforces the quotas in the security metadata that state returns.
 func NewQuotas(c config.Quotas, state func() *metadata.Security, r prometheus.Registerer) *Quotas {
 	q := &Quotas{state: state, limiter: quota.NewLimiter(c), throttled: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_quota_throttle_seconds_total", Help: "Throttle time imposed on clients, by quota.",
@@ -209,14 +209,15 @@ func (m *mutations) reserve(topic string, partitions int) error {
 	return nil
 }
 
-// settle keeps the reservation of a change that succeeded.
+// settle records the outcome of a topic's change. If it succeeded, its partitions stay charged.
 func (m *mutations) settle(topic string, err error) {
 	if err == nil {
 		delete(m.reserved, topic)
 	}
 }
 
-// finish refunds the other reservations and sets the throttle time. It must precede the reply.
+// finish refunds the partitions of the changes that did not succeed, and sets the throttle time.
+// Call it before the reply.
 func (m *mutations) finish() {
 	var refund float64
 	for _, partitions := range m.reserved {

@@ -1,12 +1,13 @@
 package broker
 
-// repeatBytes is what one response may spend on answering the same thing again.
+// repeatBytes is how many bytes of one response may go to resources that the request names more
+// than once.
 const repeatBytes = 1 << 20
 
-// repeats bounds the answers to a request that names one thing many times. Kafka answers each
+// repeats limits the response to a request that names one resource many times. Kafka answers each
 // mention, so a name of a few bytes multiplies all that is stored under it. Karst does the same up
-// to repeatBytes, and then leaves out what the response has already. First mentions are always
-// answered, so that the cluster's own size bounds them. The zero value is ready.
+// to repeatBytes, and then omits resources that the response already has. First mentions are always
+// answered, since the cluster's own size bounds them. The zero value is ready to use.
 type repeats[K comparable] struct {
 	seen  map[K]struct{}
 	again bool // the last key was a repeat

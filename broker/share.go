@@ -15,14 +15,15 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Share is the parts that serve share groups (KIP-932).
+// Share holds the components that serve share groups (KIP-932).
 type Share struct {
 	Store    *store.Store
 	Delivery *delivery.Service
 	Admin    *admin.Admin
 }
 
-// shareAPI is the handlers of share groups. Those for offsets and state block their connection until they are done.
+// shareAPI holds the handlers of share groups. The handlers for offsets and state block their
+// connection until they are done.
 type shareAPI struct {
 	*groupAPI
 	maxBytes int // fetch.max.bytes
@@ -53,7 +54,7 @@ const (
 	codeShareSessionLimit  int16 = 133
 )
 
-// admit checks the caller's right on a group, and that the cluster serves share groups.
+// admit checks the caller's permission on a group, and that the cluster serves share groups.
 func (h *shareAPI) admit(c *protocol.Call, op acl.Operation, id string) error {
 	if err := h.guard.check(c, op, acl.Group, id); err != nil {
 		return err
@@ -71,7 +72,8 @@ func (h *groupAPI) checkShareLevel() error {
 	return checkGroupLevel(h.admin, "a share group")
 }
 
-// use must precede the first record of a share group: it keeps brokers of older releases out from then on.
+// use records in the metadata that the cluster uses share groups, which keeps brokers of older
+// releases out. Call it before writing the first record of a share group.
 func (h *shareAPI) use(c *protocol.Call) error {
 	return h.useGroupType(c, metadata.ShareGroups, "", &group.KindRequest{Create: true})
 }

@@ -11,10 +11,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// streamsAPI is the handlers of streams groups. This file converts between their wire types and package streams.
+// streamsAPI holds the handlers of streams groups. This file converts between their wire types and
+// package streams.
 type streamsAPI struct{ *groupAPI }
 
-// convertAll keeps null and empty arrays apart.
+// convertAll converts each element of a slice. A nil slice stays nil, and an empty one stays empty.
 func convertAll[A, B any](in []A, convert func(A) B) []B {
 	if in == nil {
 		return nil
@@ -71,7 +72,8 @@ func subtopologyOf(s kmsg.StreamsGroupHeartbeatRequestTopologySubtopology) strea
 	return out
 }
 
-// tasksOf sorts each subtopology once, however often the list names it.
+// tasksOf converts a list of task ids. It sorts each subtopology once, however often the list names
+// it.
 func tasksOf(list []kmsg.TaskIDs) streams.Tasks {
 	merged, tasks := map[string][]int32{}, streams.Tasks{}
 	for _, t := range list {
@@ -83,7 +85,8 @@ func tasksOf(list []kmsg.TaskIDs) streams.Tasks {
 	return tasks
 }
 
-// wireAssignment makes no null list, which would mean "as before".
+// wireAssignment converts an assignment for a response. It never produces a null list, which would
+// mean "unchanged".
 func wireAssignment(a streams.Assignment) kmsg.StreamsAssignment {
 	list := func(tasks streams.Tasks) []kmsg.TaskIDs {
 		out := []kmsg.TaskIDs{}

@@ -28,7 +28,7 @@ type txnAPI struct {
 	set    *replica.Set
 	groups *coordinator.Coordinator
 	conf   config.Transactions
-	verify *atomic.Bool // of txnGate
+	verify *atomic.Bool // shared with txnGate.verify
 	ensure func()       // starts creating __consumer_offsets
 
 	logger   *slog.Logger
@@ -42,7 +42,7 @@ func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
 	}
 }
 
-// mayCommitOffsets checks the rights to commit a group's offsets in a transaction.
+// mayCommitOffsets checks the permissions to commit a group's offsets in a transaction.
 func (h *txnAPI) mayCommitOffsets(c *protocol.Call, txnID, group string) error {
 	if err := h.guard.check(c, acl.Write, acl.TransactionalID, txnID); err != nil {
 		return err
@@ -97,9 +97,10 @@ type txnGate struct {
 	verify *atomic.Bool // transaction.partition.verification.enable
 }
 
-// addOrVerify makes sure that partitions are in the open transaction of a producer. With begin they are added to it (transaction
-// version 2), else they must be in it. It then ends the producer's earlier transactions there, if a power cut took their markers.
-// Each result is nil or an error of package txn or its coordinator.
+// addOrVerify makes sure that partitions are in the open transaction of a producer. With begin they
+// are added to it (transaction version 2), else they must be in it. It then ends the producer's
+// earlier transactions in those partitions, if their markers were lost in a power failure. Each
+// result is nil or an error of package txn or its coordinator.
 func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {

@@ -56,6 +56,7 @@ func (g *Group) unusedSince(o *CommittedOffset) (int64, bool) {
 	case c.protocolType == "" || c.since < 0:
 		return o.CommitTime, true
 	}
-	// A tool may have committed after the last member left. Kafka does not look at that, and drops what was just reset.
+	// A tool may have committed after the last member left. Kafka ignores that, and so drops
+	// offsets that were just reset.
 	return max(c.since, o.CommitTime), true
 }

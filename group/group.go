@@ -1,16 +1,20 @@
-// Package group is the coordinator's side of a consumer group as a state machine: who is in it, which generation it is in,
-// who may commit offsets and which offsets are committed. It also knows the record formats of __consumer_offsets.
+// Package group is the coordinator's side of a consumer group as a state machine: who is in it,
+// which generation it is in, who may commit offsets and which offsets are committed. It also knows
+// the record formats of __consumer_offsets.
 //
-// Durable state changes in one way only: decide -> write -> apply. Decide answers and says what must be written; the shell
-// writes it to the group's partition of __consumer_offsets; Apply takes what is committed there. So loading a group after a
-// failover is Apply over the log, followed by Resume. Transient state (the joins of a running rebalance, sessions, parked
-// calls) changes in Decide and Tick at once and is lost with the coordinator, as in Kafka: members find out by their next
-// call and join again.
+// Durable state changes in one way only: decide -> write -> apply. Decide answers and says what
+// must be written; the driver (package coordinator) writes it to the group's partition of
+// __consumer_offsets; Apply takes what is committed there. So loading a group after a failover is
+// Apply over the log, followed by Resume. Transient state (the joins of a running rebalance,
+// sessions, parked calls) changes in Decide and Tick at once and is lost with the coordinator, as
+// in Kafka: members find out by their next call and join again.
 //
-// The package is pure: no clock, no I/O, no goroutines. The shell calls one Group from one goroutine (or under one lock),
-// hands in both clocks with each call and asks NextDeadline after it.
+// The package is pure: no clock, no I/O, no goroutines. The driver calls one Group from one
+// goroutine (or under one lock), hands in both clocks with each call and asks NextDeadline after
+// it.
 //
-// Consumer, share and streams groups replace the classic protocol with a Membership and keep the rest.
+// Consumer, share and streams groups replace the classic protocol with a Membership and keep the
+// rest.
 //
 // Offsets committed inside of transactions: see TxnCommit, ApplyTxn and EndTxn.
 package group
@@ -44,23 +48,25 @@ func DefaultConfig() Config {
 	}
 }
 
-// Ticket names a call that must be answered exactly once, at once or later. The shell chooses it: not zero, and unique
-// among the calls that are not answered.
+// Ticket identifies a call that must be answered exactly once, immediately or later. The
+// coordinator chooses it. It is not zero, and is unique among the unanswered calls.
 type Ticket uint64
 
-// Write names the records of one decision until they are committed or refused. Zero is none.
+// Write identifies the records of one decision until they are committed or refused. Zero means that
+// there is no write.
 type Write uint64
 
-// Decision is what the shell has to do.
+// Decision is what the coordinator must do after a call to a Group.
 type Decision struct {
 	Replies []Reply  // send now. Calls of other members that were parked may be among them
 	Write   Write    // not zero: append Records, then call Committed or Refused with it, exactly once
 	Records []Record // append as one batch, before the records of any later decision of this group
-	// Producer is set when Records belong to its transaction: then the batch is that producer's, and once it is committed
-	// the shell calls ApplyTxn with each instead of Apply, and EndTxn when the transaction's marker is committed.
+	// Producer is set when Records belong to its transaction: then the batch is that producer's,
+	// and once it is committed the coordinator calls ApplyTxn with each instead of Apply, and
+	// EndTxn when the transaction's marker is committed.
 	Producer *Producer
 	Job      *Job   // not nil: call its Run outside the lock, then Finish
-	Caller   Ticket // of a Membership's write: the call that caused it. Others wait for it too
+	Caller   Ticket // for a Membership's write: the call that caused it; others also wait
 }
 
 // Reply is the answer to one call: Answer, or Err when the call as a whole is refused.
@@ -80,9 +86,9 @@ type Reply struct {
 type Group struct {
 	id     string
 	conf   *Config
-	commit offsets // what was applied
-	stored stored  // what was applied
-	class  classic // what this coordinator knows
+	commit offsets // the committed offsets
+	stored stored  // the committed records about the membership
+	class  classic // the classic protocol's state in memory
 	writes writes  // decided but not yet applied
 	pend   pending // offsets of open transactions
 	kind   kind    // the members, if the group is not classic
@@ -186,7 +192,8 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	return s.out
 }
 
-// Committed answers the calls that waited for write w. The shell calls it after Apply of every record of w.
+// Committed answers the calls that waited for write w. The coordinator calls it after Apply of
+// every record of w.
 func (g *Group) Committed(now Now, w Write) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
@@ -196,8 +203,9 @@ func (g *Group) Committed(now Now, w Write) Decision {
 	return s.out
 }
 
-// Refused says that the log did not take the records of w: the calls that waited for them fail with err. Later
-// writes that build on w fail too: the shell must drop those for which Writing has become false.
+// Refused says that the log did not take the records of w: the calls that waited for them fail with
+// err. Later writes that build on w fail too: the coordinator must drop those for which Writing has
+// become false.
 func (g *Group) Refused(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {

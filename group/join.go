@@ -53,7 +53,7 @@ func (g *Group) checkID() error {
 // tooLong reports whether something in the request does not fit into the record of the group. Flexible versions can carry
 // more than the 32767 bytes of a stored string.
 func tooLong(r *Join) bool {
-	// The id of a new member is made of these: leave room.
+	// A new member's id is built from these strings, so leave room for it.
 	if len(r.ClientID)+len(r.Fresh) >= maxString || len(r.InstanceID)+len(r.Fresh) >= maxString {
 		return true
 	}
@@ -241,9 +241,10 @@ func (g *Group) staticRejoinCause(same bool) Cause {
 	return CauseChanged
 }
 
-// sameTopics reports whether a returning static member subscribes to the topics of its predecessor. Its metadata as a whole
-// differs often, for a sticky assignor puts into it what the member owned. Kafka compares nothing here, so that new
-// topics of a static member wait for the next rebalance.
+// sameTopics reports whether a returning static member subscribes to the topics of its predecessor.
+// Its metadata as a whole differs often, because a sticky assignor adds the partitions that the
+// member owned. Kafka compares nothing here, so that new topics of a static member wait for the
+// next rebalance.
 func (c *classic) sameTopics(old, m *member) bool {
 	if c.protocolType != consumerType {
 		return true

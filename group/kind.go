@@ -10,14 +10,15 @@ type kind struct {
 	g       *Group
 	typ     Type
 	members Membership  // nil: Classic
-	ahead   keptRecords // the stored records with those in flight applied
+	ahead   keptRecords // the stored records, with the writes in flight applied
 	last    Write       // the newest write that changed them
 	jobs    []*Job
 	dropped uint64 // see Step.Dropped
 }
 
-// load sets the members to what records say. The newest record decides the type: a release that served classic groups only
-// may have written one over an imported consumer group.
+// load builds the group's members from its stored records. The newest record decides the group's
+// type, because a release that served only classic groups may have written a classic record over an
+// imported consumer group.
 func (k *kind) load(now Now, st *stored) {
 	g := k.g
 	g.class = newClassic()
@@ -30,7 +31,8 @@ func (k *kind) load(now Now, st *stored) {
 	}
 }
 
-// decide reports false for requests that are left to the classic protocol or concern offsets.
+// decide handles a request for a consumer, share or streams group. It returns false for requests
+// that are left to the classic protocol or concern offsets.
 func (k *kind) decide(s *step, r Request) bool {
 	var body any = r
 	var err error
@@ -212,7 +214,8 @@ func (k *kind) rollBack(s *step, refused Write, err error) {
 	k.load(s.now, &st)
 }
 
-// mayCommit leaves members to the Membership. Tools may commit while the group is empty.
+// mayCommit checks an offset commit. The Membership decides about commits of members. Tools may
+// commit while the group is empty.
 func (k *kind) mayCommit(r *Commit) error {
 	c, ok := k.members.(Committer)
 	switch {

@@ -81,7 +81,7 @@ func (rs Records) Of(typ int16) iter.Seq2[string, []byte] {
 	}
 }
 
-// keys is in the order of tombstones.
+// keys returns the keys in the order in which their tombstones must be written.
 func (rs Records) keys() []Key {
 	return slices.SortedFunc(maps.Keys(rs), func(a, b Key) int {
 		if a.Type == b.Type {
@@ -95,7 +95,7 @@ func (rs Records) keys() []Key {
 type keptRecords struct{ SmallMap[Key, []byte] }
 
 func (rs *keptRecords) set(k Key, value []byte) {
-	rs.few = slices.Clone(rs.few) // see share
+	rs.few = slices.Clone(rs.few) // the slice may be shared; see share
 	if value == nil {
 		rs.Delete(k)
 	} else {
@@ -103,7 +103,8 @@ func (rs *keptRecords) set(k Key, value []byte) {
 	}
 }
 
-// share drops this copy of a few records if other has the same, as it does at rest.
+// share saves memory: if other holds the same few records, as it does when no write is in flight,
+// both use one copy.
 func (rs *keptRecords) share(other *keptRecords) {
 	same := func(a, b mapEntry[Key, []byte]) bool { return a.key == b.key && bytes.Equal(a.value, b.value) }
 	if slices.EqualFunc(rs.few, other.few, same) {

@@ -21,9 +21,10 @@ const (
 // String is the name in ListGroups.
 func (t Type) String() string { return [...]string{"classic", "consumer", "share", "streams"}[t] }
 
-// Membership is the members of a consumer, share or streams group. It changes its state at once and describes each change
-// with Step.Put. The Group holds every answer back until all records so far are committed. If the log refuses a write, the
-// Group discards the Membership and loads a new one, as after a failover.
+// Membership holds the members of a consumer, share or streams group. It changes its state at once
+// and describes each change with Step.Put. The Group holds every answer back until all records so
+// far are committed. If the log refuses a write, the Group discards the Membership and loads a new
+// one, as after a failover.
 type Membership interface {
 	// Decide handles the Body of a KindRequest. It calls Step.Answer or Step.Offload, or returns an error.
 	Decide(s *Step, request any) error
@@ -107,22 +108,24 @@ func (s *Step) reply(a Answer, err error) {
 	s.ticket = 0
 }
 
-// Dropped rises whenever answers are replaced by errors because a write is overdue. The Membership keeps its state then, so
-// it must repeat what it tells members only once.
+// Dropped returns a counter that rises whenever answers are replaced by errors because a write is
+// overdue. The Membership keeps its state then, so it must send again whatever it normally tells a
+// member only once.
 func (s *Step) Dropped() uint64 { return s.kind.dropped }
 
 // Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
 func (s *Step) Put(typ int16, name string, value []byte) {
 	k := Key{typ, name}
 	if !bytes.Equal(s.kind.ahead.Get(k), value) {
-		value = bytes.Clone(value) // it is kept, so without the writer's spare room
+		value = bytes.Clone(value) // the value is kept, so drop the writer's spare capacity
 		s.kind.ahead.set(k, value)
 		s.records = append(s.records, &KindRecord{Group: s.kind.g.id, Key: k, Value: value})
 	}
 }
 
-// Offload ends the step with work that runs outside the lock and so must not touch the Membership. Other requests are
-// decided meanwhile. Afterwards then continues the request, unless the Membership was discarded.
+// Offload ends the step with work that runs outside the lock and so must not touch the Membership.
+// Other requests are decided meanwhile. Afterwards the callback then continues the request, unless
+// the Membership was discarded.
 func (s *Step) Offload(work func(), then func(*Step) error) {
 	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.kind.members}
 	s.ticket = 0

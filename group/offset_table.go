@@ -15,10 +15,11 @@ type offsets struct {
 
 type topicOffsets struct {
 	byPartition SmallMap[int32, packedOffset]
-	usual       *offsetDetails // of the last commit
+	usual       *offsetDetails // details of the last commit, shared by offsets that have the same
 }
 
-// packedOffset is an Offset that shares with its neighbours what they usually have in common.
+// packedOffset is a compact Offset. The fields that are usually equal among a group's offsets are
+// stored once and shared.
 type packedOffset struct {
 	offset, commitTime       int64
 	leaderEpoch, unseenEpoch int32

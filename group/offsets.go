@@ -21,8 +21,8 @@ type Offset struct {
 	// UnseenEpoch stands in for a LeaderEpoch that the client did not send: the group has read no record
 	// of this leader epoch or a later one. 0: not known. Kafka has no such field.
 	UnseenEpoch int32
-	// Copied says that a mirror wrote the offset, and no client of this cluster. It needs a TopicID.
-	// Kafka has no such field.
+	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
+	// TopicID. Kafka has no such field.
 	Copied bool
 }
 
@@ -226,7 +226,7 @@ func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 	g.kind.write(s, f, append(rs, g.kind.reset()...))
 }
 
-// partitions lists those with an offset that is stored or in flight, in order.
+// partitions lists, in order, the partitions with an offset that is stored or in flight.
 func (g *Group) partitions() []TopicPartition {
 	tps := g.writes.touched()
 	for tp := range g.commit.all() {

@@ -6,8 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Request is one of the calls a group decides on: *Join, *Sync, *Heartbeat, *Leave, *Commit, *DeleteOffsets, *Delete. The
-// machine keeps the byte slices of Join and Sync; nobody may change them afterwards.
+// Request is one of the calls a group decides on: *Join, *Sync, *Heartbeat, *Leave, *Commit,
+// *DeleteOffsets, *Delete. The Group keeps the byte slices of Join and Sync; nobody may change them
+// afterwards.
 //
 // An empty instance id means a dynamic member.
 type Request interface{ isRequest() }

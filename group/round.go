@@ -18,8 +18,8 @@ type round struct {
 	remaining time.Duration // by how much the delay can still be extended
 	assign    Write         // the leader's assignments are being written
 	started   Now
-	removed   int    // members that did not make it
-	late      string // the first of those
+	removed   int    // members that were removed for being late
+	late      string // id of the first removed member
 	cause     cause
 }
 
@@ -51,15 +51,15 @@ const (
 
 // Rebalance describes a finished rebalance, for operators.
 type Rebalance struct {
-	Generation int32 // that it led to
+	Generation int32 // the generation that it produced
 	Cause      Cause
 	Member     string        // who caused it
-	Reason     string        // as the client gave it (KIP-800), cut to 255 bytes
+	Reason     string        // the client's reason (KIP-800), truncated to 255 bytes
 	Started    int64         // milliseconds since 1970
 	Took       time.Duration // until all had joined
 	Members    int           // in the new generation
 	Removed    int           // members that did not join again in time
-	Late       string        // the first of those
+	Late       string        // id of the first removed member
 }
 
 // History is the last rebalances that this coordinator has seen, oldest first, at most 16.

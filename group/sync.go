@@ -17,7 +17,7 @@ func (g *Group) sync(s *step, r *Sync) error {
 	case PreparingRebalance:
 		return ErrRebalanceInProgress
 	case CompletingRebalance:
-		s.refuse(m.sync, ErrRebalanceInProgress) // of a connection that is gone
+		s.refuse(m.sync, ErrRebalanceInProgress) // an earlier SyncGroup, from a lost connection
 		m.sync, m.syncPending = s.ticket, false
 		if m.id == c.leader && c.round.assign == 0 {
 			g.assign(s, r.Assignments)

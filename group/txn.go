@@ -41,7 +41,7 @@ type pendingRecord struct {
 	seq uint64
 }
 
-// begin makes the maps, which most groups never need.
+// begin allocates the maps on first use. Most groups never need them.
 func (p *pending) begin() {
 	if p.unstable == nil {
 		p.byProducer = map[int64][]pendingRecord{}

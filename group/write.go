@@ -3,8 +3,8 @@ package group
 // writes tracks the writes that are decided but not yet committed.
 type writes struct {
 	last     Write
-	open     map[Write]*pendingWrite // nil at rest
-	deleting Write                   // the group's tombstone is among them
+	open     map[Write]*pendingWrite // nil while no write is in flight
+	deleting Write                   // the write with the group's tombstone, if any
 }
 
 // touched returns the partitions with an offset in flight.
@@ -20,14 +20,14 @@ func (w *writes) touched() map[TopicPartition]bool {
 
 // pendingWrite tracks the records of one decision until they are committed.
 type pendingWrite struct {
-	held    []Reply          // to be sent when they are committed
-	assign  bool             // the leader's assignments are in them
-	delete  bool             // the group's tombstone is in them
-	offsets []TopicPartition // whose offsets they change
+	held    []Reply          // replies to send when the records are committed
+	assign  bool             // the records hold the leader's assignments
+	delete  bool             // the records include the group's tombstone
+	offsets []TopicPartition // the partitions whose offsets the records change
 	records []Record
-	kind    bool  // they change a Membership, which is already ahead of them
-	failed  error // they are overdue
-	txn     bool  // they belong to a transaction: the offsets are unstable until it is over
+	kind    bool  // the records describe a change that a Membership has already made
+	failed  error // set when the write is overdue
+	txn     bool  // the write is transactional: its offsets are unstable until the marker
 }
 
 // write makes records part of the decision. A decision has at most one write.

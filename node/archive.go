@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// archiveParts are a broker's parts for tiering and backup. Without karst.store, all are nil.
+// archiveParts holds a broker's components for tiering and backup. Without karst.store, all are
+// nil.
 type archiveParts struct {
 	store    *nodeStore
 	owner    *upload.Owner
@@ -24,8 +25,8 @@ type archiveParts struct {
 	backups  *backup.Service
 }
 
-// openArchive builds what the logs need. It needs the metadata log, and makes no request to the
-// store.
+// openArchive builds the archive components that the logs depend on. The metadata log must be open.
+// It makes no request to the object store.
 func openArchive(n *Node, parts *stages) (err error) {
 	a := &n.archive
 	if a.store, err = openStore(n); err != nil || a.store == nil {
@@ -47,18 +48,19 @@ func openArchive(n *Node, parts *stages) (err error) {
 			return metadata.ArchivesOf(n.quorum.Image()).Pointer(id.Topic, id.Partition)
 		},
 	})
-	parts.start("reads from the store", a.reader.Run, nil) // it outlives the partitions
+	parts.start("reads from the store", a.reader.Run, nil) // the reader outlives the partitions
 	return nil
 }
 
-// configure tells the partitions about the store.
+// configure adds the object store's components to the options of the partitions.
 func (a *archiveParts) configure(o *replica.Options) {
 	if a.store != nil {
 		o.Remote, o.Owned = a.reader, func() bool { return a.owner.Halted() == nil }
 	}
 }
 
-// buildArchive builds what needs the partitions, and returns what answers kctl.
+// buildArchive builds the archive components that depend on the partitions, and returns the
+// handlers for kctl.
 func buildArchive(n *Node) *kctlapi.Archive {
 	a := &n.archive
 	if a.store == nil {
@@ -77,7 +79,8 @@ func buildArchive(n *Node) *kctlapi.Archive {
 	}
 }
 
-// uploadStatus blames the cluster's level where that keeps the store from being claimed.
+// uploadStatus reports the state of uploads. If the cluster's level is too low for taking ownership
+// of the object store, it gives that as the reason why uploads are halted.
 func uploadStatus(n *Node, q private.ArchiveRequest) private.Archive {
 	const need = metadata.ArchiveLevel
 	status, support := n.archive.uploader.Status(q), n.cluster.Support()
@@ -98,7 +101,7 @@ func (a *archiveParts) start(parts *stages) {
 	parts.start("backups", a.backups.Run, nil)
 }
 
-// applySettings applies those that can change at run time.
+// applySettings applies the archive settings that can change at run time.
 func (a *archiveParts) applySettings(c config.Archive) {
 	if a.store != nil {
 		a.uploader.SetRate(c.CopyBytesPerSecond)

@@ -11,7 +11,8 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// newBackups needs the store, the partitions and the uploader.
+// newBackups builds the backup service. The object store, the partitions and the uploader must
+// exist first.
 func newBackups(n *Node) *backup.Service {
 	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
 	if n.member != nil {
@@ -24,14 +25,16 @@ func newBackups(n *Node) *backup.Service {
 	})
 }
 
-// afterCut is broker.Options.AfterCut.
+// afterCut runs a deletion of records once no running backup needs them; see
+// broker.Options.AfterCut.
 func (a *archiveParts) afterCut(p *replica.Partition, deletion func()) {
 	if a.backups == nil || !a.backups.Postpone(p, deletion) {
 		deletion()
 	}
 }
 
-// txnQuorum is the metadata log for the transaction coordinator. With a store, cuts can hold it.
+// txnQuorum returns the metadata log for the transaction coordinator. With an object store it is
+// wrapped, so that a backup can delay the ends of transactions while it fixes its offsets.
 func txnQuorum(n *Node) txncoordinator.Quorum {
 	if n.archive.store == nil {
 		return n.quorum

@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// archiveGauges shows what the broker tells kctl about its store.
+// archiveGauges exports as metrics the archive status that the broker reports to kctl.
 func archiveGauges(n *Node, kctl *kctlapi.Handlers) gauges.Collector {
 	return func() private.Archive {
 		if n.phase.Load() != nil {
-			return private.Archive{} // it starts or stops
+			return private.Archive{} // the node is starting or stopping
 		}
 		return kctl.DescribeArchive(private.ArchiveRequest{})
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 )
 
-// newRestores needs the mirrors and buildArchive. A broker without a store has restores too, which
-// read the one that they name.
+// newRestores builds the restore service. Call it after newMirrors and buildArchive. A broker
+// without an object store has the service too, because a restore request can name the store to
+// read.
 func newRestores(n *Node) *restore.Service {
 	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
 	if n.member != nil {

@@ -20,11 +20,11 @@ import (
 type nodeStore struct {
 	*objects.Client
 	n        *Node
-	checking sync.Mutex // the checks of one broker share an object
+	checking sync.Mutex // serializes checks, which all write the same test object
 }
 
 // openStore returns nil without karst.store. It makes no request, so a broker starts while its
-// store is away.
+// store is unreachable.
 func openStore(n *Node) (*nodeStore, error) {
 	c := n.o.Config.Store
 	if c.URL == "" {
@@ -95,7 +95,8 @@ func permissionFor(op objects.Op, inBucket bool) string {
 	return "write access to the directory"
 }
 
-// checkOwner accepts a store that the cluster can still claim.
+// checkOwner returns an error unless this cluster owns the object store or can still take ownership
+// of it.
 func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
 	if metadata.ArchivesOf(im).Claim().State == metadata.ClaimHeld {
 		return stored.CheckOwner(ctx, s, im)

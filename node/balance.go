@@ -10,10 +10,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// storeProbeTimeout is how long the store may take to answer before tiered partitions stay put.
+// storeProbeTimeout is how long the object store may take to answer a probe. If it takes longer,
+// the balancer does not move tiered partitions.
 const storeProbeTimeout = 3 * time.Second
 
-// wireBalancer hands the balancer to the controller, and returns its rows for kctl. It needs the
+// wireBalancer hands the balancer to the controller, and returns its routes for kctl. It needs the
 // read model, and the cluster must not run yet.
 func wireBalancer(n *Node, kctl *kctlapi.Handlers) []protocol.API {
 	b := balancer.New(balancer.Options{

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 )
 
-// clustered reports whether this node has other brokers: it was told so, or its data remembers it.
+// clustered reports whether this node has other brokers: its settings say so, or its data directory
+// records a cluster.
 func (n *Node) clustered() (bool, error) {
 	if n.o.Config.Cluster.Enabled {
 		return true, nil

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// startRelay runs even without a console, because the consoles of other brokers reach this one through it.
+// startRelay starts the relay for the console's Kafka requests. It runs even without a console,
+// because the consoles of other brokers reach this broker through it.
 func startRelay(n *Node, parts *stages) {
 	o := relay.Options{ID: n.id, Server: n.server, Image: n.set.Image, Support: n.cluster.Support}
 	if n.member != nil {
@@ -66,10 +67,11 @@ func monitoringHandler(n *Node, logins *httpLogins) http.Handler {
 	return console.Handler(o)
 }
 
-// authorizeHTTP admits a request that logs in and has a right on the cluster.
+// authorizeHTTP admits a request that logs in and has the given permission on the cluster.
 //
-// The metrics then leave out the topics and groups that a Deny hides from the user. Those that no
-// ACL allows stay, as in Kafka's ListGroups and DescribeLogDirs: scrapers have only this one right.
+// The metrics then leave out the topics and groups that a Deny hides from the user. Names that are
+// merely not allowed stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers have only
+// this one permission.
 func authorizeHTTP(logins *httpLogins, r *http.Request, op acl.Operation) (*http.Request, int) {
 	n := logins.n
 	select {

@@ -16,8 +16,9 @@ func connectionLimit(configured int, descriptors uint64) int {
 	return min(configured, int(min(descriptors-logs-reserve, 1<<30)))
 }
 
-// lobbySeats is the descriptors for connections that have not logged in. HTTP requests that have
-// may take as many again, so that both together leave a third of connectionLimit's reserve.
+// maxUnauthenticated returns how many file descriptors the connections that have not logged in may
+// use. Authenticated HTTP requests may use as many again, so that both together leave a third of
+// connectionLimit's reserve free.
 func lobbySeats(descriptors uint64) int { return int(min(max(descriptors/24, 8), 1<<20)) }
 
 // descriptors is the limit on open files; the runtime has raised it as far as it may.

@@ -42,7 +42,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 
 // applySettings applies the settings that can change at run time.
 func (n *Node) applySettings(im *metadata.Image) {
-	if b, err := loginSettings(n, im); err == nil { // an error recurs below
+	if b, err := loginSettings(n, im); err == nil { // an error is met again, and reported, below
 		n.logins.Apply(b)
 	}
 	b, err := n.effectiveSettings(im)
@@ -64,7 +64,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 // settingsAtStart returns the settings for opening the logs, including dynamic ones.
 func (n *Node) settingsAtStart() *config.Broker {
 	b, err := n.effectiveSettings(n.quorum.Image())
-	if err != nil { // applySettings tells of it
+	if err != nil { // applySettings reports the error
 		return n.o.Config
 	}
 	return b

@@ -64,7 +64,8 @@ func exposure(n *Node) *private.Security {
 	return s
 }
 
-// makeAbsolute is for readers who do not know the broker's working directory.
+// makeAbsolute turns paths into absolute ones in place, since the reader does not know the broker's
+// working directory.
 func makeAbsolute(paths []string) {
 	for i, path := range paths {
 		if abs, err := filepath.Abs(path); err == nil {
@@ -78,7 +79,8 @@ func exposed(addr string) bool {
 	return !settings.IsLoopback(host)
 }
 
-// onLoopback is for a port with a host name, which Debian's hosts file may resolve to 127.0.1.1.
+// onLoopback reports whether a port is bound to a loopback address. That matters for a port with a
+// host name, which Debian's hosts file may resolve to 127.0.1.1.
 func onLoopback(bound net.Addr) bool { return bound != nil && !exposed(bound.String()) }
 
 func listenerPort(l config.Listener, login config.Login) private.Port {

@@ -26,7 +26,8 @@ func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
 		Name: "karst_audit_events_lost_total", Help: "Audit events that exceeded a rate limit or could not be written.",
 	}, func() float64 { return float64(n.audit.Lost()) }))
 
-	// The quorum's image is the newest one: a revoked right does not wait for a slow log directory.
+	// The quorum's image is the newest one: a revoked permission does not wait for a slow log
+	// directory.
 	acls := func() *acl.Set { return n.quorum.Image().Security().ACLs }
 	c := n.o.Config.Authorization
 	var policy *acl.Policy

@@ -41,10 +41,10 @@ type httpLogins struct {
 
 // attempt is a login whose credentials have been checked.
 type attempt struct {
-	sasl.Holder // without a token, it has only the principal
+	sasl.Holder // only the principal is set, unless the login used a token
 
 	mechanism string
-	session   bool                      // it starts one; otherwise every request logs in again
+	session   bool                      // the login starts a session; otherwise every request logs in again
 	valid     func(*http.Request) error // checks the credentials again; nil: they stay valid
 }
 
@@ -112,7 +112,8 @@ func (h *httpLogins) certificate(r *http.Request) (console.Login, error) {
 	return result, err
 }
 
-// decide subjects an attempt to revocations, audits it, and delays it if it has failed.
+// decide completes a login attempt: it checks for a revocation, writes the audit log, and delays a
+// failure.
 func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.Login, error) {
 	var ended func() error
 	if failure == nil {

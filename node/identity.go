@@ -55,7 +55,7 @@ func (n *Node) form(ctx context.Context) error {
 		return foreignError(n.o.Config.LogDirs, found)
 	}
 	id := n.clusterID
-	if id.IsZero() { // not agreed on with others
+	if id.IsZero() { // no id was agreed with other brokers
 		if id, err = n.newClusterID(found); err != nil {
 			return err
 		}
@@ -102,8 +102,8 @@ func foreignError(dirs []string, found inspect.Import) error {
 		strings.Join(dirs, ", "), len(found.Topics), strings.Join(names, ", "))
 }
 
-// newClusterID keeps the id of an imported cluster, so that clients and directories see the one they know; else it takes
-// the one that was given, if any.
+// newClusterID chooses the id of a new cluster. An imported cluster keeps its id, which clients and
+// directories already know. Otherwise the configured id is used, if there is one.
 func (n *Node) newClusterID(found inspect.Import) (uuid.UUID, error) {
 	text := found.ClusterID
 	if text == "" {

@@ -57,7 +57,7 @@ type storedAccounts struct {
 	n *Node
 
 	mu     sync.Mutex
-	users  metadata.Table[metadata.SCRAMCredential] // that decoys was made from
+	users  metadata.Table[metadata.SCRAMCredential] // the users from which decoys was built
 	decoys *scram.Decoys
 }
 

@@ -57,8 +57,9 @@ func (n *Node) proof() metadata.Proof {
 	return proofOf(s)
 }
 
-// proofOf returns the evidence that the recovered logs are complete. The page cache survives a kill but not a power cut. If
-// any log is in doubt, the broker leaves all ISRs and rejoins them after catching up.
+// proofOf returns the evidence that the recovered logs are complete. The page cache survives a kill
+// but not a power failure. If any log is in doubt, the broker leaves all ISRs and rejoins them
+// after catching up.
 func proofOf(s storage.Start) metadata.Proof {
 	switch {
 	case len(s.Doubts) > 0:

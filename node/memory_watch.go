@@ -15,14 +15,17 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// The limit bounds requests and buffers. Groups, producers and partitions take what they need, and
-// once they fill the limit, Go collects garbage all the time and a container is close to its kill.
+// The memory limit bounds only requests and buffers. Groups, producers and partitions take what
+// they need. Once they fill the limit, Go collects garbage all the time and a container is close to
+// being killed.
 
 const (
 	memoryInterval = 2 * time.Second
-	// memoryLooks is how many looks in a row must find the heap too large. A burst passes sooner.
+	// memoryChecks is how many checks in a row must find the heap too large before that is
+	// reported. A short burst ends sooner.
 	memoryLooks = 3
-	// ownerLooks is after how many further looks the largest owner is estimated again.
+	// ownerChecks is the number of further checks after which the largest user of memory is
+	// estimated again.
 	ownerLooks = 30
 )
 
@@ -63,13 +66,14 @@ type memoryOwner struct {
 	bytes int64
 }
 
-// largestMemoryOwner estimates from counts, since a heap profile would be too costly to keep. The
-// sizes are rough; the owner that has outgrown the limit is ahead by far.
+// largestMemoryOwner estimates which component uses the most memory. It works from counts, since a
+// heap profile would be too costly to keep. The sizes are rough, but a component that has outgrown
+// the limit is far ahead of the rest.
 func (n *Node) largestMemoryOwner() memoryOwner {
 	const perGroup, perMember, perOffset = 2 << 10, 1 << 10, 100
 	const perProducer, perTxn, perReplica, perConnection = 250, 400, 5 << 10, 30 << 10
 	var groups, replicas, producers, connections int
-	_ = n.groups.Each(func(g *group.Group) { // those that are still loading are left out
+	_ = n.groups.Each(func(g *group.Group) { // groups that are still loading are left out
 		groups += perGroup + perMember*g.Members()
 		for _, o := range g.Offsets() {
 			groups += perOffset + len(o.Metadata)

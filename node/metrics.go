@@ -34,7 +34,8 @@ func (n *Node) registerMetrics() {
 	)
 }
 
-// failureMetrics has a series for each part, also while it does not fail.
+// failureMetrics exports a series for each kind of background work, even while that work does not
+// fail.
 func failureMetrics(failures *failing.Tracker) prometheus.Collector {
 	count := prometheus.NewDesc("karst_background_failures",
 		"Jobs of a background part whose last attempt has failed.", []string{"part"}, nil)

@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// mirrors are a broker's parts for mirrors.
+// mirrors holds a broker's components for mirroring.
 type mirrors struct {
 	*control.Service
 	fetchers *fetcher.Set
 	extras   *extras.Service
 }
 
-// newMirrors needs the partitions and the groups.
+// newMirrors builds the mirroring components. The partitions and the groups must exist first.
 func newMirrors(n *Node, budget *memory.Budget) mirrors {
 	peers := &peerapi.Pool{Level: metadata.MirrorLevel, InForce: n.cluster.Level}
 	if n.member != nil {

@@ -105,7 +105,7 @@ type Node struct {
 	https       *login.Port // nil: no HTTP port has TLS
 	relay       *relay.Relay
 	api         httpAPI
-	phase       atomic.Pointer[string] // why the node is not ready; nil: it is
+	phase       atomic.Pointer[string] // why the node is not ready; nil once it is ready
 }
 
 // New makes a node. It opens and starts nothing.

@@ -23,7 +23,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	n.enter("recovering partitions")
 	before, existing := n.quorum.Image().Broker(n.id)
 	if existing && before.RaftServer != "" {
-		existing = before.RaftServer == n.quorum.ServerID() // else the id belonged to a broker whose data is lost
+		existing = before.RaftServer == n.quorum.ServerID() // otherwise a broker whose data is lost had this id
 	}
 	settings := n.settingsAtStart()
 	c := settings.Storage

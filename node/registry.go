@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/schema/registry"
 )
 
-// newSchemas builds the schema registry. It needs the partitions and the groups.
+// newSchemas builds the schema registry. The partitions and the groups must exist first.
 func newSchemas(n *Node) *registry.Service {
 	peers := &peerapi.Pool{Level: metadata.SchemaLevel, InForce: n.cluster.Level}
 	if n.member != nil {

@@ -22,10 +22,10 @@ import (
 
 const restOption, registryOption = "karst.rest.addr", "karst.registry.addr"
 
-// httpAPI is what serves programs over HTTP.
+// httpAPI holds the components that serve the REST APIs.
 type httpAPI struct {
 	records *rest.Service
-	addrs   map[string]net.Addr // of the ports of their own, by option
+	addrs   map[string]net.Addr // addresses of the APIs' separate ports, by option name
 }
 
 // APIAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not open.
@@ -33,7 +33,8 @@ func (n *Node) APIAddrs() (rest, registry net.Addr) {
 	return n.api.addrs[restOption], n.api.addrs[registryOption]
 }
 
-// openAPIPorts answers 503 until the broker is ready.
+// openAPIPorts opens the separate ports of the REST APIs. They answer 503 until the broker is
+// ready.
 func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
 	if n.api.addrs != nil {
 		return nil
@@ -71,7 +72,7 @@ type apiPort struct {
 	handler func(*Node, console.Gate) http.Handler
 }
 
-// apiPorts lists those that are to be opened.
+// apiPorts lists the separate API ports that the configuration asks for.
 func apiPorts(c *config.Broker) []apiPort {
 	all := []apiPort{{c.RESTPort, restOption, recordsHandler}, {c.RegistryPort, registryOption, registryHandler}}
 	return slices.DeleteFunc(all, func(p apiPort) bool { return p.Addr == "" })
@@ -83,7 +84,7 @@ func withAPIs(n *Node, logins *httpLogins, next http.Handler) http.Handler {
 	c := n.o.Config
 	records := recordsHandler(n, newAPIGate(logins, c.HTTPAddr, restOption))
 	gate := newAPIGate(logins, c.HTTPAddr, registryOption)
-	gate.Forwarded = !c.Console // whoever forwards a port without security is told to turn the console off
+	gate.Forwarded = !c.Console // users who forward an unsecured port are told to turn the console off
 	registry := http.StripPrefix("/registry", registryHandler(n, gate))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -151,7 +152,8 @@ func httpIdentity(principal string, host netip.Addr) protocol.Identity {
 	return protocol.Identity{Principal: principal, Host: host, Listener: config.HTTPListener}
 }
 
-// startRecordsAPI follows the relay, so that its requests end while they can still be answered.
+// startRecordsAPI starts the REST API for records. Call it after startRelay, so that it stops first
+// and its last requests can still be answered.
 func startRecordsAPI(n *Node, parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,

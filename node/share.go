@@ -44,7 +44,8 @@ func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broke
 	}
 }
 
-// startShare starts the parts so that the store stops first, which fails the writes that the others wait for.
+// startShare starts the share group components in such an order that the state store stops first.
+// That fails the pending writes for which the other components wait.
 func startShare(parts *stages, s *broker.Share) {
 	parts.start("share groups", s.Admin.Run, nil)
 	parts.start("share sessions", s.Delivery.Run, nil)

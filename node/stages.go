@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// stages runs the parts of a node and stops them in reverse order. The first part that ends by itself with an error
-// stops the node.
+// stages runs the components of a node and stops them in reverse order. The first component that
+// ends by itself with an error stops the node.
 type stages struct {
 	fail context.CancelCauseFunc
 	list []*stage

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// API is one row of the table that a server is made of: it serves these versions of this key, and ApiVersions lists
-// exactly that.
+// API describes how a server handles one API key. The server accepts this range of versions, and
+// lists exactly that range in its ApiVersions response.
 type API struct {
 	Key, Min, Max int16
 
@@ -17,8 +17,8 @@ type API struct {
 	// requests behind it: earlier answers have been written before it is called, unless burst is set.
 	Serve func(*Call)
 
-	// MaxBodyBytes is the largest body that is decoded; 0: 4 MiB, which is plenty unless a request carries opaque client
-	// data. A larger one closes the connection.
+	// MaxBodyBytes is the largest body that is decoded. 0 means 4 MiB, which is plenty unless a
+	// request carries opaque client data. A larger one closes the connection.
 	MaxBodyBytes int
 
 	// burst delays completed responses until Serve returns, so that several share one write. Set it only for handlers that
@@ -26,7 +26,8 @@ type API struct {
 	burst bool
 }
 
-// Route makes the row of an API whose body kmsg decodes. The decoded request does not reference the frame and may be kept.
+// Route returns the API for a request type whose body kmsg decodes. The decoded request does not
+// reference the frame and may be kept.
 func Route[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R)) API {
 	var zero R
 	key := zero.Key()
@@ -51,16 +52,17 @@ func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func
 	}}
 }
 
-// entry is a row with its precomputed values.
+// entry is an API in the server's table, with values that are computed once.
 type entry struct {
 	API
 	name     string
-	shapes   []string // of its body, by version; nil: not known
+	shapes   []string // the request body's layout by version (see shape.go); nil if unknown
 	flexible int16    // first version whose header has tags
 	metrics  *apiMetrics
 }
 
-// table finds rows by key. Keys are few and below 128 but for the private ones, hence an array and a short list.
+// table finds an API by its key. Kafka's keys are below 128 and index an array. The few private
+// keys are in a short list.
 type table struct {
 	low     [128]*entry
 	private []*entry // keys of 10000 and more, by key

@@ -21,7 +21,7 @@ const (
 	codeRebootstrap        = 129
 )
 
-// privateClient is the client software that the private APIs are listed to.
+// privateClient is the only client software name whose ApiVersions response lists the private APIs.
 const privateClient = "kctl"
 
 // apiVersions serves ApiVersions, key 18, versions 0-5, from the table.

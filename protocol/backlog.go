@@ -8,15 +8,16 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// The size of a response is known only once it is made, so nobody can wait for its memory first.
-// Instead, requests that wait and responses that are unsent are charged to their connection, and
-// three rules bound the sum. While a pool is short, a connection that is charged to it is not read.
-// While Responses is full, those connections must read their responses without a pause. At twice
-// its size, the connections with the oldest unread responses are closed at once.
+// A response's size is known only after it has been built, so its memory cannot be reserved in
+// advance. Instead, waiting requests and unsent responses are charged to their connection, and
+// three rules bound the total. While a memory pool is low, the server stops reading from the
+// connections that are charged to it. While the Responses pool is full, their clients must read
+// responses without pausing. At twice that pool's size, the connections with the oldest unread
+// responses are closed at once.
 
 const (
-	// freeBytes of waiting requests, and as many of responses, are not charged. They cover the five
-	// requests that a client has in flight.
+	// freeBytes is how many bytes of waiting requests, and again of responses, a connection may
+	// hold without being charged. That covers the five requests that a client has in flight.
 	freeBytes = 16 << 10
 	// callBytes is what a waiting request costs at least: the call, its handler's state and a timer.
 	callBytes = 2 << 10
@@ -28,7 +29,7 @@ const (
 // backlog is the memory of a connection's requests in flight. It is guarded by replies.mu.
 type backlog struct {
 	calls, responses memory.Account
-	since            time.Duration // from when responses is charged, or the last write ended
+	since            time.Duration // when responses were first charged, or the last write ended
 }
 
 func newBacklog(pools *memory.Connections) backlog {
@@ -44,7 +45,7 @@ func (b *backlog) park(c *Call) {
 	b.calls.Add(c.charged)
 }
 
-// answer charges a call for its response instead.
+// answer replaces a call's charge as a waiting request with the charge for its response.
 func (b *backlog) answer(c *Call, now func() time.Duration) {
 	b.calls.Add(-c.charged)
 	c.charged = responseBytes + len(c.clientID)
@@ -58,12 +59,12 @@ func (b *backlog) answer(c *Call, now func() time.Duration) {
 	}
 }
 
-// short reports whether the connection must not add to its backlog.
+// short reports whether memory is so low that the connection must not add to its backlog.
 func (b *backlog) short() bool {
 	return b.calls.Charged() > 0 && b.calls.Pool.Full() || b.responses.Charged() > 0 && !b.responses.Pool.Ample()
 }
 
-// Memory is the budget from which a handler claims its own buffers.
+// Memory is the budget from which a handler reserves memory for its own buffers.
 func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
 
 // Hold says that the handler keeps about n bytes until it answers. Call it within API.Serve.
@@ -76,8 +77,9 @@ func (r *replies) unread() (bytes int, since time.Duration) {
 	return r.mu.backlog.responses.Charged(), r.mu.backlog.since
 }
 
-// shed runs Server.shed for a connection that holds unread responses itself. Closing hundreds of
-// others takes long, and a client with a small request must not pay for it.
+// shed runs Server.shed, but only if this connection holds unread responses itself. Closing
+// hundreds of other connections takes long, and a client with a small request must not wait for
+// that.
 func (c *conn) shed() {
 	if !c.srv.memory.Responses.Full() {
 		return

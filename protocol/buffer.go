@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// smallBytes is what each connection may always have, outside the budget: enough for small requests such as heartbeats.
+	// smallBytes is the size of the buffer that each connection may always use outside the memory
+	// budget (its allowance). It is enough for small requests such as heartbeats.
 	smallBytes = 4 << 10
 	// chunkBytes is how much a connection reads at once. Requests up to this size share a chunk.
 	chunkBytes = 64 << 10
@@ -48,10 +49,10 @@ func newBuffers(r memory.Requests, poison bool) *buffers {
 	return &buffers{Requests: r, poison: poison}
 }
 
-// class is the power of two that holds n bytes.
+// class returns the exponent of the smallest buffer size that holds n bytes.
 func class(n int) int { return max(minClass, bits.Len(uint(n-1))) }
 
-// size is how many bytes a buffer for n has.
+// size returns the capacity of the buffer that is allocated for n bytes.
 func size(n int) int {
 	if c := class(n); c <= maxClass {
 		return 1 << c
@@ -79,7 +80,7 @@ func (p *buffers) allowance(taken *atomic.Bool) *buffer {
 	return b
 }
 
-// make returns a buffer of size(n) bytes, which takes over the claim.
+// make returns a buffer of size(n) bytes, which takes over the memory reservation.
 func (p *buffers) make(n int, claim memory.Claim) *buffer {
 	var b *buffer
 	if c := class(n); c > maxClass {

@@ -17,25 +17,25 @@ type Call struct {
 	conn     *conn
 	api      *entry
 	version  int16
-	hasTurn  bool // the only one with a big body
+	hasTurn  bool // this call holds the server's one slot for decoding a big body
 	timed    bool // see Timed
 	corr     int32
 	clientID string
 	received time.Time
-	size     int // of the frame
+	size     int // of the request's frame, in bytes
 
 	body    []byte
 	frame   atomic.Pointer[buffer] // held until the body is released
-	recycle recycler               // hot request to give back
+	recycle recycler               // the pooled Produce or Fetch request, to return to its pool
 
 	throttle time.Duration
-	holds    int // see Hold
+	holds    int // bytes that the handler keeps until it answers; see Hold
 
 	answered atomic.Bool
 	next     *Call  // in conn.mu.calls
-	done     bool   // answered, in conn.mu
+	done     bool   // the call is answered; guarded by replies.mu
 	out      *Parts // nil: nothing is sent
-	charged  int    // to the connection's backlog, in conn.mu
+	charged  int    // bytes charged to the connection's backlog, under the same lock
 }
 
 // recycler is a pooled decoded request.
@@ -57,7 +57,7 @@ func (c *Call) Ctx() context.Context { return c.conn.ctx }
 // Key is the API key.
 func (c *Call) Key() int16 { return c.api.Key }
 
-// Version is the request's version, within the row's range.
+// Version is the request's version, within the range that its API serves.
 func (c *Call) Version() int16 { return c.version }
 
 // ClientID is the header's client id; a null one is "".
@@ -114,8 +114,8 @@ func (c *Call) ReplyFetch(r *FetchResponse) {
 	c.ReplyParts(p)
 }
 
-// ReplyParts answers with a body made by hand; p belongs to the answer from here on. Files are read and sent on a
-// goroutine of the connection, never on the caller's.
+// ReplyParts answers with a body that the caller has encoded itself, and takes ownership of p. File
+// ranges are read and sent on a goroutine of the connection, never on the caller's.
 func (c *Call) ReplyParts(p *Parts) {
 	c.answer()
 	c.conn.finish(c, p)

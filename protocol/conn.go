@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// A connection yields after turnRequests or turnBytes. It sends its responses then, and after each flushBytes, so that
-// the client can refill its window. A yield costs more than a flush: it wakes another thread.
+// A connection yields the CPU after turnRequests requests or turnBytes bytes. It sends its
+// responses then, and also after each flushBytes bytes, so that the client can send more requests.
+// A yield costs more than a flush, because it wakes another thread.
 const (
 	turnRequests = 64
 	turnBytes    = 2 << 20
@@ -42,14 +43,14 @@ type conn struct {
 	loginBy atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
 
 	identity   atomic.Pointer[Identity]
-	ended      atomic.Pointer[Ended] // of the login
+	ended      atomic.Pointer[Ended] // reports whether the login has been revoked
 	lastCall   atomic.Bool           // see Call.Last
 	mutedUntil atomic.Int64          // in the time of Server.now; 0: not throttled
 
-	late    sync.WaitGroup // the second goroutine
+	late    sync.WaitGroup // tracks the goroutine that writes late responses
 	hasLate bool
 
-	stopped func() bool // the server is
+	stopped func() bool // reports whether the server is shutting down
 	relayed bool        // see Server.ServeAs
 
 	ending sync.Once
@@ -97,7 +98,7 @@ func (c *conn) run() {
 	c.seat().Leave()
 }
 
-// serve handles requests until one cannot be read or served; it says why.
+// serve handles requests until a request cannot be read or served, and returns the reason.
 func (c *conn) serve() (reason error) {
 	if q := c.srv.opts.Quotas; q != nil && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
@@ -121,8 +122,9 @@ func (c *conn) serve() (reason error) {
 	}
 }
 
-// serveTurn reports whether the turn was heavy: its requests or responses were large, or more requests are buffered.
-// paced says that the connection has just passed the pacer.
+// serveTurn handles requests until the connection should yield the CPU. It reports whether the turn
+// was heavy: its requests or responses were large, or more requests are buffered. queued says that
+// the connection has just waited in the heavyQueue.
 func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
 	var crowdedAt time.Duration
@@ -162,8 +164,9 @@ func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
 	return moved() > requests*chunkBytes || c.frames.w > c.frames.r, c.replies.flush()
 }
 
-// looksHeavy reports, before a request is handled, whether it names many things or more requests follow it. Without this,
-// the first requests of many connections would all run ahead of a small one. The size of a Produce request is its records.
+// looksHeavy reports, before a request is handled, whether it names many topics or partitions or
+// more requests follow it. Without this check, the first requests of many connections would all run
+// ahead of a small request. A Produce request's size does not count, since that is mostly records.
 func (c *conn) looksHeavy(f frame) bool {
 	isProduce := len(f.bytes) >= 2 && binary.BigEndian.Uint16(f.bytes) == keyProduce
 	return !isProduce && (len(f.bytes) > wideBytes || c.frames.w > c.frames.r)
@@ -228,7 +231,8 @@ func (c *conn) dispatch(f frame) error {
 	return c.sasl.advance()
 }
 
-// served starts the second goroutine when there is something for it.
+// served runs after a handler has returned. It starts the connection's second goroutine if that has
+// a response to wait for or a callback to run.
 func (c *conn) served(call *Call) error {
 	late, failed := c.replies.served(call)
 	c.endTurn(call)

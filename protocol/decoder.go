@@ -15,8 +15,9 @@ const (
 	// maxBodyBytes is the largest body of a request that carries no records, unless its API says otherwise. A Metadata request for 100,000 topics has
 	// 3 MiB.
 	maxBodyBytes = 4 << 20
-	// bigBodyBytes is the size from which bodies are decoded one at a time: arrays of two-byte elements become slices of
-	// structs and maps of tags, at worst some 100 times as large.
+	// bigBodyBytes is the size from which the server decodes only one body at a time. Arrays of
+	// two-byte elements become slices of structs and maps of tags, at worst some 100 times as
+	// large.
 	bigBodyBytes = 64 << 10
 	// lightBodyBytes is the size up to which the entries of a body are not counted.
 	lightBodyBytes = 1 << 10
@@ -24,14 +25,16 @@ const (
 	decodedFactor = 4
 	// maxEntries is how many topics, and how many partitions, a Produce or Fetch request may name.
 	maxEntries = 1 << 17
-	// maxKept is how many of them are kept allocated for the next request. Requests with more are handled one at a time.
+	// maxKept is how many topics or partitions a pooled request keeps allocated for reuse. Requests
+	// that name more are handled one at a time.
 	maxKept = 4096
 )
 
-// bodyDecoder is a request that reads itself.
+// bodyDecoder is a request type with a hand-written decoder.
 type bodyDecoder interface {
 	decodeBody(version int16, body []byte, names *interner) error
-	// decodeUpTo is decodeBody, but returns errManyEntries for more topics or partitions than entries.
+	// decodeUpTo is decodeBody with a limit: it returns errManyEntries if the request has more than
+	// the given number of topics or partitions.
 	decodeUpTo(entries int, version int16, body []byte, names *interner) error
 }
 
@@ -59,7 +62,7 @@ func (c *Call) decode(req kmsg.Request) error {
 	return nil
 }
 
-// entries weighs a client's request, unless it is too small to matter.
+// entries counts the list entries in a client's request, unless the request is too small to matter.
 func (c *Call) entries() (int, error) {
 	if len(c.body) <= lightBodyBytes || c.api.shapes == nil || c.conn.srv.opts.Internal {
 		return 0, nil
@@ -67,8 +70,9 @@ func (c *Call) entries() (int, error) {
 	return weigh(c.api.shapes[c.version], c.version >= c.api.flexible, c.body)
 }
 
-// decodeHot reads Produce and Fetch. A client's request with very many entries is read again once it has the turn, because
-// entries of a few bytes become results of a few hundred. A follower never waits for that.
+// decodeHot decodes a Produce or Fetch request. A client's request with very many entries must
+// first get the server's one slot for big bodies and is then decoded again, because entries of a
+// few bytes become results of a few hundred. A follower never waits for the slot.
 func (c *Call) decodeHot(req bodyDecoder) error {
 	if !c.conn.srv.opts.Internal {
 		err := guarded(func() error { return req.decodeUpTo(maxKept, c.version, c.body, &c.conn.names) })
@@ -99,14 +103,15 @@ type decoder struct {
 	b   []byte
 	bad bool
 
-	entries int  // that one list may have in total; see count
-	many    bool // one has more
+	entries int  // the most entries that a list may have in total; see count
+	many    bool // a list exceeded that limit
 }
 
 // errManyEntries reports a list with more entries than the decoder was allowed.
 var errManyEntries = fmt.Errorf("%w: too many topics, partitions or other entries", ErrMalformed)
 
-// count fails if a list would have more than d.entries, and otherwise returns more.
+// count checks that a list may grow by the given number of entries, and returns that number. Beyond
+// d.entries in total, it fails the decoder.
 func (d *decoder) count(have, more int) int {
 	if have+more > d.entries {
 		d.many = true

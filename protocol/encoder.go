@@ -66,7 +66,8 @@ func appendLeaderTag(dst []byte, tag byte, l *Leader) []byte {
 	return append(dst, 0)
 }
 
-// appendEndpointsTag ends an answer with its only tagged field, tag 0: the endpoints, or with none.
+// appendEndpointsTag ends a response with its tagged fields: the endpoints as tag 0, or no field if
+// there are no endpoints.
 func appendEndpointsTag(dst []byte, es []Endpoint) []byte {
 	if len(es) == 0 {
 		return append(dst, 0)

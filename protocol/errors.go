@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrMalformed is a body that ends early, claims more than it holds or claims more than any real request needs. The
-// connection that sent it is closed, as Apache Kafka does.
+// ErrMalformed reports a request body that ends early, or that declares more data than it holds or
+// than any real request needs. The connection that sent it is closed, as Apache Kafka does.
 var ErrMalformed = errors.New("malformed request")
 
 // ErrStalled reports a peer that is too slow to complete a frame or to read its responses.

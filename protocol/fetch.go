@@ -55,7 +55,7 @@ type ForgottenTopic struct {
 	Partitions []int32
 }
 
-// RouteFetch makes the row of Fetch with the hand-written decoder.
+// RouteFetch returns the API for Fetch, which uses the hand-written decoder.
 func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) API {
 	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := fetchRequests.Get().(*FetchRequest)
@@ -75,10 +75,11 @@ type FetchResponse struct {
 	ErrorCode    int16 // v7+
 	SessionID    int32 // v7+; 0: no session
 	Topics       []FetchTopicResult
-	Endpoints    []Endpoint // v16+: of the leaders named in the results
+	Endpoints    []Endpoint // v16+: addresses of the leaders that the results name
 }
 
-// FetchTopicResult holds the results of a topic, which is named as the request did.
+// FetchTopicResult holds the results of a topic, which is identified by name or id, as in the
+// request.
 type FetchTopicResult struct {
 	Name       string
 	ID         uuid.UUID

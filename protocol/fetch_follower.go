@@ -98,7 +98,7 @@ type FollowedPartition struct {
 	LogStart     int64
 	HasDiverging bool
 	Diverging    EpochEnd
-	Records      []byte // lies in what was decoded
+	Records      []byte // points into the decoded frame
 
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
 	SyncNow                      bool

@@ -18,37 +18,39 @@ const minFrameBytes = 10
 // shrinkBytes is the largest partial frame that is copied out of a chunk, so that a silent peer does not pin the chunk.
 const shrinkBytes = 2 << 10
 
-// errNoBuffer says that the socket cannot be read before memory is free.
+// errNoBuffer says that the socket cannot be read until memory for a buffer is available.
 var errNoBuffer = errors.New("no buffer")
 
-// frames splits a connection's bytes into frames. Requests that arrive together are read together; a request larger than a
-// chunk is read straight into a buffer of its own. A connection that waits between two requests holds no buffer at all.
+// frames splits a connection's bytes into frames. Requests that arrive together are read together;
+// a request larger than a chunk is read straight into a buffer of its own. A connection that waits
+// between two requests holds no buffer at all.
 //
-// Chunks are taken only while half of their pool is free. After that, a request gets a buffer of its own size, and a large
-// one waits with the allowance alone. So requests that wait never hold what a small one needs.
+// Chunks are taken only while half of their memory pool is free. After that, a request gets a
+// buffer of its own size, and a large request waits while holding only the connection's small
+// allowance buffer. So waiting requests never hold memory that a small request needs.
 type frames struct {
 	ctx      context.Context
 	nc       net.Conn
 	raw      syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
 	buffers  *buffers
-	seat     *lobby.Seat // is charged for each frame; nil once the client has logged in
+	seat     *lobby.Seat // charged for each frame; nil once the client has logged in
 	minBytes int
 	maxBytes int
 	idle     func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
-	busy     func()                   // called after the socket was
+	busy     func()                   // called after a wait for the socket has ended
 
 	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
 	unseen     int                                       // bytes that may have arrived although the kernel no longer has them
 
 	buf   *buffer // nil between requests
-	r, w  int     // the bytes that are there
+	r, w  int     // buf.bytes[r:w] has been received and not yet consumed
 	end   int     // reads stop here: at the end of buf, or of the one frame that it was taken for
 	large bool    // the last request was larger than a chunk
 
 	taken   atomic.Bool // the allowance is in use
 	attempt struct {
 		dst      []byte // where to read; nil: into buf
-		got      int    // how much of the frame is there
+		got      int    // bytes of the frame that have been received
 		n        int
 		err      error
 		waited   bool
@@ -96,7 +98,7 @@ func (f *frames) next() (frame, error) {
 	return frame{f.buf, view}, nil
 }
 
-// need reads until n bytes of the next frame are there; n is at most a chunk.
+// need reads until n bytes of the next frame are buffered. n must not exceed chunkBytes.
 func (f *frames) need(n int) error {
 	for f.w-f.r < n {
 		if err := f.makeRoom(n); err != nil {
@@ -159,7 +161,7 @@ func (f *frames) replace(n int) error {
 	claim, ok := pool.Try(size(n))
 	switch {
 	case ok:
-	case f.buf != nil && f.buf.small == nil: // it gives a buffer back, and must not wait with it
+	case f.buf != nil && f.buf.small == nil: // the old buffer must be released before waiting for a new one
 		claim = pool.Force(size(n))
 	default:
 		err := f.idle(readingMemory, 0)
@@ -296,7 +298,7 @@ func (f *frames) shrink() {
 	}
 }
 
-// space is where the next bytes go; nil: there is no memory for them.
+// space returns the slice that the next read fills, or nil if no memory is available.
 func (f *frames) space() []byte {
 	if f.attempt.dst != nil {
 		return f.attempt.dst
@@ -315,7 +317,7 @@ func (f *frames) space() []byte {
 	return dst
 }
 
-// unexpected says that a connection ended within a frame.
+// unexpected turns io.EOF into the error for a connection that ended within a frame.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -8,23 +8,24 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// A frame that is larger than a chunk gets its whole buffer with one claim. A buffer that grew with
-// the frame would be held while its reader waits for more, and readers would block each other.
+// A frame that is larger than a chunk gets its whole buffer with one memory reservation. If the
+// buffer grew with the frame, each reader would hold memory while waiting for more, and readers
+// would block each other.
 //
-// That claim is held at the pace of the client, so slow clients can use up the pool. The bytes of
-// a waiting frame collect in the kernel meanwhile. Once they are all there, the frame moves to the
-// line of a second pool, whose claims never wait for a client.
+// The reservation lasts as long as the client takes to send, so slow clients can use up the pool.
+// Meanwhile the bytes of a waiting frame collect in the kernel. Once all have arrived, the frame
+// queues for a second pool, whose reservations never wait for a client.
 
 const (
-	// firstBytes of a large frame must have arrived before memory is taken for it, and twice as many
-	// of one above mediumBytes, unless the kernel takes no more.
+	// firstBytes is how much of a large frame must have arrived before memory is reserved for it. A
+	// frame above mediumBytes needs twice as much, unless the kernel accepts no more.
 	firstBytes = 16 << 10
 	// mediumBytes is the largest frame that may wait in the kernel. Clients send 1 MiB by default.
 	mediumBytes = 2 << 20
 	// tlsBytes is the most that crypto/tls has read from the socket and not returned yet.
 	tlsBytes = 64 << 10
 
-	// A waiting frame looks at its socket after a pause that doubles.
+	// While a frame waits for memory, its socket is polled after a pause that doubles each time.
 	minArrivalPause = time.Millisecond
 	maxArrivalPause = 256 * time.Millisecond
 )
@@ -124,7 +125,8 @@ func (f *frames) awaitLarge(total, got int) (memory.Claim, error) {
 	return f.awaitArrived(total)
 }
 
-// awaitLargeOrArrival returns without a claim if the missing bytes arrive first.
+// awaitLargeOrArrival waits for the frame's memory. It returns without a reservation if the frame's
+// missing bytes arrive in the kernel first.
 func (f *frames) awaitLargeOrArrival(total, missing int) (claim memory.Claim, ok bool, err error) {
 	ticket := f.buffers.Large.Queue(size(total))
 	backoff := tick.Backoff{First: minArrivalPause, Max: maxArrivalPause}

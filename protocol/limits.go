@@ -2,9 +2,10 @@ package protocol
 
 import "net/netip"
 
-// ConnectionLimits bound the connections of the listeners that are not Unlimited; 0 is no bound.
+// ConnectionLimits limits the number of connections to the listeners that are not Unlimited. 0
+// means no limit.
 type ConnectionLimits struct {
-	Max      int                // of the server (max.connections)
+	Max      int                // for the whole server (max.connections)
 	MaxPerIP int                // from one address (max.connections.per.ip); -1: only those of PerIP
 	PerIP    map[netip.Addr]int // instead of MaxPerIP, for these (max.connections.per.ip.overrides)
 

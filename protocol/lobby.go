@@ -9,21 +9,24 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// A connection to a listener with TLS or SASL has a seat in the lobby until it has logged in. The
-// seat is charged with every byte of the handshake and of the requests, and is never refunded. That
-// covers whatever the connection keeps of them: frames, client ids, names and the state of SASL.
-// A listener without security has no login, and only the limits of connections apply to it.
+// A connection to a listener with TLS or SASL holds a login slot (a lobby.Seat) until it has logged
+// in. That limits the number and the memory of unauthenticated connections. The slot is charged for
+// every byte of the handshake and of the requests, and is never refunded. That covers whatever the
+// connection keeps of those bytes: frames, client ids, names and the state of SASL. A listener
+// without security has no login, so only the connection limits apply to it.
 
 // loginResponseBytes is charged with each request, for a response that the client leaves unread.
 const loginResponseBytes = 256
 
-// newLoginBuffers returns buffers that nobody waits for.
+// newLoginBuffers returns the buffer pool for connections that have not logged in. It has no limit,
+// because their login slots are charged instead.
 func newLoginBuffers(poison bool) *buffers {
 	unbounded := memory.NewPool("login", math.MaxInt64)
 	return newBuffers(memory.Requests{Small: unbounded, Large: unbounded, Arrived: unbounded}, poison)
 }
 
-// enter is admit for a connection that was accepted. It may wait for the lobby.
+// enter admits an accepted connection. If the listener requires a login, it may first wait for room
+// among the unauthenticated connections.
 func (s *Server) enter(ctx context.Context, l *listener, nc net.Conn) *conn {
 	s.displace(ctx, l, nc)
 	if l.Security == nil {
@@ -71,7 +74,8 @@ func (s *Server) displace(ctx context.Context, l *listener, nc net.Conn) {
 	}
 }
 
-// seat is nil once the client has logged in. Only the reading goroutine uses it.
+// loginSlot returns the connection's place among the unauthenticated ones, or nil once the client
+// has logged in. Only the reading goroutine uses it.
 func (c *conn) seat() *lobby.Seat { return c.frames.seat }
 
 func (c *conn) leaveLobby() {

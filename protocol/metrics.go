@@ -28,7 +28,7 @@ type metrics struct {
 	collectors []prometheus.Collector
 }
 
-// apiMetrics are those of one row of the table.
+// apiMetrics holds the metrics of one API.
 type apiMetrics struct {
 	started  *Server
 	first    int16
@@ -37,7 +37,7 @@ type apiMetrics struct {
 	in, out  prometheus.Counter
 }
 
-// listenerMetrics are those of one listener.
+// listenerMetrics holds the metrics of one listener.
 type listenerMetrics struct {
 	open                       prometheus.Gauge
 	accepted, rejected, failed prometheus.Counter
@@ -114,8 +114,9 @@ func (m *metrics) listener(name string) *listenerMetrics {
 	}
 }
 
-// releasedBytes repeats the traffic counters under their first name, request_bytes, which breaks Prometheus' conventions.
-// The new name is not that one with _total, because OpenMetrics would take the two for one family.
+// releasedBytes also exports the traffic counters under the name that earlier releases used,
+// request_bytes, which breaks Prometheus' conventions. The new name is not that one with _total,
+// because OpenMetrics would take the two for one family.
 type releasedBytes struct {
 	desc  *prometheus.Desc
 	table *table
@@ -134,7 +135,7 @@ func (r releasedBytes) Collect(to chan<- prometheus.Metric) {
 		seen[e.name] = true
 		for dir, counter := range map[string]prometheus.Counter{"in": e.metrics.in, "out": e.metrics.out} {
 			var m dto.Metric
-			_ = counter.Write(&m) // a counter always can
+			_ = counter.Write(&m) // writing a counter cannot fail
 			to <- prometheus.MustNewConstMetric(r.desc, prometheus.CounterValue, m.GetCounter().GetValue(), e.name, dir)
 		}
 	}

@@ -6,19 +6,21 @@ import (
 	"time"
 )
 
-// crowdedTurn is how long a connection serves pipelined requests while others wait at the pacer.
+// crowdedTurn is how long a connection serves pipelined requests while others wait in the
+// heavyQueue.
 const crowdedTurn = 200 * time.Microsecond
 
 // wideBytes is the size from which a request without records names many topics or partitions.
 const wideBytes = 2 << 10
 
-// pacer keeps small requests ahead of heavy connections. Go's scheduler runs goroutines in turn, so
-// a thousand connections with a millisecond of work each would delay a heartbeat by a second. They
-// wait here instead, and only one for each core is in the scheduler's queue at a time. Nothing is
-// held once a connection has passed, so a slow client delays nobody.
+// heavyQueue keeps small requests ahead of connections that use much CPU. Go's scheduler runs
+// goroutines in turn, so a thousand connections with a millisecond of work each would delay a
+// heartbeat by a second. Such connections wait in this queue instead, and only one for each core is
+// in the scheduler's run queue at a time. A connection holds nothing once it has passed the queue,
+// so a slow client delays nobody.
 type pacer struct {
 	turns   chan struct{}
-	writers atomic.Int32 // of large responses
+	writers atomic.Int32 // goroutines that are writing large responses
 }
 
 func newPacer() *pacer { return &pacer{turns: make(chan struct{}, runtime.GOMAXPROCS(0))} }
@@ -33,7 +35,8 @@ func (p *pacer) pass() {
 // crowded reports whether pass would wait.
 func (p *pacer) crowded() bool { return len(p.turns) == cap(p.turns) }
 
-// beginWrite precedes a large write, and endWrite follows it. A few writers need no pacing.
+// beginWrite precedes a large write, and endWrite follows it. Writers queue only when there are
+// many of them.
 func (p *pacer) beginWrite() {
 	if int(p.writers.Add(1)) > 4*cap(p.turns) {
 		p.pass()

@@ -31,7 +31,7 @@ type ProducePartition struct {
 	Records []byte
 }
 
-// RouteProduce makes the row of Produce with the hand-written decoder.
+// RouteProduce returns the API for Produce, which uses the hand-written decoder.
 func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceRequest)) API {
 	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := produceRequests.Get().(*ProduceRequest)
@@ -48,10 +48,11 @@ func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceReques
 type ProduceResponse struct {
 	Topics       []ProduceTopicResult
 	ThrottleTime time.Duration
-	Endpoints    []Endpoint // v10+: of the leaders named in the results
+	Endpoints    []Endpoint // v10+: addresses of the leaders that the results name
 }
 
-// ProduceTopicResult holds the results of a topic, which is named as the request did.
+// ProduceTopicResult holds the results of a topic, which is identified by name or id, as in the
+// request.
 type ProduceTopicResult struct {
 	Name       string
 	ID         uuid.UUID
@@ -67,7 +68,7 @@ type ProducePartitionResult struct {
 	LogStart      int64 // v5+
 	RecordErrors  []RecordError
 	ErrorMessage  string  // v8+; "" is sent as null
-	Leader        *Leader // v10+; nil: not said
+	Leader        *Leader // v10+; nil: no leader hint
 }
 
 // RecordError names a record that was refused, by its index in the batch (v8+, KIP-467).
@@ -76,7 +77,7 @@ type RecordError struct {
 	Message string // "" is sent as null
 }
 
-// Leader is a partition's leader as an answer's hint (KIP-951).
+// Leader is the current leader of a partition, which a response gives as a hint (KIP-951).
 type Leader struct{ ID, Epoch int32 }
 
 // Endpoint is where a broker listens, for clients that learn a leader from a hint (KIP-951).

@@ -22,15 +22,15 @@ type replies struct {
 	shed        func()       // see conn.shed
 	sent        atomic.Int64 // bytes of all responses so far
 
-	wake chan struct{} // something for the second goroutine to do
-	room chan struct{} // an answer has left
+	wake chan struct{} // signals that the second goroutine has work
+	room chan struct{} // signals that a response has been sent
 
 	mu struct {
 		sync.Mutex
 		head, tail *Call // queue of calls whose response is not being written yet
 		count      int
-		bytes      int   // finished, not written
-		serving    *Call // whose Serve is running: the reader writes its answer
+		bytes      int   // size of the responses that are complete but not yet written
+		serving    *Call // the call whose Serve is running; the reader writes its response
 		backlog    backlog
 		laters     []func()
 		writing    bool
@@ -164,7 +164,8 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 	return batch, bytes
 }
 
-// write returns what the calls were charged, and when it ended.
+// write sends a list of finished calls. It returns the bytes that they were charged to the backlog,
+// and the time at which the write ended.
 func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration, err error) {
 	signal(r.room)
 	r.sent.Add(int64(bytes))

@@ -2,12 +2,13 @@ package protocol
 
 import "errors"
 
-// A login can end while its connection is open. Requests do not pay for that: the timer that looks
-// for timeouts also asks each login whether it still holds, and EndRevoked asks at once.
+// A login can be revoked while its connection is open. Requests do not check for that. Instead, the
+// timer that checks for timeouts also checks each login, and EndRevoked checks all logins at once.
 
 var errRevoked = errors.New("the login was revoked")
 
-// Ended returns why a login no longer holds, or nil. It takes no lock and does not wait.
+// Ended returns the reason why a login is no longer valid, or nil while it is valid. It takes no
+// lock and does not wait.
 type Ended func() error
 
 // EndRevoked closes the connections whose login has ended, with their waiting requests.

@@ -47,7 +47,7 @@ type saslSession struct {
 	bare        bool        // handshake v0: messages come without request headers
 	failure     *LoginError // reported; the client learns of it with its next message
 
-	closing bool // after the response that is due
+	closing bool // close the connection after the next response
 }
 
 // admit returns an error if the request must close the connection.
@@ -141,7 +141,7 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 		c.activity.work()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
-			if !c.stopped() { // or guesses that do not wait for the response would leave no trace
+			if !c.stopped() { // otherwise password guesses that hang up early would leave no trace
 				s.fail(step.Principal, &LoginError{Message: "the connection ended during the login"})
 			}
 			return nil, 0, c.ctx.Err()

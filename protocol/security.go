@@ -15,16 +15,16 @@ var errLogin = errors.New("login failed")
 // Security is how a listener encrypts and authenticates. It is immutable.
 type Security struct {
 	TLS       func() *tls.Config                      // nil: plain text
-	Principal func(*x509.Certificate) (string, error) // of a verified client certificate
+	Principal func(*x509.Certificate) (string, error) // maps a verified client certificate to a principal
 
 	SASL          map[string]Mechanism // by name; nil: no SASL
-	MaxLoginBytes int                  // of a frame before the SASL login
+	MaxLoginBytes int                  // the largest frame that is accepted before the SASL login
 	FailureDelay  time.Duration        // before a failed SASL login is answered
 
 	// Report receives every login. After a failure the principal is the claimed one, or empty.
 	Report func(who Identity, clientID string, failure error)
 
-	// These end connections that are open; each may be nil.
+	// These checks close connections that are already open. Each may be nil.
 	Watch            func(principal string) Ended    // for a login by certificate
 	CheckCertificate func(tls.ConnectionState) error // the client's certificate has been revoked
 	ReportEnd        func(who Identity, cause error)
@@ -42,7 +42,7 @@ type Exchange func(ctx context.Context, message []byte) Step
 // Step is the result of one SASL message.
 type Step struct {
 	Reply     []byte
-	Principal string // only claimed unless Done
+	Principal string // the name that the client gave; verified only if Done
 	Done      bool
 	ViaToken  bool
 	Expires   time.Time // of the credential; zero: never
@@ -64,7 +64,7 @@ type LoginError struct {
 
 func (e *LoginError) Error() string { return e.Message }
 
-// secure runs the TLS handshake and prepares the SASL login, as far as the listener has them.
+// secure runs the TLS handshake and prepares the SASL login, if the listener uses them.
 func (c *conn) secure() error {
 	if c.l.Security == nil {
 		return nil

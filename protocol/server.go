@@ -43,11 +43,11 @@ type ServerOptions struct {
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
 	Memory *memory.Budget // shared with the broker's other parts; nil: one of its own
-	Lobby  *lobby.Lobby   // likewise; it bounds the connections that have not logged in
+	Lobby  *lobby.Lobby   // shared like Memory; limits the unauthenticated connections
 
 	MaxConnections      int
 	MaxConnectionsPerIP int
-	ConnectionsPerIP    map[netip.Addr]int // instead of MaxConnectionsPerIP, for these
+	ConnectionsPerIP    map[netip.Addr]int // overrides MaxConnectionsPerIP for these addresses
 
 	Quotas Quotas // nil: none
 
@@ -78,7 +78,7 @@ type ListenerOptions struct {
 // Features is what ApiVersions says about features (KIP-584).
 type Features struct {
 	Supported      []Feature
-	Finalized      []Feature // Max is the level
+	Finalized      []Feature // Max holds the finalized level
 	FinalizedEpoch int64     // -1: not known
 	Telemetry      bool      // clients are asked for their metrics
 }
@@ -101,7 +101,7 @@ type Server struct {
 	started   time.Time
 	nextID    atomic.Uint64
 
-	loginBuffers *buffers      // for connections that have not logged in; their seats are charged instead
+	loginBuffers *buffers      // for unauthenticated connections; their login slots are charged instead
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
 	pacer        *pacer
 	failureLines lineLimit

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// The size of a body does not bound what it costs: an entry of one byte becomes a struct of a
-// hundred, and a row of the response with a message. kmsg allocates a list before it reads it, and
-// has no limit but the bytes that are left. So a body is first walked along its shape, which
-// allocates nothing, and its entries are counted.
+// A body's size does not bound the memory that it costs: an entry of one byte becomes a struct of a
+// hundred bytes, and a row of the response with a message. kmsg allocates a list before it reads
+// it, limited only by the bytes that are left. So the server first walks the body according to its
+// layout, called its shape, and counts the entries. That allocates nothing.
 //
-// In a shape, a digit is so many bytes, u a UUID, s a string, b bytes, t tagged fields, [ ] a list
-// and ( ) a struct that may be null. A test holds the table against kmsg.
+// In a shape, a digit is a field of so many bytes, u a UUID, s a string, b bytes, t tagged fields,
+// [ ] a list and ( ) a struct that may be null. A test compares the table with kmsg.
 //
 //go:embed shapes.tsv
 var shapesTSV string
@@ -22,8 +22,8 @@ const (
 	maxWeight = 1 << 18
 	// entryBytes is what an entry costs once it is decoded and answered.
 	entryBytes = 128
-	// Keys and messages repeat a name for each entry below it. So those count once more for each
-	// nameStep bytes of the name.
+	// Record keys and error messages repeat a name, such as a topic's, for each entry under that
+	// name. So each such entry counts once more for every nameStep bytes of the name.
 	nameStep = 64
 )
 
@@ -42,13 +42,14 @@ func shapesOf(key, maxVersion int16) (shapes []string) {
 	return shapes
 }
 
-// scale counts the entries of a body.
+// entryCounter counts the list entries of a request body.
 type scale struct {
 	decoder
 	flexible bool
 }
 
-// weigh returns the entries of a body. Errors: ErrMalformed, also above maxWeight.
+// weigh returns the weighted number of list entries in a body. It returns ErrMalformed for a
+// damaged body, and for more than maxWeight entries.
 func weigh(shape string, flexible bool, body []byte) (int, error) {
 	s := scale{decoder{b: body}, flexible}
 	s.walk(shape, 1)
@@ -83,7 +84,8 @@ func (s *scale) walk(shape string, weight int) {
 	}
 }
 
-// elements reads and counts how often what stands in brackets follows.
+// elements reads how many times the bracketed part of the shape follows, and adds those entries to
+// the count.
 func (s *scale) elements(bracket byte, weight int) (n int) {
 	switch {
 	case bracket == '(':

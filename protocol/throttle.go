@@ -16,7 +16,8 @@ var errNotAdmitted = errors.New("connection rate exceeded")
 type Quotas interface {
 	// Admit runs before the first byte of a connection is read, and may wait. False resets the connection.
 	Admit(ctx context.Context, listener string, host netip.Addr) bool
-	// Begin runs before the handler and may throttle the call. It returns whether Spent must be called.
+	// Begin runs before the handler and may throttle the call. It returns whether the server must
+	// call Spent afterwards.
 	Begin(*Call) (timed bool)
 	// Spent reports how long API.Serve ran. The time for which a call is parked afterwards is not included.
 	Spent(*Call, time.Duration)

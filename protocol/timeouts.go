@@ -17,9 +17,9 @@ const (
 type reading int8
 
 const (
-	readingNothing reading = iota // it works
+	readingNothing reading = iota // not waiting: a request is being handled
 	readingRequest                // the first byte of a request
-	readingRest                   // the rest of one
+	readingRest                   // the rest of a request
 	readingRoom                   // something other than the socket: an answer to leave, the end of a throttle, a password check
 	readingMemory                 // a buffer
 )
@@ -32,9 +32,9 @@ type activity struct {
 		reading      reading
 		active       time.Duration // when the last request ended or the last answer left
 		frameSince   time.Duration // start of the wait for a partial frame; 0: none
-		got          int           // bytes of it
+		got          int           // bytes of that frame received so far
 		writingSince time.Duration // 0: not writing
-		writing      int           // bytes
+		writing      int           // size of the write in progress
 	}
 }
 

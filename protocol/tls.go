@@ -23,9 +23,9 @@ var (
 	errTLSOnPlain = errors.New("TLS on a plain listener: the client needs security.protocol=PLAINTEXT or SASL_PLAINTEXT")
 )
 
-// tlsSocket lies between crypto/tls and the TCP connection. During the handshake it bounds the CPU that new
-// connections take. Afterwards it reads without blocking, so that a waiting connection holds no frame buffer, and it
-// combines records into large writes.
+// tlsSocket lies between crypto/tls and the TCP connection. During the handshake it limits the CPU
+// time that new connections use. Afterwards it reads without blocking, so that a waiting connection
+// holds no frame buffer, and it combines records into large writes.
 type tlsSocket struct {
 	net.Conn
 	tls   *tls.Conn
@@ -34,7 +34,7 @@ type tlsSocket struct {
 	// Used by the reading goroutine only.
 	handshaking bool
 	received    bool // the peer has sent a byte
-	hasSlot     bool // of Server.handshakes
+	hasSlot     bool // holds one of the slots in Server.handshakes
 	fd          uintptr
 
 	closing atomic.Bool
@@ -42,7 +42,7 @@ type tlsSocket struct {
 	mu struct { // the reader also writes: alerts and key updates
 		sync.Mutex
 		responding bool             // responses are being written
-		cork       *[corkBytes]byte // nil unless they are collected
+		cork       *[corkBytes]byte // collects TLS records for one write; nil unless corked
 		n          int
 		err        error
 	}
@@ -178,7 +178,8 @@ func writeWithoutWaiting(raw syscall.RawConn, b []byte) {
 	}
 }
 
-// cork begins responses. With collect, their records are collected until uncork.
+// cork marks the start of writing responses. If collect is set, their TLS records are buffered
+// until uncork.
 func (s *tlsSocket) cork(collect bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,8 +20,9 @@ const (
 	directBytes = 16 << 10
 	// collectBytes is how much is collected for one write.
 	collectBytes = 64 << 10
-	// leanBytes is how much is collected while the budget has no room for write buffers. A write to a client that does
-	// not read holds them, so they are claimed; without them, a response takes more system calls.
+	// leanBytes is how much is collected for one write while the budget has no room for write
+	// buffers. Those buffers need a reservation, because a write to a client that does not read
+	// holds them. Without them, a response takes more system calls.
 	leanBytes = 8 << 10
 	// copyBytes is the buffer through which a FileRange writes itself without sendfile.
 	copyBytes = 64 << 10
@@ -46,7 +47,7 @@ type collector struct {
 	answerWriter
 	out   []byte // never grows
 	whole int    // out[:whole] is whole answers
-	loans []loan // leave with out
+	loans []loan // mapped file ranges that are sent together with out
 	err   error
 }
 
@@ -77,7 +78,8 @@ func (w *answerWriter) write(batch *Call) error {
 	return err
 }
 
-// claimBuffers returns false if a write needs no buffers or must do without. direct means that it is p's bytes alone.
+// reserveBuffers reserves memory for write buffers. It returns false if the write needs no buffers
+// or the budget has no room. direct means that the write consists only of p's bytes.
 func (w *answerWriter) claimBuffers(direct bool, p *Parts) (memory.Claim, bool) {
 	if direct && (w.tls == nil || p.Len() < leanBytes) {
 		return memory.Claim{}, false

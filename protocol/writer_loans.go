@@ -8,27 +8,29 @@ import (
 )
 
 const (
-	// loanBytes is the size from which a range is worth a mapping. It also makes a write with all
-	// the loans that it may have as large as a full buffer.
+	// minMappedBytes is the size from which a file range is sent from its memory mapping instead of
+	// being copied. At this size, a write with the most ranges allowed is as large as a full
+	// buffer.
 	loanBytes = 512
-	// maxLoanBytes is the size from which sendfile is cheaper.
+	// maxMappedBytes is the size from which sendfile is cheaper than sending from a mapping.
 	maxLoanBytes = 128 << 10
 )
 
 // mappedRange is a FileRange that may have its bytes in a mapping, until it is released.
 type mappedRange interface {
-	// Mapped returns nil if it has not. Only a system call may read the bytes: they can fault.
+	// Mapped returns the range's bytes in the mapping, or nil if it has no mapping. Only a system
+	// call may read the bytes, because reading them can fault.
 	Mapped() []byte
 }
 
-// loan places the mapped bytes of a range before collector.out[at:].
+// mappedPart is a file range that is sent from its mapping, just before collector.out[at:].
 type loan struct {
 	at    int
 	bytes []byte
 	from  FileRange
 }
 
-// borrow adds a range without copying it, if that is possible.
+// addMapped adds a range to the write without copying it, and reports whether that was possible.
 func (o *collector) borrow(f FileRange) bool {
 	m, ok := f.(mappedRange)
 	if !ok || o.raw == nil || f.Len() < loanBytes || f.Len() >= maxLoanBytes {
@@ -45,8 +47,8 @@ func (o *collector) borrow(f FileRange) bool {
 	return true
 }
 
-// send writes what is collected to the socket. If a mapping faults, the ranges that have not left
-// are read from their files, and an error of that ends the connection.
+// send writes what is collected to the socket. If a mapping faults, the unsent ranges are read from
+// their files instead, and a read error ends the connection.
 func (o *collector) send(flags int) {
 	defer o.clear()
 	rest, at := make([][]byte, 0, 2*len(o.loans)+1), 0
@@ -58,7 +60,7 @@ func (o *collector) send(flags int) {
 		return
 	}
 	for i, piece := range rest {
-		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a loan
+		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a mapped range
 			if piece, o.err = o.loans[len(o.loans)-1-after/2].reread(len(piece)); o.err != nil {
 				return
 			}
@@ -78,7 +80,7 @@ func (l loan) reread(n int) ([]byte, error) {
 	return b[len(b)-n:], nil
 }
 
-// writeAll returns what has not left.
+// writeAll writes the pieces to the socket. After an error, it also returns the unsent rest.
 func (o *collector) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed error) {
 	rest = advance(pieces, 0)
 	err := o.raw.Write(func(fd uintptr) bool {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A value counts as recent for ten times as long as it took to compute, within these bounds.
+// A cached value counts as recent for ten times as long as it took to compute, within these bounds.
 const (
 	minRecent = 2 * time.Second
 	maxRecent = 15 * time.Second

@@ -25,9 +25,10 @@ var (
 	errStarting   = errors.New("it is starting")
 )
 
-// call is a question to a broker. Bodies are in gob, which decodes large reports much faster than JSON. Gob matches fields
-// by name: the types in these calls may gain fields, but a field keeps its name and type.
-// These calls are released and keep their format; new calls between brokers go in cluster/wire.
+// call is a request that the read model sends to a broker. Bodies are in gob, which decodes large
+// reports much faster than JSON. Gob matches fields by name: the types in these calls may gain
+// fields, but a field keeps its name and type. These calls are released and keep their format; new
+// calls between brokers go in cluster/wire.
 type call[Q, A any] struct {
 	method  private.Method[[]byte, []byte]
 	timeout time.Duration
@@ -41,7 +42,8 @@ var (
 	historyCall = call[historyQuery, [][]Count]{private.ModelHistory, 400 * time.Millisecond, (*Model).serveHistory}
 )
 
-// PeerAPIs returns the rows for the cluster port. Their handlers block, so each call needs a connection of its own.
+// PeerAPIs returns the routes for the cluster port. Their handlers block, so each call needs a
+// connection of its own.
 func (m *Model) PeerAPIs() []protocol.API {
 	return []protocol.API{endsCall.route(m), reportCall.route(m), groupCall.route(m), historyCall.route(m)}
 }
@@ -89,7 +91,7 @@ func (c call[Q, A]) route(m *Model) protocol.API {
 	})
 }
 
-// ask puts the question to a broker, which may be this one.
+// ask sends the request to a broker, which may be this one.
 func (c call[Q, A]) ask(ctx context.Context, m *Model, id metadata.BrokerID, q Q) (a A, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -116,7 +118,7 @@ func (c call[Q, A]) ask(ctx context.Context, m *Model, id metadata.BrokerID, q Q
 // failures says why brokers did not answer.
 type failures map[metadata.BrokerID]error
 
-// askAll puts the question to all brokers at once.
+// askAll sends the request to all brokers at once.
 func (c call[Q, A]) askAll(ctx context.Context, m *Model, im *metadata.Image, q Q) (map[metadata.BrokerID]A, failures) {
 	answers, failed := map[metadata.BrokerID]A{}, failures{}
 	var mu sync.Mutex

@@ -62,7 +62,8 @@ func (e *events) add(kind, topic, format string, args ...any) {
 	e.list = append(e.list, Event{time.Now(), kind, topic, fmt.Sprintf(format, args...)})
 }
 
-// describe adds the brokers last, so that their many elections do not displace them.
+// describe turns a metadata change into events. It adds the events of brokers last, so that the
+// many resulting elections do not push them out of the list.
 func (e *events) describe(self metadata.BrokerID, before, after *metadata.Image, delta metadata.Delta) {
 	for _, t := range delta.Topics {
 		switch {

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/group/streams"
 )
 
-// Group has the coordinator measure a group now. It fails with group.ErrNotFound if there is no such group.
+// Group asks the group's coordinator to measure it now. It fails with group.ErrNotFound if there is
+// no such group.
 func (m *Model) Group(ctx context.Context, id string) (*GroupDetail, error) {
 	t, ok := m.o.Set.Image().Topic(metadata.OffsetsTopic)
 	if !ok {

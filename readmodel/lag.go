@@ -23,17 +23,19 @@ const (
 	stepTimeout = 2 * time.Second
 	// probeBatch is small because probes read from disk, and share a connection with heartbeats.
 	probeBatch = 256
-	// fewTopics is the number up to which a question for ends gets a reading of its own.
+	// fewTopics is the most topics for which a request for log ends reads the logs by itself.
+	// Larger requests share one reading.
 	fewTopics = 20
-	// endsPause lets the questions of the other coordinators arrive before a shared reading.
+	// endsPause is how long a shared reading of log ends waits for the requests of the other
+	// coordinators.
 	endsPause = 60 * time.Millisecond
 )
 
-// ends holds the logs of leaders, by topic and index.
+// ends holds the statistics of the leaders' logs, by topic and partition.
 type ends map[uuid.UUID][]replica.LogStats
 
-// serveEnds reads the logs after the question has arrived. For a view of a large cluster, all
-// coordinators ask for most topics at about the same time, and share one reading.
+// serveEnds reads the log ends at some time after the request has arrived. For a view of a large
+// cluster, all coordinators ask for most topics at about the same time, and share one reading.
 func (m *Model) serveEnds(ctx context.Context, topics []uuid.UUID) (ends, error) {
 	led, im := make(ends, len(topics)), m.o.Set.Image()
 	if len(topics) > fewTopics && im.PartitionCount() >= manyPartitions {
@@ -66,7 +68,8 @@ func (m *Model) allEnds(ctx context.Context, _ time.Time) (*ends, time.Time) {
 	return &led, at
 }
 
-// ledBy yields those of a broker's logs of which both it and the metadata say that it leads them.
+// ledBy yields those logs of a broker that it leads according to both its own report and the
+// metadata.
 func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) iter.Seq[*replica.LogStats] {
 	return func(yield func(*replica.LogStats) bool) {
 		for i := range logs {
@@ -78,7 +81,7 @@ func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) ite
 	}
 }
 
-// leaderLogs returns a topic's logs by partition. Leads is false where the leader has not told.
+// leaderLogs returns a topic's logs by partition. Leads is false where the leader has not reported.
 func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	logs := s.logs[t]
 	if logs == nil {
@@ -93,7 +96,8 @@ func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	return logs
 }
 
-// place identifies a record. Below the high watermark, a record does not change within a leader epoch.
+// recordID identifies a record. Below the high watermark, a record does not change within a leader
+// epoch.
 type place struct {
 	topic     uuid.UUID
 	partition int32
@@ -101,17 +105,18 @@ type place struct {
 	offset    Count
 }
 
-// head is what its batch's header says of a record.
+// recordHeader is what a record's batch header says about the record.
 type head struct {
 	written  int64 // in milliseconds since 1970
 	producer int64 // -1: none, or not known
 	marker   bool
 }
 
-// timestamps holds the heads of records.
+// timestamps caches the recordHeader of records.
 type timestamps map[place]head
 
-// probe is a question for a partition's leader, and the positions that wait for the answer.
+// probe is a request to a partition's leader about one record, with the positions that wait for the
+// answer.
 type probe struct {
 	place
 	coordinator.Distance
@@ -123,17 +128,18 @@ type measurement struct {
 	im          *metadata.Image
 	now         int64
 	ends        map[metadata.BrokerID]ends
-	logs        map[*metadata.Topic][]*replica.LogStats // as they are needed
+	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
 	failed      failures
 	known, used timestamps
 	probes      map[place]*probe
 	anyOpen     bool                        // a partition has an open transaction
-	limits      map[string]config.Retention // by a topic's own settings, as they are needed
-	busy        map[int64]*metadata.Txn     // by producer id, once it is needed
+	limits      map[string]config.Retention // by a topic's own settings; filled on demand
+	busy        map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
 }
 
-// measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never too small. It returns the
-// timestamps that it used: a group that stands still then costs no further disk read.
+// measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never
+// too small. It returns the timestamps that it used, so that a group whose offsets do not move
+// costs no further disk read.
 func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
 	m.readShareOffsets(ctx, groups)
 	topics := map[uuid.UUID]bool{}
@@ -216,7 +222,7 @@ func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 	}
 }
 
-// look finds the head of a record, and from it a position's time lag.
+// lookUpTime finds a record's timestamp, and from it a position's time lag.
 func (s *measurement) look(at place, p *Position) {
 	if h, ok := s.known[at]; ok {
 		s.age(p, at, h)
@@ -225,7 +231,8 @@ func (s *measurement) look(at place, p *Position) {
 	}
 }
 
-// reach sets the end and the lag. An offset beyond the end is left over from a truncated or recreated log.
+// setLag sets a position's end and its lag. An offset beyond the end is left over from a truncated
+// or recreated log.
 func (p *Position) reach(start, end Count) {
 	if p.Committed.Known() {
 		start = p.Committed

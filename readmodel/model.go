@@ -26,14 +26,14 @@ import (
 )
 
 const (
-	// pageWait is how long View waits for a refresh. In a large cluster, pages need more of their
-	// second for their own work.
+	// pageWait is how long View waits for a refresh. largePageWait applies to a large cluster,
+	// where a console page needs more of its one second for its own work.
 	pageWait, largePageWait = 700 * time.Millisecond, 450 * time.Millisecond
 	// maxReportAge lets brokers that ask at the same time share one report.
 	maxReportAge = time.Second
 )
 
-// Options names the parts of a broker that the model reads.
+// Options holds the components of a broker that the model reads.
 type Options struct {
 	ID        metadata.BrokerID
 	Quorum    *quorum.Quorum
@@ -91,8 +91,8 @@ func (m *Model) View(ctx context.Context) (*View, error) {
 	return m.ViewWithin(ctx, pageWait)
 }
 
-// ViewForAdvice is View, but in a large cluster it takes the last one, which is about a minute old
-// at most.
+// ViewForAdvice is like View, but in a large cluster it returns the last view, which is at most
+// about a minute old.
 func (m *Model) ViewForAdvice(ctx context.Context) (*View, error) {
 	if v := m.lastLarge(); v != nil {
 		return v, nil
@@ -165,7 +165,8 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 // fewGroups is the number of groups up to which asking for each is cheaper than a view.
 const fewGroups = 3
 
-// manyPartitions is the number from which a look at every partition takes a noticeable time.
+// manyPartitions is the number of partitions from which visiting all of them takes a noticeable
+// time.
 const manyPartitions = 10_000
 
 // freshGroups measures the named groups, or all.

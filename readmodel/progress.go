@@ -15,14 +15,17 @@ import (
 )
 
 // A group's progress comes from comparing measurements. It adds no timer: the history measures all
-// groups once a minute, and each question measures again. A new coordinator starts without samples.
+// groups once a minute, and each request measures again. A new coordinator starts without samples.
 
 const (
-	// progressWindow is a little below the history's minute, so that each of its samples counts.
+	// progressWindow is the span over which progress is measured. It is a little below the
+	// history's interval of a minute, so that each of the history's samples counts.
 	progressWindow = 55 * time.Second
-	// minSpan keeps rates from depending much on when a client commits, by default every 5 seconds.
+	// minSpan is the shortest span for computing a rate. It keeps rates from depending much on when
+	// a client commits, by default every 5 seconds.
 	minSpan = 30 * time.Second
-	// recentRebalances spans several times the default max.poll.interval.ms.
+	// recentRebalances is how long a rebalance counts as recent. It spans several times the default
+	// max.poll.interval.ms.
 	recentRebalances = time.Hour
 )
 
@@ -40,18 +43,19 @@ type trackKey struct {
 type track struct {
 	samples window[sample]
 	stills  map[int32]still // the partitions with unread records, while a member subscribes
-	since   int64           // its first measurement, ms
-	used    bool            // since the last sweep
+	since   int64           // time of the first measurement, in ms
+	used    bool            // measured since the last sweep
 }
 
-// sample is a group's place in a topic.
+// sample is one measurement of a group's offsets in a topic.
 type sample struct {
 	partitions    int
 	end, lag      int64
 	byAge, bySize float64 // see private.Retention
 }
 
-// still is since when an offset has been seen with records after it.
+// stalledOffset is a committed offset that has unread records after it, and when it was first seen
+// so.
 type still struct {
 	offset Count
 	since  int64
@@ -112,7 +116,8 @@ func (t *track) compare(o *observation, now time.Time) {
 	}
 }
 
-// stand counts a partition, and keeps the one that has stood for longest.
+// addStalled counts a stalled partition, and keeps the details of the one that has been stalled for
+// longest.
 func stand(all *private.Standing, one private.Standing) {
 	one.Partitions = all.Partitions + 1
 	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
@@ -147,7 +152,8 @@ func (m *Model) progress(s *measurement, g *groupState) {
 	}
 }
 
-// observe leaves the most unread bytes of a partition in BySize.Used.
+// observe fills in an observation from a topic's positions. It leaves the largest number of unread
+// bytes of any partition in BySize.Used.
 func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Position) {
 	o.sample.partitions = len(positions)
 	readsUncommitted, logs := false, s.leaderLogs(t)
@@ -157,7 +163,8 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 			continue
 		}
 		o.sample.end, o.sample.lag = o.sample.end+int64(p.End), o.sample.lag+int64(p.Lag)
-		// The ends were read after the offsets. A copy may get its offsets before its records.
+		// The ends were read after the offsets. A mirrored or restored partition may get its
+		// offsets before its records.
 		if logs[i].Leads && int64(p.Committed) > logs[i].End && t.Partitions[i].Copying == nil {
 			o.Beyond = append(o.Beyond, int32(i))
 		}
@@ -169,7 +176,7 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		open := log.Stable < log.HighWatermark
 		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable
 		// Most clients commit the offset after the last record, which is that of its transaction's
-		// marker. So one offset is no record, also once it is deleted.
+		// marker. So a gap of one offset is not a lost record, even after it is deleted.
 		if lost := int64(next.offset - p.Committed); p.Committed.Known() && lost > 1 {
 			o.Lost += lost
 		}
@@ -228,8 +235,9 @@ func (o *observation) findSlowest(positions []Position) {
 	}
 }
 
-// holder describes the open transaction that begins at a place. Its record may have any timestamp,
-// and it may have begun in another partition, so the later of both times counts.
+// holder describes the open transaction that begins at a record. That record may have any
+// timestamp, and the transaction may have begun in another partition, so the later of the two times
+// counts.
 func (s *measurement) holder(at place, first head) private.Standing {
 	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
 	if s.busy == nil {
@@ -263,7 +271,8 @@ func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
 	return r
 }
 
-// retention takes the group to stand still, until a second measurement shows that it reads.
+// retention computes how close the unread records are to the retention limits. It assumes that the
+// group is not reading, until a second measurement shows that it is.
 func (o *observation) retention(limit config.Retention) {
 	if seconds := limit.Age.Seconds(); seconds > 0 {
 		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}

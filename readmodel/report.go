@@ -20,7 +20,8 @@ import (
 const (
 	// MaxDetailed is the number of partitions above which a cluster has no metrics by partition.
 	MaxDetailed = 2000
-	// maxPositions is the number of positions above which a report has none.
+	// maxPositions is the most positions (a group's progress in one partition) that a report
+	// includes. With more, it includes none.
 	maxPositions = 100_000
 	// batchPositions bounds the positions in memory. A group has one for every partition of its topics, even without an offset.
 	batchPositions = 500_000
@@ -66,7 +67,7 @@ func (w *window[T]) advance(now time.Time, width time.Duration, sample T) (befor
 	return w.older, now.Sub(w.olderAt)
 }
 
-// reporter holds what one report leaves for the next.
+// reporter holds the state that is kept from one report to the next.
 type reporter struct {
 	*Model
 	traffic    window[map[uuid.UUID]replica.Traffic]
@@ -148,8 +149,8 @@ func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
 	return topics
 }
 
-// foldFollowers replaces the logs that this broker does not lead by one at the end. A view needs
-// only the sum of their sizes, also in earlier releases.
+// foldFollowers replaces the logs that this broker does not lead with a single entry at the end. A
+// view needs only the sum of their sizes, also in earlier releases.
 func foldFollowers(logs []replica.LogStats) []replica.LogStats {
 	led, rest := logs[:0], replica.LogStats{Index: math.MaxInt32}
 	for _, l := range logs {

@@ -105,18 +105,19 @@ type Security struct {
 	FailedLogins []FailedLogins `json:"failed_logins"`
 }
 
-// Certificate is the one that a listener uses.
+// Certificate describes the TLS certificate that a listener uses.
 type Certificate struct {
 	Listener string    `json:"listener"`
 	Subject  string    `json:"subject"`
 	Expires  time.Time `json:"expires"`
 	Expiring bool      `json:"expiring"` // it is time to renew it
 	Rejected bool      `json:"renewal_rejected"`
-	// CRLProblem says why its revocation lists are not up to date. The last good ones stay in force.
+	// CRLProblem says why the listener's revocation lists are not up to date. The last good ones
+	// stay in force.
 	CRLProblem string `json:"crl_problem,omitempty"`
 }
 
-// FailedLogins counts since the broker started.
+// FailedLogins counts the failed logins since the broker started.
 type FailedLogins struct {
 	Listener  string `json:"listener"`
 	Mechanism string `json:"mechanism"`
@@ -167,7 +168,7 @@ type Group struct {
 	Lag          Count      `json:"lag"`
 	TimeLagMs    Count      `json:"time_lag_ms"`
 	Topics       []TopicLag `json:"topics"` // by name
-	// Progress is not filtered by ACLs either.
+	// Progress is not filtered by ACLs, like the rest of a View.
 	Progress private.GroupProgress `json:"-"`
 }
 
@@ -244,7 +245,7 @@ type Event struct {
 // Quantity is something that has a history.
 type Quantity int8
 
-// The quantities. The first two belong to a topic, the last to a group.
+// The quantities that have a history. The first two belong to a topic, the last to a group.
 const (
 	BytesIn Quantity = iota
 	BytesOut

@@ -116,7 +116,7 @@ func (v *View) joinGroups() {
 			v.GroupsComplete, v.Lag = false, Unknown
 		}
 	}
-	var groups []*Group // they are too large to sort
+	var groups []*Group // sort pointers, because a Group is large
 	for _, r := range v.reports {
 		for i := range r.Groups {
 			groups = append(groups, &r.Groups[i])
@@ -159,7 +159,7 @@ func (v *View) Partitions(topic string) []Partition {
 	return v.appendPartitions(make([]Partition, 0, len(t.Partitions)), t)
 }
 
-// appendPartitions needs an empty slice.
+// appendPartitions appends a topic's partitions to all, which must be empty.
 func (v *View) appendPartitions(all []Partition, t *metadata.Topic) []Partition {
 	for i := range t.Partitions {
 		all = append(all, Partition{int32(i), &t.Partitions[i], Unknown, Unknown, Unknown, Unknown})

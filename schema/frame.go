@@ -26,9 +26,9 @@ type Payload struct {
 	// It is nil for the other formats.
 	Message []int
 	Bytes   []byte
-	// Pathless is all that follows the id of a Protobuf record, path included. The kafkajs
-	// serializer writes no path, so Decode tries these bytes if Message names no message. A
-	// malformed path is [-1].
+	// Pathless holds all bytes that follow the id of a Protobuf record, including the message path.
+	// The kafkajs serializer writes no path, so Decode tries these bytes if Message names no
+	// message. A malformed path gives a Message of [-1].
 	Pathless []byte
 }
 
@@ -100,7 +100,7 @@ func readPath(b []byte) (Payload, error) {
 	return p, nil
 }
 
-// Join returns the key or value that holds p behind the prefix for id.
+// Join returns a record's key or value: the prefix with the schema id, followed by p.
 func Join(id int32, p Payload) []byte {
 	b := make([]byte, 0, 6+len(p.Message)+len(p.Bytes))
 	b = binary.BigEndian.AppendUint32(append(b, magicID), uint32(id))

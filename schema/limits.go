@@ -5,14 +5,15 @@ import (
 	"fmt"
 )
 
-// The limits. They stand above what people write, and bound the work that one request can cause.
+// The limits on schemas. They are above what people write by hand, and bound the work that one
+// request can cause.
 const (
 	MaxBytes        = 1 << 20   // of one schema's text
 	MaxDepth        = 100       // of brackets in a schema's text, checked before parsing
-	MaxReferences   = 1000      // in a closure
-	MaxClosureBytes = 8 << 20   // of all texts in a closure
+	MaxReferences   = 1000      // schemas that one schema references, directly or indirectly
+	MaxClosureBytes = 8 << 20   // total size of the texts of those schemas
 	MaxSteps        = 1_000_000 // of one comparison
-	MaxRefusals     = 20        // that one comparison returns
+	MaxRefusals     = 20        // incompatibilities that one comparison returns
 	MaxCacheBytes   = 32 << 20  // of the parsed schemas that one process keeps
 	MaxValues       = 1 << 19   // in the JSON of a record that is encoded or validated
 )
@@ -35,8 +36,9 @@ func CheckSize(text string) error {
 	return nil
 }
 
-// CheckValues refuses JSON with more than MaxValues. Otherwise it returns about the memory that
-// encoding or validating takes, which follows the values and not the bytes: "1," becomes a node.
+// CheckValues refuses JSON with more than MaxValues. Otherwise it estimates the memory that
+// encoding or validating takes. That depends on the number of values and not on the bytes, since
+// even "1," becomes a tree node.
 func CheckValues(json []byte) (memory int, err error) {
 	const perValue, perByte = 256, 4
 	values, quoted := 1, false

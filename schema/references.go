@@ -10,7 +10,7 @@ type Reference struct {
 	Version int32  `json:"version"`
 }
 
-// Import is the text behind a reference.
+// Import is the text of the schema that a reference names.
 type Import struct {
 	Name string
 	Text string
@@ -20,8 +20,9 @@ type Import struct {
 // are contexts, it qualifies the subjects of the references that it returns.
 type Lookup func(Reference) (text string, references []Reference, err error)
 
-// Resolve returns the closure of references, each schema after those that it uses. A name stands
-// once, and a direct reference wins over an indirect one of the same name; so a cycle ends.
+// Resolve returns all schemas that the references lead to, directly or indirectly, each after those
+// that it uses. Each name appears once, and a direct reference wins over an indirect one of the
+// same name, so a cycle ends.
 func Resolve(references []Reference, lookup Lookup) ([]Import, error) {
 	r := resolver{lookup: lookup, direct: map[string]Reference{}, seen: map[string]bool{}}
 	for _, ref := range references {

@@ -32,10 +32,10 @@ func ParseType(name string) (Type, error) {
 type Source struct {
 	Type Type
 	Text string
-	// Imports is the closure of the references, as Resolve returns it.
+	// Imports holds all referenced schemas, direct and indirect, as Resolve returns them.
 	Imports []Import
-	// New is set for a schema that is about to be registered. It refuses what stored schemas may
-	// have, such as an Avro default of the wrong type.
+	// New is set for a schema that is about to be registered. The parser then refuses faults that
+	// it tolerates in stored schemas, such as an Avro default of the wrong type.
 	New bool
 }
 
@@ -87,7 +87,7 @@ const (
 // Policy is the setting compatibilityPolicy. Only JSON Schema looks at it; "" is Strict.
 type Policy string
 
-// The policies.
+// The values of Policy.
 const (
 	Strict Policy = "STRICT"
 	// Lenient allows adding optional properties, removing any, and closing an object.

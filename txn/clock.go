@@ -54,8 +54,9 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
-// keptGrace is how much longer an id lives while it has kept decisions, which are dropped with it. It
-// has an end, because a leader never releases a decision that its own snapshot lacked.
+// keptGrace is how much longer a transactional id lives while it has kept decisions (see Keeper),
+// which are dropped with it. The time is limited, because a leader never releases a decision that
+// its own snapshot lacked.
 const keptGrace = 7 * 24 * time.Hour
 
 // Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.

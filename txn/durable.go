@@ -6,10 +6,11 @@ import (
 )
 
 // A transaction is as durable as its most durable partition. The decision is always synced, and so
-// are the records in a partition with karst.durability=fsync. If a power cut then took the offsets
-// from __consumer_offsets, a copier would write the same records again. So a commit waits until the
-// transaction's other partitions are synced too. Only the end of a transaction shows whether it
-// needs that, since partitions join in any order. Markers need no sync: see Keeper.
+// are the records in a partition with karst.durability=fsync. If a power failure then lost the
+// offsets in __consumer_offsets, a consume-and-produce application would write the same records
+// again. So a commit waits until the transaction's other partitions are synced too. Only the end of
+// a transaction shows whether it needs that, since partitions join in any order. Markers need no
+// sync: see Keeper.
 
 // MustSync returns the partitions to sync before t is committed. There are none unless some of its
 // topics have karst.durability=fsync and others do not.

@@ -4,7 +4,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// End is EndTxn.
+// End is an EndTxn request.
 type End struct {
 	Producer  Producer
 	Commit    bool
@@ -19,7 +19,7 @@ type End struct {
 // Errors: ErrUnknownProducer, ErrFenced, ErrState.
 func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	if q.Bump {
-		if d, _ := current(t, q.Producer); d.Wait { // it is about the next transaction
+		if d, _ := current(t, q.Producer); d.Wait { // the request is about the next transaction
 			return d, nil
 		}
 	}

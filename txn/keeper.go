@@ -12,15 +12,17 @@ type Progress struct {
 	End, Synced int64
 }
 
-// Leaderships are the partitions that a broker leads. Both methods return false for any other.
+// Leaderships gives access to the partitions that a broker leads. Both methods return false for any
+// other partition.
 type Leaderships interface {
 	Look(id string, at metadata.TxnPartition, producerID int64) (Log, bool)
 	Progress(at metadata.TxnPartition) (Progress, bool)
 }
 
-// Keeper decides when a leader may release kept decisions. It notes where a log ends at a moment
-// when the log lacks none of their markers. Once everything below is synced, no power cut can open
-// one of those transactions again.
+// Keeper decides when a leader may release kept decisions. A kept decision is the outcome of a
+// completed transaction, which stays in the metadata so that a lost marker can be written again.
+// The Keeper notes where a log ends at a moment when the log has all those markers. Once everything
+// below that end is synced, no power failure can reopen one of those transactions.
 //
 // The zero Keeper is ready. It is not safe for concurrent use.
 type Keeper struct{ waits map[keptKey]unsynced }
@@ -30,8 +32,8 @@ type keptKey struct {
 	at metadata.TxnPartition
 }
 
-// unsynced says that a log needs no marker of the decisions up to revision, as long as it keeps
-// everything below end. It holds in one leader epoch.
+// unsynced records that a log has the markers of all decisions up to revision, provided that it
+// keeps everything below end. It is valid for one leader epoch.
 type unsynced struct {
 	revision uint64
 	epoch    metadata.LeaderEpoch
@@ -51,7 +53,7 @@ func (k *Keeper) Round(ledger metadata.Ledger, l Leaderships) (lost []Log, relea
 
 type round struct {
 	leads         Leaderships
-	before, waits map[keptKey]unsynced // of the last round, and for the next
+	before, waits map[keptKey]unsynced // from the last round, and for the next round
 	lost          []Log
 }
 
@@ -61,7 +63,7 @@ func (r *round) visit(k *metadata.Kept) (releases []metadata.Command) {
 	synced := map[uint64][]metadata.TxnPartition{}
 	for _, p := range k.Partitions {
 		revision, ok := r.synced(k.ID, p)
-		if !ok || revision < p.Decisions[0].Revision { // the run has grown: a release would drop nothing
+		if !ok || revision < p.Decisions[0].Revision { // the oldest decision has a later revision by now: nothing to drop
 			continue
 		}
 		if synced[revision] == nil {
@@ -97,8 +99,8 @@ func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
 	return w.revision, true
 }
 
-// whole reports whether the log lacks no marker. The decisions name more than one producer id if the
-// transactional id has used up its epochs.
+// hasAllMarkers reports whether the log lacks no marker. The decisions name more than one producer
+// id if the transactional id has used up its epochs.
 func (r *round) whole(id string, kept metadata.KeptPartition) bool {
 	var seen []int64
 	for _, d := range kept.Decisions {

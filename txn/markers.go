@@ -10,11 +10,11 @@ import (
 
 // Log is a partition leader's view of one producer. Its methods say which marker to write next.
 //
-// A power cut takes the end of a log, but nothing of the metadata. The transaction that is open in
-// the log may then be any that the producer has run since the last sync. Its marker must have that
-// transaction's outcome, and must come before any batch or marker of a later one. If each marker
-// bumps the epoch, the log's epoch names the transaction. Otherwise each marker carries the revision
-// of its decision, and the open transaction is the first one after the log's last marker.
+// A power failure can lose the end of a log, but nothing of the metadata. The transaction that is
+// open in the log may then be any that the producer has run since the last sync. Its marker must
+// have that transaction's outcome, and must come before any batch or marker of a later one. If each
+// marker bumps the epoch, the log's epoch names the transaction. Otherwise each marker carries the
+// revision of its decision, and the open transaction is the first one after the log's last marker.
 //
 // Take Guard first and Image second, and append with Guard. The image is then at least as new as
 // the log, and the append fails if the log has changed.
@@ -45,8 +45,9 @@ func (l Log) Lost() (metadata.Decision, bool) {
 		}
 		lost, found = d, true
 	}
-	// The log's last marker names no decision, as those of older releases. The open transaction is
-	// then taken for the current one if it can be, and else needs candidates that all ended alike.
+	// The log's last marker names no decision, like the markers of older releases. The open
+	// transaction is then assumed to be the current one if that is possible. Otherwise all
+	// candidate decisions must have the same outcome.
 	return lost, found && lost.Outcome != metadata.OutcomeMixed && !l.mayBeCurrent()
 }
 
@@ -55,8 +56,9 @@ func (l Log) kept() []metadata.Decision { return metadata.LedgerOf(l.Image).Deci
 // forgetAfter is the default of producer.id.expiration.ms.
 const forgetAfter = 24 * time.Hour
 
-// outlived reports whether the log may have forgotten the producer, and so the marker of d, before the
-// current transaction began. A leader of an older release neither releases d nor calls Before.
+// mayHaveForgotten reports whether the log may have forgotten the producer, and so the marker of d,
+// before the current transaction began. A leader of an older release neither releases d nor calls
+// Before.
 func (l Log) outlived(d metadata.Decision) bool {
 	if l.Guard.Ended != 0 || !l.mayBeCurrent() {
 		return false
@@ -94,8 +96,8 @@ func (l Log) Continues(epoch int16) bool {
 // Before returns the decision whose marker must be written before a verified batch of the given
 // epoch. After that write, verify again with a new guard.
 //
-// If the log has lost whole transactions of this epoch, the marker ends nothing. It records that the
-// batch comes after them, so that Lost does not take it for theirs.
+// If the log has lost whole transactions of this epoch, the marker ends nothing. It records that
+// the batch comes after them, so that Lost does not mistake the batch for part of them.
 //
 // Error: ErrBusy while the open transaction awaits its marker from the coordinator.
 func (l Log) Before(epoch int16) (d metadata.Decision, write bool, err error) {
@@ -114,7 +116,8 @@ func (l Log) Before(epoch int16) (d metadata.Decision, write bool, err error) {
 	return d, behind && d.Covers(l.ProducerID, epoch), nil
 }
 
-// Ending returns the marker of the prepared transaction t. Write those of Lost first.
+// Ending returns the marker of the prepared transaction t. First write the markers that Lost
+// returns.
 //
 // It returns false if a transaction of an older epoch is open. The outcome of that one is unknown,
 // so no marker may end it. The log has refused all batches of t, which therefore needs no marker.

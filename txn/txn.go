@@ -28,7 +28,8 @@ var (
 	ErrNotFound        = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
 )
 
-// ErrRecordsLost refuses a commit that would not be whole; see MustSync. The producer must abort.
+// ErrRecordsLost refuses a commit whose records may have been lost in a power failure; see
+// MustSync. The producer must abort.
 var ErrRecordsLost = errors.New("a power cut may have taken records or offsets of the transaction")
 
 // MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
@@ -56,7 +57,7 @@ type Producer struct {
 
 // Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is, Answer is final.
 type Decision struct {
-	Command metadata.Command // propose it; once applied, Answer is final unless Again is set. After a conflict, decide again
+	Command metadata.Command // propose it, then Answer is final unless Again; on a conflict, decide again
 	NeedID  bool             // decide again with an unused producer id
 	Wait    bool             // a transaction is being completed: decide again when it is over
 	Again   bool             // once the command is applied, decide again
@@ -66,7 +67,8 @@ type Decision struct {
 // Done reports whether there is nothing to propose or wait for. Answer is then final, provided that the image was current.
 func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
-// Init is InitProducerId with a transactional id. The owner so far is fenced, and its transaction aborted.
+// Init is an InitProducerId request with a transactional id. The previous producer with that id is
+// fenced, and its transaction aborted.
 type Init struct {
 	ID            string
 	TimeoutMillis int32
@@ -126,7 +128,8 @@ func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
 // owns reports whether the producer is the current one.
 func owns(t *metadata.Txn, p Producer) bool { return p.ID == t.ProducerID && p.Epoch == t.Epoch }
 
-// owned reports whether p is the current producer before its last epoch bump, which it may not know of.
+// ownedBefore reports whether p is the current producer with its previous epoch. The producer may
+// not know of the last epoch bump.
 func owned(t *metadata.Txn, p Producer) bool {
 	id := t.ProducerID
 	if t.PreviousProducerID >= 0 {
@@ -142,7 +145,8 @@ func fence(t *metadata.Txn, last int16, nowMillis int64) metadata.Command {
 	}
 }
 
-// Add is AddPartitionsToTxn, AddOffsetsToTxn, and with Version 2 the first write to a partition.
+// Add is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first write to a
+// partition.
 type Add struct {
 	Producer   Producer
 	Partitions []metadata.TxnPartition
@@ -150,7 +154,8 @@ type Add struct {
 	NowMillis  int64
 }
 
-// Add decides on adding partitions to the transaction of a producer, which begins with the first. The answer is empty.
+// Add decides on adding partitions to the transaction of a producer, which begins with its first
+// partition. The answer is empty.
 //
 // Errors: ErrUnknownProducer, ErrFenced.
 func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {

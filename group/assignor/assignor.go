@@ -49,7 +49,7 @@ type member struct {
 	target roster.Partitions
 }
 
-// class is the members that share a subscription.
+// class is a set of members that share a subscription.
 type class struct {
 	id      int
 	members []*member

@@ -2,8 +2,9 @@ package assignor
 
 func (p *partition) localTo(m *member) bool { return p.racks&m.rack != 0 }
 
-// localize moves and swaps partitions so that more are read in a rack that has a replica, and reports whether it found any.
-// It prefers to swap with partitions that change their owner anyway.
+// localize moves and swaps partitions so that more are read in a rack that has a replica, and
+// reports whether it changed anything. It prefers to swap with partitions that change their owner
+// anyway.
 func localize(all []*partition) bool {
 	var moving []*partition
 	for _, p := range all {

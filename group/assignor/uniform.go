@@ -34,7 +34,7 @@ func Uniform(topics []Topic, members []Member) []roster.Partitions {
 // level offers each partition once to a member with at least two fewer, always from the most loaded member. It reports
 // whether one moved.
 func level(members []*member, all []*partition) (moved bool) {
-	offers := map[*member][]*partition{} // taken from the end, where those are that move anyway
+	offers := map[*member][]*partition{} // taken from the end, which has the partitions that move anyway
 	for _, kept := range []bool{true, false} {
 		for _, p := range all {
 			if (p.owner == p.previous) == kept {

@@ -146,7 +146,8 @@ func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
 	return nil
 }
 
-// mustRejoin lets a member that waits for partitions rejoin only once, when all of them are free.
+// mustRejoin reports whether a classic member must be told to rejoin. A member that waits for
+// partitions rejoins only once, when all of them are free.
 func (g *Group) mustRejoin(m *member) bool {
 	if m.Epoch < g.Epoch || m.Progress == roster.Unrevoked {
 		return true

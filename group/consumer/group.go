@@ -23,7 +23,7 @@ type Cluster struct {
 	Config func(groupID string) *config.GroupConfig
 }
 
-// Group is the members of one consumer group.
+// Group holds the members of one consumer group.
 type Group struct {
 	*roster.Roster[uuid.UUID, details]
 
@@ -38,14 +38,14 @@ type Group struct {
 
 type member = roster.Member[uuid.UUID, details]
 
-// details is what a member of a consumer group has beyond those of other groups.
+// details holds the data that only members of consumer groups have.
 type details struct {
 	choices
-	subscription *assignor.Subscription // names and matched together
+	subscription *assignor.Subscription // the union of names and matched
 	matched      []string               // the topics that regex matches and the member may describe
-	resolved     bool                   // matched is for this regex and these rights
+	resolved     bool                   // matched is up to date for this regex and these permissions
 	rights       Rights
-	connection   string // of its last heartbeat
+	connection   string // the connection of the member's last heartbeat
 }
 
 // choices is the part of details that the member asks for, and that is stored.
@@ -56,7 +56,7 @@ type choices struct {
 	classic  *classicMember // nil: it uses the consumer protocol
 }
 
-// counts holds no zeros.
+// counts is a counter for each name. Entries that reach zero are removed.
 type counts struct{ group.SmallMap[string, int] }
 
 func (c *counts) add(name string, n int) {
@@ -203,7 +203,7 @@ func (g *Group) MayFetch(memberID string, epoch int32) error {
 	return inOwnProtocol(m, g.Roster.MayFetch(memberID, epoch))
 }
 
-// inOwnProtocol gives a classic member an error that it knows.
+// inOwnProtocol translates an error for a classic member into one that the classic protocol has.
 func inOwnProtocol(m *member, err error) error {
 	if m.Data.classic != nil && errors.Is(err, group.ErrStaleEpoch) {
 		return group.ErrIllegalGeneration

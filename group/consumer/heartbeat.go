@@ -73,7 +73,8 @@ func (r *Heartbeat) full() bool {
 	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
 }
 
-// over lays the heartbeat over the member's earlier choices. A join starts from nothing.
+// over applies the heartbeat's fields to the member's earlier choices. A join starts from empty
+// choices.
 func (r *Heartbeat) over(c choices) choices {
 	if r.Epoch == roster.JoinEpoch {
 		c = choices{}
@@ -164,7 +165,8 @@ func (g *Group) followTopics(s *group.Step) {
 	}
 }
 
-// reconcile does not wait for the next target to take away topics that the member no longer subscribes to.
+// reconcile moves a member toward its target assignment. Topics that the member no longer
+// subscribes to are taken away at once, without waiting for the next target.
 func (g *Group) reconcile(s *group.Step, m *member, owned roster.Partitions) (send bool) {
 	if g.Epoch == g.TargetEpoch {
 		return g.Reconcile(s, m, owned, nil)

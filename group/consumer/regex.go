@@ -12,9 +12,10 @@ import (
 	bounded "github.com/karstlog/karst/internal/pattern"
 )
 
-// Rights says which topics a member's regular expression may match.
+// Rights holds a member's permissions, which decide the topics that its regular expression may
+// match.
 type Rights struct {
-	Holder      string                  // equal for members with equal rights
+	Holder      string                  // equal for members with equal permissions
 	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat
 }
 
@@ -23,13 +24,14 @@ type pattern struct {
 	users  int
 	stored []string // the topics in its record
 
-	// The image that it was last resolved against for all its users, and when.
+	// The metadata image against which the pattern was last resolved for all its members, and when.
 	index      uint64
 	topicCount int
 	resolved   time.Duration
 }
 
-// stale limits how often a pattern is matched against all topics. Most new images change neither topics nor rights.
+// stale reports whether the pattern must be matched against all topics again. It limits how often
+// that happens, since most new images change neither topics nor permissions.
 func (p *pattern) stale(now group.Now, im *metadata.Image) bool {
 	pause := 10 * time.Second
 	if im.TopicCount() != p.topicCount {
@@ -65,8 +67,8 @@ func filter(names []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
 }
 
-// resolve brings the matches of m's regular expression up to date, outside the lock, and continues with then. Each member
-// gets the matches that it may describe itself.
+// resolve brings the matches of m's regular expression up to date, outside the lock, and then calls
+// the callback then. Each member gets the matches that it may describe itself.
 func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) error {
 	regex, im := m.Data.regex, g.cluster.Image()
 	p := g.patterns[regex]

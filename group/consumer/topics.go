@@ -15,9 +15,9 @@ import (
 type topics struct {
 	lists   group.SmallMap[string, *sharedList] // the distinct subscriptions, by listKey
 	names   counts                              // by topic: the lists that have it
-	known   []knownTopic                        // the names that exist
-	brokers []*metadata.Broker                  // whose racks known has
-	hash    int64                               // of known; it is stored with the group epoch, so a new coordinator notices changes
+	known   []knownTopic                        // the subscribed topics that exist
+	brokers []*metadata.Broker                  // the brokers whose racks are recorded in known
+	hash    int64                               // of known; stored with the group epoch, to detect changes after a load
 
 	fresh     bool   // names has not changed since the last refresh
 	index     uint64 // of the image at the last refresh
@@ -89,7 +89,8 @@ func (t *topics) count(names []string, n int) {
 	t.fresh = t.fresh && t.names.Len() == before
 }
 
-// refreshPause, per subscribed topic, bounds the time spent on refreshes. Every transaction makes a new image.
+// refreshPause is the pause between two refreshes, for each subscribed topic. It limits the time
+// spent on refreshes, since every transaction makes a new image.
 const refreshPause = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.
@@ -119,7 +120,7 @@ func (t *topics) refresh(now group.Now, im *metadata.Image) bool {
 	return t.hash != before
 }
 
-// noRacks serves all usual topics of a cluster without racks. Nothing writes to it.
+// noRacks is the shared, read-only list of racks for the topics of a cluster without racks.
 var noRacks [256][]string
 
 func knownFrom(im *metadata.Image, source *metadata.Topic) knownTopic {

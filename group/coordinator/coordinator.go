@@ -27,7 +27,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Topic is where groups are kept.
+// Topic is the internal topic that stores groups and their offsets.
 const Topic = metadata.OffsetsTopic
 
 // Errors that make a client find the coordinator again or retry later.
@@ -43,7 +43,7 @@ type Options struct {
 	Set      *replica.Set
 	Config   config.Groups
 	Static   map[string]string // the settings that the broker was started with
-	// Subscribe delivers the images that Set follows as well.
+	// Subscribe subscribes to the same metadata images that Set follows.
 	Subscribe func() replica.Subscription
 	Wall      func() time.Time // nil: time.Now
 	Steady    func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
@@ -72,7 +72,7 @@ type Coordinator struct {
 	states   *store.Store
 	codec    batch.Codec
 	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
-	start    time.Time // zero of the monotonic clock of the machines
+	start    time.Time // the origin of the monotonic time that groups are given
 
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
 	wake     chan struct{}            // capacity 1: wakes the scheduler

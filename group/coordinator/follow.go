@@ -49,8 +49,8 @@ func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
 	}
 }
 
-// next waits for the next image. It times out while a log is lacking: one that could not be opened on a full or stalled
-// disk is opened later, without a change of the image.
+// next waits for the next image. It times out while a partition lacks its log, because a log that
+// could not be opened on a full or stalled disk is opened later, without a change of the image.
 func (c *Coordinator) next(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
 	if c.lacksLog(t) {
 		var cancel context.CancelFunc
@@ -125,8 +125,9 @@ func (c *Coordinator) dropTopics(names []string) {
 	}
 }
 
-// Current reports whether an offset belongs to the topic that has its name now, which is nil if there is
-// none. The tombstones of dropTopics can be lost in a failover or a power cut.
+// Current reports whether an offset belongs to the topic that now has its topic name. now is that
+// topic, or nil if there is none. The check is needed because the tombstones of dropTopics can be
+// lost in a failover or a power failure.
 func Current(now *metadata.Topic, o *group.Offset) bool {
 	return o.TopicID.IsZero() || now != nil && o.TopicID == now.ID
 }

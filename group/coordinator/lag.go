@@ -20,7 +20,7 @@ type Place struct {
 
 const noOffset = -1
 
-// Distance is how far a place is from the end of its partition.
+// Distance is how far an offset (a Place) is from the end of its partition.
 type Distance struct {
 	Known     bool   // false: the leader was unreachable, or the partition does not exist
 	End       int64  // the high watermark
@@ -30,11 +30,12 @@ type Distance struct {
 	Marker    bool   // that batch ends a transaction
 }
 
-// Records is the number of records between a place and the end. It is never negative: an offset beyond the end is left over
-// from a truncated log or a recreated topic.
+// Records is the number of records between the offset p and the end. It is never negative: an
+// offset beyond the end is left over from a truncated log or a recreated topic.
 func (d Distance) Records(p Place) int64 { return max(0, d.End-p.Offset) }
 
-// Behind is the age of the record at the place, 0 when the place is at the end; ok is false when it is not known.
+// Behind is the age of the record at the offset p, or 0 if p is at the end. ok is false if the age
+// is unknown.
 func (d Distance) Behind(p Place, now time.Time) (age time.Duration, ok bool) {
 	switch {
 	case !d.Known || d.Records(p) > 0 && d.Timestamp < 0:
@@ -51,8 +52,8 @@ type Lag struct {
 	Distance
 	Committed time.Time // when the offset was committed
 
-	// Of share groups only, whose offset is the start offset.
-	Complete    int64 // records after it that are done
+	// This is set only for share groups, whose offset is the start offset.
+	Complete    int64 // records after the start offset that are already done
 	LeaderEpoch int32
 }
 
@@ -117,7 +118,8 @@ func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 	wg.Wait()
 }
 
-// Measure is the distance of a place in a partition that this broker leads; not known otherwise.
+// Measure returns how far an offset is from the end of a partition that this broker leads. For any
+// other partition the result is unknown.
 func (c *Coordinator) Measure(p Place) Distance {
 	part, err := c.set.Get(p.Topic, p.Partition)
 	if err != nil {
@@ -143,7 +145,7 @@ func (c *Coordinator) Measure(p Place) Distance {
 
 // timestampAt is when the record at an offset was written. The batch's header gives it for the
 // first and the last record of the batch; in between, it is interpolated. In a batch that
-// compaction has emptied or given a delete horizon, only the last one is left.
+// compaction has emptied or given a delete horizon, only the last record's timestamp is known.
 func timestampAt(b batch.Batch, offset int64) int64 {
 	first, last := b.BaseTimestamp(), b.MaxTimestamp()
 	if _, horizon := b.DeleteHorizon(); horizon || b.RecordCount() == 0 || b.LogAppendTime() {

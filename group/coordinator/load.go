@@ -22,7 +22,7 @@ func (s *shard) load(ctx context.Context) {
 	work := failing.Work{Part: failing.Groups, Topic: Topic, Partition: s.part.Index()}
 	work.Owner = failing.While(func() bool { return !s.replaced() })
 	defer s.c.failures.Report(work, nil)
-	firstAttempt := work // its groups wait also while nothing has failed
+	firstAttempt := work // groups also wait during the first attempt, before any failure
 	firstAttempt.Grace = failing.Failover
 	s.c.failures.Report(firstAttempt, errSlowLoad)
 	for {

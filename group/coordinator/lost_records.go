@@ -6,10 +6,11 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// A commit can be synced while the records below it are not. After a power cut new records take their
-// offsets, and the group would skip them. A client that commits a leader epoch finds that out by itself
-// (KIP-320). For other clients the coordinator notes the epoch, if this broker has a replica to look it
-// up in, and moves the offset back to where the lost records began.
+// An offset commit can be synced to disk while the records below that offset are not. After a power
+// failure, new records take the offsets of the lost ones, and the group would skip them. A client
+// that commits a leader epoch detects that by itself (KIP-320). For other clients the coordinator
+// records the epoch, if this broker has a replica in which to look it up, and later moves the
+// offset back to where the lost records began.
 
 // noteEpochs fills in UnseenEpoch for the offsets that come without a leader epoch.
 func (c *Coordinator) noteEpochs(offsets []group.CommitOffset) {

@@ -59,7 +59,7 @@ const (
 type entry struct {
 	*group.Group
 	due time.Duration
-	at  int // place in the heap; -1: nothing is due
+	at  int // index in the heap; -1: nothing is due
 }
 
 // write holds the records of one decision, or a transaction marker, until they are committed.
@@ -116,7 +116,7 @@ func (s *shard) readyLocked() error {
 	return nil
 }
 
-// call decides on a request. guard is that of a commit in a transaction.
+// call lets a group decide on a request. guard is set only for an offset commit in a transaction.
 func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done Done) error {
 	now := s.c.now()
 	s.mu.Lock()

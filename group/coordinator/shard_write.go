@@ -157,7 +157,7 @@ func (s *shard) refused(ws, rest []write, err error) []write {
 		for _, w := range ws {
 			d := w.of.Refused(now, w.id, err)
 			for i, r := range d.Replies {
-				if w.caller != 0 && r.Ticket != w.caller { // they must retry, also if the error is fatal for the caller
+				if w.caller != 0 && r.Ticket != w.caller { // other callers must retry, even if the error is fatal for this one
 					d.Replies[i].Err = fmt.Errorf("%w: %w", ErrNotAvailable, err)
 				}
 			}

@@ -39,7 +39,8 @@ func SharePartitions(g *group.Group) []share.Position {
 
 // ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
 func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.Position) (lags []Lag, err error) {
-	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok { // a look at an imported group must not create it
+	// Merely viewing an imported group must not create the topic.
+	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
 		return nil, nil
 	}
 	ops := make([]share.Op, len(partitions))

@@ -20,8 +20,8 @@ import (
 // txnWrite is the transactional part of a write.
 type txnWrite struct {
 	producer group.Producer
-	guard    *producer.TxnGuard // of a commit: taken before the coordinator of transactions was asked
-	mark     *mark              // nil: a commit
+	guard    *producer.TxnGuard // for an offset commit: taken before the transaction was verified
+	mark     *mark              // nil for an offset commit
 }
 
 // mark is a marker in flight.

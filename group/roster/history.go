@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// history follows a rebalance from the rise of the group epoch until every member has its target.
+// history tracks a rebalance, from the moment the group epoch rises until every member has its
+// target assignment.
 type history struct {
 	began time.Duration
 	entry *group.Rebalance // nil while none is running

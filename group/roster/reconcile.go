@@ -23,8 +23,9 @@ const (
 // targets in the order of the members.
 type Plan[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
 
-// Retarget computes a new target if the group epoch calls for one, none is being computed, and the last one is at least
-// interval old. Either way it continues m's request with then.
+// Retarget computes a new target if the group epoch calls for one, none is being computed, and the
+// last one is at least interval old. Either way it continues m's request by calling the callback
+// then.
 func (r *Roster[K, D]) Retarget(
 	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
 ) error {
@@ -46,7 +47,8 @@ func (r *Roster[K, D]) Retarget(
 	return nil
 }
 
-// Resume guards the rest of a request that waits for a job: meanwhile the member may leave or send a newer request.
+// Resume wraps the continuation of a request that waits for a job. The wrapper checks whether the
+// member has left or sent a newer request meanwhile.
 func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
 	requests := m.requests
 	return func(s *group.Step) error {
@@ -147,7 +149,7 @@ func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned
 	r.maybeEndRebalance(s)
 }
 
-// hold sets what a member holds.
+// hold sets the partitions that a member has assigned and those that it has yet to revoke.
 func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
 	if len(assigned) > 0 && assigned.Equal(m.Target) {
 		assigned = m.Target // one copy is enough
@@ -192,8 +194,9 @@ func (r *Roster[K, D]) track(m *Member[K, D]) {
 	}
 }
 
-// CheckCommit accepts a commit at the member's epoch. It accepts an older epoch for partitions that the member has held
-// since then, because a commit can cross the heartbeat that raises the epoch (KIP-1251). key finds the key of an offset.
+// CheckCommit accepts a commit at the member's epoch. It accepts an older epoch for partitions that
+// the member has held since then, because a commit can be in flight together with the heartbeat
+// that raises the epoch (KIP-1251). key finds the key of an offset.
 func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset) K) error {
 	m, err := r.Find(c.MemberID, "")
 	switch {

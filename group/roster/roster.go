@@ -42,13 +42,14 @@ type Member[K comparable, D any] struct {
 	Since                      Epochs[K] // for Assigned and Revoking
 
 	session, rebalance time.Duration // deadlines
-	requests           uint64        // counts Touch
-	informed           bool          // this coordinator has sent it Assigned
+	requests           uint64        // the number of calls of Touch
+	informed           bool          // this coordinator has sent the member its assignment
 	dropped            uint64        // Step.Dropped at its last answer
 	missedEpoch        bool          // its last heartbeat had PreviousEpoch
 }
 
-// Codec is the record type and the value format of one part of a member. Decode gets a reader behind the version.
+// Codec is the record type and the value format of one part of a member. Decode gets a reader that
+// is positioned after the version.
 type Codec[K comparable, D any] struct {
 	Type   int16
 	Encode func(*Member[K, D]) []byte
@@ -64,7 +65,7 @@ type Schema[K comparable, D any] struct {
 	// Session is the session timeout of a member.
 	Session func(*Member[K, D]) time.Duration
 
-	// The rest is optional.
+	// The remaining fields are optional.
 
 	// Shared says that members may hold the same partition, and so take their target at once.
 	Shared bool
@@ -76,7 +77,7 @@ type Schema[K comparable, D any] struct {
 	Removed func(*group.Step, *Member[K, D])
 }
 
-// Roster is the members of one group. Embedded, it provides most of group.Membership.
+// Roster holds the members of one group. Embedded, it provides most of group.Membership.
 type Roster[K comparable, D any] struct {
 	Epoch, TargetEpoch int32
 
@@ -246,7 +247,7 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 	return m, true, nil
 }
 
-// Rename gives the place of a static member to its successor, which fences the old member id.
+// Rename replaces a static member's id with that of its successor, which fences the old member id.
 func (r *Roster[K, D]) Rename(s *group.Step, m *Member[K, D], id string) {
 	r.erase(s, m)
 	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch

@@ -30,7 +30,8 @@ type Ack struct {
 	Types       []int8
 }
 
-// CheckAcks returns an ErrInvalidAck if the acknowledgements of a partition are malformed. Renewals must be announced.
+// CheckAcks returns an ErrInvalidAck if the acknowledgements of a partition are malformed.
+// Acknowledgements that renew a lock are valid only if renewing is set.
 func CheckAcks(acks []Ack, renewing bool) error {
 	previous := int64(-1)
 	for _, a := range acks {

@@ -18,7 +18,7 @@ type Acquisition struct {
 	BatchSize int64
 
 	Batches  []Batch
-	isolated bool // it has records that failed often, and takes no others
+	isolated bool // it holds records that have failed often, and takes no others
 }
 
 // Full reports whether the acquisition takes no more record batches.
@@ -61,10 +61,11 @@ func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64
 	return acquired
 }
 
-// grant returns how many offsets from at on the acquisition gets of a record batch that ends at last.
+// grant returns how many offsets of a record batch the acquisition gets, starting at the offset at.
+// The batch ends at the offset last.
 //
-// From half the delivery limit on, records go out in ever smaller groups and finally alone, so that a record that crashes
-// its consumer does not use up the deliveries of its neighbours.
+// From half the delivery limit on, records go out in ever smaller groups and finally alone, so that
+// a record that crashes its consumer does not use up the deliveries of its neighbours.
 func (p *Partition) grant(a *Acquisition, at, last, batchLen int64) int64 {
 	n, room := last-at+1, p.room()+maxOvershoot
 	if a.Exact {

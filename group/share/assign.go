@@ -28,7 +28,7 @@ func (g *Group) plan(members []*Member) func() []roster.Partitions {
 	return func() []roster.Partitions { return assign(topics, subscriptions, previous) }
 }
 
-// pool is the partitions of all topics that have the same subscribers.
+// pool holds the partitions of all topics that have the same subscribers.
 type pool struct {
 	members    []int
 	partitions []TopicPartition

@@ -27,7 +27,7 @@ const (
 
 // Env is what a Group knows of the cluster.
 type Env interface {
-	// Version changes whenever the result of Topic may.
+	// Version returns a number that changes whenever the result of Topic may have changed.
 	Version() uint64
 	// Topic returns zero values for a topic that does not exist.
 	Topic(name string) (id uuid.UUID, partitions int32)
@@ -46,7 +46,7 @@ type Group struct {
 	ledger      ledger
 	subscribers map[string]int // by topic
 	hash        int64          // of the partitions that can be assigned
-	version     uint64         // of env at the last refresh
+	version     uint64         // Env.Version at the last refresh
 	fresh       bool           // neither the subscriptions nor the ledger changed since then
 	urgent      bool           // new partitions are assigned without waiting for the assignment interval
 	verifyAt    time.Duration

@@ -16,8 +16,9 @@ import (
 // import without __share_group_state, or after a DeleteShareGroupState.
 const verifyInterval = time.Minute
 
-// ledger lists the partitions for which a group has a State. The states are in another log, so the ledger records each
-// intent first, and the next coordinator completes it.
+// ledger lists the partitions for which a group has a State. The states are stored in another
+// topic's log, so the ledger records each intended change first. After a failover, the next
+// coordinator completes the change.
 type ledger struct {
 	names                     map[uuid.UUID]string
 	initializing, initialized roster.Partitions
@@ -31,7 +32,7 @@ type (
 	Sync struct{}
 	// Synced reports operations that all succeeded.
 	Synced []Op
-	// Reset sets start offsets in an empty group. Nothing may be outstanding.
+	// Reset sets start offsets in an empty group. No operation may be outstanding.
 	Reset []Position
 	// Forget marks the states of topics in an empty group for deletion by the next Sync. It is answered with a
 	// map[string]uuid.UUID of the topics that had any.
@@ -115,8 +116,9 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 	return ops
 }
 
-// firstOffset is where the initializing partitions of a topic begin. Those added to a topic that the group already reads
-// begin at 0: with "latest", the records written before the first fetch would be lost.
+// firstOffset is where the initializing partitions of a topic begin. Partitions added to a topic
+// that the group already reads begin at 0: with "latest", the records written before the first
+// fetch would be lost.
 func (l *ledger) firstOffset(id uuid.UUID) int64 {
 	if len(l.initialized[id]) > 0 {
 		return 0
@@ -149,7 +151,7 @@ func (g *Group) reset(s *group.Step, positions Reset) error {
 	g.Bump(s)
 	var ops, others []Op
 	for _, at := range positions {
-		if _, known := g.ledger.names[at.Topic]; !known { // the rest of the topic must not count as added partitions later
+		if _, known := g.ledger.names[at.Topic]; !known { // the topic's other partitions must not later count as added
 			_, partitions := g.env.Topic(at.Name)
 			for p := range partitions {
 				g.ledger.want(at.Name, TopicPartition{at.Topic, p})

@@ -17,7 +17,7 @@ type Partition struct {
 	// Config may be replaced between calls.
 	Config *config.ShareGroup
 
-	claimed    State // the epochs of the claim, without batches
+	claimed    State // the epochs from OpClaim, without batches
 	start, end int64
 	runs       []run // cover [start, end) in order
 	dirty      bool
@@ -61,7 +61,8 @@ func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
 // Dirty reports whether there are changes since the last Snapshot.
 func (p *Partition) Dirty() bool { return p.dirty }
 
-// Touch makes the partition dirty: after a failed save, or to find out whether the claim still holds.
+// Touch makes the partition dirty: after a failed save, or to find out whether this leader still
+// owns the stored state.
 func (p *Partition) Touch() { p.dirty = true }
 
 // Snapshot returns the arguments of an OpSave and clears Dirty.
@@ -198,7 +199,7 @@ func (p *Partition) find(offset int64) int {
 	return sort.Search(len(p.runs), func(i int) bool { return p.runs[i].Last >= offset })
 }
 
-// split makes a run begin at an offset in flight, and returns find of that offset.
+// split makes a run begin at an offset that is in flight, and returns the index of that run.
 func (p *Partition) split(offset int64) int {
 	i := p.find(offset)
 	if i == len(p.runs) || p.runs[i].First >= offset {

@@ -1,5 +1,5 @@
 // Package share holds the decisions of share groups (KIP-932), in which many consumers read one partition as a queue.
-// Three machines run on up to three different brokers:
+// Three state machines run on up to three different brokers:
 //
 //   - Group, at the group's coordinator, has the members and their assignments.
 //   - Partition, at the leader of a partition, hands out records and tracks their locks and delivery counts.
@@ -80,7 +80,8 @@ const NoStart = -1
 
 // State is the stored state of a share partition. It is immutable.
 type State struct {
-	// SnapshotEpoch rises with each claim and reset. Together with Created it is the fencing token of OpSave.
+	// SnapshotEpoch rises with each OpClaim and each reset. Together with Created it is the fencing
+	// token of OpSave.
 	SnapshotEpoch    int32
 	StateEpoch       int32 // the group epoch at the last reset
 	LeaderEpoch      int32
@@ -88,8 +89,8 @@ type State struct {
 	Created, Written int64 // milliseconds since 1970
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []Batch
-	// UnseenEpoch is the leader epoch of the last OpSave plus one, or 0 before the first. The state knows no record that was
-	// appended in it or later. Kafka has no such field.
+	// UnseenEpoch is the leader epoch of the last OpSave plus one, or 0 before the first. The state
+	// covers no record that was appended in that epoch or later. Kafka has no such field.
 	UnseenEpoch int32
 }
 
@@ -117,8 +118,8 @@ const (
 	OpDelete                       // removes the state unless its StateEpoch is newer
 	OpSummary                      // returns the state
 	OpEnsure                       // OpInitialize if there is no state
-	OpClaim                        // OpRead that fences every earlier reader
-	OpSave                         // OpWrite for the reader that claimed last
+	OpClaim                        // OpRead that takes ownership, and fences every earlier reader
+	OpSave                         // OpWrite, accepted only from the current owner
 )
 
 // Op is an operation with its arguments, which are the fields of State that its kind uses.
@@ -126,8 +127,8 @@ type Op struct {
 	Kind OpKind
 	Key  Key
 	State
-	// Current says that the metadata has no newer leader epoch than the claim. Such a claim also wins against a higher
-	// stored epoch, which an import from Kafka can leave behind.
+	// Current says that the metadata has no newer leader epoch than this OpClaim. Such an operation
+	// also wins against a higher stored epoch, which an import from Kafka can leave behind.
 	Current bool
 }
 

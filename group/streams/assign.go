@@ -26,9 +26,9 @@ type process struct {
 // slot is a task that is being assigned.
 type slot struct {
 	Task
-	owner   *candidate   // ran it before
-	warm    []*candidate // held its state before
-	onDisk  []*candidate // reported state of it
+	owner   *candidate   // the member that ran the task before
+	warm    []*candidate // members that held the task's state before
+	onDisk  []*candidate // members that reported local state of the task
 	holders []*candidate // the result: the active one, then the standbys
 }
 
@@ -115,7 +115,7 @@ func threads(members []*candidate) (all []*candidate) {
 
 func (a *assignor) placeActive(slots []*slot) {
 	total := a.placed + len(slots)
-	quota, extras := total/len(a.members), total%len(a.members) // extras members may have one task more
+	quota, extras := total/len(a.members), total%len(a.members) // the remainder: so many members may have one task more
 	for _, m := range a.members {
 		extras -= max(m.load-quota, 0)
 	}
@@ -146,7 +146,8 @@ func (a *assignor) placeActive(slots []*slot) {
 	}
 }
 
-// placeStandbys first keeps standbys where their state is, so that new ones do not crowd them out.
+// placeStandbys first keeps standbys where their state is, so that new standbys do not take their
+// members.
 func (a *assignor) placeStandbys(slots []*slot, copies int) {
 	quota := (a.placed + copies*len(slots) + len(a.members) - 1) / len(a.members)
 	for _, onlyWarm := range []bool{true, false} {
@@ -186,7 +187,8 @@ func (s *slot) spread(m *candidate) (n int) {
 	return n
 }
 
-// warmth ranks how close a member below its quota is to the task's state.
+// warmth ranks a member by how close it is to the task's state: 2 if it held the state, 1 if its
+// process has the state, and otherwise 0. A member that has reached its quota gets 0.
 func (s *slot) warmth(m *candidate, quota int) int {
 	switch {
 	case m.load >= quota:

@@ -17,12 +17,13 @@ type Endpoint struct {
 
 // Directory tells members where to send interactive queries.
 type Directory struct {
-	// Epoch is positive. It is a hash of Hosts and no counter, so that it keeps its meaning at another coordinator.
+	// Epoch is positive. It is a hash of Hosts and not a counter, so that it keeps its meaning at
+	// another coordinator.
 	Epoch int32
 	Hosts []Host
 }
 
-// Host is the input partitions, by topic, of the tasks behind an endpoint.
+// Host lists the input partitions, by topic, of the tasks that run behind an endpoint.
 type Host struct {
 	Endpoint
 	Active, Standby roster.Set[string]
@@ -54,7 +55,8 @@ func (g *Group) currentDirectory() *Directory {
 	return d
 }
 
-// addInputs skips the partitions that the smaller inputs of a subtopology lack.
+// addInputs adds the input partitions of tasks to a set. It skips the partitions that a
+// subtopology's smaller input topics lack.
 func (g *Group) addInputs(to roster.Set[string], tasks Tasks) {
 	for id, partitions := range tasks {
 		for _, topic := range g.inputs[id] {

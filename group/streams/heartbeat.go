@@ -133,7 +133,8 @@ func (g *Group) noteShutdown(h *Heartbeat) {
 	}
 }
 
-// checkTopology lets the first member of an empty group bring any topology.
+// checkTopology checks a heartbeat's topology and tasks against the group's topology. The first
+// member of an empty group may bring any topology.
 func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
 	if g.topology == nil || g.Len() == 0 {
 		if h.Topology == nil {
@@ -215,7 +216,7 @@ func (g *Group) reconcile(s *group.Step, m *member, owned claims, conf *config.S
 		a.Assignment = new(assignmentOf(m.Assigned))
 	}
 	if p := g.layout.problem; p != nil && p.Code == MissingSourceTopics {
-		a.Interval = conf.HeartbeatInterval // Kafka Streams measures its patience for source topics in heartbeat intervals
+		a.Interval = conf.HeartbeatInterval // Kafka Streams counts its wait for source topics in heartbeat intervals
 	} else if wait := g.delayUntil - s.Now.Mono; wait > a.Interval {
 		a.Interval = min(wait, conf.HeartbeatInterval)
 	}

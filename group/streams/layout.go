@@ -41,8 +41,9 @@ func newLayout(t *Topology, count func(topic string) int32) *layout {
 	return l
 }
 
-// derivePartitions returns the partition counts of all inputs. A repartition topic without a count of its own gets the
-// largest one upstream. Foreign-key joins make cycles, so counts flood the graph, the largest first.
+// derivePartitions returns the partition counts of all inputs. A repartition topic without a count
+// of its own gets the largest one upstream. Foreign-key joins make cycles, so the counts are
+// propagated through the graph, the largest first.
 func (t *Topology) derivePartitions(count func(string) int32) map[string]int32 {
 	partitions, readers := map[string]int32{}, map[string][]int{}
 	for i, s := range t.Subtopologies {
@@ -129,7 +130,8 @@ func (l *layout) largest(topics []string) (n int32) {
 	return n
 }
 
-// countTasks also sizes the changelogs, except for source topics that serve as their own changelog.
+// countTasks computes the number of tasks of each subtopology. It also sets the partition counts of
+// the changelogs, except for source topics that serve as their own changelog.
 func (l *layout) countTasks(t *Topology) (conflict string) {
 	var total int64
 	changelogs := map[string]int32{}

@@ -143,7 +143,8 @@ func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	return old.topicsHash != g.basis.topicsHash || !slices.Equal(old.settings, g.basis.settings)
 }
 
-// blocked gives the same answer for both claims of a task, so that a member gets them together.
+// blocked reports whether a member must wait for a task. It gives the same answer for a task's
+// state and its input (see taskRole), so that a member gets both together.
 func (g *Group) blocked(m *member, k claim, partition int32) bool {
 	input := inputOf(k.subtopology)
 	if m.Target.Has(input, partition) && len(g.Holders(input, partition)) > 0 {

@@ -20,9 +20,10 @@ type Tasks = roster.Set[string]
 // Assignment is the tasks of one member. Warm-up tasks are never assigned, and count as standbys where they are read.
 type Assignment struct{ Active, Standby Tasks }
 
-// claim is the key under which the roster tracks tasks. A standby claims a task's local state, which one member per process
-// may hold. An active task also claims its input, which one member of the group may hold. A task that changes its role thus
-// keeps its state open: a promoted standby does not restore from the beginning.
+// taskRole is the key under which the roster tracks tasks. A standby task needs the task's local
+// state, which one member per process may hold. An active task also needs the task's input, which
+// one member of the group may hold. A task that changes its role thus keeps its state open: a
+// promoted standby does not restore from the beginning.
 type claim struct {
 	subtopology string
 	input       bool
@@ -33,7 +34,7 @@ type claims = roster.Set[claim]
 func inputOf(subtopology string) claim { return claim{subtopology, true} }
 func stateOf(subtopology string) claim { return claim{subtopology, false} }
 
-// claims returns nil for a nil assignment.
+// roles converts an assignment to the roster's form. It returns nil for a nil assignment.
 func (a *Assignment) claims() claims {
 	if a == nil {
 		return nil
@@ -61,7 +62,7 @@ func assignmentOf(c claims) Assignment {
 	return a
 }
 
-// epochs are the member epochs at which claims were granted.
+// epochs are the member epochs at which a member was given its tasks.
 type epochs = *roster.Epochs[claim]
 
 // appendClaims writes the lists of active, standby and warm-up tasks. Unless since is nil, active tasks carry their epochs.

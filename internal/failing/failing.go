@@ -1,7 +1,7 @@
 // Package failing knows which of a broker's background work fails, since when, and why.
 //
-// A loop that retries, and a part that must load before it serves, has no caller to return its
-// error to. It reports the outcome of each attempt to the broker's Tracker. The metrics
+// A retry loop, or a component that must load before it serves, has no caller to return its error
+// to. It reports the outcome of each attempt to the broker's Tracker. The metrics
 // karst_background_*, their alerts and doctor's findings all come from there.
 //
 // A failure must also end, or the finding would outlive its cause. It ends when the same Work
@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// Failover is a Grace that outlasts a change of leader.
+	// Failover is a value for Work.Grace that is longer than a change of leader takes.
 	Failover = 5 * time.Second
-	// Recent is an Expiry that outlasts the pause between two retries.
+	// Recent is a value for Work.Expiry that is longer than the pause between two retries.
 	Recent = 30 * time.Second
 
 	retryInterval = time.Second
@@ -40,10 +40,10 @@ type Work struct {
 	Partition int32
 	Group     string // the group that it is for, if any
 	Name      string // what else it is for: a file, a listener, a mirror
-	Owner     Owner  // nil: it is wanted for as long as the broker runs
+	Owner     Owner  // nil: the work is wanted for as long as the broker runs
 
-	// Grace is how long it must fail before that is shown, for errors that a healthy cluster has
-	// too.
+	// Grace is how long the work must fail before the failure is reported. It is for errors that a
+	// healthy cluster has too.
 	Grace time.Duration
 	// Expiry, if set, ends a failure that is not reported again for so long. It is for work that
 	// may be dropped without a success. Grace then counts from the first failed attempt to the
@@ -96,7 +96,7 @@ type Failure struct {
 // Tracker holds the failures of one broker. A nil Tracker ignores all reports.
 type Tracker struct {
 	retries *tasks.Group
-	count   atomic.Int64 // of mu.failed, so that a success takes no lock while nothing fails
+	count   atomic.Int64 // len(mu.failed), so that a success takes no lock while nothing fails
 
 	mu struct {
 		sync.Mutex
@@ -105,7 +105,7 @@ type Tracker struct {
 	}
 }
 
-// attempts is a row of failed attempts.
+// attempts describes consecutive failed attempts of one job.
 type attempts struct {
 	first, last time.Time
 	err         error
@@ -153,8 +153,8 @@ func (t *Tracker) Report(w Work, err error) {
 	t.count.Store(int64(len(t.mu.failed)))
 }
 
-// Retry reports a failure, and calls again each second until the work succeeds or its Owner ends.
-// While it does, further calls only report.
+// Retry reports a failure, and then calls the function again once a second until the work succeeds
+// or its Owner ends. While such a retry runs, further calls of Retry only report.
 func (t *Tracker) Retry(w Work, err error, again func(context.Context) error) {
 	if t == nil {
 		return
@@ -180,7 +180,8 @@ func (t *Tracker) Retry(w Work, err error, again func(context.Context) error) {
 	})
 }
 
-// endRetry reports true, and lets the next failure start a new retry, unless w is failing.
+// endRetry ends the retry of w, unless w is still failing, and reports whether it did. The next
+// failure can then start a new retry.
 func (t *Tracker) endRetry(w Work) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,6 +1,7 @@
 package failing
 
-// Part is a kind of background work. Its text is a label of metrics, and stays in every release.
+// Part is a kind of background work. Its text is a metric label, and must not change between
+// releases.
 type Part string
 
 // The parts.
@@ -47,7 +48,7 @@ type Summary struct {
 	Count int
 }
 
-// Summaries sums up Failures for each part that has any.
+// Summaries sums up Failures for each kind of work that has any.
 func (t *Tracker) Summaries() (out []Summary) {
 	at := map[Part]int{}
 	for _, f := range t.Failures() {

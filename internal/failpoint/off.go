@@ -7,7 +7,8 @@
 // the step until it is removed. Each hit appends one byte to STEP.ID.held.
 package failpoint
 
-// The steps. Before a marker there is one for each partition: before-marker.TOPIC-PARTITION.
+// The steps at which a transaction can be held. Each partition's marker has its own step, named
+// before-marker.TOPIC-PARTITION.
 const (
 	BeforePrepare  = "before-prepare"  // EndTxn has arrived, nothing is decided
 	AfterPrepare   = "after-prepare"   // decided, not answered

@@ -5,7 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Conn is a connection whose reads and writes keep its seat up to date.
+// Conn is a connection whose reads and writes update its Seat: the bytes received, and whether it
+// is waiting for its peer.
 type Conn struct {
 	net.Conn
 	Seat *Seat
@@ -14,7 +15,7 @@ type Conn struct {
 }
 
 func (c *Conn) Read(b []byte) (int, error) {
-	c.Seat.update(func() { // under the lock, or it could undo a handle that runs just now
+	c.Seat.update(func() { // under the lock, or it could undo a concurrent call of handle
 		if !c.handling.Load() {
 			c.Seat.waitLocked()
 		}
@@ -30,7 +31,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// handle says that a whole HTTP request has arrived.
+// handle records that a whole HTTP request has arrived and its handler runs.
 func (c *Conn) handle() {
 	c.handling.Store(true)
 	c.Seat.Work()
@@ -54,7 +55,7 @@ func (c *Conn) CloseWrite() error {
 	return nil
 }
 
-// Close also gives the seat up.
+// Close closes the connection and releases its Seat.
 func (c *Conn) Close() error {
 	c.Seat.Leave()
 	return c.Conn.Close()

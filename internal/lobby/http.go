@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// HTTP logs in with each request. So its connections sit in the lobby all their life, except while
-// a request that has logged in is served.
+// HTTP authenticates each request separately. So an HTTP connection counts as unauthenticated all
+// its life, except while an authenticated request is served.
 
 const (
 	httpPort       = "http"
@@ -28,7 +28,7 @@ var (
 )
 
 // Guard sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
-// listener to serve, or with secure to put TLS on.
+// listener to serve. If secure is set, the caller must wrap that listener in TLS.
 func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Listener {
 	server.MaxHeaderBytes = maxHeaderBytes
 	server.ReadHeaderTimeout, server.ReadTimeout, server.IdleTimeout = headerTimeout, requestTimeout, idleTimeout
@@ -68,8 +68,9 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 	return &listener{tcp, cancel, func(nc net.Conn) (*Seat, error) { return l.Enter(ctx, httpPort, nc, cost) }}
 }
 
-// Admit says that the HTTP request of ctx has logged in, or needs no login and may take long. It
-// is then not closed to make room, unless such requests alone would fill a lobby.
+// Admit marks the HTTP request of ctx as authenticated, or as one that needs no login and may take
+// long. Its connection is then not closed to make room, unless such requests alone would exceed the
+// Lobby's limits.
 func Admit(ctx context.Context) {
 	s := From(ctx)
 	s.update(func() {
@@ -81,8 +82,8 @@ func Admit(ctx context.Context) {
 	})
 }
 
-// Exempt follows Admit for a request that the caller counts against a limit of its own, such as a
-// stream. Unless its header is large, it then takes no room from other requests.
+// Exempt is called after Admit for a request, such as a stream, that the caller counts against a
+// limit of its own. Unless its header is large, the request then takes no room from other requests.
 func Exempt(ctx context.Context) {
 	s := From(ctx)
 	if s == nil {
@@ -107,10 +108,12 @@ func (s *Seat) dismissLocked() {
 	s.admitted, all.seats, all.bytes = false, all.seats-1, all.bytes-s.bytes
 }
 
-// Charge counts what answering the HTTP request of ctx takes, unless it has logged in. It may wait.
+// Charge charges the memory needed to answer the HTTP request of ctx, unless the request is
+// authenticated. It may wait for room.
 func Charge(ctx context.Context, bytes int) error { return From(ctx).Receive(bytes / costHTTP.PerByte) }
 
-// endRequest forgets what the last request was charged. Only a login earns the seat a new clock.
+// endRequest resets the charge of the last HTTP request. The connection's timeout restarts only if
+// that request had logged in.
 func (s *Seat) endRequest(stays bool) {
 	m := &s.lobby.mu
 	m.Lock()
@@ -132,7 +135,8 @@ func (s *Seat) endRequest(stays bool) {
 	}
 }
 
-// form is a body. From its end on, the peer waits for the broker: for the check of a password, say.
+// form wraps a request body. Once it is read to the end, the peer counts as waiting for the broker,
+// for example for a password check.
 type form struct {
 	io.ReadCloser
 	conn *Conn

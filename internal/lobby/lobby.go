@@ -1,14 +1,16 @@
-// Package lobby bounds what connections hold before they have logged in, on all ports together.
+// Package lobby limits the memory and the file descriptors of unauthenticated connections, on all
+// ports together. The Lobby is the set of connections that have not logged in yet, and a Seat is
+// the slot that one such connection holds.
 //
-// Each such connection has a seat, which is charged with its descriptor and an estimate of its
-// memory. While there is room, nothing else happens. When there is none, the newcomer is not turned
-// away, because a crowd would then lock everybody out. It waits in the accept loop, and the seat
-// that has waited longest for its peer is closed, among the addresses that hold more than their
-// share of a port. An honest client answers within a round trip, so it also gets through a crowd
-// from its own address.
+// A seat is charged with the connection's descriptor and an estimate of its memory. While there is
+// room, nothing else happens. When there is none, a new connection is not refused, because a flood
+// of connections would then lock everybody out. It waits in the accept loop, and another connection
+// is evicted: the one that has waited longest for its peer, among the addresses that hold more than
+// their share of a port. A legitimate client answers within a round trip, so it also gets through a
+// flood from its own address.
 //
-// Thousands of honest clients that connect at once look like a crowd, but they log in. So the
-// lobby's patience shrinks with each seat that it closes, and grows with each login.
+// Thousands of legitimate clients that connect at once look like a flood, but they log in. So the
+// time for which a peer may stay silent shrinks with each eviction, and grows with each login.
 package lobby
 
 import (
@@ -25,53 +27,56 @@ import (
 )
 
 const (
-	// DefaultBytes leaves room for the collector: a full lobby takes about twice as much RSS.
+	// DefaultBytes is the default memory limit for unauthenticated connections. It allows for
+	// garbage collection: at the limit, they take about twice as much RSS.
 	DefaultBytes = 20 << 20
-	// spareSeats of each port are given even when the lobby is full, so that a crowd on one port
-	// never delays another.
+	// spareSeats is how many connections each port may have even when the limit is reached, so that
+	// a flood on one port never delays another port.
 	spareSeats = 8
-	// A claim that leaves a seat below smallSeat may use the last eighth of the lobby. Logins that
-	// have begun can thus finish.
+	// A connection whose charge stays below smallSeat may use the last eighth of the memory limit.
+	// Logins that have begun can thus finish.
 	smallSeat = 256 << 10
 
-	// The patience is how long a peer may be silent while others wait for a seat. The kernel's
-	// queue of some thousand connections moves by one lobby in that time. A client's first bytes
-	// need no round trip, and arrive while it stands in that queue.
+	// The silence limit is how long a peer may be silent while other connections wait for room. In
+	// that time, the kernel's accept queue of some thousand connections advances by as many as the
+	// Lobby holds. A client's first bytes need no round trip, and arrive while it is in that queue.
 	maxPatience   = 500 * time.Millisecond
 	minPatience   = 15 * time.Millisecond
-	minRoundTrip  = 100 * time.Millisecond // the least for a peer that has been answered
-	lostPatience  = 2 * time.Millisecond   // with each closed seat; a large one counts as several
-	wonPatience   = 8 * time.Millisecond   // with each login
-	shortageLasts = 10 * time.Second       // after the last closed seat; also the pause between warnings
-	// overstay is the age from which a seat may be closed, whatever its state and its share.
+	minRoundTrip  = 100 * time.Millisecond // the lowest limit for a peer that has been answered
+	lostPatience  = 2 * time.Millisecond   // for each eviction; a large connection counts as several
+	wonPatience   = 8 * time.Millisecond   // for each login
+	shortageLasts = 10 * time.Second       // after the last eviction; also the pause between warnings
+	// maxSeatAge is the age from which an unauthenticated connection may be evicted, whatever its
+	// state and its address's share.
 	overstay = 5 * time.Second
-	// retryPause is how often a claim that waits looks for a seat to close.
+	// retryPause is how often a connection that waits for room tries again to evict another one.
 	retryPause = 5 * time.Millisecond
 )
 
 // Options configures a Lobby. The zero value gives the defaults.
 type Options struct {
 	Bytes    int                   // 0: DefaultBytes
-	Seats    int                   // descriptors; 0: as many as Bytes allows
+	Seats    int                   // the most connections; 0: as many as Bytes allows
 	Logger   *slog.Logger          // nil: discarded
 	Registry prometheus.Registerer // nil: metrics are not registered
 }
 
-// Lobby is the connections of one broker that have not logged in. It runs no goroutine.
+// Lobby tracks and limits the connections of one broker that have not logged in. It runs no
+// goroutine.
 type Lobby struct {
 	size   usage
 	log    *slog.Logger
 	closed *prometheus.CounterVec
-	freed  chan struct{} // capacity 1: a seat was given up
+	freed  chan struct{} // capacity 1: signals that a seat was released
 
 	mu struct {
 		sync.Mutex
 		seats    []*Seat
 		bytes    int
 		shares   map[origin]*share
-		growing  map[string]chan struct{} // a token for the one seat of a port that makes room to grow
-		ports    map[string]int           // seats
-		admitted usage                    // HTTP requests that have logged in; it has the same bound again
+		growing  map[string]chan struct{} // by port: a lock for the one connection that evicts others to grow
+		ports    map[string]int           // the number of seats, by port
+		admitted usage                    // authenticated HTTP requests, which have the same limit again
 
 		patience           time.Duration
 		closedAt, warnedAt time.Time
@@ -80,19 +85,19 @@ type Lobby struct {
 
 type usage struct{ seats, bytes int }
 
-// share is what an origin holds.
+// share is the number of connections and the memory that one origin holds.
 type share struct {
 	usage
-	growing chan struct{} // a token for its one place in the port's line of seats that grow
+	growing chan struct{} // a lock, so that one connection of the origin queues to grow
 }
 
-// origin is who gets a share.
+// origin is a port and a client address. Room is shared fairly among origins.
 type origin struct {
 	port    string
 	network netip.Addr
 }
 
-// New makes an empty lobby.
+// New returns a Lobby without connections.
 func New(o Options) *Lobby {
 	l := &Lobby{
 		log:   cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
@@ -106,8 +111,9 @@ func New(o Options) *Lobby {
 	return l
 }
 
-// Enter seats a connection that was accepted on a port. It waits while the lobby is full of seats
-// that may not be closed yet; if ctx ends first, it closes the connection.
+// Enter registers a connection that was accepted on a port as unauthenticated. It waits while the
+// limit is reached and no connection may be evicted yet. If ctx ends first, it closes the
+// connection.
 func (l *Lobby) Enter(ctx context.Context, port string, nc net.Conn, cost Cost) (*Seat, error) {
 	s := &Seat{lobby: l, origin: origin{port, network(nc)}, cost: cost, evicted: make(chan struct{})}
 	s.close = func() { Reset(nc) }
@@ -126,8 +132,9 @@ func (l *Lobby) Enter(ctx context.Context, port string, nc net.Conn, cost Cost) 
 	return s, nil
 }
 
-// Displace closes a seat on one of the ports, for a limit of connections that the caller keeps. It
-// waits until one may be closed, and returns at once if they have none.
+// Displace evicts an unauthenticated connection on one of the ports, to make room under a
+// connection limit that the caller enforces. It waits until one may be evicted, and returns at once
+// if the ports have none.
 func (l *Lobby) Displace(ctx context.Context, ports []string) {
 	none := func() bool {
 		return !slices.ContainsFunc(ports, func(port string) bool { return l.mu.ports[port] > 0 })
@@ -140,8 +147,8 @@ func (l *Lobby) Displace(ctx context.Context, ports []string) {
 	}
 }
 
-// DisplaceFrom is Displace for a limit of nc's address. It never waits, because others would wait
-// behind it.
+// DisplaceFrom is Displace for a limit on connections from nc's address. It never waits, because
+// other connections would wait behind it.
 func (l *Lobby) DisplaceFrom(nc net.Conn, ports []string) {
 	from := network(nc)
 	l.evict(func(o origin) bool { return o.network == from && slices.Contains(ports, o.port) }, nil)
@@ -154,7 +161,7 @@ func (l *Lobby) fitsLocked(more int, small bool) bool {
 	return l.mu.bytes+more <= l.size.bytes/8*7
 }
 
-// makeRoom closes seats other than own until claim, which runs under the lock, succeeds.
+// makeRoom evicts connections other than own until reserve, which runs under the lock, succeeds.
 func (l *Lobby) makeRoom(stop <-chan struct{}, claim func() bool, own *Seat) bool {
 	for !l.try(claim) {
 		if !l.evict(func(origin) bool { return true }, own) && !l.pause(stop) {
@@ -182,7 +189,7 @@ func (l *Lobby) pause(stop <-chan struct{}) bool {
 	return true
 }
 
-// evict closes one seat of the origins that match, if one may be closed.
+// evict closes one unauthenticated connection of the matching origins, if any may be evicted.
 func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	l.mu.Lock()
 	now := time.Now()
@@ -213,7 +220,8 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	return true
 }
 
-// victimLocked returns the seat that is most overdue, or nil if none is.
+// victimLocked returns the connection that is furthest past its time limit, or nil if none is past
+// it.
 func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) (victim *Seat) {
 	origins, bytes := 0, 0
 	for o, share := range l.mu.shares {
@@ -234,7 +242,8 @@ func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) 
 	return victim
 }
 
-// network is the address of a peer, or its /64 with IPv6, where one host has all of those.
+// network returns a peer's address. For IPv6 it returns the /64 network, since one host has all its
+// addresses.
 func network(nc net.Conn) netip.Addr {
 	tcp, ok := nc.RemoteAddr().(*net.TCPAddr)
 	if !ok {
@@ -247,8 +256,8 @@ func network(nc net.Conn) netip.Addr {
 	return addr
 }
 
-// Reset closes a connection so that its client tries again at once. Some take an orderly close
-// before their first response for a wrong configuration.
+// Reset closes a connection with a TCP reset, so that its client tries again at once. Some clients
+// take an orderly close before their first response for a configuration error.
 func Reset(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // without it, the close is an orderly one

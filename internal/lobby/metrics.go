@@ -20,7 +20,7 @@ func (l *Lobby) register(r prometheus.Registerer) {
 	)
 }
 
-// Used returns the seats that are taken, and their charge.
+// Used returns the number of unauthenticated connections, and the bytes that they are charged.
 func (l *Lobby) Used() (seats, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// ErrEvicted reports that the lobby has closed a connection to make room.
+// ErrEvicted reports that an unauthenticated connection was closed to make room for others.
 var ErrEvicted = errors.New("closed before its login, to make room for others")
 
-// maxAnswers is how often an answer restarts a seat's clock. No login takes more round trips.
+// maxAnswers is how many responses may restart an unauthenticated connection's timeout. No login
+// takes more round trips.
 const maxAnswers = 8
 
-// Cost estimates the memory of a connection. It need not know what is kept of the peer's bytes,
-// because all of them count until the login.
+// Cost estimates the memory of an unauthenticated connection. It need not know which of the peer's
+// bytes are kept, because all of them are charged until the login.
 type Cost struct {
 	Base    int // the goroutine, the buffers, and what the first Free bytes become
 	Free    int
@@ -28,14 +29,14 @@ var (
 	TLS   = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
 )
 
-// Seat is one connection's place in the lobby. It begins as working. The methods of a nil Seat,
-// and of one that has left, do nothing.
+// Seat is the slot that one unauthenticated connection holds in the Lobby. It starts in the state
+// that Work sets. The methods of a nil Seat, and of a released one, do nothing.
 type Seat struct {
 	lobby   *Lobby
 	origin  origin
 	cost    Cost
 	evicted chan struct{}
-	seated  atomic.Bool // changes under the lobby's lock
+	seated  atomic.Bool // the slot is held; changes under the Lobby's lock
 
 	// Guarded by the lobby's lock.
 	close    func()
@@ -47,11 +48,11 @@ type Seat struct {
 	received int
 	answers  int
 	entered  time.Time
-	since    time.Time     // of the current wait; zero: the broker works
-	waited   time.Duration // before that, since the last answer
+	since    time.Time     // start of the current wait for the peer; zero while the broker works
+	waited   time.Duration // earlier waits for the peer since the last response
 }
 
-// update runs change under the lock, while the seat is taken.
+// update runs change under the Lobby's lock, unless the seat has been released.
 func (s *Seat) update(change func()) {
 	if s == nil || !s.seated.Load() {
 		return
@@ -63,10 +64,10 @@ func (s *Seat) update(change func()) {
 	}
 }
 
-// CloseWith replaces how the lobby closes the connection.
+// CloseWith sets the function that closes the connection when it is evicted.
 func (s *Seat) CloseWith(f func()) { s.update(func() { s.close = f }) }
 
-// Wait says that the connection waits for its peer, or through its peer's fault.
+// Wait records that the connection is waiting for its peer, or because of its peer.
 func (s *Seat) Wait() { s.update(s.waitLocked) }
 
 func (s *Seat) waitLocked() {
@@ -75,7 +76,8 @@ func (s *Seat) waitLocked() {
 	}
 }
 
-// Work says that the peer waits for the broker. That time is not held against it.
+// Work records that the peer is waiting for the broker. That time does not count toward its
+// eviction.
 func (s *Seat) Work() {
 	s.update(func() {
 		if !s.since.IsZero() {
@@ -84,7 +86,8 @@ func (s *Seat) Work() {
 	})
 }
 
-// Answered is Wait after a whole message was answered. Bytes that trickle in are no progress.
+// Answered is like Wait, but also restarts the timeout, because a whole message was answered. Bytes
+// that trickle in do not count as progress.
 func (s *Seat) Answered() {
 	s.update(func() {
 		if s.answers < maxAnswers {
@@ -94,7 +97,7 @@ func (s *Seat) Answered() {
 	s.Wait()
 }
 
-// allowed is how long the peer may be silent. One that has spoken gets longer.
+// allowed returns how long the peer may be silent. A peer that has been answered gets longer.
 func (s *Seat) allowed(patience time.Duration) time.Duration {
 	if s.answers > 0 {
 		return max(minRoundTrip, 2*patience)
@@ -103,7 +106,8 @@ func (s *Seat) allowed(patience time.Duration) time.Duration {
 }
 
 // Receive charges n bytes that the peer has sent or announced. It waits for room, and may be
-// evicted meanwhile. No seat counts for more than a quarter of the lobby, so any login fits.
+// evicted meanwhile. No connection is charged more than a quarter of the memory limit, so any login
+// fits.
 func (s *Seat) Receive(n int) error {
 	if s == nil || !s.seated.Load() {
 		return nil
@@ -136,8 +140,8 @@ func (s *Seat) Receive(n int) error {
 	}
 }
 
-// growInTurn makes room for a claim. Each port has its own line, and each address one place in it,
-// so that nobody stands behind a whole crowd from elsewhere.
+// growInTurn evicts other connections until reserve succeeds. Each port has its own queue for that,
+// with one entry for each address, so that nobody waits behind a whole flood from another address.
 func (s *Seat) growInTurn(claim func() bool) {
 	var turns []chan struct{}
 	s.update(func() { turns = append(turns, s.share.growing, s.lobby.mu.growing[s.origin.port]) })
@@ -152,7 +156,7 @@ func (s *Seat) growInTurn(claim func() bool) {
 	s.lobby.makeRoom(s.evicted, claim, s)
 }
 
-// LoggedIn is Leave after a login.
+// LoggedIn releases the seat after a successful login.
 func (s *Seat) LoggedIn() {
 	s.update(func() {
 		s.lobby.mu.patience = min(maxPatience, s.lobby.mu.patience+wonPatience)
@@ -160,7 +164,7 @@ func (s *Seat) LoggedIn() {
 	})
 }
 
-// Leave gives the seat up.
+// Leave releases the seat.
 func (s *Seat) Leave() { s.update(s.leaveLocked) }
 
 // Network is the peer's address, or its /64 with IPv6. It stays valid after the login.
@@ -195,7 +199,8 @@ func (s *Seat) chargeLocked(bytes int) {
 	s.bytes = bytes
 }
 
-// leaveLocked keeps s.bytes, for a seat that is admitted.
+// leaveLocked releases the seat. It keeps s.bytes, which Admit needs for an authenticated HTTP
+// request.
 func (s *Seat) leaveLocked() {
 	m := &s.lobby.mu
 	s.seated.Store(false)
@@ -216,7 +221,7 @@ func (s *Seat) leaveLocked() {
 
 type seatKey struct{}
 
-// With returns a context that carries the seat to whoever checks a password.
+// With returns a context that carries the connection's Seat to the code that checks a password.
 func With(ctx context.Context, s *Seat) context.Context { return context.WithValue(ctx, seatKey{}, s) }
 
 // From returns the seat of a connection's context, or nil.

@@ -1,10 +1,12 @@
 // Package memory divides the broker's memory limit among the buffers whose size or number a client
-// controls. docs/memory.md describes the result for operators.
+// controls. docs/memory.md describes the result for operators. A Claim is a reservation of bytes in
+// a pool.
 //
-// The budget is split into pools, one for each stage of a request and each kind of claim, because
-// a single line would put a heartbeat behind the slowest upload. Stages are claimed in one order:
-// Requests, then Validation or Reading, then Responses, for which nobody waits. A claim is thus
-// never held while waiting for the same or an earlier stage, and every line moves.
+// The budget is split into pools, one for each stage of a request and each kind of reservation,
+// because a single queue would put a heartbeat behind the slowest upload. A request reserves memory
+// in one order: Requests, then Validation or Reading, then Responses, for which nobody waits. A
+// reservation is thus never held while waiting for the same or an earlier stage, and no queue can
+// deadlock.
 //
 // The pools and the cache of parsed schemas add up to at most three quarters of the limit, or five
 // sixths with an object store. A full schema registry adds a twenty-fourth. The rest is for
@@ -20,7 +22,8 @@ const (
 	// minLimit is the smallest limit that pools are derived from. Below it they would hold less than
 	// a few ordinary requests.
 	minLimit = 128 << 20
-	// Without a limit, the pools are those of defaultLimit, or of limitPerCore if that is more.
+	// Without a memory limit, the pools are sized as for defaultLimit, or for limitPerCore times
+	// the cores if that is more.
 	defaultLimit = 1 << 30
 	limitPerCore = 256 << 20
 
@@ -38,7 +41,7 @@ type Options struct {
 	Cache    int64 // karst.store.cache.bytes; 0: there is no store
 }
 
-// Budget is the pools of one broker.
+// Budget holds the memory pools of one broker.
 type Budget struct {
 	// Clients is for the clients' listeners. Brokers is the reserve for the cluster port, which
 	// carries replication, markers and metadata changes: clients cannot use it up.
@@ -66,25 +69,26 @@ type Budget struct {
 	RecordBytes int
 }
 
-// HTTP is the pools of the HTTP API.
+// HTTP holds the memory pools of the HTTP API.
 type HTTP struct {
 	// Bodies is for requests, and the batches that they become. It comes before all other stages.
 	Bodies *Pool
 	// Reading is for a fetch response while it is turned into JSON.
 	Reading *Pool
-	// Pages is charged with that JSON until the client has read it.
+	// Pages is charged with the JSON of fetched records until the client has read it.
 	Pages *Pool
 }
 
-// Schemas is the share of the schema registry.
+// Schemas is the schema registry's share of the budget.
 type Schemas struct {
-	// Calls is for large calls while they are parsed, compared and answered. It follows HTTP.Bodies.
+	// Calls is for large calls while they are parsed, compared and answered. It is reserved after
+	// HTTP.Bodies.
 	Calls *Pool
 	// ParsedBytes bounds the cache of parsed schemas. Above StoredBytes, registrations are refused.
 	ParsedBytes, StoredBytes int
 }
 
-// Connections is the pools of one server.
+// Connections holds the memory pools of one protocol server.
 type Connections struct {
 	Requests Requests
 	// Calls is charged with requests that wait for their response.
@@ -95,18 +99,19 @@ type Connections struct {
 	Buffers *Pool
 }
 
-// Requests is the pools for request frames.
+// Requests holds the memory pools for request frames.
 type Requests struct {
 	// Small has one small buffer for each connection, so that no large request is ahead of it.
 	Small *Pool
-	// Large is for large requests while they arrive, at the pace of their clients.
+	// Large is for large requests while they arrive, which takes as long as their clients need to
+	// send them.
 	Large *Pool
-	// Arrived is for large requests that the kernel has received completely. No claim on it waits
-	// for a client.
+	// Arrived is for large requests that the kernel has received completely. No reservation in it
+	// waits for a client.
 	Arrived *Pool
 }
 
-// New divides a limit.
+// New returns a Budget that divides the memory limit among the pools.
 func New(o Options) *Budget {
 	cores := int64(runtime.GOMAXPROCS(0))
 	limit := max(o.Limit, minLimit)
@@ -114,7 +119,8 @@ func New(o Options) *Budget {
 		limit = max(defaultLimit, cores*limitPerCore)
 	}
 	http, calls, parsed := min(limit/16, maxHTTP), limit/64, min(limit/64, maxParsed)
-	// The other pools take three quarters of rest, which leaves just enough for these three.
+	// The other pools take three quarters of rest. That leaves just enough for http, calls and
+	// parsed.
 	rest := limit - (http+calls+parsed)/3*4
 	b := &Budget{
 		ParkedBytes: rest / 32, SessionBytes: rest / 32, Console: NewPool("console", rest/16),
@@ -165,7 +171,7 @@ func newRequests(prefix string, size int64) Requests {
 	}
 }
 
-// newWork makes a pool for work that computes. It grants one claim for each core at most: more
+// newWork makes a pool for CPU-bound work. It grants at most one reservation for each core: more
 // would not finish sooner, and would make small requests wait for a core.
 func newWork(name string, size, cores int64) *Pool {
 	p := NewPool(name, size)
@@ -173,7 +179,7 @@ func newWork(name string, size, cores int64) *Pool {
 	return p
 }
 
-// Used is the bytes of all three pools that are claimed.
+// Used returns the bytes that are reserved in all three pools.
 func (r Requests) Used() int64 { return r.Small.Used() + r.Large.Used() + r.Arrived.Used() }
 
 // Waiting is the number of requests that wait for memory.

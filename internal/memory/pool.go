@@ -7,23 +7,23 @@ import (
 	"sync/atomic"
 )
 
-// Pool is one part of the budget. A claim that is larger than the whole pool is granted while
-// nothing else is claimed, so the largest legal request can always run alone.
+// Pool is one part of the budget. A reservation that is larger than the whole pool is granted while
+// nothing else is reserved, so the largest legal request can always run alone.
 //
-// Waiting claims are served by fair queueing: a claim's place is the bytes that each waiting claim
-// has been served on average so far, plus its own size. Small claims therefore pass large ones,
-// and a large one still reaches the front.
+// Waiting reservations are served by fair queueing: a reservation's rank is the bytes that each
+// waiter has been served on average so far, plus its own size. Small reservations therefore pass
+// large ones, and a large one still reaches the front.
 type Pool struct {
 	name  string
 	size  int64
-	least int64 // what any claim counts for; it bounds how many are granted at a time
+	least int64 // the smallest charge of a reservation, which limits their number
 
 	used    atomic.Int64
-	waiting atomic.Int64 // length of the line
+	waiting atomic.Int64 // length of the queue
 
 	mu struct {
 		sync.Mutex
-		line   []*Ticket // by place
+		line   []*Ticket // the waiting reservations, by rank
 		served int64
 	}
 }
@@ -31,7 +31,7 @@ type Pool struct {
 // NewPool makes a pool of size bytes. The name labels its metrics.
 func NewPool(name string, size int64) *Pool { return &Pool{name: name, size: size} }
 
-// Claim is memory taken from a pool. The zero Claim holds nothing.
+// Claim is a reservation of memory in a pool. The zero Claim holds nothing.
 type Claim struct {
 	pool  *Pool
 	bytes int64
@@ -56,19 +56,19 @@ func (c *Claim) Shrink(n int) {
 // Size is the bytes that the pool has.
 func (p *Pool) Size() int64 { return p.size }
 
-// Used is the bytes that are claimed.
+// Used returns the bytes that are reserved.
 func (p *Pool) Used() int64 { return p.used.Load() }
 
-// Waiting is the number of claims that wait.
+// Waiting returns the number of reservations that wait for memory.
 func (p *Pool) Waiting() int { return int(p.waiting.Load()) }
 
-// Ample reports whether less than half is claimed.
+// Ample reports whether less than half of the pool is reserved.
 func (p *Pool) Ample() bool { return p.used.Load() < p.size/2 }
 
-// Full reports whether all of the pool, or more, is claimed.
+// Full reports whether all of the pool, or more, is reserved.
 func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 
-// Try claims n bytes if they are free and nobody waits.
+// Try reserves n bytes if they are free and nobody waits.
 func (p *Pool) Try(n int) (Claim, bool) {
 	c := p.claim(n)
 	if p.waiting.Load() > 0 || !p.take(c.bytes) {
@@ -77,18 +77,19 @@ func (p *Pool) Try(n int) (Claim, bool) {
 	return c, true
 }
 
-// Force claims n bytes even if they are not free. It is for a buffer that replaces another.
+// Force reserves n bytes even if they are not free. It is for a buffer that replaces another.
 func (p *Pool) Force(n int) Claim {
 	c := p.claim(n)
 	p.add(c.bytes)
 	return c
 }
 
-// Wait claims n bytes as soon as they are free. The caller must hold no claim of this pool.
+// Wait reserves n bytes as soon as they are free. The caller must hold no other reservation in this
+// pool.
 func (p *Pool) Wait(ctx context.Context, n int) (Claim, error) { return p.WaitToWork(ctx, n, n) }
 
-// WaitToWork is Wait for a claim whose place in the line follows the bytes that it works on. A
-// decoder needs the same window for a small batch as for a large one.
+// WaitToWork is like Wait, but the rank in the queue depends on work, the bytes to be processed,
+// instead of n. A decoder needs the same window for a small batch as for a large one.
 func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
 	if c, ok := p.Try(n); ok {
 		return c, nil
@@ -126,7 +127,8 @@ func (p *Pool) add(n int64) {
 	}
 }
 
-// Ticket is a place in a pool's line. Its holder either takes the Claim or calls Cancel.
+// Ticket is a reservation that waits in a pool's queue. Its holder either takes the Claim or calls
+// Cancel.
 type Ticket struct {
 	claim   Claim
 	asked   int64
@@ -162,13 +164,13 @@ func (p *Pool) grantLocked() {
 	}
 }
 
-// Granted is closed when the memory is claimed.
+// Granted is closed once the memory is reserved.
 func (t *Ticket) Granted() <-chan struct{} { return t.granted }
 
 // Claim is valid once Granted is closed.
 func (t *Ticket) Claim() Claim { return t.claim }
 
-// Cancel leaves the line, or gives the memory back if it was granted meanwhile.
+// Cancel leaves the queue, or gives the memory back if it was granted meanwhile.
 func (t *Ticket) Cancel() {
 	p := t.claim.pool
 	p.mu.Lock()
@@ -182,9 +184,9 @@ func (t *Ticket) Cancel() {
 	p.grantLocked()
 }
 
-// Account counts memory that one owner has already allocated. The first Free bytes are part of
-// what the owner costs anyway. The rest is charged to the pool, even beyond its size, so ordinary
-// use touches nothing shared. An Account is not safe for concurrent use.
+// Account counts memory that one owner has already allocated. The first Free bytes are not charged,
+// so ordinary use touches no shared state. The rest is charged to the pool, even beyond the pool's
+// size. An Account is not safe for concurrent use.
 type Account struct {
 	Pool *Pool
 	Free int

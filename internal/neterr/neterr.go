@@ -37,5 +37,6 @@ func Reason(err error) string {
 	return strings.Join(strings.Fields(err.Error()), " ")
 }
 
-// Closed is the reason for a connection that the peer accepted and then closed without a word.
+// Closed is the reason for a connection that the peer accepted and then closed without sending
+// anything.
 const Closed = "the peer closed the connection"

@@ -1,5 +1,5 @@
-// Package pace limits work to a rate: of replication, replays, compaction, moves between disks,
-// scrubbing and kctl's producers.
+// Package pace is a rate limiter. It limits the rates of replication, replays, compaction, moves
+// between disks, scrubbing and kctl's producers.
 //
 // A Pacer is a token bucket that may go into debt, because most callers learn a size only after
 // they have transferred it. golang.org/x/time/rate does not fit: it refuses amounts above its
@@ -18,20 +18,22 @@ import (
 )
 
 const (
-	// Unlimited is the lowest rate that is no limit. Kafka's settings use the largest int64.
+	// Unlimited is the rate from which a Pacer applies no limit. Kafka's settings use the largest
+	// int64 for that.
 	Unlimited = 1 << 50
-	// CatchUp is the Burst that keeps the average rate since the start, however long the stalls.
+	// CatchUp is the value of Burst that keeps the average rate since the start, however long the
+	// work has stalled.
 	CatchUp = time.Duration(math.MaxInt64)
 	// LongestPause bounds a pause, so that a new rate takes effect.
 	LongestPause = time.Second
 )
 
-// Pacer limits the combined rate of its callers. The zero value has no limit and saves nothing up.
-// Set the fields before the first use.
+// Pacer is a rate limiter for the combined work of its callers. The zero value has no limit and
+// saves up no idle time. Set the fields before the first use.
 type Pacer struct {
 	Burst time.Duration    // how much idle time is saved up for later
 	Slack time.Duration    // Wait lets shorter pauses accumulate instead of sleeping
-	Clock func() time.Time // of Wait; nil: time.Now
+	Clock func() time.Time // the clock that Wait uses; nil: time.Now
 
 	rate atomic.Pointer[float64] // units per second; nil: no limit
 	mu   struct {
@@ -66,10 +68,12 @@ func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	return pauseFor(p.mu.taken-p.mu.earned, *rate)
 }
 
-// Turn is a place in a Pacer's queue. It comes when all units before it are paid for.
+// Turn is a position in a Pacer's queue. The turn comes when the rate has covered all units before
+// it.
 type Turn float64
 
-// Queue counts n units and returns the place after them. It is Wait for a caller that cannot sleep.
+// Queue counts n units and returns the position after them. It replaces Wait for a caller that
+// cannot sleep; see Until.
 func (p *Pacer) Queue(n int64, now time.Time) Turn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,8 +96,9 @@ func (p *Pacer) Until(turn Turn, now time.Time) time.Duration {
 	return pauseFor(float64(turn)-p.mu.earned, *rate)
 }
 
-// Wait counts n units and returns when all that were counted before them are paid for, or when ctx
-// ends. Callers therefore go in the order of their calls, and the first does not wait.
+// Wait counts n units and returns when the rate has covered all units that were counted before
+// them, or when ctx ends. Callers therefore go in the order of their calls, and the first does not
+// wait.
 func (p *Pacer) Wait(ctx context.Context, n int64) error {
 	if ctx.Err() != nil || !p.Limits() {
 		return ctx.Err()

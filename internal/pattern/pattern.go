@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	// maxTerms holds a list of some thousand names.
+	// maxTerms limits the compiled size of a client's expression. It allows a list of some thousand
+	// names.
 	maxTerms   = 100_000
 	maxClasses = 100
 )
 
-// Lazy is regexp.MustCompile for a package's variable. Compiling all of those at the start would
-// cost every command a millisecond.
+// Lazy is like regexp.MustCompile, but compiles at first use. It is for package variables:
+// compiling all of them at startup would cost every command a millisecond.
 func Lazy(expr string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 }

@@ -95,7 +95,7 @@ func (r *reader) next() bool {
 	return false
 }
 
-// natural takes one line, without its end (\n, \r or both) and the blanks before it.
+// natural reads one physical line, without its leading blanks and its end (\n, \r or both).
 func (r *reader) natural() string {
 	r.line++
 	i := strings.IndexAny(r.rest, "\r\n")

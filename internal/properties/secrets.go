@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-// The format accepts any text, so a slip moves a secret into a place that messages print. Without
-// the backslash at the end of a line, the rest of a key or a JAAS line becomes a list of names.
-// Without the '=', a password becomes part of its name. With one backslash too many, it becomes
-// part of the value before it.
+// The format accepts any text, so a typing mistake moves a secret into a place that messages print.
+// Without the backslash at the end of a line, the rest of a key or a JAAS line becomes a list of
+// names. Without the '=', a password becomes part of its name. With one backslash too many, it
+// becomes part of the value before it.
 
 var (
 	secretName = pattern.Lazy(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
@@ -57,8 +57,8 @@ func isName(p Property, afterSecret bool) bool {
 	return !afterSecret && strings.Trim(p.Value, "=") != "" && (dotted || singleWord().MatchString(p.Name))
 }
 
-// HasGluedSecret reports whether a name goes on after the name of a secret, as it does without the
-// '='.
+// HasGluedSecret reports whether a name continues after the name of a secret setting, as happens
+// when the '=' before the secret is missing.
 func HasGluedSecret(name string) bool { return gluedName().MatchString(name) }
 
 // HoldsSecret reports whether a value contains a private key, a JAAS line, a URL with a password or

@@ -51,7 +51,8 @@ type tree struct{ root any } // nil or a *iradix.Tree[any]
 
 var empty any = iradix.New[any]()
 
-// open is no method, because importers read the signatures of all methods.
+// open returns the library's tree. It is not a method, because importers read the signatures of all
+// methods.
 func open(t tree) *iradix.Tree[any] {
 	if t.root == nil {
 		t.root = empty

@@ -1,4 +1,4 @@
-// Package stall cuts off HTTP clients that hold memory and do not move.
+// Package stall disconnects HTTP clients that hold memory and make no progress.
 package stall
 
 import (
@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// A client is cut off after Limit without progress. While others wait for its memory, it must
-// keep up minRate after Grace, as on the Kafka port. That is checked once in each Interval.
+// A client is disconnected after Limit without progress. While others wait for its memory, it must
+// also sustain minRate once Grace has passed, as on the Kafka port. That is checked once in each
+// Interval.
 const (
 	Limit      = time.Minute
 	Grace      = 2 * time.Second
@@ -30,7 +31,8 @@ type Watchdog struct {
 	timer *time.Timer // nil: stopped
 }
 
-// Watch takes the pools in which the transfer holds a claim.
+// Watch starts a Watchdog for a transfer. pools are the memory pools in which the transfer holds a
+// reservation.
 func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*memory.Pool) *Watchdog {
 	d, begun := &Watchdog{}, time.Now()
 	seen, progress := int64(0), begun
@@ -58,7 +60,7 @@ func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*mem
 // Moved counts bytes that were read or written.
 func (d *Watchdog) Moved(bytes int) { d.moved.Add(int64(bytes)) }
 
-// Stop may be called more than once.
+// Stop ends the watch. It may be called more than once.
 func (d *Watchdog) Stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

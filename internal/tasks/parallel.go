@@ -5,7 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Each calls do for 0 to n-1 on at most that many goroutines, and returns when all calls have.
+// Each calls do for 0 to n-1 on at most workers goroutines, and returns when all calls have
+// returned.
 func Each(workers, n int, do func(i int)) {
 	_ = UntilError(workers, n, func(i int) error { do(i); return nil })
 }

@@ -71,7 +71,7 @@ type jsonTree struct {
 	decoder *json.Decoder
 	text    []byte
 	offset  int64
-	line    int // at offset
+	line    int // the line number at offset
 }
 
 func (t *jsonTree) node() *yaml.Node {

@@ -18,7 +18,7 @@ type Objects struct {
 	last    json.RawMessage
 }
 
-// NewObjects refuses an object of more than about maxBytes.
+// NewObjects returns a reader of JSON objects. It refuses an object of more than about maxBytes.
 func NewObjects(r io.Reader, maxBytes int) *Objects {
 	in := &meter{r: r, limit: maxBytes}
 	return &Objects{in: in, decoder: json.NewDecoder(in)}

@@ -15,7 +15,7 @@ const (
 	maxDepth = 10_000 // that of encoding/json
 )
 
-// at returns 0 outside the text, which no JSON has.
+// at returns text[i], or 0 beyond the end. Valid JSON never contains a zero byte.
 func at(text []byte, i int) byte {
 	if uint(i) < uint(len(text)) {
 		return text[i]
@@ -30,15 +30,16 @@ func blanksEnd(text []byte, i int) int {
 	return i
 }
 
-// valueEnd does not recurse, so that a small request cannot make a large stack.
+// valueEnd returns the end of the JSON value that begins at i. It does not recurse, so that a small
+// request cannot make a large stack.
 func valueEnd(text []byte, i int) int {
-	open := make([]byte, 0, 32) // the signs that close the objects and arrays around i
+	open := make([]byte, 0, 32) // the brackets that close the objects and arrays around i
 	for {
 		if c := at(text, i); c != '{' && c != '[' {
 			i = scalarEnd(text, i)
 		} else if len(open) == maxDepth {
 			return invalid
-		} else if i, c = blanksEnd(text, i+1), c+('}'-'{'); at(text, i) == c { // and so for '['
+		} else if i, c = blanksEnd(text, i+1), c+('}'-'{'); at(text, i) == c { // the same distance turns '[' into ']'
 			i++
 		} else {
 			open, i = append(open, c), valueStart(text, i, c)
@@ -59,7 +60,7 @@ func valueEnd(text []byte, i int) int {
 	}
 }
 
-// valueStart passes the name that a value has in an object.
+// valueStart returns where the next value begins. Inside an object, it skips the value's name.
 func valueStart(text []byte, i int, closing byte) int {
 	if closing == ']' {
 		return i
@@ -149,8 +150,9 @@ func isHex(text []byte, i int) bool {
 	return true
 }
 
-// plainEnd finds the next quote, backslash or control character, in eight bytes at a time. A byte
-// below the one that is subtracted gets its high bit set, and the first such byte is exact.
+// plainEnd finds the next quote, backslash or control character, checking eight bytes at a time.
+// The subtraction sets the high bit of each byte that is smaller than the subtracted one. Later
+// bytes may be false matches, but the first match is exact.
 func plainEnd(text []byte, i int) int {
 	const each = 0x0101010101010101
 	for ; i+8 <= len(text); i += 8 {

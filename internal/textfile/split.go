@@ -14,8 +14,8 @@ func Valid(text []byte) bool {
 	return blanksEnd(text, valueEnd(text, blanksEnd(text, 0))) == len(text)
 }
 
-// CutObject splits any text after the valid JSON object that it begins with. Without one, the
-// object is nil and the rest is all.
+// CutObject splits a text after the valid JSON object that it begins with. If there is none, object
+// is nil and rest is the whole text.
 func CutObject(text []byte) (object, rest []byte) {
 	if start := blanksEnd(text, 0); at(text, start) == '{' {
 		if end := valueEnd(text, start); end != invalid {

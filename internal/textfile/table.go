@@ -181,7 +181,7 @@ func (r crToLF) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// skipTitles refuses a line above the headings that is wide enough to be data.
+// skipTitles skips the lines above the headings. It refuses one that has enough cells to be data.
 func (t *Table) skipTitles(titles []string, sep rune) error {
 	for _, title := range titles {
 		if len(split(title, sep)) >= max(2, len(t.Headings)) {

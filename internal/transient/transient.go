@@ -1,8 +1,9 @@
-// Package transient tells which errors of a franz-go consumer pass by themselves.
+// Package transient tells which errors of a franz-go consumer go away by themselves.
 //
-// A poll returns two kinds of errors in one list. Some need a person, such as a missing right. The
-// others are reports: franz-go has already joined the group again or moved to where the log goes
-// on. A consumer that ends on a report dies of every long pause and coordinator restart.
+// A poll returns two kinds of errors in one list. Some need a person, such as a missing permission.
+// The others are only notices: franz-go has already rejoined the group or moved to where the log
+// continues. A consumer that exits on such a notice would fail at every long pause and coordinator
+// restart.
 package transient
 
 import (
@@ -13,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Poll reports whether franz-go only reports an error of a poll, and goes on by itself. Refusals
-// that every new attempt meets again are no reports: authorization, a login, a fenced static
-// member, a setting that the group does not accept.
+// Poll reports whether an error of a poll is only a notice, after which franz-go continues by
+// itself. Errors that every new attempt would meet again are not: authorization, a login, a fenced
+// static member, or a setting that the group does not accept.
 func Poll(err error) bool {
 	if _, ok := errors.AsType[*kgo.ErrDataLoss](err); ok {
 		return true

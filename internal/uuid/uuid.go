@@ -12,7 +12,7 @@ import (
 // UUID is a 16-byte id. The zero UUID means "none".
 type UUID [16]byte
 
-// One is reserved: Kafka names its metadata topic with it.
+// The id 1 is reserved, because Kafka uses it for its metadata topic.
 var one = UUID{15: 1}
 
 // New reads a random id (RFC 9562, version 4) from r, usually crypto/rand.Reader. An id never is zero or one, and its

@@ -90,7 +90,7 @@ type Faulty struct {
 }
 
 type nthFault struct {
-	left  int // operations of these kinds until it happens
+	left  int // matching operations left until the fault happens
 	kinds []Kind
 	err   error
 	crash bool
@@ -353,7 +353,7 @@ type faultyDisk struct {
 	path string
 }
 
-// Sync fails as that of a file does, for all files.
+// Sync fails in the same way as a file's Sync, but for all files.
 func (d *faultyDisk) Sync() error {
 	err := d.f.before(Op{Kind: SyncDisk, Path: d.path})
 	if err == nil {

@@ -8,8 +8,8 @@ import (
 
 // Hooks for Faulty.SetHook that behave as Linux and its filesystems do.
 
-// FailSyncs accepts writes and fails the syncs of files with err, as a full thin pool or NFS over quota does. On a Mem the
-// lost pages stay readable until a power cut or File.DropCache.
+// FailSyncs accepts writes and fails the syncs of files with err, as a full thin pool or NFS over
+// quota does. On a Mem the lost pages stay readable until a power failure or File.DropCache.
 func FailSyncs(err error) func(Op) *Fault {
 	return func(op Op) *Fault {
 		if op.Kind == Sync || op.Kind == SyncDisk {

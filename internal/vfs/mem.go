@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// Mem is a file system in memory that simulates power cuts. It tracks unsynced pages and directory changes. PowerCut keeps
-// a seeded subset of them, and may tear a page between two sectors. It is stricter than ext4: syncing a file does not make
-// its name durable.
+// Mem is a file system in memory that simulates power failures. It tracks unsynced pages and
+// directory changes. PowerCut keeps a seeded subset of them, and may tear a page between two
+// sectors. It is stricter than ext4: syncing a file does not make its name durable.
 type Mem struct {
 	wall func() time.Time
 	mu   struct {
@@ -29,8 +29,8 @@ type Mem struct {
 
 		ignoreCase bool
 	}
-	life           atomic.Int64 // incremented by each power cut and kill, which invalidates open files
-	boots          atomic.Int64 // power cuts so far
+	life           atomic.Int64 // incremented by each power failure and kill, which invalidates open files
+	boots          atomic.Int64 // simulated power failures so far
 	capacity, used atomic.Int64 // bytes
 }
 
@@ -55,7 +55,8 @@ type memDir struct {
 // memNode is a *memDir or an *inode.
 type memNode interface{ info(name string) memInfo }
 
-// dirChange is a creation, a removal or, with two parts, a rename. A power cut keeps all of it or nothing.
+// dirChange is a creation, a removal or, with two parts, a rename. A power failure keeps all of it
+// or nothing.
 type dirChange struct {
 	seq   int
 	parts []changePart
@@ -86,7 +87,7 @@ func newMemDir(now time.Time) *memDir {
 	return &memDir{entries: map[string]memNode{}, durable: map[string]memNode{}, modTime: now}
 }
 
-// NewMem returns an empty file system of 1 TiB. seed decides what power cuts keep.
+// NewMem returns an empty file system of 1 TiB. seed decides what simulated power failures keep.
 func NewMem(seed uint64) *Mem {
 	m := &Mem{wall: time.Now}
 	m.mu.root = newMemDir(m.wall())
@@ -484,7 +485,8 @@ func (d *memDisk) loseDirty() {
 	d.m.eachLocked(func(*memDir) {}, (*inode).loseDirty)
 }
 
-// eachLocked visits all directories and files that have a name. Visits commute.
+// eachLocked visits all directories and files that have a name. The order of the visits does not
+// matter.
 func (m *Mem) eachLocked(dir func(*memDir), file func(*inode)) {
 	next := []*memDir{m.mu.root}
 	for len(next) > 0 {

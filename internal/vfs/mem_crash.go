@@ -14,23 +14,23 @@ func (m *Mem) KillProcess() {
 	m.nextLifeLocked()
 }
 
-// PowerCut keeps or loses each unsynced page and directory change, according to the seed. Open files and locks are gone.
-// Everything that was kept counts as synced.
+// PowerCut simulates a power failure. It keeps or loses each unsynced page and directory change,
+// according to the seed. Open files and locks are gone. Everything that was kept counts as synced.
 func (m *Mem) PowerCut() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.cutLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
-// LoseUnsynced is the power cut that keeps nothing that was not synced.
+// LoseUnsynced simulates a power failure that loses everything that was not synced.
 func (m *Mem) LoseUnsynced() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.cutLocked(keeper{m.mu.rng, 0})
 }
 
-// BootID identifies the boot of the machine that a Mem simulates: it changes with each power cut. It is empty for other
-// filesystems.
+// BootID identifies the boot of the machine that a Mem simulates: it changes with each power
+// failure. It is empty for other filesystems.
 func BootID(fsys FS) string {
 	switch f := fsys.(type) {
 	case *Mem:
@@ -41,7 +41,7 @@ func BootID(fsys FS) string {
 	return ""
 }
 
-// keeper decides what a power cut keeps: each item with probability p.
+// keeper decides which unsynced data survives a power failure: each item with probability p.
 type keeper struct {
 	rng *rand.Rand
 	p   float64
@@ -96,7 +96,8 @@ func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
 	}
 }
 
-// reborn copies the durable tree, so that files opened before the power cut cannot change it.
+// survivingTree copies the durable tree, so that files opened before the power failure cannot
+// change it.
 func reborn(d *memDir, k keeper, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {

@@ -143,7 +143,7 @@ func (i *inode) freedLocked() int64 {
 	return int64(len(i.data))
 }
 
-// afterCut is the file as a power cut leaves it.
+// afterPowerFailure returns the file as a power failure leaves it.
 func (i *inode) afterCut(k keeper) *inode {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// others are the permissions that OS gives no new file or directory, whatever its caller and the
-// umask allow: records would be readable past every login. The group keeps its own, which backups
-// and the volumes of Kubernetes rely on. What exists keeps its mode.
+// others are the permission bits that OS clears on every new file and directory, whatever the
+// caller and the umask allow. Otherwise any local user could read records without a login. The
+// group's permissions stay, because backups and Kubernetes volumes rely on them. Existing files
+// keep their mode.
 const others fs.FileMode = 0o007
 
 // OthersCanRead reports whether every user of this machine can read a file. With patterns, path is

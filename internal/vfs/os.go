@@ -32,8 +32,9 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 
 // openQuietly opens a file whose reads do not change its access time, if that is allowed.
 func openQuietly(name string, flag int, perm fs.FileMode) (*os.File, error) {
-	if flag&os.O_EXCL == 0 { // otherwise it could not be retried
-		if f, err := open(name, flag|noAccessTime, perm); !errors.Is(err, syscall.EPERM) { // only the owner may
+	if flag&os.O_EXCL == 0 { // with O_EXCL, a failed open could not be retried
+		// Only the file's owner may use noAccessTime.
+		if f, err := open(name, flag|noAccessTime, perm); !errors.Is(err, syscall.EPERM) {
 			return f, err
 		}
 	}
@@ -52,7 +53,7 @@ func (osFS) ReadDir(name string) ([]fs.DirEntry, error) {
 }
 
 func (osFS) MkdirAll(name string, perm fs.FileMode) error {
-	if os.Mkdir(name, perm&^others) == nil { // the usual case, without a look at the parents
+	if os.Mkdir(name, perm&^others) == nil { // the usual case, which needs no check of the parents
 		return nil
 	}
 	return os.MkdirAll(name, perm&^others)

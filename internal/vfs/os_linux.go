@@ -54,7 +54,8 @@ func (f *osFile) Reserve(off, n int64) error {
 	})
 }
 
-// GainsFromReserve is true where that was measured: on ext4 and XFS.
+// GainsFromReserve reports whether preallocation makes appends faster. That was measured on ext4
+// and XFS.
 func (f *osFile) GainsFromReserve() bool {
 	t := f.fsType()
 	return t == unix.EXT4_SUPER_MAGIC || t == unix.XFS_SUPER_MAGIC
@@ -63,7 +64,8 @@ func (f *osFile) GainsFromReserve() bool {
 // noAccessTime keeps a read from updating the inode, for which it may have to wait for the journal.
 const noAccessTime = unix.O_NOATIME
 
-// CacheBlock knows the file systems whose buffered writes use large folios. Blocks above 128 KiB gain nothing more.
+// CacheBlock returns the size of the page cache's blocks on file systems whose buffered writes use
+// large folios. Blocks above 128 KiB gain nothing more.
 func (f *osFile) CacheBlock() int64 {
 	if t := f.fsType(); t == unix.XFS_SUPER_MAGIC && kernelAtLeast(6, 6) || t == unix.EXT4_SUPER_MAGIC && kernelAtLeast(6, 16) {
 		return 128 << 10
@@ -71,7 +73,8 @@ func (f *osFile) CacheBlock() int64 {
 	return 0
 }
 
-// largestFolio is the largest unit of the page cache. The kernel keeps a unit that the advice covers only in part.
+// largestFolio is the largest unit of the page cache. The kernel keeps a unit that an eviction
+// request covers only in part.
 const largestFolio = 2 << 20
 
 func (f *osFile) DropCache(off int64) {

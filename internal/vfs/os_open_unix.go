@@ -39,7 +39,8 @@ func ExpectDescriptors(n int) {
 	}
 }
 
-// ReadSmall needs no os.File. It leaves all errors to the ordinary way.
+// ReadSmall reads a small file without creating an os.File. On any error it returns false, and the
+// caller's ordinary read reports the error.
 func (osFS) ReadSmall(name string) ([]byte, bool) {
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC|noAccessTime, 0)
 	if err != nil {

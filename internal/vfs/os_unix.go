@@ -60,7 +60,7 @@ func space(s *unix.Statfs_t) (total, free int64) {
 
 func (f *osFile) control(op string, do func(fd int) error) error {
 	var err error
-	if f.raw.Control(func(fd uintptr) { err = do(int(fd)) }) != nil { // which has an error of its own for this
+	if f.raw.Control(func(fd uintptr) { err = do(int(fd)) }) != nil { // Control fails only on a closed file
 		err = fs.ErrClosed
 	}
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package vfs abstracts the file system. OS is the real one, Mem simulates power cuts in memory, and Faulty injects
-// errors, short writes and stalls. Storage code uses only FS and File, so tests can crash it at any operation.
+// Package vfs abstracts the file system. OS is the real one, Mem simulates power failures in
+// memory, and Faulty injects errors, short writes and stalls. Storage code uses only FS and File,
+// so tests can crash it at any operation.
 package vfs
 
 import (

@@ -22,13 +22,14 @@ import (
 )
 
 const (
-	// startTimeout is how long the start retries a refusal. In a rolling upgrade the cluster refuses users until the
-	// last broker is upgraded, so Run takes over.
+	// startTimeout is how long Start retries a refused creation of users. In a rolling upgrade the
+	// cluster refuses users until the last broker is upgraded, so Run continues the retries.
 	startTimeout  = time.Second
 	retryInterval = 100 * time.Millisecond
 )
 
-// Keeper does the work of one broker: Start before clients are served, then Run.
+// Keeper creates the first users and removes expired tokens on one broker. Call Start before
+// clients are served, and then Run.
 type Keeper struct {
 	Config       *config.Broker
 	Memory       bool // there is no data directory
@@ -131,7 +132,8 @@ func (k *Keeper) createPending(ctx context.Context, stop <-chan struct{}) error 
 
 var errExists, errDeleted = errors.New("the user exists"), errors.New("the user was deleted")
 
-// staysDeleted reports and logs that a user was deleted since it was asked for.
+// staysDeleted reports, and logs, whether a pending user has been deleted since its creation was
+// requested.
 func (k *Keeper) staysDeleted(u firstusers.User) bool {
 	if k.Store.Logins().DeletedAt("User:"+u.Name) <= u.RequestedMillis {
 		return false

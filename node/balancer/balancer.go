@@ -114,7 +114,7 @@ func measureBy(ctx context.Context, read func(context.Context) (*readmodel.View,
 			trouble = fmt.Sprintf("broker %d does not report its sizes", broker.ID)
 		default:
 			m.Disks[metadata.BrokerID(broker.ID)] = diskOf(broker.Node.Dirs)
-			// A full disk is what moves relieve.
+			// A full disk is no reason to stop balancing, since moves relieve it.
 			if slices.ContainsFunc(broker.Node.DirProblems, func(d private.Dir) bool { return d.Kind != private.DirFull }) {
 				trouble = fmt.Sprintf("a log directory of broker %d is offline or stalled", broker.ID)
 			}

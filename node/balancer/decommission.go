@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// decommission also serves a broker that was removed by force, as long as partitions name it.
+// decommission handles a DecommissionRequest. It also accepts a broker that was removed by force,
+// as long as partitions still name it.
 func (b *Balancer) decommission(ctx context.Context, q private.DecommissionRequest) (a private.Progress) {
 	id := metadata.BrokerID(q.Broker)
 	v := b.o.Cluster.View()
@@ -43,7 +44,7 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 				"Partition %s-%d cannot be moved. The kctl of this broker's release lists such partitions, and can give them up.",
 				a.Stranded[0].Topic, a.Stranded[0].Partition)}
 		}
-	case q.Status: // it needs only the right to describe, so it comes before any change
+	case q.Status: // a status request needs only Describe, so it must come before any change
 	case len(q.GiveUp) > 0:
 		err = b.o.Cluster.GiveUp(ctx, id, agreedIn(q))
 	default:
@@ -63,7 +64,8 @@ func agreedIn(q private.DecommissionRequest) []controller.Stranded {
 	return agreed
 }
 
-// describeStranded says what would be left of each partition.
+// describeStranded reports, for each stranded replica, which records of its partition would remain
+// without it.
 func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id metadata.BrokerID,
 ) (all []private.Stranded) {
 	stranded := v.Stranded(id)

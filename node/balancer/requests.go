@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// APIs returns the rows for the client listeners.
+// APIs returns the routes for the client listeners.
 func (b *Balancer) APIs(w *private.Workers, guard *broker.Guard) []protocol.API {
 	busy := broker.PrivateFailure(private.ErrBusy)
 	describe := func(ctx context.Context, c *protocol.Call, q private.BalanceRequest) private.Balance {

@@ -14,18 +14,19 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Archive names the parts of a broker that has a store. The handlers check rights, the cluster's
-// level and who is the controller, and they fill in each answer's Failure, Broker and Store.
-// Every context ends after private.Timeout.
+// Archive holds the components of a broker that has an object store. The handlers check
+// permissions, the cluster's level and who is the controller, and they fill in each answer's
+// Failure, Broker and Store. Every context ends after private.Timeout.
 type Archive struct {
 	Store string // its URL, without secrets
-	// Uploads gives Halted and Topics. It does not wait.
+	// Uploads returns a status with the fields Halted and Topics set. It does not wait.
 	Uploads func(private.ArchiveRequest) private.Archive
 	Check   func(context.Context) []private.StoreStep
 	Backups Backups
 }
 
-// Backups makes and manages points. List and Verify run on any broker, the rest on the controller.
+// Backups creates and manages backups. List and Verify run on any broker, the rest on the
+// controller.
 type Backups interface {
 	Status() private.BackupStatus // does not wait
 	List(context.Context) ([]private.Point, error)
@@ -35,15 +36,17 @@ type Backups interface {
 	Claim(context.Context, private.ClaimRequest) (private.Claimed, error)
 }
 
-// Restores runs restores. It also works without a store, for those that name one.
+// Restores runs restores. It also works on a broker without an object store, for requests that name
+// a store.
 type Restores interface {
 	Status() *private.Restore // does not wait; nil if there is none, or this is not the controller
 	Start(context.Context, private.RestoreRequest) (private.RestorePlan, error)
 	Cancel(context.Context, private.CancelRestoreRequest) (private.CancelledRestore, error)
 }
 
-// archiveAPIs returns the rows for the store. Requests that wait for it have workers of their own,
-// so that a silent store delays no status. A broker without a store does not start those.
+// archiveAPIs returns the routes for tiering and backups. Requests that wait for the object store
+// have their own workers, so that a silent store delays no status request. A broker without a store
+// does not start those workers.
 func (h *Handlers) archiveAPIs() []protocol.API {
 	w, busy := h.MirrorWorkers, broker.PrivateFailure(private.ErrBusy)
 	if h.StoreWorkers != nil {
@@ -111,7 +114,8 @@ func (h *Handlers) listBackups(ctx context.Context, c *protocol.Call, _ private.
 	return a
 }
 
-// verifyBackup and the handlers below it hide no names: Alter on the cluster can grant any right.
+// verifyBackup and the handlers below it hide no names: Alter on the cluster can grant any
+// permission.
 func (h *Handlers) verifyBackup(ctx context.Context, q private.VerifyRequest) (a private.Verified) {
 	failure := h.withStore(func(o *Archive) (err error) {
 		a, err = o.Backups.Verify(ctx, q)

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// failingParts lists every part that fails, whoever asks, and the details of those that are
-// visible.
+// failingParts lists every kind of background work that fails, whoever asks. It adds the details
+// only for the work that visible accepts.
 func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (out []private.FailingPart) {
 	for _, s := range failures.Summaries() {
 		p := private.FailingPart{Part: string(s.Part), Count: s.Count, ForMs: s.For.Milliseconds()}
@@ -23,7 +23,8 @@ func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (o
 // publicWork reports whether a failure can name nothing that ACLs hide.
 func publicWork(w failing.Work) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
 
-// seesWork asks for DescribeConfigs where an error may quote a setting, such as a path or a URL.
+// seesWork reports whether the caller may see the details of a failure. It requires DescribeConfigs
+// where an error may quote a setting, such as a path or a URL.
 func seesWork(who caller, w failing.Work) bool {
 	switch {
 	case publicWork(w):

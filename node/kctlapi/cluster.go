@@ -80,7 +80,7 @@ func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, mat
 func (h *Handlers) describeBroker(im *metadata.Image, b *metadata.Broker, listener string, servers []private.Server) private.Broker {
 	out := private.Broker{ID: int32(b.ID), Rack: b.Rack, State: "alive", Gossip: "not seen", ClusterAddr: b.ClusterAddr}
 	for _, e := range b.Endpoints {
-		if out.Addr == "" || e.Name == listener { // the one that the client can reach, as Metadata does
+		if out.Addr == "" || e.Name == listener { // prefer the caller's listener, as Metadata does
 			out.Addr = net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
 		}
 	}
@@ -129,7 +129,7 @@ func (h *Handlers) describeBroker(im *metadata.Image, b *metadata.Broker, listen
 func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
 	var n metadata.PartitionCounts
 	for t := range im.Topics() {
-		need := 1 // it matters only to a partition that lacks a replica, and parsing is slow
+		need := 1 // parsing is slow, so it is done only for a partition that lacks a replica
 		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
 			if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
 				need = int(c.Replication.MinInsyncReplicas)

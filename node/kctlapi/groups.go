@@ -56,8 +56,8 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 	return a
 }
 
-// GroupLags returns the row that answers with the lags which measure finds. It comes apart from
-// APIs, because the read model is built from the handlers.
+// GroupLags returns the route that answers with the lags which measure finds. It is separate from
+// APIs, because the read model is built from these handlers.
 func (h *Handlers) GroupLags(
 	measure func(ctx context.Context, q private.LagsRequest, group, topic func(string) bool) private.Lags,
 ) protocol.API {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// growthWindow is a little below a minute, because the read model describes the broker that often.
+// growthWindow is a little below a minute, because the read model polls the broker once a minute.
 const growthWindow = 55 * time.Second
 
 // growth remembers two earlier readings of the log directories, so that a doctor need not wait for

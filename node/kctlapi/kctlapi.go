@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// Options names the parts that the handlers ask.
+// Options holds the components that the handlers use.
 type Options struct {
 	ID       metadata.BrokerID
 	Name     string // of the cluster
@@ -67,7 +67,7 @@ func New(o Options) *Handlers {
 	return h
 }
 
-// APIs returns the rows for the client listeners.
+// APIs returns the routes for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
 	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
 	noLogs := private.Logs{Failure: busy, Broker: int32(h.o.ID), Logs: []private.Log{}}

@@ -96,7 +96,8 @@ func describeProblem(t replica.Problem) private.Log {
 	return out
 }
 
-// heldBy describes a blockage. A kctl of level 1 matches the words "timestamps", "replicas" and "transaction" in the text.
+// heldBy describes what blocks a log's cleanup. A kctl of level 1 matches the words "timestamps",
+// "replicas" and "transaction" in the text.
 func heldBy(h *commitlog.Blockage) string {
 	switch h.Reason {
 	case commitlog.BlockedByTimestamps:

@@ -20,8 +20,8 @@ import (
 // shows what this broker has.
 const catchUpTimeout = time.Second
 
-// mirrorAPIs returns the rows for mirrors. Changes have workers of their own, because they wait for
-// a source that may be silent.
+// mirrorAPIs returns the routes for mirrors. Changes have workers of their own, because they wait
+// for a source that may be silent.
 func (h *Handlers) mirrorAPIs() []protocol.API {
 	busy := broker.PrivateFailure(private.ErrBusy)
 	return []protocol.API{
@@ -61,7 +61,7 @@ func bootstrapList(im *metadata.Image, listener string) string {
 	return strings.Join(list, ",")
 }
 
-// createMirror and changeMirror hide no names: Alter on the cluster can grant any right.
+// createMirror and changeMirror hide no names: Alter on the cluster can grant any permission.
 func (h *Handlers) createMirror(ctx context.Context, q private.CreateMirrorRequest) private.MirrorPlan {
 	plan, err := h.o.Mirrors.Create(ctx, q)
 	plan.Failure = broker.PrivateFailure(err)

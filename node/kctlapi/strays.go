@@ -32,8 +32,8 @@ func (h *Handlers) sumStrays() (sums []private.Strays) {
 	return sums
 }
 
-// prune deletes only what it lists itself, so a request cannot name any other path. A path that is
-// no stray any more is no error.
+// prune deletes stray logs. It deletes only paths that it lists itself, so a request cannot name
+// any other path. A path that is no longer a stray log is not an error.
 func (h *Handlers) prune(_ context.Context, q private.PruneRequest) (a private.Pruned) {
 	for _, s := range h.sortedStrays() {
 		var err error

@@ -52,7 +52,8 @@ func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 	return open
 }
 
-// hangingIn judges open transactions by an image.
+// hangingIn returns those of the open transactions that are hanging according to the metadata
+// image.
 func hangingIn(im *metadata.Image, open []private.OpenTxn) []private.OpenTxn {
 	return slices.DeleteFunc(health.Consult(im, open), func(t private.OpenTxn) bool { return !health.Hangs(t) })
 }

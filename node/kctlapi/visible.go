@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// caller is a broker.Caller.
+// caller is the part of broker.Caller that decides what a response may show.
 type caller interface {
 	May(acl.Operation, acl.ResourceType, string) bool
 	Sees(acl.ResourceType, string) bool
@@ -35,8 +35,8 @@ func hideLogs(a *private.Logs, who caller) {
 			a.UnknownPolicy[i].Topic = private.Hidden
 		}
 	}
-	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the right
-	// to read records, so here only a Deny of it counts.
+	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the
+	// permission to read records, so here only an explicit Deny of Read hides one.
 	for i, t := range a.Hanging {
 		if !who.Sees(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
 			a.Hanging[i] = private.OpenTxn{Topic: private.Hidden}
@@ -59,7 +59,8 @@ func hideLogs(a *private.Logs, who caller) {
 	}
 }
 
-// hideAwaited leaves the count of the partitions that wait for a broker.
+// hideAwaited removes the hidden topics from those that wait for a fenced broker. The count of
+// waiting partitions stays.
 func hideAwaited(c *private.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]

@@ -56,7 +56,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	quiet := slog.New(slog.DiscardHandler)
 	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}}
 	trial.ctx, trial.cancel = context.WithCancel(context.Background())
-	trial.cancel() // a trial fetches no key set
+	trial.cancel() // this trial load must not fetch a key set
 	defer func() { _ = trial.Close() }()
 	for name, l := range ls.byName {
 		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {

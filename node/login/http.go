@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/security/sasl"
 )
 
-// Port is the TLS of the HTTP ports. It exists before the other listeners, because health checks
-// must answer while the broker waits for its cluster. Until Open takes it over, it has only the
-// static settings.
+// Port holds the TLS settings of the HTTP ports. It exists before the other listeners, because
+// health checks must answer while the broker waits for its cluster. Until Open takes it over, it
+// has only the static settings.
 type Port struct{ l *listener }
 
 // OpenPort returns nil if no HTTP port has TLS. It uses only the Certs and the Logger of o.

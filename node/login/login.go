@@ -37,7 +37,7 @@ type Options struct {
 	Failures  *failing.Tracker
 	Registry  prometheus.Registerer
 
-	Revocations func() Revocations // the newest metadata
+	Revocations func() Revocations // returns the newest metadata
 }
 
 // Listeners holds the security of all listeners that have TLS or SASL.
@@ -48,7 +48,7 @@ type Listeners struct {
 	byName   map[string]*listener
 	sso      *singleSignOn // nil: off
 
-	ctx       context.Context // of the key sets; Close ends it
+	ctx       context.Context // for refreshing the OAuth key sets; Close cancels it
 	cancel    context.CancelFunc
 	refreshes sync.WaitGroup
 
@@ -67,7 +67,7 @@ type state struct {
 	protocol.Security
 	settings config.Login
 	users    map[string]string // passwords from JAAS
-	bearer   *sasl.Bearer      // of signed tokens; nil: none are accepted
+	bearer   *sasl.Bearer      // verifies signed tokens; nil: none are accepted
 }
 
 // Check returns what is wrong with the settings, as *config.ConflictError. It reads no file.

@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// A login remembers its principal's last revocation, and ends when the metadata shows another one.
-// So a broker that accepted a login while it was behind ends it when it catches up, whatever the
-// clocks say. Only a bearer token is judged by time, because its issuer knows nothing of the
-// cluster.
+// A login remembers its principal's last revocation, and ends when the metadata shows a different
+// one. So if a broker accepted a login while its metadata was behind, it ends the login when it
+// catches up, whatever the clocks say. Only a bearer token is judged by time, because its issuer
+// knows nothing of the cluster.
 
 // Revocations is one immutable version of the metadata. Times are Unix milliseconds.
 type Revocations interface {
@@ -21,12 +21,12 @@ type Revocations interface {
 	TokenExpiry(id string) int64 // 0: there is no such token
 }
 
-// Proof is what a client has just proved.
+// Proof describes the credential with which a client has just authenticated.
 type Proof struct {
 	Principal string
-	Bearer    bool      // by a token of an OAuth issuer
+	Bearer    bool      // the credential is a token of an OAuth issuer
 	Issued    time.Time // that token's iat claim; zero: it has none
-	TokenID   string    // by this delegation token
+	TokenID   string    // the id of the delegation token, if one was used
 }
 
 var (
@@ -37,14 +37,14 @@ var (
 	errUndated     = errors.New("the token has no iat claim, and its principal was revoked; see kctl user revoke --undo")
 )
 
-// Admit refuses a proof that a revocation has made void. Otherwise ended tells when the login is
-// over.
+// Admit refuses a credential that a revocation has made invalid. Otherwise it returns ended, which
+// reports when the login is revoked later.
 func (ls *Listeners) Admit(p Proof) (ended protocol.Ended, err error) {
 	return admit(p, ls.o.Revocations(), ls.o.Revocations)
 }
 
-// admit needs the metadata from before the proof was checked, or it could miss a revocation in
-// between.
+// admit implements Listeners.Admit. before must be the metadata from before the credential was
+// checked, or a revocation in between could be missed.
 func admit(p Proof, before Revocations, current func() Revocations) (protocol.Ended, error) {
 	known, stored := before.RevokedAt(p.Principal), before.HasUser(p.Principal)
 	switch {
@@ -69,7 +69,7 @@ func admit(p Proof, before Revocations, current func() Revocations) (protocol.En
 	return ended, ended()
 }
 
-// watchLogins subjects all logins of a listener to revocations.
+// watchLogins makes all logins of a listener end when they are revoked.
 func (ls *Listeners) watchLogins(s *protocol.Security) {
 	s.ReportEnd = func(who protocol.Identity, cause error) {
 		ls.o.Audit.Log(audit.Event{
@@ -78,7 +78,7 @@ func (ls *Listeners) watchLogins(s *protocol.Security) {
 		})
 	}
 	s.Watch = func(principal string) protocol.Ended {
-		ended, _ := ls.Admit(Proof{Principal: principal}) // ended repeats the error
+		ended, _ := ls.Admit(Proof{Principal: principal}) // ended reports the same error
 		return ended
 	}
 	for name, m := range s.SASL {

@@ -190,7 +190,7 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 			Scopes:       strings.Fields(jaas["unsecuredValidatorRequiredScope"]),
 		}, nil
 	}
-	if l.keys == nil { // its settings cannot change at run time
+	if l.keys == nil { // the key set's settings cannot change at run time
 		keys, err := ls.openKeySet(l.name, o, jaas)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", keySetOption, err)

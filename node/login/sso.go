@@ -63,7 +63,7 @@ func checkSingleSignOn(b *config.Broker) []error {
 	return p.errs
 }
 
-// openSingleSignOn reads only settings that cannot change at run time.
+// openSingleSignOn sets up single sign-on. It reads only settings that cannot change at run time.
 func (ls *Listeners) openSingleSignOn(static *config.Broker) error {
 	c := static.SingleSignOn
 	if err := errors.Join(checkSingleSignOn(static)...); c == nil || err != nil {

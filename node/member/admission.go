@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxAdmissions    = 64 // that wait
+	maxAdmissions    = 64 // join requests that may wait in the queue
 	admissionTimeout = 1500 * time.Millisecond
 )
 
@@ -27,7 +27,7 @@ type admission struct {
 	q    *wire.PbJoin
 }
 
-// addresses of brokers that were let in and have not registered yet.
+// addresses holds the addresses of brokers that were admitted and have not registered yet.
 type addresses struct {
 	mu struct {
 		sync.Mutex
@@ -134,7 +134,8 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 	a.Node = int32(id)
 }
 
-// takeIn gives a broker its id and, when it is ready, the metadata log. Errors: *forming.RefusedError is final.
+// takeIn gives a joining broker its id and, once that broker is ready, starts replicating the
+// metadata log to it. A *forming.RefusedError is final; other errors may be retried.
 func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
 	if err := m.quorum.Load().Barrier(ctx); err != nil {
 		return metadata.NoBroker, err
@@ -154,8 +155,8 @@ func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID,
 	return id, m.addServer(ctx, id, quorum.ServerID(id, directory))
 }
 
-// mayReplace handles a new data directory that claims the id of an unfenced broker. It refuses if that broker responds, and
-// otherwise returns a retriable error.
+// mayReplace handles a new data directory that asks for the id of an unfenced broker. It refuses if
+// that broker responds, and otherwise returns a retriable error.
 func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
@@ -168,7 +169,8 @@ func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
 }
 
-// addServer adds a nonvoter. A server of the same broker with other data is taken out first: it may not vote again.
+// addServer adds a broker to the Raft quorum as a nonvoter. If the quorum has a server of the same
+// broker with another data directory, that server is removed first, because it must not vote again.
 func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server string) error {
 	servers, index := m.quorum.Load().Servers()
 	for _, s := range servers {
@@ -218,7 +220,7 @@ func (p peers) Join(ctx context.Context, addr string, q forming.JoinRequest) (fo
 	}, nil
 }
 
-// toID reads an id of 16 bytes; others are none.
+// toID converts 16 bytes to an id. Any other length gives the zero id.
 func toID(b []byte) uuid.UUID {
 	if len(b) != len(uuid.UUID{}) {
 		return uuid.UUID{}

@@ -83,7 +83,8 @@ func (m *Member) openForming(ctx context.Context) error {
 	return err
 }
 
-// gossipID is the id that the others see: the one it has, else the one it was given.
+// gossipID returns the broker id to announce in gossip: the id in the data directory, or else the
+// configured one.
 func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
 	if !r.ClusterID.IsZero() || r.Promise != nil {
 		return r.Node
@@ -105,7 +106,7 @@ func (m *Member) clusterIDWanted() (uuid.UUID, error) {
 	return uuid.Parse(m.o.Config.ClusterID)
 }
 
-// observeGossip takes what gossip says about another process.
+// observeGossip handles what gossip reports about another broker's process.
 func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
 	if c := m.cluster.Load(); c != nil && g.Broker != gossip.NoBroker {
 		c.ObserveGossip(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.Alive)

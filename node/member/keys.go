@@ -17,20 +17,20 @@ import (
 	"github.com/karstlog/karst/security/certs"
 )
 
-// The cluster's authority and the gossip key are replaced in three steps, so that any two brokers
-// always have one in common: trust the new one, use it, drop the old one. Each step is a change of
-// files. A broker follows its files, and reports what is in force, so that `kctl cluster rotate`
-// takes a step only when all brokers have taken the one before.
+// The cluster's certificate authority and the gossip key are rotated in three steps, so that any
+// two brokers always have one in common: trust the new one, use it, and drop the old one. Each step
+// is a change of files. A broker watches its files and reports which keys are in force, so that
+// `kctl cluster rotate` takes a step only when all brokers have taken the one before.
 
 const keysInterval = time.Second
 
-// keys are the secrets in force between brokers.
+// keys holds the certificates and gossip keys that are in force between brokers.
 type keys struct {
 	source *certs.Source // of the cluster port; nil: plain text
 
 	mu struct {
 		sync.Mutex
-		material *certs.Material // against which the open connections were checked
+		material *certs.Material // the certificates against which open connections were checked
 		gossip   [][]byte
 	}
 }

@@ -56,14 +56,14 @@ type Member struct {
 	self       atomic.Pointer[link.Hello]
 	quorum     atomic.Pointer[quorum.Quorum]   // nil before JoinQuorum
 	cluster    atomic.Pointer[cluster.Cluster] // nil before Serve
-	cause      atomic.Pointer[string]          // why Barrier waits, if it knows more than that no leader calls
+	cause      atomic.Pointer[string]          // why Barrier waits, if more is known than that no leader calls
 	seeds      []string                        // --join without this process
 	found      forming.Outcome
 	keys       keys
 	admitted   addresses
 	admissions chan admission
 
-	startedAlone atomic.Bool // although karst.bootstrap.expect is more than 1
+	startedAlone atomic.Bool // started alone although karst.bootstrap.expect is above 1
 }
 
 // Open binds the cluster port and starts gossip.
@@ -122,7 +122,8 @@ func (m *Member) ConfigureQuorum(o *quorum.Options) {
 	}
 }
 
-// JoinQuorum returns when the leader replicates the metadata log to a new broker; at once for any other.
+// JoinQuorum waits, on a new broker, until the leader replicates the metadata log to it. On any
+// other broker it returns at once.
 func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
 	m.quorum.Store(q)
 	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { q.ReportDead(id) })

@@ -94,7 +94,8 @@ func (m *Member) hello() link.Hello {
 	return h
 }
 
-// checkPeer refuses what the link cannot know: another process with this broker's id, and members of an older generation.
+// checkPeer refuses the peers that the link cannot judge by itself: another process with this
+// broker's id, and members of an older generation of the cluster.
 func (m *Member) checkPeer(peer link.Hello) error {
 	self := m.hello()
 	if peer.Broker == self.Broker && !peer.Incarnation.IsZero() && !self.Incarnation.IsZero() && peer.Incarnation != self.Incarnation {

@@ -12,14 +12,16 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// removalCheck is how often a broker that waits for a leader checks whether it still belongs.
+// removalCheck is how often a broker that waits for a leader checks whether it is still a member of
+// the cluster.
 const removalCheck = time.Second
 
-// Barrier is that of the metadata log. It returns *quorum.RemovedError if this broker has been
-// removed from its cluster, because then no leader would ever call.
+// Barrier waits for the metadata log, as quorum.Quorum.Barrier does. It returns
+// *quorum.RemovedError if this broker has been removed from its cluster, because then no leader
+// would ever contact it.
 func (m *Member) Barrier(ctx context.Context) error {
 	q := m.quorum.Load()
-	if !m.Record().Settled { // it joins, and is no server yet
+	if !m.Record().Settled { // the broker is still joining, and is not a Raft server yet
 		return q.Barrier(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -30,7 +32,8 @@ func (m *Member) Barrier(ctx context.Context) error {
 		for n := 1; tick.Sleep(ctx.Done(), removalCheck); n++ {
 			leader, lacks := m.askLeader(ctx, q)
 			m.cause.Store(m.causeOfWait(q, leader))
-			// Its own log may end with a removal that was never committed. A leader gets time to mend that.
+			// This broker's own log may end with a removal that was never committed, so give a
+			// leader time to overwrite that entry.
 			if lacks || n >= 3 && quorum.Excluded(q) {
 				removed <- true
 				cancel()
@@ -46,7 +49,8 @@ func (m *Member) Barrier(ctx context.Context) error {
 	return err
 }
 
-// causeOfWait returns nil unless something else than a lost majority keeps the leader away.
+// causeOfWait explains why no leader contacts this broker. It returns nil if the only known cause
+// is a lost majority.
 func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string {
 	if quorum.Excluded(q) {
 		return new("its metadata log ends with its removal from the cluster")
@@ -58,8 +62,9 @@ func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string
 		"check that %s leads here from there", leader, m.addr))
 }
 
-// askLeader finds the leader among the brokers that gossip knows, and whether it lacks this one. A
-// broker that was down at its removal has no other way to learn of it.
+// askLeader finds the leader among the brokers that gossip knows, and reports whether the leader's
+// quorum lacks this broker. A broker that was down when it was removed has no other way to learn of
+// the removal.
 func (m *Member) askLeader(ctx context.Context, q *quorum.Quorum) (leader metadata.BrokerID, lacks bool) {
 	for _, g := range m.gossip.Members() {
 		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// A broker that has once started alone is a cluster for good, whatever settings it is given later.
-// Such a broker keeps running, because it may hold records, and reports what shows that more was
-// meant.
+// A broker that has once started alone remains a cluster of its own, whatever settings it is given
+// later. Such a broker keeps running, because it may hold records. It reports the signs that the
+// operator meant it to be part of a larger cluster.
 
 // AloneOf returns karst.bootstrap.expect if that is more than 1, and the broker has been alone
 // since its start. Otherwise it returns 0. A cluster that is being shrunk to one broker thus has no
@@ -38,7 +38,8 @@ func (m *Member) noteIfAlone() {
 	}
 }
 
-// Strangers lists the brokers of other clusters that gossip has met, those that it dials first.
+// Strangers lists the brokers of other clusters that gossip has met. Those at an address that this
+// broker dials come first.
 func (m *Member) Strangers() (all []private.Stranger) {
 	add := func(clusters map[string]uuid.UUID, visitor bool) {
 		for _, addr := range slices.Sorted(maps.Keys(clusters)) {
@@ -50,7 +51,7 @@ func (m *Member) Strangers() (all []private.Stranger) {
 	return all
 }
 
-// Splits has a sentence for each join address at which another cluster answers.
+// Splits returns a message for each join address at which a broker of another cluster answers.
 func (m *Member) Splits() (lines []string) {
 	for _, s := range m.Strangers() {
 		if !s.Visitor {

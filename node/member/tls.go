@@ -36,8 +36,9 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
 	}
-	// Brokers that have TLS never fall back to plain text with one that offers it. So with this
-	// certificate, the first step of securing a running cluster would separate all its brokers.
+	// Brokers that have TLS never fall back to plain text with a peer that offers TLS. So a
+	// certificate that peers reject would disconnect all brokers in the first step of securing a
+	// running cluster.
 	host, _, _ := net.SplitHostPort(m.addr)
 	if leaf := source.Current().Certificate.Leaf; c.TLS == config.TLSAllow && leaf.VerifyHostname(host) != nil {
 		m.o.Logger.Error("the cluster port stays in plain text until a restart: " + settings.Uncovered(leaf, host))

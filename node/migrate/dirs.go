@@ -20,7 +20,7 @@ import (
 type history int8
 
 const (
-	kafkaOnly  history = iota // or nobody
+	kafkaOnly  history = iota // only Kafka has used them, or nothing has
 	karstLast                 // Kafka may have come before
 	kafkaAgain                // Kafka has run after Karst
 )
@@ -41,8 +41,9 @@ func readHistory(fsys vfs.FS, dirs []string) (history, error) {
 	return h, nil
 }
 
-// kafkaRanSince looks at a checkpoint that Kafka writes every few seconds, without Karst's checksum.
-// Such a file can also date from before Karst's start, if Karst was killed before it wrote its own.
+// kafkaRanSince reports whether Kafka has used the directory since Karst's start. The evidence is a
+// checkpoint that Kafka writes every few seconds, and which lacks Karst's checksum. Such a file can
+// also date from before Karst's start, if Karst was killed before it wrote its own.
 func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 	path := filepath.Join(dir, files.HighWatermarkFile)
 	info, err := fsys.Stat(path)
@@ -59,7 +60,8 @@ func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 	if info.ModTime().After(start.ModTime()) {
 		return true, nil
 	}
-	// A copy may have lost the times. A shutdown marker that Karst did not write is evidence too.
+	// A copy of the directory may have lost the modification times. A shutdown marker that Karst
+	// did not write is evidence too.
 	if _, err := fsys.Stat(filepath.Join(dir, dirstate.KafkaShutdownFile)); err != nil {
 		return false, nil
 	}

@@ -22,18 +22,19 @@ import (
 
 // LastRun describes the broker's last registered run.
 type LastRun struct {
-	SameDisks bool // there is one, and it had these log directories
+	SameDisks bool // there was such a run, and it had these log directories
 	Clean     bool // it stopped cleanly
 	// NextProducerID is the cluster's counter before this run's registration took a block.
 	NextProducerID int64
 }
 
 // Finish moves the producer id counter far above every id that the local logs remember. A new
-// producer with such an id would have its batches taken for retries, and acknowledged unwritten.
-// It runs at every start, because an earlier release may have done the import, or the metadata may
-// be older than the logs. The broker must be registered and its logs recovered.
+// producer with such an id would have its batches mistaken for retries, which are acknowledged
+// without being written. It runs at every start, because an earlier release may have done the
+// import, or the metadata may be older than the logs. The broker must be registered and its logs
+// recovered.
 //
-// The result says that ReleaseTxns has work to do.
+// The result reports whether ReleaseTxns has work to do.
 func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
 	before := o.loadState()
 	s, counter := before, last.NextProducerID
@@ -78,8 +79,9 @@ func aboveLogs(next int64, dirs *storage.Dirs) int64 {
 }
 
 // inspectEarlierImport finds the local topics that an earlier release imported, and records those
-// whose policy it could not know. It changes no setting. If that release left the producer id
-// counter, next, near Kafka's, the result is above both. Otherwise it is next.
+// whose policy it could not know. It changes no setting. next is the cluster's producer id counter.
+// If the earlier release left it near Kafka's counter, the result is a value above both. Otherwise
+// the result is next.
 func (o Options) inspectEarlierImport(s *state, v controller.View, logs []storage.FoundLog, next int64) int64 {
 	var kafka *kraft.State
 	if dir, found := find(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
@@ -140,7 +142,8 @@ func (o Options) UnknownPolicy(v controller.View) (topics []private.UnknownPolic
 	return topics
 }
 
-// policyChosen reports whether a topic's retention time is set at run time, or its policy has none.
+// policyChosen reports whether a topic's retention time is set at run time, or its cleanup policy
+// does not delete by time.
 func policyChosen(l config.Layers) bool {
 	policy, _ := l.TopicValue("cleanup.policy")
 	retention, _ := l.TopicValue("retention.ms")

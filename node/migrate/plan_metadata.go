@@ -23,7 +23,8 @@ func (p *Plan) readMetadata() error {
 	var why string
 	switch {
 	case p.history == karstLast:
-		// Kafka's log would bring back deleted users, and retention limits that were raised.
+		// Importing Kafka's outdated log would bring back deleted users, and the old values of
+		// retention limits that have since been raised.
 		why = "Karst has served these directories since Kafka did"
 	case !found:
 		why = "there is no " + kraft.DirName + " (ZooKeeper's data is not read; for KRaft, set metadata.log.dir)"
@@ -84,7 +85,7 @@ func (p *Plan) useMetadata(dir string, s *kraft.State) {
 	}
 }
 
-// planSecurity takes the valid users, ACLs, quotas and tokens.
+// planSecurity adds Kafka's valid users, ACLs, quotas and tokens to the plan.
 func (p *Plan) planSecurity() error {
 	if p.kafka == nil {
 		return nil

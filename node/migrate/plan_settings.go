@@ -38,7 +38,8 @@ func (p *Plan) planDefaults() error {
 		return nil
 	}
 	values := runTimeSettings(p.kafka, p.o.Self)
-	// Kafka 4 stores this default by itself. As a choice it would turn off Karst's safer default.
+	// Kafka 4 stores this default by itself. Imported as an explicit setting, it would turn off
+	// Karst's safer default.
 	if _, static := p.o.Static["min.insync.replicas"]; !static && values["min.insync.replicas"] == "1" {
 		delete(values, "min.insync.replicas")
 	}
@@ -62,7 +63,7 @@ func isThrottle(name string) bool {
 	return strings.Contains(name, ".throttled.") || name == "replica.alter.log.dirs.io.max.bytes.per.second"
 }
 
-// planGroups takes the settings of groups and of client metrics subscriptions.
+// planGroups adds the settings of groups and of client metrics subscriptions to the plan.
 func (p *Plan) planGroups() error {
 	if p.kafka == nil {
 		return nil
@@ -116,10 +117,11 @@ func (p *Plan) validSettings(view controller.View, r metadata.Resource, values m
 	return set
 }
 
-// policyKnown reports whether a topic's policy under Kafka follows from its layers. Kafka's static
-// settings are in no log directory, so Karst's count only where they are given: a default that
-// deletes would be a guess. compacts says that Kafka's cleaner has worked on a topic that has no
-// cleanup.policy of its own, which disproves the default policy.
+// policyKnown reports whether the cleanup policy that a topic had under Kafka can be derived from
+// the layers of settings. Kafka's static settings are in no log directory, so Karst's static
+// settings count only if the operator gave them: relying on a default that deletes records would be
+// a guess. compacts says that Kafka's cleaner has worked on a topic that has no cleanup.policy of
+// its own, which shows that the default policy did not apply.
 func policyKnown(l config.Layers, compacts bool) bool {
 	policy, _ := l.TopicValue("cleanup.policy")
 	retention, _ := l.TopicValue("retention.ms")

@@ -100,8 +100,9 @@ func (p *Plan) topics() []topic {
 	return slices.SortedFunc(maps.Values(byName), func(a, b topic) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// planPartitions returns a topic's partition count and first leader epoch, and records what is missing.
-// Clients ignore metadata with an epoch below the last that they saw, so Kafka's is the lowest.
+// planPartitions returns a topic's partition count and first leader epoch, and records what is
+// missing. Clients ignore metadata with an epoch below the last that they saw, so the first epoch
+// must not be below Kafka's.
 func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch) {
 	here := map[int32]bool{}
 	var behind, missing []string
@@ -167,7 +168,7 @@ func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool
 		p.lose("%s uses tiered storage, and the records that are only there are not imported; "+
 			"a mirror copies them all (kctl mirror create)", t.Name)
 		had.Topic = maps.Clone(had.Topic)
-		delete(had.Topic, "remote.storage.enable") // what is left of it stays on the local disks
+		delete(had.Topic, "remote.storage.enable") // the topic's remaining records stay on the local disks
 	}
 	gets := view.Layers()
 	gets.Topic = p.validSettings(view, topicResource(t.Name), had.Topic)

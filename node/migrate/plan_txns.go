@@ -85,11 +85,12 @@ func (p *Plan) planProducers() error {
 	return nil
 }
 
-// producerIDReach bounds how far one id moves the counter. A client can write any id into a batch,
-// and the counter moves a million per command. It never arrives at an id that is further away.
+// producerIDReach limits how far one producer id found in a log may advance the counter. A client
+// can write any id into a batch, and the counter advances by only a million per command. The
+// counter will never reach an id that is further away, so such an id is ignored.
 const producerIDReach = 100_000_000_000
 
-// above returns next, raised above those of the ids that are within reach.
+// above returns next, raised above each of the ids that is within producerIDReach of it.
 func above(next int64, ids ...int64) int64 {
 	for _, id := range ids {
 		if id >= next && id-next < producerIDReach {

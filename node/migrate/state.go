@@ -11,12 +11,14 @@ import (
 // stateFile holds the state in the data directory. Earlier releases ignore it.
 const stateFile = "import.json"
 
-// state is the work that an import leaves for later starts. Without the file, a start looks for the
-// traces of an import by an earlier release.
+// state records the work that an import leaves for later starts. Without the state file, a start
+// looks for the traces of an import by an earlier release.
 type state struct {
-	// Unfinished is the digest of the plan, from before its first command until the broker has registered.
+	// Unfinished is the digest of the import's plan. It is set from before the plan's first command
+	// until the broker has registered.
 	Unfinished string `json:"unfinished,omitempty"`
-	// NextProducerID is where the cluster's counter must be before this broker gives out an id.
+	// NextProducerID is the value that the cluster's counter must reach before this broker gives
+	// out an id.
 	NextProducerID int64 `json:"next_producer_id,omitempty"`
 	// ReleaseTxns says that Kafka's __transaction_state still has ids that were imported.
 	ReleaseTxns bool `json:"release_txns,omitempty"`
@@ -42,7 +44,7 @@ func (o Options) saveState(s state) error {
 	if err != nil {
 		return err
 	}
-	if string(b) == "{}" && !s.found { // it only saves work, and a new broker's start need not wait for a sync
+	if string(b) == "{}" && !s.found { // an empty file only saves work, so a new broker skips its sync
 		return files.WriteUnsynced(o.FS, o.statePath(), b)
 	}
 	return vfs.WriteAtomic(o.FS, o.statePath(), b)

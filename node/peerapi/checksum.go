@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Checksum asks a leader for the sum of a range, for comparison.
+// Checksum asks a partition's leader for the checksum of a range of offsets, to compare it with the
+// local log.
 func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replica.SumRequest) (commitlog.Sum, error) {
 	a, err := private.Checksum.Call(ctx, peer{c.Link, leader}, private.ChecksumRequest{
 		TopicID: q.TopicID.String(), Partition: q.Partition, Epoch: int32(q.Epoch), From: q.From, To: q.To,

@@ -14,7 +14,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Outcomes of a marker, as they stand in wire.PbMarked.
+// The outcomes of writing a marker, as encoded in wire.PbMarked.
 const (
 	marked       = 0
 	notMarked    = 1
@@ -27,7 +27,7 @@ type Txns struct {
 	Pool *Pool       // for syncs
 }
 
-// Mark asks a broker for markers.
+// Mark asks a broker to write transaction markers.
 func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinator.Marks) ([]error, error) {
 	q := &wire.PbMarks{
 		Id: m.ID, Revision: m.Revision, CoordinatorEpoch: m.CoordinatorEpoch, Partitions: encodePartitions(m.Partitions),
@@ -81,8 +81,8 @@ func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
 	})
 }
 
-// Sync asks a broker to sync partitions of a transaction. One of an earlier release cannot, and the
-// commit goes on without that: an upgrade must not stop transactions.
+// Sync asks a broker to sync partitions of a transaction. A broker of an earlier release cannot do
+// that, and the commit then goes on without the sync: an upgrade must not stop transactions.
 func (c Txns) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinator.Syncs) error {
 	q := &wire.PbMarks{Id: s.ID, Sync: &wire.PbTxnSync{Begun: s.Begun, Partitions: encodePartitions(s.Partitions)}}
 	a, err := wire.Mark.Call(ctx, c.Pool, broker, q)

@@ -44,7 +44,7 @@ func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoord
 	return &Server{Workers: private.NewWorkers(), set: set, groups: groups, txns: txns}
 }
 
-// APIs returns the rows for the cluster port.
+// APIs returns the routes for the cluster port.
 func (s *Server) APIs() []protocol.API {
 	busy := private.ChecksumAnswer{Failure: broker.PrivateFailure(private.ErrBusy)}
 	return []protocol.API{

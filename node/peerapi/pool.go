@@ -43,7 +43,7 @@ func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request)
 		return resp, nil
 	}
 	_ = c.Close()
-	if err != nil { // the others have probably broken too
+	if err != nil { // the other idle connections have probably broken too
 		for _, other := range p.idle[to] {
 			_ = other.Close()
 		}

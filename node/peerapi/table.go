@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Table asks a leader for the sum of a compacted log's table, for comparison.
+// Table asks a partition's leader for the checksum of a compacted log's table (the latest value of
+// each key), to compare it with the local log.
 func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.TableRequest,
 ) (replica.TableAnswer, error) {
 	a, err := wire.Table.Call(ctx, c.Link, leader, &wire.PbTable{
@@ -28,7 +29,7 @@ func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.T
 	}, err
 }
 
-// HeldBy asks a leader whether the replicas have the records of a stray. Link must refuse calls
+// HeldBy asks a leader whether the replicas have the records of a stray log. Link must refuse calls
 // below wire.TableLevel.
 func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.HoldRequest) (replica.Holding, error) {
 	a, err := wire.Table.Call(ctx, c.Link, leader, &wire.PbTable{
@@ -41,7 +42,7 @@ func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.
 	return replica.Holding(a.GetHolding()), err
 }
 
-// TableAPI is the row for the cluster port that answers Client.Table and Client.HeldBy.
+// TableAPI returns the route for the cluster port that answers Client.Table and Client.HeldBy.
 func TableAPI(set *replica.Set, tables *replica.Tables) protocol.API {
 	return wire.Table.Route(func(c *protocol.Call, q *wire.PbTable) {
 		switch {

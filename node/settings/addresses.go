@@ -20,7 +20,7 @@ import (
 // several addresses, and earlier releases advertised the bound address in its place. This file
 // settles the first two before any port opens, and checks the third.
 
-// placement is one run of that decision.
+// placement holds the state while placeBroker chooses the addresses.
 type placement struct {
 	l       *loader
 	b       *config.Broker
@@ -44,13 +44,14 @@ func placeBroker(l *loader, b *config.Broker) {
 	p.advertiseGossip()
 	hosts := p.clusterHosts(given)
 	if len(hosts) == 0 {
-		return // the start says that no interface can be reached
+		return // the start reports that no interface can be reached
 	}
 	host := p.coveredHost(hosts)
 	c.ClusterAdvertise = net.JoinHostPort(host, cmp.Or(portOf(c.ClusterAdvertise), "0"))
 }
 
-// checkListenerCertificates only warns, because clients may be told not to verify host names.
+// checkListenerCertificates warns if a listener's certificate lacks its advertised host. That is
+// not an error, because clients may be configured not to verify host names.
 func (p *placement) checkListenerCertificates() {
 	for _, a := range p.b.Advertised {
 		t := p.b.Logins[a.Name].TLS
@@ -73,8 +74,8 @@ func (p *placement) checkListenerCertificates() {
 	}
 }
 
-// readJoin finds out where the other brokers are. A name that does not resolve yet is another
-// machine's, unless brokers share this one.
+// readJoin finds out where the other brokers are. A name that does not resolve yet is taken for
+// another machine, unless several brokers run on this machine.
 func (p *placement) readJoin() {
 	c, unresolved, local := p.b.Cluster, false, false
 	for _, addr := range c.Join {
@@ -118,9 +119,10 @@ func (p *placement) bindAll(clustered bool) {
 	}
 }
 
-// bind returns where to listen for addr, which is one of all. A name that is loopback only here
-// becomes every interface if --join leads to other machines: this machine's own clients need
-// loopback, and nothing here tells which address the others know.
+// bind returns the address to listen on for addr. all lists every address that the broker binds,
+// including addr. A name that means loopback only on this machine is replaced by every interface if
+// --join leads to other machines: local clients need loopback, and nothing here shows which address
+// the other brokers know.
 func (p *placement) bind(addr, option string, all []string) string {
 	name, port := hostOf(addr), portOf(addr)
 	if !isName(name) || IsLoopback(name) {
@@ -154,8 +156,8 @@ func (p *placement) bind(addr, option string, all []string) string {
 	return addr
 }
 
-// advertiseGossip drops an advertised host that would send the others to their own machines.
-// AdvertisedGossip then chooses one.
+// advertiseGossip drops an advertised loopback host, which would send other brokers to their own
+// machines. AdvertisedGossip then chooses one.
 func (p *placement) advertiseGossip() {
 	c := &p.b.Cluster
 	name := hostOf(c.GossipAdvertise)
@@ -192,7 +194,8 @@ func (p *placement) clusterHosts(given string) []string {
 	return []string{given, ips[0].String()}
 }
 
-// ownHosts are the addresses and names of a port on every interface.
+// ownHosts returns this machine's addresses and names, under which a port on every interface can be
+// reached.
 func (p *placement) ownHosts() (hosts []string) {
 	c := p.b.Cluster
 	if a, ok := p.l.host.sourceAddr(c.Join); ok && !p.upgrade {
@@ -235,8 +238,9 @@ func (p *placement) clusterCertificate() *x509.Certificate {
 	return m.Certificate.Leaf
 }
 
-// coveredHost returns the first of hosts that the certificate covers. If there is none, no broker
-// would accept this one: a start that can only found a cluster or wait for ever is refused.
+// coveredHost returns the first of hosts that the certificate covers. If it covers none, no other
+// broker would accept this one. The start is then refused if it could only found a new cluster or
+// wait for ever.
 func (p *placement) coveredHost(hosts []string) string {
 	leaf := p.clusterCertificate()
 	if leaf == nil {

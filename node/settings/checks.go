@@ -24,7 +24,8 @@ var (
 	placeholder     = pattern.Lazy(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
 )
 
-// correction recognizes syntax of other formats in a value, and returns the end of a message with the line to write.
+// correction recognizes the syntax of other file formats in a value. It returns a hint with the
+// correct line, to append to an error message.
 func correction(s setting) string {
 	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Hides(s.value) || s.secret {
 		return ""
@@ -78,7 +79,8 @@ func (l *loader) checkLiteral(name string) {
 	}
 }
 
-// checkUnserved refuses settings that promise a place or a lifetime for data which the broker would not provide.
+// checkUnserved refuses settings that promise a storage location or a retention for data which
+// Karst would not provide.
 func (l *loader) checkUnserved() {
 	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
 		l.refuseNew("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)

@@ -9,14 +9,15 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// secureCluster settles how other brokers reach this one, and who else may.
+// secureCluster decides how the cluster port is protected: how other brokers connect to it, and who
+// else may.
 func (l *loader) secureCluster(b *config.Broker) {
 	guardClusterPort(l, b)
 	placeBroker(l, b)
 }
 
-// guardClusterPort decides about a cluster port without certificates on a broker whose clients log
-// in.
+// guardClusterPort decides what to do if clients must log in but the cluster port has no
+// certificates.
 func guardClusterPort(l *loader, b *config.Broker) {
 	c := &b.Cluster
 	if CheckClusterPort(b) == nil {

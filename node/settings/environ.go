@@ -16,7 +16,7 @@ type setting struct {
 	source      string // "flag", "--set", "KAFKA_NODE_ID", "server.properties:12"
 	written     string // the value as it stands in a file, with its escapes; empty for other sources
 	derived     bool   // not given by the operator
-	secret      bool   // whatever its option; see secrets.go
+	secret      bool   // the value is a secret, whatever the option; see secrets.go
 	masked      bool   // name stands for lines of a file that may be part of a secret
 }
 
@@ -69,8 +69,8 @@ func rank(variable string) string {
 	return "0"
 }
 
-// reserved are variables of Karst's own tests and images, and those of applications' admin clients, which must not become
-// karst.admin.user.
+// reserved reports whether a variable is not a broker setting: it belongs to Karst's own tests and
+// images, or to an application's admin client. The latter must not become karst.admin.user.
 func reserved(name string) bool {
 	return strings.HasPrefix(name, "KARST_TEST_") || name == imageVariable ||
 		strings.HasPrefix(name, "KAFKA_ADMIN_")

@@ -33,7 +33,7 @@ type Host struct {
 	lookup func(name string) []netip.Addr // nil if the name does not resolve
 	inUse  func(addr string) bool         // another socket listens on HOST:PORT
 	shell  func(command string) (string, error)
-	source func(to netip.Addr) netip.Addr // of packets to an address; invalid without a route
+	source func(to netip.Addr) netip.Addr // local address for packets to an address; invalid without a route
 }
 
 // LocalHost returns this machine as it is now, for one goroutine.
@@ -45,7 +45,8 @@ func LocalHost() *Host {
 	}
 }
 
-// remembering asks for each name once: a name that does not resolve can take seconds.
+// remembering wraps a DNS lookup with a cache, because a name that does not resolve can take
+// seconds.
 func remembering(lookup func(string) []netip.Addr) func(string) []netip.Addr {
 	known := map[string][]netip.Addr{}
 	return func(name string) []netip.Addr {

@@ -47,7 +47,8 @@ func (l *loader) imageDirectories() {
 		l.keepImageData()
 		return
 	}
-	// With a command of its own, the first image used the default in the working directory.
+	// Karst's first container image, when started with a custom command, used the default directory
+	// in the working directory.
 	if slices.ContainsFunc([]string{"karst.data", "log.dirs", "log.dir"}, l.has) || l.holdsBroker(l.dataDir()) {
 		return
 	}
@@ -58,8 +59,9 @@ func (l *loader) imageDirectories() {
 	}
 }
 
-// keepImageData drops the settings that would take a broker away from its data in /data and that the first image did not
-// follow: it passed --data /data, which won over variables, and it read no mounted file.
+// keepImageData drops the settings that would move a broker away from its existing data in /data.
+// Karst's first container image ignored those settings: it passed --data /data, which won over
+// variables, and it read no mounted file.
 func (l *loader) keepImageData() {
 	drop := func(name string) {
 		l.warn("not used, since this broker's data is in "+imageData+"; move the data or remove the setting ("+l.raw[name].source+")", name)

@@ -300,8 +300,8 @@ func classOf(t config.Treatment) Class {
 	return NoEffect
 }
 
-// summarize gives each entry its final class. It warns once for each reason of the settings without effect, and of each
-// unknown one.
+// summarize gives each entry its final class. It gives one warning for each reason why settings
+// have no effect, and one for each unknown setting.
 func (l *loader) summarize() {
 	names := map[string][]string{}
 	for i := range l.Entries {
@@ -368,7 +368,8 @@ func complete(l *loader, b *config.Broker) {
 		}
 	}
 	b.OptionalAddrs = l.optional
-	// Kafka's settings give each broker on a machine its own ports, but know nothing of this one.
+	// Kafka's settings give each broker on a machine its own ports, but have no setting for the
+	// HTTP port.
 	if !l.given("karst.http.addr") && (l.o.AsKafka || l.fromVoters || l.image != "") {
 		b.OptionalAddrs = append(b.OptionalAddrs, b.HTTPAddr)
 	}

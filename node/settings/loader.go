@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// loader is one run of Load. It collects all problems, so that the operator can correct them in one round.
+// loader holds the state of one run of Load. It collects all problems, so that the operator can
+// correct them in one round.
 type loader struct {
 	*Loaded
 	o    Options
@@ -93,13 +94,15 @@ func (l *loader) given(name string) bool {
 
 func (l *loader) isTrue(name string) bool { return strings.EqualFold(l.value(name), "true") }
 
-// number is 0 for an invalid value, which classify reports.
+// number returns an option's value as a number. It returns 0 for an invalid value, which classify
+// reports.
 func (l *loader) number(name string) int {
 	n, _ := strconv.Atoi(l.value(name))
 	return n
 }
 
-// listeners skips invalid entries, which parseBroker reports.
+// listeners parses an option that lists listeners. It skips invalid entries, which parseBroker
+// reports.
 func (l *loader) listeners(name string) []config.Listener {
 	var out []config.Listener
 	for _, entry := range config.SplitList(l.value(name)) {
@@ -151,7 +154,8 @@ func (l *loader) warn(text string, names ...string) {
 	l.Warnings = append(l.Warnings, Warning{Names: names, Text: text})
 }
 
-// reject stops the start because of some settings. The error names the source of the first that has one.
+// reject stops the start because of some settings. The error says where the first of them with a
+// known source was set.
 func (l *loader) reject(err error, names ...string) {
 	for _, name := range names {
 		l.rejected[name] = strings.TrimPrefix(l.rejected[name]+"; "+err.Error(), "; ")
@@ -166,8 +170,9 @@ func (l *loader) refuse(text string, names ...string) {
 	l.reject(errors.New(Warning{Names: names, Text: text}.String()), names...)
 }
 
-// refuseNew stops the first start of a broker. A broker that has data, or that a program embeds, may have run with these
-// settings under an earlier version; an upgrade must not stop it, so it gets a warning.
+// refuseNew rejects settings, but only at a broker's first start. A broker that has data, or that a
+// program embeds, may have run with these settings under an earlier version; an upgrade must not
+// stop it, so it gets a warning.
 func (l *loader) refuseNew(text string, names ...string) {
 	if !l.existing && !l.o.Embedded {
 		l.refuse(text, names...)

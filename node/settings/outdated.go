@@ -12,17 +12,18 @@ import (
 	"github.com/karstlog/karst/node/login"
 )
 
-// Earlier releases read some values otherwise than they were meant, and ran with them. Such a value
-// stops the start that founds a cluster. Every other start keeps the old reading and warns, also
-// that of a broker which joins: it must behave like the members, which may have the same file.
+// Earlier releases misread some values and ran with the wrong meaning. Such a value stops a start
+// that founds a new cluster. Every other start keeps the old meaning and warns. That includes a
+// broker that joins a cluster, because it must behave like the members, which may have the same
+// configuration file.
 
-// review collects those values during one run of Load.
+// review collects, during one run of Load, the values that earlier releases misread.
 type review struct {
 	*loader
 	kept []config.Outdated
 }
 
-// outdated refuses or reports one such value.
+// outdated refuses or reports one value that an earlier release misread.
 func (l *review) outdated(o config.Outdated) {
 	if l.isFirstStart() && !l.mayJoin() {
 		l.reject(o, o.Name)
@@ -35,10 +36,12 @@ func (l *review) outdated(o config.Outdated) {
 
 func (l *review) isFirstStart() bool { return !l.existing && !l.o.Embedded }
 
-// mayJoin is also true with karst.bootstrap.expect: a broker that lost its disk has that setting.
+// mayJoin reports whether the broker might join an existing cluster. That is possible even with
+// karst.bootstrap.expect, which a broker that lost its disk still has.
 func (l *review) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
 
-// noteOutdated hands the kept values to the node, which learns whether it founds a cluster.
+// noteOutdated passes the values that keep their old meaning to the node. Only the node finds out
+// whether it founds a cluster, and so whether to refuse them.
 func (l *review) noteOutdated(b *config.Broker) {
 	b.Outdated = l.kept
 	if l.isFirstStart() {
@@ -63,7 +66,8 @@ func (l *review) checkAmbiguousUnits() {
 	}
 }
 
-// checkMeanings reports zeros and secrets that Kafka reads otherwise. b is nil after other errors.
+// checkMeanings reports zeros and secrets that Kafka interprets differently. b is nil after other
+// errors.
 func (l *review) checkMeanings(b *config.Broker) {
 	if b == nil {
 		return
@@ -102,7 +106,8 @@ func (l *review) checkSecret(s setting) {
 }
 
 // checkReplication warns of settings that ask for more brokers than the cluster begins with, as
-// those of a managed service do. Otherwise the first topic would be the first to tell.
+// those of a managed service do. Otherwise the problem would only show when the first topic is
+// created.
 func checkReplication(l *loader, b *config.Broker) {
 	_, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
 	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {

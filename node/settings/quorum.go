@@ -29,7 +29,7 @@ type voter struct {
 
 // kafkaQuorum is Kafka's controller quorum as one broker's settings describe it.
 type kafkaQuorum struct {
-	option   string // that lists the voters
+	option   string // the option that lists the voters
 	voters   []voter
 	self     *voter           // nil: this broker is no voter
 	listener *config.Listener // the controller listener; nil: none
@@ -199,8 +199,8 @@ func (l *loader) deriveCluster(q kafkaQuorum) {
 	if q.self == nil || len(join) > 1 {
 		l.derive("karst.join", strings.Join(join, ","), source)
 	}
-	// Without ids a controller may fail to recognize its own address. It still counts: all candidates meet at the same
-	// addresses, and the surplus joins later.
+	// Without voter ids, a controller may fail to recognize its own address. It still counts as a
+	// founder: all candidates meet at the same addresses, and any extra ones join later.
 	if q.self != nil || len(join) > 1 && q.voters[0].id == "" && q.listener != nil {
 		l.derive("karst.bootstrap.expect", strconv.Itoa(len(join)), source)
 	}

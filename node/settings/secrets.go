@@ -14,19 +14,20 @@ import (
 )
 
 // Besides the sensitive options, two kinds of values are secrets: those that came from a config
-// provider, and those into which a slip has put a key or a password. Any check may quote a value,
-// so the loader collects these and removes them from all its messages at the end.
+// provider, and those into which the operator has put a key or a password by mistake. Any check may
+// quote a value, so the loader collects these and removes them from all its messages at the end.
 
 const hidden = "[hidden]"
 
 // minRedacted is the shortest text that is removed from messages. Shorter ones occur by chance.
 const minRedacted = 4
 
-// secrets is the part of a loader that does this.
+// secrets is the part of a loader that resolves secrets and hides them in messages.
 type secrets struct{ *loader }
 
-// readSecrets handles either the options with a listener's prefix or the others. The former come
-// later: which of them a variable overrides is known only once the listeners are.
+// readSecrets resolves the secrets either of the options with a listener's prefix or of all other
+// options. The prefixed options are read later, because which of them a variable overrides is known
+// only once the listeners are.
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
 	if l.has(providers.Setting) {

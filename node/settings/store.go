@@ -22,8 +22,9 @@ var pluginOptions = [...]struct{ plugin, own string }{
 	{"storage.aws.secret.access.key", "karst.store.secret.key"},
 }
 
-// translateStore derives the store from the plug-in's settings, and Kafka's switch from the store.
-// It returns the file that must remember a derived store.
+// translateStore derives karst.store from the settings of the tiered storage plug-in, and Kafka's
+// switch for tiering from karst.store. It returns the marker file that must record that the store
+// was derived.
 //
 // Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a
 // broker that has data derives its store only if it did at its first start.
@@ -67,8 +68,8 @@ func (l *review) derivePluginStore() bool {
 	return l.has(storeOption)
 }
 
-// ignoreTiering is for a broker without a store. Earlier releases neither checked nor used these
-// settings, so a bad value must not stop their upgrade.
+// ignoreTiering ignores the tiering settings of a broker without an object store. Earlier releases
+// neither checked nor used these settings, so a bad value must not stop their upgrade.
 func (l *review) ignoreTiering() {
 	for _, name := range l.names() {
 		if !isAboutStore(name) {

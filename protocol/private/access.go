@@ -28,7 +28,8 @@ type ACLDecision struct {
 	Failure
 }
 
-// DeniedError is the error of Method.Call when the caller lacks a right. It wraps kerr.ClusterAuthorizationFailed.
+// DeniedError is the error of Method.Call when the caller lacks a permission. It wraps
+// kerr.ClusterAuthorizationFailed.
 type DeniedError struct{ Reason string }
 
 func (e *DeniedError) Error() string { return e.Reason }

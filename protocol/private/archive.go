@@ -1,7 +1,7 @@
 package private
 
-// The requests about the store. Each broker answers for itself, so a client asks all of them.
-// Releases up to level 2 lack them.
+// The requests about the object store. Each broker answers for itself, so a client asks all of
+// them. Releases up to level 2 lack them.
 var (
 	DescribeArchive = Method[ArchiveRequest, Archive]{DescribeArchiveKey}
 	// CheckStore tries each operation on the store.
@@ -17,7 +17,8 @@ const (
 	ArchiveLevel = 3
 )
 
-// ArchiveRequest asks a broker about its store. It causes no request to the store.
+// ArchiveRequest asks a broker for the status of tiering and backups. The broker answers without
+// contacting the object store.
 type ArchiveRequest struct {
 	// Topic limits the answer to one topic, and adds its partitions.
 	Topic string `json:"topic,omitempty"`
@@ -31,7 +32,8 @@ type Archive struct {
 	// Halted says why the broker neither uploads nor deletes local segments: the cluster's level is
 	// too low, the store is not claimed, or another cluster owns it.
 	Halted string `json:"halted,omitempty"`
-	// BackupDefault is the broker's karst.backup. Its file may have another one than the others.
+	// BackupDefault is this broker's value of karst.backup, which may differ between the brokers'
+	// configuration files.
 	BackupDefault bool `json:"backup_default,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
@@ -75,7 +77,7 @@ type ArchivedPartition struct {
 	Upload
 }
 
-// StoreCheck is what one broker could do with its store.
+// StoreCheck reports which operations on the object store succeeded for one broker.
 type StoreCheck struct {
 	Failure
 	Broker int32       `json:"broker"`
@@ -98,7 +100,7 @@ type ClaimRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// Claimed says what a claim did, or would do.
+// Claimed reports the result of a ClaimRequest, or what the result would be in a dry run.
 type Claimed struct {
 	Failure
 	Store string `json:"store"`

@@ -10,7 +10,7 @@ type FailingPart struct {
 	Part  string `json:"part"` // a failing.Part
 	Count int    `json:"count"`
 	ForMs int64  `json:"for_ms"`
-	// These are empty where they could name what the caller may not describe.
+	// These fields are left empty if they could name a resource that the caller may not describe.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
 }

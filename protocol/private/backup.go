@@ -22,14 +22,15 @@ type Point struct {
 	Topics     int    `json:"topics"` // without the internal ones
 	Partitions int    `json:"partitions"`
 	Bytes      int64  `json:"bytes"` // of the records that it can restore
-	// Partial says that it is no consistent cut. Lagging names partitions that it lacks records of.
+	// Partial says that the backup is not a consistent snapshot. Lagging names the partitions whose
+	// records are incomplete in it.
 	Partial bool   `json:"partial,omitempty"`
 	Lagging []Note `json:"lagging,omitempty"`
 	// Error says why the point cannot be read. Only Name is known then.
 	Error string `json:"error,omitempty"`
 }
 
-// Backups lists the points in a store, oldest first.
+// Backups lists the backups in an object store, oldest first.
 type Backups struct {
 	Failure
 	Store  string  `json:"store"`
@@ -40,19 +41,19 @@ type Backups struct {
 type BackupStatus struct {
 	Enabled    bool  `json:"enabled"` // some topic is backed up, or will be by default
 	IntervalMs int64 `json:"interval_ms"`
-	// LastGoodMs is the time of the newest complete point. 0: there is none; -1: unknown, because
+	// LastGoodMs is the time of the newest complete backup. 0: there is none; -1: unknown, because
 	// this controller has not read the store yet.
 	LastGoodMs int64  `json:"last_good_ms"`
 	LastGood   string `json:"last_good,omitempty"` // its name
-	// Failed says why the last attempt gave no complete point. A success clears it.
+	// Failed says why the last attempt produced no complete backup. A success clears it.
 	Failed []Note `json:"failed,omitempty"`
 	// SweepError says why the last sweep failed. A success clears it.
 	SweepError string `json:"sweep_error,omitempty"`
-	// Unsealed says that points hold password hashes and are not encrypted.
+	// Unsealed says that the backups hold password hashes and are not encrypted.
 	Unsealed bool `json:"unsealed,omitempty"`
 }
 
-// CreateBackupRequest asks for a point now. The client repeats it with the same Ticket until the
+// CreateBackupRequest asks for a backup now. The client repeats it with the same Ticket until the
 // answer has a Point or a Failure. A controller that does not know the ticket begins a backup.
 type CreateBackupRequest struct {
 	Ticket string `json:"ticket"`
@@ -68,7 +69,7 @@ type CreatedBackup struct {
 	Notes     []Note `json:"notes,omitempty"`
 }
 
-// VerifyRequest checks a point for a few seconds. The client repeats it, with the answer's point
+// VerifyRequest checks a backup for a few seconds. The client repeats it, with the answer's Point
 // and Next, until Next is empty. No broker keeps state between two steps.
 type VerifyRequest struct {
 	Point string `json:"point,omitempty"` // "": the newest complete one
@@ -86,13 +87,14 @@ type Verified struct {
 	Next     string `json:"next,omitempty"`
 }
 
-// DeleteBackupRequest removes a point. The next sweep removes the objects that only it needed.
+// DeleteBackupRequest removes a backup. The next sweep of the object store removes the objects that
+// no other backup needs.
 type DeleteBackupRequest struct {
 	Point  string `json:"point"`
 	DryRun bool   `json:"dry_run,omitempty"`
 }
 
-// DeletedBackup names the point that was deleted, or would be.
+// DeletedBackup names the backup that was deleted, or would be.
 type DeletedBackup struct {
 	Failure
 	Point Point `json:"point"`
@@ -106,7 +108,8 @@ type RestoreRequest struct {
 	ID    string `json:"id"`
 	Topic string `json:"topic,omitempty"`
 	As    string `json:"as,omitempty"` // "": under its own name
-	// Point names the point. Otherwise it is the newest one up to AtMs, or the newest of all.
+	// Point names the backup to restore. If it is empty, the newest backup up to AtMs is used, or
+	// the newest of all.
 	Point    string `json:"point,omitempty"`
 	AtMs     int64  `json:"at_ms,omitempty"`
 	Exact    bool   `json:"exact,omitempty"`   // stop each partition at its first batch after AtMs
@@ -116,7 +119,8 @@ type RestoreRequest struct {
 	DryRun   bool   `json:"dry_run,omitempty"`
 }
 
-// RestorePlan says what a restore brings back. It returns once the restore has begun.
+// RestorePlan says what a restore brings back. It is the response that is sent once the restore has
+// begun.
 type RestorePlan struct {
 	Failure
 	ID      string          `json:"id"`
@@ -162,7 +166,8 @@ type Restore struct {
 	LeftBytes  int64  `json:"left_bytes"` // -1: unknown
 	Partitions int    `json:"partitions"`
 	Copying    int    `json:"copying"` // partitions that are not complete yet
-	// Errors say what holds it up, or why it has failed. Notes say what it had to leave out.
+	// Errors say what delays the restore, or why it has failed. Notes say what the restore had to
+	// leave out.
 	Errors []Note `json:"errors,omitempty"`
 	Notes  []Note `json:"notes,omitempty"`
 }

@@ -8,7 +8,7 @@ var (
 	DescribeBalance = Method[BalanceRequest, Balance]{DescribeBalanceKey}
 )
 
-// Their keys, to look for in ApiVersions.
+// The API keys of those requests. A client looks for them in the ApiVersions response.
 const (
 	StartMovesKey      = 10010
 	DescribeBalanceKey = 10011
@@ -36,7 +36,8 @@ type StartedMoves struct {
 	Failure
 }
 
-// BalanceRequest with Inputs asks for what kctl needs to plan, in place of the controller's plan.
+// BalanceRequest asks for the state of balancing. With Inputs, the answer has the data that kctl
+// needs to make its own plan, instead of the controller's plan.
 type BalanceRequest struct {
 	Inputs bool `json:"inputs"`
 }
@@ -51,7 +52,8 @@ type Balance struct {
 	// Plan is what a rebalance would do. It is nil while a broker is away or replicas move.
 	Plan *Plan `json:"plan,omitempty"`
 
-	// The inputs. Traffic is the bytes per second into one partition of each topic.
+	// These fields are the planner's inputs. Traffic is the bytes per second that are written into
+	// one partition of each topic.
 	Traffic map[string]int64 `json:"traffic,omitempty"`
 	Away    []RackedBroker   `json:"away,omitempty"` // the brokers that are fenced or draining
 	Failure
@@ -63,7 +65,7 @@ type RackedBroker struct {
 	Rack string `json:"rack"`
 }
 
-// Plan sums up moves. It names no topic.
+// Plan summarizes the replica moves of a rebalance. It names no topic.
 type Plan struct {
 	Brokers    []Share `json:"brokers"`       // by id
 	Partitions int     `json:"partitions"`    // that change
@@ -77,8 +79,8 @@ type Share struct {
 	Broker int32 `json:"broker"`
 	Before Load  `json:"before"`
 	After  Load  `json:"after"`
-	// In and Out are the bytes that it fetches and sends. Traffic is what producers write each second
-	// into the replicas that it fetches.
+	// In and Out are the bytes that the broker fetches and sends. Traffic is what producers write
+	// each second into the replicas that it fetches.
 	In      int64 `json:"in_bytes"`
 	Out     int64 `json:"out_bytes"`
 	Traffic int64 `json:"traffic"`

@@ -12,15 +12,15 @@ type Disk struct {
 func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 
 // Disks groups the log directories of one broker by their file system. Each directory reports the
-// whole of that, so every sum or judgement of space must begin here. Directories that are offline,
-// or whose size is unknown, are left out.
+// space of its whole file system, so every sum or judgement of space must begin here. Directories
+// that are offline, or whose size is unknown, are left out.
 //
 // Apache Kafka and earlier releases do not identify the file system. Two directories are then taken
 // to share one if they report the same size, and free space within 1 % of it, since they are not
 // measured at the same moment. The error is on the safe side: two like disks that are equally full
 // seem smaller than they are, and neither hides the other.
 func Disks(dirs []Directory) (disks []Disk) {
-	var first []Directory // of each disk
+	var first []Directory // the first directory of each disk
 	for _, d := range dirs {
 		if d.Error != "" || d.Total <= 0 || d.Usable < 0 {
 			continue

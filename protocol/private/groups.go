@@ -28,7 +28,7 @@ type Group struct {
 	Failure
 }
 
-// GroupLag is a partition that the group has an offset of.
+// GroupLag is the group's lag in one partition for which it has committed an offset.
 type GroupLag struct {
 	Topic       string `json:"topic"`
 	Partition   int32  `json:"partition"`
@@ -69,13 +69,15 @@ type Measured struct {
 	Distances []Distance `json:"distances"`
 }
 
-// Distance is the end of a partition and when the record at a place was written; -1: not known.
+// Distance holds a partition's end offset and the time at which the record at a Place was written.
+// -1 means unknown.
 type Distance struct {
 	Known     bool   `json:"known"`
 	End       int64  `json:"end"`
 	Timestamp int64  `json:"timestamp"`
 	Start     *int64 `json:"start"` // null from a broker too old to report it
-	// Producer and Marker describe the batch at the place. A broker of level 2 reports neither.
+	// Producer and Marker describe the batch at the measured offset. A broker of level 2 reports
+	// neither.
 	Producer *int64 `json:"producer_id,omitempty"`
 	Marker   bool   `json:"marker,omitempty"`
 }

@@ -30,5 +30,5 @@ func (r *KeyRing) Add(key []byte, used bool) {
 	}
 }
 
-// Equal reports whether both use and accept the same.
+// Equal reports whether both rings use the same key and accept the same keys.
 func (r KeyRing) Equal(o KeyRing) bool { return r.Uses == o.Uses && slices.Equal(r.Accepts, o.Accepts) }

@@ -22,8 +22,8 @@ type Logs struct {
 	More   int   `json:"more"` // that were left out
 	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
-	// Settings are the values that keep the meaning which a release gave them. Every broker repeats
-	// those of topics and of the cluster.
+	// Settings lists the values that are still read as an earlier release read them. Every broker
+	// reports those of topics and of the cluster.
 	Settings []Setting `json:"settings,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
@@ -39,18 +39,19 @@ type Logs struct {
 	Strays []Strays `json:"strays,omitempty"`
 }
 
-// Setting is a value that a release stored or ran with, and that would be refused or read
-// otherwise today.
+// Setting is a value that an earlier release stored or ran with, and that today would be refused or
+// interpreted differently.
 type Setting struct {
 	Resource string `json:"resource"` // "topic orders", "broker 2" or "broker default"
 	Name     string `json:"name"`     // the option
 	Reason   string `json:"reason"`   // how it is read here, as a full clause without secrets
 	Fix      string `json:"fix"`      // what to write or run
-	// Set has the NAME=VALUE words that keep the meaning, if the value is stored in the cluster.
+	// Set has the NAME=VALUE arguments that would store the same meaning in today's form. It is
+	// only set for a value that is stored in the cluster.
 	Set string `json:"set,omitempty"`
 }
 
-// UnknownPolicy is an imported topic whose policy nobody has set since.
+// UnknownPolicy is an imported topic whose cleanup policy nobody has set since the import.
 type UnknownPolicy struct {
 	Topic string `json:"topic"`
 	// Kept is true if the import made it keep every record. Otherwise an earlier release imported

@@ -54,13 +54,14 @@ type Mirror struct {
 	PolledMs    int64         `json:"polled_ms"`
 	Topics      []MirrorTopic `json:"topics"`
 	MirrorExtras
-	// Waiting is what a cut-over waits for, or what was still active when it gave up.
+	// Waiting is what a cut-over waits for, or what was still active when the cut-over gave up.
 	Waiting []MirrorNote `json:"waiting,omitempty"`
 	// Address is this cluster's bootstrap list, on the listener of the request.
 	Address string `json:"address"`
 }
 
-// MirrorExtras is what a mirror copies beside records, and what it cannot copy.
+// MirrorExtras reports what a mirror copies besides records (such as offsets, ACLs and quotas), and
+// what it cannot copy.
 type MirrorExtras struct {
 	Groups        int          `json:"groups"`
 	ACLs          int          `json:"acls"`
@@ -70,7 +71,8 @@ type MirrorExtras struct {
 	MissingRights []MirrorNote `json:"missing_rights,omitempty"` // at the source
 }
 
-// MirrorNote is a whole sentence, with the topic or group that it names, if any.
+// MirrorNote is a message for the user, as a whole sentence, with the topic or group that it names,
+// if any.
 type MirrorNote struct {
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
@@ -81,13 +83,13 @@ type MirrorNote struct {
 type MirrorLag struct {
 	LagRecords int64 `json:"lag_records"`
 	LagMs      int64 `json:"lag_ms"`
-	// Records counts the offsets that the copy holds, so Records+LagRecords is the whole.
+	// Records counts the offsets that the copy holds, so Records+LagRecords is the total to copy.
 	Records          int64   `json:"records"`
 	RecordsPerSecond float64 `json:"records_per_second"`
 	BytesPerSecond   float64 `json:"bytes_per_second"`
 	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
-	// Last is set while the source does not answer. LagRecords is then a lower bound, and -1 in
-	// place of 0.
+	// Last is set while the source does not answer. LagRecords is then a lower bound, and is
+	// reported as -1 (unknown) instead of 0.
 	Last *LastLag `json:"last,omitempty"`
 }
 
@@ -108,10 +110,11 @@ type MirrorTopic struct {
 	MirrorLag
 	Partitions []MirrorPartition `json:"partitions,omitempty"`
 	Pending    []MirrorPending   `json:"pending,omitempty"`
-	// Unselected says that it is paused because the mirror's patterns have changed.
+	// Unselected says that the topic is paused because the mirror's changed patterns no longer
+	// select it.
 	Unselected bool `json:"unselected,omitempty"`
-	// Frozen says that the source refuses records. ThawTo is the topic's own max.message.bytes from
-	// before; "" if it had none.
+	// Frozen says that the source topic has been made to refuse new records. ThawTo is the
+	// max.message.bytes that the topic had before, to be restored later; "" if it had none.
 	Frozen bool   `json:"frozen,omitempty"`
 	ThawTo string `json:"thaw_to,omitempty"`
 	// EndedAtMs is when the copy ended, in Unix milliseconds. Ends are the offsets up to which both
@@ -137,8 +140,9 @@ type MirrorPartition struct {
 	Error    string `json:"error,omitempty"` // why it has failed, or why its last fetch did
 }
 
-// MirrorPending is a deletion at the source that waits for karst.mirror.delete.delay.ms: a setting,
-// or, with an empty Setting, the log start of a partition.
+// MirrorPending is a change at the source that would delete data, and that the mirror applies only
+// after karst.mirror.delete.delay.ms. It is a changed setting or, if Setting is empty, a
+// partition's new log start offset.
 type MirrorPending struct {
 	Setting   string `json:"setting,omitempty"`
 	Value     string `json:"value,omitempty"`
@@ -154,7 +158,8 @@ type CreateMirrorRequest struct {
 	DryRun   bool              `json:"dry_run,omitempty"`
 }
 
-// MirrorPlan says what a new mirror copies. A refusal has it too, as far as it is known.
+// MirrorPlan says what a new mirror copies. A refused request also returns as much of the plan as
+// is known.
 type MirrorPlan struct {
 	Failure
 	SourceID string         `json:"source_cluster_id"`
@@ -172,10 +177,10 @@ type PlannedTopic struct {
 	Refused    string `json:"refused,omitempty"` // why it cannot be copied
 }
 
-// MirrorAction is what ChangeMirror does. Each may be repeated.
+// MirrorAction is the operation that ChangeMirror performs. Each one is safe to repeat.
 type MirrorAction string
 
-// The actions.
+// The values of MirrorAction.
 const (
 	MirrorAlter  MirrorAction = "alter"
 	MirrorPause  MirrorAction = "pause"
@@ -206,16 +211,17 @@ type ChangeMirrorRequest struct {
 type MirrorChanged struct {
 	Failure
 	Topics []string `json:"topics"` // those that it concerns
-	// Losses has each partition of a failover or a recovery.
+	// Losses has an entry for each partition that a failover or a recovery affects.
 	Losses []MirrorLoss `json:"losses,omitempty"`
 	Notes  []MirrorNote `json:"notes,omitempty"`
 }
 
-// MirrorLoss is what one partition loses.
+// MirrorLoss describes the records that one partition loses in a failover or a recovery.
 type MirrorLoss struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// LagRecords is the last known lag at a failover; -1: unknown. Aborted are its open transactions.
+	// LagRecords is the last known lag at a failover; -1: unknown. Aborted are the open
+	// transactions that the failover aborts.
 	LagRecords int64     `json:"lag_records"`
 	Aborted    []OpenTxn `json:"aborted,omitempty"`
 	// A recovery removes the local offsets from From up to To. With Anew it copies the partition

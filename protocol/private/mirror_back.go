@@ -9,7 +9,7 @@ const MirrorBackKey = 10063
 // BackStep is what a BackRequest does.
 type BackStep string
 
-// The steps.
+// The values of BackStep.
 const (
 	BackRead   BackStep = "read"   // changes nothing
 	BackBegin  BackStep = "begin"  // makes stopped topics read-only and holds their cleanup
@@ -28,8 +28,9 @@ type BackRequest struct {
 	Next   BackMark `json:"next,omitzero"`
 }
 
-// BackMark is the batch that is in flight for a partition: the local offsets from From up to To go
-// to the source's offset Source. Before the first batch, only Partition is set.
+// BackMark records which batch `kctl mirror back` is sending for a partition: the local offsets
+// from From up to To are written at the source's offset Source. Before the first batch, only
+// Partition is set.
 type BackMark struct {
 	Partition  int32 `json:"partition"`
 	ProducerID int64 `json:"producer_id"`

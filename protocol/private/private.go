@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// The requests.
+// The requests for the status and the maintenance of the cluster.
 var (
 	DescribeCluster = Method[Empty, Cluster]{10000}
 	DescribeNode    = Method[Empty, Node]{10001}
@@ -56,7 +56,7 @@ type Broker struct {
 	Leaders     int    `json:"leaders"`
 	Replicas    int    `json:"replicas"`
 	OutOfSync   int    `json:"replicas_out_of_sync"`
-	// FencedMs is how long the answering broker has known it to be fenced.
+	// FencedMs is how long the answering broker has known that this broker is fenced.
 	FencedMs int64 `json:"fenced_ms,omitempty"`
 	// Awaited counts the leaderless partitions that wait for this fenced broker, and AwaitedTopics names their topics.
 	Awaited       int      `json:"awaited_partitions,omitempty"`
@@ -94,41 +94,47 @@ type Node struct {
 	Applied  uint64      `json:"applied_index"`
 	Snapshot uint64      `json:"last_index"`
 
-	// SupportedLevel is the highest cluster level of its build, ClusterLevel the one in force. Level 1 sends neither.
+	// SupportedLevel is the highest cluster level that the broker's build supports, and
+	// ClusterLevel is the level in force. A broker of level 1 sends neither.
 	SupportedLevel int32 `json:"supported_level"`
 	ClusterLevel   int32 `json:"cluster_level"`
 
 	DirProblems   []Dir      `json:"log_dir_problems,omitempty"`
 	MetadataError string     `json:"metadata_error,omitempty"` // why its metadata log cannot be written
 	Strangers     []Stranger `json:"strangers,omitempty"`
-	// OfflineReplicas counts the replicas that it cannot serve. The last one of a partition still leads in the metadata.
+	// OfflineReplicas counts the replicas that the broker cannot serve. If such a replica is the
+	// last of its partition, the metadata still shows it as the leader.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
-	// LogBytes is the size of its replicas. Releases up to level 2 send none.
+	// LogBytes is the size of the broker's replicas. Releases up to level 2 send none.
 	LogBytes *int64 `json:"log_bytes,omitempty"`
-	// Certificates are those of its TLS listeners. Releases up to level 2 send none.
+	// Certificates are the certificates of the broker's TLS listeners. Releases up to level 2 send
+	// none.
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// Keys is nil for a broker that runs alone. Releases up to level 2 send none.
 	Keys *ClusterKeys `json:"keys,omitempty"`
-	// Archive says that it has a store, or reports a restore. DescribeArchive tells more.
+	// Archive says that the broker has an object store, or has a restore to report. DescribeArchive
+	// tells more.
 	Archive bool `json:"archive,omitempty"`
-	// Background has only the details that anybody may see; Logs has those for its caller. It is
-	// nil from a release that does not report its background work.
+	// Background reports the broker's background work, with only the details that any user may see.
+	// Logs.Failing has the details that its caller may see. Background is nil from a release that
+	// does not report such work.
 	Background *Background `json:"background,omitempty"`
-	// AloneOf is its karst.bootstrap.expect, if that is more than 1 and its cluster has no other
-	// broker.
+	// AloneOf is the broker's karst.bootstrap.expect. It is set only if that value is above 1
+	// although the cluster has no other broker.
 	AloneOf int32 `json:"alone_of,omitempty"`
 	// Bound is the IP:PORT on which the caller's listener listens. Earlier releases send none.
 	Bound string `json:"bound_address,omitempty"`
 }
 
-// Certificate is the one that a listener uses.
+// Certificate describes the TLS certificate that a listener uses.
 type Certificate struct {
 	Listener string    `json:"listener"`
 	Subject  string    `json:"subject"`
 	Expires  time.Time `json:"expires"`
 	Expiring bool      `json:"expiring"` // it is time to renew it
 	Rejected bool      `json:"renewal_rejected"`
-	// CRLProblem says why its revocation lists are not up to date. The last good ones stay in force.
+	// CRLProblem says why the listener's revocation lists are not up to date. The last good ones
+	// stay in force.
 	CRLProblem string `json:"crl_problem,omitempty"`
 }
 
@@ -136,7 +142,8 @@ type Certificate struct {
 type Stranger struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
-	// Visitor says that it has contacted this broker, which does not look for a member there.
+	// Visitor says that the foreign broker contacted this one, and that this broker does not look
+	// for a member at that address.
 	Visitor bool `json:"visitor,omitempty"`
 }
 
@@ -146,8 +153,8 @@ type Directory struct {
 	Total  int64  `json:"total_bytes"`
 	Usable int64  `json:"usable_bytes"`
 	Error  string `json:"error,omitempty"` // it is offline
-	// Grown is by how much Usable has fallen in the last GrownInMs, which is one or two minutes. That
-	// is 0 in a broker's first minutes, and up to level 2.
+	// Grown is how far Usable has fallen in the last GrownInMs, which spans one or two minutes.
+	// GrownInMs is 0 in a broker's first minutes, and from releases up to level 2.
 	Grown     int64 `json:"grown_bytes,omitempty"`
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 	// StrayBytes are the used bytes of logs that are set aside.
@@ -156,15 +163,17 @@ type Directory struct {
 	Device string `json:"device,omitempty"`
 }
 
-// DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again; Undo takes it back.
+// DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again;
+// Undo reverses the drain.
 type DrainRequest struct {
 	Broker int32 `json:"broker"`
 	Undo   bool  `json:"undo"`
 	DryRun bool  `json:"dry_run"`
 }
 
-// DecommissionRequest moves all replicas of a broker to others. Cancel stops that, Status only asks, DryRun
-// also reports why it would be refused.
+// DecommissionRequest moves all replicas of a broker to other brokers. Cancel stops the
+// decommission, and Status only asks for its progress. DryRun changes nothing either, but also
+// reports why the request would be refused.
 type DecommissionRequest struct {
 	Broker int32 `json:"broker"`
 	Cancel bool  `json:"cancel"`
@@ -175,7 +184,7 @@ type DecommissionRequest struct {
 	// Partly says that the caller knows of stranded replicas. Otherwise they fail the dry run,
 	// because an earlier kctl would wait for them for ever.
 	Partly bool `json:"partly,omitempty"`
-	// GiveUp are stranded replicas as a dry run has listed them.
+	// GiveUp lists the stranded replicas to abandon, exactly as a dry run reported them.
 	GiveUp []Stranded `json:"give_up,omitempty"`
 }
 
@@ -246,7 +255,8 @@ func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
 	return r.body, r.denied
 }
 
-// Route is the row that serves the method. serve answers with Reply, then or later.
+// Route returns the protocol.API that serves the method. serve must answer with Reply, at once or
+// later.
 func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
 	return protocol.RouteNew(m.key, 0, 0, func() *request[Q, A] { return &request[Q, A]{frame[Q]{key: m.key}} },
 		func(c *protocol.Call, r *request[Q, A]) { serve(c, r.body) })
@@ -257,7 +267,8 @@ func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
 	c.Reply(&response[A]{frame: frame[A]{key: m.key, body: a}})
 }
 
-// frame is what request and response share of kmsg's interfaces: one version, tagged header, JSON body.
+// frame implements the part of kmsg's interfaces that requests and responses share: one version, a
+// tagged header and a JSON body.
 type frame[B any] struct {
 	key  int16
 	body B

@@ -1,9 +1,9 @@
 package private
 
-// What coordinators have observed of their groups. Package health turns it into sentences.
-// Brokers also exchange these types in gob, so the fields keep their names.
+// These types hold what coordinators have observed of their groups. Package health turns them into
+// sentences. Brokers also exchange these types in gob, so the fields keep their names.
 
-// GroupProgress is how a group gets on.
+// GroupProgress describes how well a consumer group keeps up with its topics.
 type GroupProgress struct {
 	Group      string          `json:"group"`
 	AtMs       int64           `json:"at_ms"` // on the coordinator's clock; 0: it runs an earlier release
@@ -13,7 +13,7 @@ type GroupProgress struct {
 	Hidden     bool            `json:"hidden,omitempty"`     // topics are left out for lack of rights
 }
 
-// TopicProgress is how a group gets on in one topic.
+// TopicProgress describes how well a consumer group keeps up with one topic.
 type TopicProgress struct {
 	Topic      string `json:"topic"`
 	Subscribed bool   `json:"subscribed,omitempty"` // by a member
@@ -21,12 +21,13 @@ type TopicProgress struct {
 	Lag        int64 `json:"lag,omitempty"`
 	Unmeasured int   `json:"unmeasured,omitempty"` // partitions
 	// Uncommitted is the part of Lag in partitions without an offset. The group may have begun at
-	// their end, so they count for neither TimeLagMs, Retention nor Stuck.
+	// their end, so those partitions count for neither TimeLagMs, Retention nor Stuck.
 	Uncommitted int64 `json:"uncommitted,omitempty"`
 	TimeLagMs   int64 `json:"time_lag_ms,omitempty"`
 	Lost        int64 `json:"lost,omitempty"` // records between the offsets and the log starts
 
-	// Read and Arrived count records during the last SpanMs; 0: they are not known.
+	// Read and Arrived count the records that were consumed and produced during the last SpanMs.
+	// They are unknown if SpanMs is 0.
 	SpanMs  int64 `json:"span_ms,omitempty"`
 	Read    int64 `json:"read,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
@@ -40,7 +41,8 @@ type TopicProgress struct {
 	// partitions with an offset. Slowest.Partitions is 0 if there are none, and otherwise 1.
 	Slowest         Standing `json:"slowest,omitzero"`
 	OthersTimeLagMs int64    `json:"others_time_lag_ms,omitempty"`
-	// WatchedMs is how long the coordinator has been measuring. Stuck takes StuckAfterMs of that.
+	// WatchedMs is how long the coordinator has been measuring. A partition can count as Stuck only
+	// after StuckAfterMs of measuring.
 	WatchedMs int64 `json:"watched_ms,omitempty"`
 	// Throttled counts the partitions in which karst.replay.bytes.per.second slows the group down.
 	Throttled int `json:"throttled,omitempty"`
@@ -48,7 +50,8 @@ type TopicProgress struct {
 	Beyond []int32 `json:"beyond,omitempty"`
 }
 
-// Retention says how much of a limit the unread records use: at 1 they may be deleted.
+// Retention says how close a group's unread records are to a retention limit. When Used reaches 1,
+// they may be deleted.
 type Retention struct {
 	Used float64 `json:"used"`
 	// PerSecond is how fast Used rises.
@@ -57,7 +60,8 @@ type Retention struct {
 	Limit int64 `json:"limit,omitempty"`
 }
 
-// Standing describes the partition in which a group has stood still for longest.
+// Standing describes the partition in which a group's committed offset has not moved for the
+// longest time.
 type Standing struct {
 	Partitions int    `json:"partitions"` // that stand still; 0: none
 	Partition  int32  `json:"partition"`
@@ -66,5 +70,6 @@ type Standing struct {
 	Txn        string `json:"transactional_id,omitempty"` // empty if unknown or hidden
 }
 
-// StuckAfterMs is how long an offset must stay, with records to read, to count as Stuck.
+// StuckAfterMs is how long an offset must stay unchanged, while there are records to read, to count
+// as Stuck.
 const StuckAfterMs = 120_000

@@ -3,7 +3,8 @@ package private
 // GroupLags asks any broker for the lag of all groups, measured after the request arrived.
 var GroupLags = Method[LagsRequest, Lags]{10044}
 
-// LagsRequest is ignored by level 2, which reports no Progress.
+// LagsRequest holds the options of GroupLags. A broker of level 2 ignores them and reports no
+// Progress.
 type LagsRequest struct {
 	Progress bool     `json:"progress,omitempty"` // also fill in Lags.Progress
 	Groups   []string `json:"groups,omitempty"`   // only these; empty: all

@@ -14,7 +14,8 @@ type RevokeRequest struct {
 	Undo      bool   `json:"undo,omitempty"`   // forget earlier revocations instead
 }
 
-// Revoked lists the brokers that have not confirmed a revocation, which is stored unless it failed.
+// Revoked is the answer to Revoke. It lists the brokers that have not confirmed the revocation.
+// Unless the answer has a Failure, the revocation is stored all the same.
 type Revoked struct {
 	Failure
 	Stopped      []int32 `json:"stopped,omitempty"`       // they have no connections, and catch up before they serve

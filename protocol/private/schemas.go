@@ -1,7 +1,7 @@
 package private
 
 // Schemas carries one call of the schema registry's REST API, so that kctl needs no URL. The
-// registry checks the rights for each subject. Releases up to level 2 lack it.
+// registry checks the permissions for each subject. Releases up to level 2 lack it.
 var Schemas = Method[SchemaCall, SchemaAnswer]{SchemasKey}
 
 // SchemasKey is the API key of Schemas.
@@ -28,9 +28,10 @@ const RegistryTopicPath = "/karst/topic"
 type RegistryTopic struct {
 	Name   string `json:"topic"`
 	Exists bool   `json:"exists"`
-	// Owned says that Karst writes it. Otherwise Karst serves it read-only.
+	// Owned says that Karst's registry writes the topic. Otherwise the registry serves the topic
+	// read-only.
 	Owned bool `json:"owned"`
-	// Changed says that this call has adopted or released it, or would have.
+	// Changed says that this call has adopted or released the topic, or would have.
 	Changed  bool `json:"changed,omitempty"`
 	Subjects int  `json:"subjects"`
 	Versions int  `json:"versions"`

@@ -13,14 +13,15 @@ type Security struct {
 	AllowIfNoACL   bool `json:"allow_if_no_acl"`
 	AnonymousSuper bool `json:"anonymous_super_user"`
 	ACLs           int  `json:"acls"`
-	// OpenACLs counts those that let every or the anonymous user change the cluster.
+	// OpenACLs counts the ACLs that let all users, or the anonymous user, change the cluster.
 	OpenACLs int  `json:"open_acls"`
 	Audit    bool `json:"audit"`
 
 	ConsoleOpen   bool `json:"console_open"` // it shows records or makes changes without a login
 	PublicMetrics bool `json:"public_metrics"`
 
-	// The log directories and the files with secrets that every user of its machine can read.
+	// The log directories and the files with secrets that every user of the broker's machine can
+	// read.
 	ReadableData    []string `json:"readable_data,omitempty"`
 	ReadableSecrets []string `json:"readable_secrets,omitempty"`
 }

@@ -3,14 +3,16 @@ package private
 // Prune deletes logs that the answering broker has set aside. Earlier releases lack it.
 var Prune = Method[PruneRequest, Pruned]{10012}
 
-// PruneRequest names the strays to delete. Without Paths it only lists them all.
+// PruneRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
+// stray logs.
 type PruneRequest struct {
-	// Kept allows the deletion of strays that hold karst.keep.
+	// Kept allows the deletion of stray logs that contain a karst.keep file.
 	Kept  bool     `json:"kept,omitempty"`
 	Paths []string `json:"paths,omitempty"`
 }
 
-// Pruned lists the strays that were deleted, also if a later one has failed, or else all of them.
+// Pruned lists the stray logs that were deleted, even if a later deletion failed. For a request
+// without Paths it lists all stray logs.
 type Pruned struct {
 	Strays []Stray `json:"strays"`
 	Failure
@@ -26,7 +28,7 @@ type Stray struct {
 	Kept      bool   `json:"kept,omitempty"` // it holds karst.keep, and does not expire
 }
 
-// Strays are those of one topic that stay for the same reason.
+// Strays sums up the stray logs of one topic that are kept for the same reason.
 type Strays struct {
 	Topic       string  `json:"topic"`
 	Partitions  []int32 `json:"partitions"` // one entry for each stray

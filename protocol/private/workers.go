@@ -49,7 +49,8 @@ func (w *Workers) work(ctx context.Context) {
 	}
 }
 
-// Queue is the row that serves the method on a worker. It answers with busy if the queue is full.
+// Queue returns the protocol.API that serves the method on a worker. If the queue is full, the
+// request gets the answer busy.
 func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
 	return m.QueueCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }

@@ -21,15 +21,16 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// scrapeBytes is what a scrape takes at least: the metrics and a compressor.
+// scrapeBytes is the least memory that a scrape takes: the metrics and a compressor.
 const scrapeBytes = 2 << 20
 
-// viewWait is below Prometheus's default scrape timeout.
+// viewWait is how long a scrape waits for a view of the cluster. It is below Prometheus's default
+// scrape timeout.
 const viewWait = 5 * time.Second
 
 var sets = map[string]func(*scrape){"exporter": (*scrape).exporter, "kminion": (*scrape).kminion, "jmx": (*scrape).jmx}
 
-// Source is a running broker.
+// Source is the running broker whose metrics are served.
 type Source struct {
 	ID      int32
 	Version string
@@ -38,8 +39,9 @@ type Source struct {
 	Quorum  *quorum.Quorum
 }
 
-// Handler serves the native metrics and the sets that ?compat= names. Each topic and group is exported by one broker.
-// With ?scope=cluster it stands in for an external exporter instead: all topics and groups, and no native metrics.
+// Handler serves the native metrics and the sets that ?compat= names. Each topic and group is
+// exported by one broker. With ?scope=cluster it replaces an external exporter instead: all topics
+// and groups, and no native metrics.
 type Handler struct {
 	Native prometheus.Gatherer
 	Sets   []string       // the default of ?compat=

@@ -22,11 +22,11 @@ const (
 	fieldResources = 1 // of MetricsData
 	fieldScopes    = 2 // of ResourceMetrics
 	fieldMetrics   = 2 // of ScopeMetrics
-	fieldName      = 1 // of Metric, like the next two
+	fieldName      = 1 // of Metric, as are the next two fields
 	fieldGauge     = 5
 	fieldSum       = 7
 	fieldPoints    = 1 // of Gauge and Sum
-	fieldDouble    = 4 // of NumberDataPoint, like the next
+	fieldDouble    = 4 // of NumberDataPoint, as is the next field
 	fieldInt       = 6
 )
 
@@ -39,7 +39,8 @@ type Metric struct {
 
 type metrics map[string]Metric
 
-// add combines by the last word of the name: the maximum of maxima, the mean of averages, and otherwise the sum.
+// add merges a data point into the metric of its name. The name's last word decides how: the
+// maximum of maxima, the mean of averages, and otherwise the sum.
 func (all metrics) add(m Metric) {
 	if old, ok := all[m.Name]; ok {
 		switch m.Name[strings.LastIndexByte(m.Name, '.')+1:] {

@@ -33,7 +33,7 @@ var (
 
 const (
 	defaultInterval = 5 * time.Minute
-	// maxStored bounds the memory for all pushes. Further ones are accepted and dropped.
+	// maxStored bounds the memory for all pushes. Further pushes are accepted and dropped.
 	maxStored = 8 << 20
 	// maxPerSender is the part of maxStored that one principal on one host may use.
 	maxPerSender = maxStored / 4

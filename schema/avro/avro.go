@@ -67,7 +67,7 @@ type node struct {
 	fallback *jsontree.Value // an enum's default
 	branches []*node
 	index    map[string]int           // of fields, symbols or branches, by name
-	shapes   [jsontree.Object + 1]int // how many branches of a union look like each kind of JSON
+	shapes   [jsontree.Object + 1]int // for each kind of JSON value, the union branches that look like it
 	item     *node                    // of an array or a map
 	size     int                      // of a fixed
 
@@ -95,7 +95,7 @@ func (n *node) label() string {
 	return string(n.kind)
 }
 
-// shape is the kind of JSON that shows a value of the type, which is no union.
+// shape returns the kind of JSON value that represents the type, which must not be a union.
 func (n *node) shape() jsontree.Kind {
 	switch n.kind {
 	case kindNull:
@@ -172,8 +172,8 @@ func (s *parsed) Text(form schema.Form) string {
 	return s.print(jsontree.AsGiven, form == schema.Resolved)
 }
 
-// Key counts docs, defaults, aliases and properties, but not their order. So it is not Avro's
-// Parsing Canonical Form, under which a changed default would be no new version.
+// Key includes docs, defaults, aliases and properties, but ignores their order. So it is not Avro's
+// Parsing Canonical Form, under which a changed default would not make a new version.
 func (s *parsed) Key(bool) string { return s.print(jsontree.Canonical, false) }
 
 func (s *parsed) RecordName([]int) string { return s.root.name.String() }

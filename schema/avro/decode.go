@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// Nulls and records take no bytes, so ten bytes can claim an array of 2^60 values, and field names
-// can make the JSON far larger than the record. These bounds tie the work to the record's size.
+// Nulls and records take no bytes, so ten bytes can declare an array of 2^60 values, and field
+// names can make the JSON far larger than the record. These bounds tie the work to the record's
+// size.
 const (
 	freeValues    = 4096
 	valuesPerByte = 32
@@ -43,11 +44,11 @@ func (s *parsed) Validate(p schema.Payload) error {
 }
 
 type decoder struct {
-	in     []byte // what is left
-	print  bool   // without it, out stays empty
+	in     []byte // the bytes that are left to decode
+	print  bool   // write JSON to out; false only validates
 	out    []byte
 	maxOut int
-	values int // how many more are allowed
+	values int // how many more values are allowed
 	depth  int
 }
 

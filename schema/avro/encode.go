@@ -33,10 +33,10 @@ func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
 		return schema.Payload{}, f.Err()
 	}
 	p := schema.Payload{Bytes: e.out}
-	return p, s.Validate(p) // a record past the decoder's bounds could not be shown
+	return p, s.Validate(p) // a record beyond the decoder's limits could not be shown later
 }
 
-// mode says what the JSON is.
+// mode says whether the JSON being encoded is a record or a schema's default.
 type mode uint8
 
 const (
@@ -50,7 +50,7 @@ const (
 type encoder struct {
 	out   []byte
 	mode  mode
-	steps int // how many more are allowed: trying the branches of nested unions multiplies them
+	steps int // steps left; trying the branches of nested unions multiplies them
 	depth int
 
 	standard bool // see EncodeStandard
@@ -331,14 +331,15 @@ func (e *encoder) union(n *node, v *jsontree.Value) fault {
 
 // The ranks of a union's branch for a value, the best first.
 const (
-	rankUsual = iota // Decode shows it as that kind of JSON
+	rankUsual = iota // Decode prints the branch as this kind of JSON value
 	rankOther
 	rankRoundedDouble
 	rankRoundedFloat
 	ranks
 )
 
-// rank keeps a number out of a branch that would round it, if another branch would not.
+// rank says how well a union's branch suits a value. A branch that would round a number ranks below
+// one that would not.
 func (e *encoder) rank(branch *node, v *jsontree.Value) int {
 	rounds := func(bits int) bool {
 		f, err := strconv.ParseFloat(v.Text, bits)

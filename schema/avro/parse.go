@@ -22,10 +22,10 @@ const (
 
 type parser struct {
 	names    map[name]*node
-	imported bool // the text at hand is a reference
+	imported bool // the text being parsed is a referenced schema
 	strict   bool // check names and defaults
 
-	// What can be checked only when all names are defined:
+	// These can be checked only once all names are defined.
 	early   []*node // named types that were used before their definition
 	unions  []*node
 	records []*node // whose defaults are to be checked
@@ -81,7 +81,8 @@ func (p *parser) parse(v *jsontree.Value, space string) (*node, error) {
 	return nil, fmt.Errorf("a type must be a name, an object or an array, not %s", v.Brief())
 }
 
-// use returns the type of a name. A name without a dot is sought in space, then outside any.
+// use returns the type of a name. A name without a dot is looked up in the namespace space, and
+// then without a namespace.
 func (p *parser) use(text, space string) (*node, error) {
 	if kind(text).isPrimitive() {
 		return &node{kind: kind(text)}, nil

@@ -49,7 +49,7 @@ func (p *printer) node(n *node, space string) {
 	}
 }
 
-// use returns the shortest spelling that means n within space.
+// use returns the shortest spelling of the name n within the namespace space.
 func (p *printer) use(n name, space string) string {
 	switch {
 	case n.space == space && !kind(n.short).isPrimitive():

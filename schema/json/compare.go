@@ -62,8 +62,9 @@ func (c *comparison) otherType(r, w *shape) refusals {
 	return c.Refuse("TYPE_CHANGED", "the reader has %s where the writer has %s", r, w)
 }
 
-// anyPair passes if one of the readers reads one of the writers. If not, it prefers the refusals
-// of two shapes of one family, which say more than those of unlike.
+// anyPair passes if any of the readers can read any of the writers. Otherwise it prefers the
+// refusals of a pair from the same family, which are more informative than those that the function
+// unlike returns.
 func (c *comparison) anyPair(readers, writers []*shape, unlike func() refusals) refusals {
 	var nearest refusals
 	for _, r := range readers {
@@ -107,7 +108,7 @@ func (c *comparison) combined(r, w *shape) refusals {
 			"the branches of the reader's %s do not each read one of the writer's %s", r, w)
 		for j, other := range long {
 			if m.partner[j] == 0 && other.family() == branch.family() {
-				return reads(branch, other) // what changed within a branch says more
+				return reads(branch, other) // a change within a branch is more informative
 			}
 		}
 		return found
@@ -118,10 +119,11 @@ func (c *comparison) combined(r, w *shape) refusals {
 // matching gives each branch of one list its own partner in another, by augmenting paths.
 type matching struct {
 	fits    func(i, j int) bool
-	partner []int // for each j, 1 + its i; 0 while it is free
+	partner []int // for each branch j, its partner's index i plus 1; 0 while it has none
 }
 
-// place finds a partner for i. It begins at i's own position, where an unchanged branch is.
+// findPartner finds a partner for the branch i. It first tries the same position in the other list,
+// where an unchanged branch would be.
 func (m *matching) place(i int, tried []bool) bool {
 	for k := range m.partner {
 		j := (i + k) % len(m.partner)

@@ -8,16 +8,17 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// combines reports whether a subschema may evaluate items or properties that n does not list. The
-// unevaluated keywords of such a writer close nothing for a plain reader.
+// combines reports whether a subschema may evaluate items or properties that n does not list. If
+// so, a writer's unevaluatedItems or unevaluatedProperties does not limit what a reader without
+// such subschemas must accept.
 func (n *node) combines() bool {
 	return n.ref != nil || n.when != nil || len(n.allOf)+len(n.anyOf)+len(n.oneOf) > 0 ||
 		n.array != nil && n.array.contains != nil ||
 		n.object != nil && slices.ContainsFunc(n.object.dependents, func(d dependent) bool { return d.schema != nil })
 }
 
-// compared returns the rules to compare. With closes, unevaluatedItems is the schema of the items
-// that have no other.
+// compared returns the array rules to compare. If closes is set, unevaluatedItems serves as the
+// schema of the items that have no other.
 func (a *arrayRules) compared(closes bool) *arrayRules {
 	rules := *cmp.Or(a, &arrayRules{})
 	if closes && rules.tuple == nil {
@@ -28,7 +29,8 @@ func (a *arrayRules) compared(closes bool) *arrayRules {
 	return &rules
 }
 
-// compared does the same with unevaluatedProperties.
+// compared returns the object rules to compare. If closes is set, unevaluatedProperties serves as
+// the schema of the properties that have no other.
 func (o *objectRules) compared(closes bool) *objectRules {
 	rules := *cmp.Or(o, &objectRules{})
 	if closes {

@@ -19,15 +19,15 @@ type compiler struct {
 	queue       []task // every node, in the order in which they are filled
 	patterns    map[string]*pattern
 	patternSize int
-	at          int   // the task at hand
-	err         error // the first
+	at          int   // index of the current task
+	err         error // the first error
 }
 
 type task struct {
 	node   *node
 	text   *jsontree.Value
-	parent int    // the task that has it as a subschema; -1 for the root and behind a $ref
-	step   string // the path from there
+	parent int    // the task of the enclosing schema; -1 for the root and a $ref's target
+	step   string // the path from the parent
 }
 
 func newCompiler() *compiler {
@@ -88,7 +88,7 @@ func (c *compiler) enqueue(t task, r *resource) *node {
 	return t.node
 }
 
-// sub returns the node of a subschema of the task at hand.
+// sub returns the node of a subschema of the current task.
 func (c *compiler) sub(v *jsontree.Value, step string) *node {
 	return c.enqueue(task{text: v, parent: c.at, step: "/" + step}, c.queue[c.at].node.resource)
 }
@@ -101,7 +101,7 @@ func (c *compiler) subs(v *jsontree.Value) []*node {
 	return list
 }
 
-// is reports whether the keyword v has a kind, and fails if not.
+// is reports whether the value of the keyword v has the given kind, and records an error if not.
 func (c *compiler) is(v *jsontree.Value, kind jsontree.Kind) bool {
 	if v.Kind != kind {
 		c.fail("%s must be of type %s, not %s", jsontree.Quote(v.Name), kind, v.Brief())
@@ -307,7 +307,7 @@ func (c *compiler) bound(n *node, k, v *jsontree.Value) {
 		return
 	}
 	limit := k
-	if kind.exclusive && k.Kind == jsontree.Bool { // draft 4 marks its minimum or maximum so
+	if kind.exclusive && k.Kind == jsontree.Bool { // draft 4 marks a minimum or maximum as exclusive with a boolean
 		limit = v.Get(strings.ToLower(strings.TrimPrefix(k.Name, "exclusive")))
 		if limit == nil || k.Text == "false" {
 			return

@@ -66,13 +66,14 @@ type patternProperty struct {
 	schema  *node
 }
 
-// dependent is what an object must also fulfil if it has a property: names or a schema.
+// dependent holds what an object must also satisfy if it has a certain property: further required
+// names, or a schema.
 type dependent struct {
 	property
 	required []string
 }
 
-// values are those of an enum, or the one of a const.
+// values holds the values of an enum, or the single value of a const.
 type values struct {
 	list []jsontree.Value
 	keys []string // the canonical text of each
@@ -104,7 +105,7 @@ func (n *node) isAlias() bool {
 type parsed struct {
 	text  *jsontree.Value
 	root  *node
-	nodes int // how many there are
+	nodes int // the number of nodes
 }
 
 // Parse parses a JSON Schema. Without $schema it is of draft 7. A $ref resolves only within the
@@ -146,7 +147,8 @@ func (s *parsed) Encode(text []byte, _ string) (schema.Payload, error) {
 	return schema.Payload{Bytes: b}, err
 }
 
-// Decode shows any JSON, also if it does not match: serializers do not validate by default.
+// Decode returns any valid JSON, even if it does not match the schema, because serializers do not
+// validate by default.
 func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
 	if err := jsontree.Check(p.Bytes, jsontree.MaxRecordDepth); err != nil {
 		return nil, err

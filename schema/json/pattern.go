@@ -9,7 +9,8 @@ import (
 const (
 	// maxPatternSize bounds the instructions of all patterns of a schema, at about 40 bytes each.
 	maxPatternSize = 500_000
-	// maxPatternBytes bounds the parser's memory: \pL alone takes 5 KB. Longer ones are not enforced.
+	// maxPatternBytes bounds the parser's memory: \pL alone takes 5 KB. Longer patterns are not
+	// enforced.
 	maxPatternBytes = 16 << 10
 )
 

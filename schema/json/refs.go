@@ -17,7 +17,8 @@ const maxURIBytes = 2048
 // draft is the number or the year of a version of JSON Schema.
 type draft int
 
-// draftOf reads $schema. An unknown one keeps the draft of the surroundings.
+// draftOf reads the keyword $schema. For an unknown value it returns outer, the draft of the
+// enclosing schema.
 func draftOf(v *jsontree.Value, outer draft) draft {
 	uri, _ := v.Str("$schema")
 	_, path, _ := strings.Cut(uri, "://json-schema.org/")
@@ -48,12 +49,13 @@ type resource struct {
 	used    bool
 }
 
-// catalog has all that a $ref can reach. Nothing is ever loaded.
+// catalog holds every resource that a $ref can reach. Nothing is ever loaded from a file or the
+// network.
 type catalog struct {
 	byURI   map[string]*resource
 	byName  map[string]*resource // references, by the name that they were given
 	byRoot  map[*jsontree.Value]*resource
-	members map[*jsontree.Value]map[string]*jsontree.Value // of the objects that pointers passed
+	members map[*jsontree.Value]map[string]*jsontree.Value // an index of each object on a JSON pointer's path
 }
 
 // addTexts lists the resources of a schema and its references, and returns the schema's own.
@@ -150,7 +152,8 @@ func (c *catalog) identify(v *jsontree.Value, r *resource) (*resource, error) {
 	return r, nil
 }
 
-// find returns what a $ref in resource from names, and the resource in which that stands.
+// find returns the schema that a $ref in the resource from names, and the resource that contains
+// it.
 func (c *catalog) find(ref string, from *resource) (*jsontree.Value, *resource, error) {
 	if r := c.byName[ref]; r != nil && !strings.Contains(ref, "#") {
 		return r.root, r, nil

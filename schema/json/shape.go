@@ -22,7 +22,7 @@ const (
 // and a schema with keywords of several kinds is an allOf.
 type shape struct {
 	kind     string
-	node     *node // has the keywords
+	node     *node // the node that has the keywords
 	branches []*shape
 }
 
@@ -109,7 +109,7 @@ func (s *shape) isCombined() bool {
 	return s.kind == kindAllOf || s.kind == kindAnyOf || s.kind == kindOneOf
 }
 
-// family is equal for the kinds that are compared keyword by keyword.
+// family returns the same name for kinds that are compared keyword by keyword.
 func (s *shape) family() string {
 	if s.kind == "integer" {
 		return "number"

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// The steps of a validation grow with the sizes of schema and record, and so does its time.
+// A validation's limit of steps, and so its time, grows with the sizes of the schema and the
+// record.
 const (
 	freeSteps    = 4096
 	stepsPerNode = 8
@@ -43,9 +44,10 @@ func (s *parsed) Validate(p schema.Payload) error {
 type validator struct {
 	steps int // how many are left; below 0, no result counts
 	depth int
-	scope []*resource // those on the way here that have dynamic anchors, outermost first
+	scope []*resource // enclosing resources that have dynamic anchors, outermost first
 	// trying counts the open branches that may fail without failing the record. Several of them
-	// often reach one definition with one value, which known then checks only once.
+	// often check the same value against the same definition, so the field known caches those
+	// results.
 	trying int
 	known  map[visit]fault
 }
@@ -274,7 +276,8 @@ func (w *validator) combined(n *node, v *jsontree.Value, seen marks) fault {
 	return w.check(n.otherwise, v, seen)
 }
 
-// branches counts those that v matches. If there is none, the fault is the one deepest within v.
+// branches counts the schemas in list that v matches. If there is none, the fault is the one that
+// lies deepest within v.
 func (w *validator) branches(list []*node, v *jsontree.Value, seen marks, oneIsEnough bool) (int, fault) {
 	passed, depth := 0, 0
 	var deepest fault

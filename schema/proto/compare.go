@@ -48,7 +48,7 @@ func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, er
 	return c.refusals, nil
 }
 
-// match has two messages compared, once.
+// match queues two messages for comparison, unless they have been queued before.
 func (c *comparison) match(r, w message) {
 	if pair := [2]*messageProto{r.messageProto, w.messageProto}; !c.queued[pair] {
 		c.queued[pair], c.queue = true, append(c.queue, [2]message{r, w})
@@ -153,7 +153,7 @@ func (c *comparison) field(r, w field) {
 type fieldType struct {
 	name    string  // for people
 	kind    string  // scalar, message, group or map
-	class   string  // types of one class read each other
+	class   string  // types of the same class can read each other's data
 	message message // of a message, a group or a map's value
 }
 

@@ -17,8 +17,8 @@ import (
 
 const (
 	anyName = "google.protobuf.Any"
-	// unknownKey lists in the JSON what the record has and the schema lacks. Encode refuses the
-	// key, so nobody loses those parts by editing the JSON and sending it again.
+	// unknownKey is the JSON key that lists what the record has and the schema lacks. Encode
+	// refuses the key, so nobody loses those parts by editing the JSON and sending it again.
 	unknownKey = "@unknown"
 	maxNotes   = 20
 	// maxGrowth bounds the memory that showing a record takes beyond its own bytes. Two bytes can
@@ -73,7 +73,7 @@ func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, dep
 	return m, w.anys(m, depth)
 }
 
-// anys checks the content of each Any in m, which protojson would unpack without any limit.
+// checkAnys checks the content of each Any in m, which protojson would unpack without any limit.
 func (w *walker) anys(m protoreflect.Message, depth int) error {
 	fields := m.Descriptor().Fields()
 	if m.Descriptor().FullName() == anyName {
@@ -119,7 +119,8 @@ func children(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []prot
 	return list
 }
 
-// anyOrEmpty shows an Any of a type that the schema does not import by its type alone.
+// anyOrEmpty resolves the type of an Any. If the schema does not import that type, the Any is shown
+// with only its type name.
 type anyOrEmpty struct{ *dynamicpb.Types }
 
 func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, error) {
@@ -166,7 +167,7 @@ func (v *view) note(format string, args ...any) {
 	}
 }
 
-// annotate adds unknownKey to a record's JSON if that leaves something out.
+// annotate adds unknownKey to a record's JSON if the JSON leaves out parts of the record.
 func (v *view) annotate(object []byte) ([]byte, error) {
 	if len(v.unknown) == 0 {
 		return object, nil

@@ -48,7 +48,7 @@ var descriptorFile = sync.OnceValues(func() (linker.File, *fileProto) {
 type loader struct {
 	texts   map[string]string
 	linked  map[string]linker.File // nil while a file's imports are loaded
-	visible map[string]int         // the files that importing a file shows, once for each way to them
+	visible map[string]int         // how many files an import makes visible, counted once for each path
 	symbols linker.Symbols
 	files   []*fileProto // each after its imports
 	bytes   int          // of all texts so far
@@ -243,8 +243,8 @@ func (l *loader) resolve(name string) (linker.File, error) {
 	return l.linked[name], err
 }
 
-// importError names the imported file that has a fault. It does not unwrap: a reference that is
-// too large does not make the schema too large.
+// importError names the imported file that has a fault. It has no Unwrap method, so that a
+// reference that is too large is not reported as the schema being too large.
 type importError struct {
 	name string
 	err  error
@@ -252,9 +252,9 @@ type importError struct {
 
 func (e importError) Error() string { return fmt.Sprintf("in %q: %v", e.name, e.err) }
 
-// charge bounds the linker's work before it starts. It looks for each name under each prefix of
-// the package in each visible file, and follows public imports along every way to a file.
-// For each oneof and map, it searches the whole message.
+// charge estimates the linker's work before it starts, and refuses too much. The linker looks for
+// each name under each prefix of the package in each visible file, and follows public imports along
+// every way to a file. For each oneof and map, it searches the whole message.
 func (l *loader) charge(file *fileProto, text string) error {
 	files, public := 1, 1
 	for _, name := range file.Dependency {
@@ -275,8 +275,8 @@ func (l *loader) charge(file *fileProto, text string) error {
 	return nil
 }
 
-// excusing returns a handler that stops at the first error that has none of the phrases. The
-// library's errors have no types; a test holds each phrase.
+// excusing returns an error handler that ignores errors containing one of the phrases, and stops at
+// the first other error. The library's errors have no types, so a test checks each phrase.
 func excusing(phrases ...string) *reporter.Handler {
 	return reporter.NewHandler(reporter.NewReporter(func(err reporter.ErrorWithPos) error {
 		text := err.Unwrap().Error()
@@ -287,7 +287,7 @@ func excusing(phrases ...string) *reporter.Handler {
 	}, nil))
 }
 
-// failure words an error of the compiler. It returns nil if all errors were excused.
+// failure rewords an error of the compiler for the user. It returns nil if all errors were ignored.
 func failure(err error) error {
 	if errors.Is(err, reporter.ErrInvalidSource) {
 		return nil
@@ -298,7 +298,8 @@ func failure(err error) error {
 	return err
 }
 
-// plain removes the prefix from an error of the Protobuf runtime, whose space varies on purpose.
+// plain removes the prefix from an error of the Protobuf runtime, which varies the prefix's
+// whitespace on purpose.
 func plain(err error) error {
 	return errors.New(strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: "))
 }

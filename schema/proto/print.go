@@ -168,7 +168,7 @@ func (p *printer) groups(name string, m *messageProto) map[*fieldProto]int {
 	return groups
 }
 
-// statements puts the members of each oneof together, at the place of the first.
+// statements puts the members of each oneof together, at the position of its first member.
 func statements(fields []*fieldProto, groups map[*fieldProto]int) (list []statement) {
 	oneofs := map[int32]int{}
 	for _, f := range fields {

@@ -39,7 +39,8 @@ func bracket(options []string) string {
 	return " [" + strings.Join(options, ", ") + "]"
 }
 
-// fieldOptions adds the two that are written as options but are parts of the field.
+// fieldOptions returns a field's options, including default and json_name, which are written as
+// options but stored in the field itself.
 func (p *printer) fieldOptions(f *fieldProto) (list []string) {
 	if f.DefaultValue != nil {
 		value := f.GetDefaultValue()
@@ -96,8 +97,8 @@ func (p *printer) assignments(prefix string, m protoreflect.Message) (list []str
 	return list
 }
 
-// optionName has a leading dot only where the package hides the name, because clients look for
-// options such as confluent.field_meta by their spelling.
+// optionName returns an option's name. It has a leading dot only where the package hides the name,
+// because clients look for options such as confluent.field_meta by their spelling.
 func (p *printer) optionName(f protoreflect.FieldDescriptor) string {
 	name := string(f.FullName())
 	first, _, _ := strings.Cut(name, ".")
@@ -136,7 +137,7 @@ func elements(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []stri
 	return list
 }
 
-// literal prints one value of a field. The output of prototext varies on purpose, so it cannot.
+// literal prints one value of a field. It does not use prototext, whose output varies on purpose.
 func literal(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	switch f.Kind() {
 	case protoreflect.StringKind:

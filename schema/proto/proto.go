@@ -35,15 +35,15 @@ type (
 type parsed struct {
 	text  string
 	file  *fileProto
-	files []*fileProto // the closure, each file after its imports
-	// root has the messages that records name. It is file, unless that only passes on one public
-	// import; serializers then count the imported messages.
+	files []*fileProto // the schema and all its imports, each file after its own imports
+	// root is the file whose messages records refer to. That is file, unless file only re-exports
+	// one public import; serializers then count the imported messages.
 	root     *fileProto
-	messages func() map[string]message // of the closure, by full name
+	messages func() map[string]message // the messages of all files, by full name
 	types    func() (*dynamicpb.Types, error)
 }
 
-// message is a message's descriptor with its place.
+// message is a message's descriptor with its full name and its file.
 type message struct {
 	*messageProto
 	name string // the full name, without a leading dot
@@ -106,8 +106,8 @@ func (s *parsed) RecordName(path []int) string {
 	if name := s.nameAt(path, true); name != "" {
 		return name
 	}
-	// Java does not count the entry that a field of type map<K, V> implies. No record is an entry,
-	// so a path that ends at one was counted that way.
+	// Java does not count the entry message that a field of type map<K, V> implies. No record is
+	// such an entry, so a path that ends at one must have been counted in Java's way.
 	return s.nameAt(path, false)
 }
 

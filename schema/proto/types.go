@@ -33,7 +33,7 @@ func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 	return dynamicpb.NewTypes(&files), nil
 }
 
-// mended returns a copy of a file without the faults that the registry accepts and protoc does
+// repaired returns a copy of a file without the faults that the registry accepts and protoc does
 // not: an enum without 0 first, allow_alias without aliases, a JSON name that is a field name too.
 func mended(file *fileProto) *fileProto {
 	file = proto.CloneOf(file)

@@ -19,17 +19,17 @@ import (
 // maxRecordBytes bounds a record that is replayed. It is above any that a registry accepts.
 const maxRecordBytes = 16 << 20
 
-// noRecords is above every leader epoch.
+// noRecords is the epoch of a copy that has no records. It is above every leader epoch.
 const noRecords = math.MaxInt32
 
-// snapshot is a copy that has reached the leader's high watermark. Later records go into the same
-// State, until the topic must be read anew.
+// snapshot is this broker's copy of the registry after it has reached the leader's high watermark.
+// Later records go into the same State, until the topic must be read again from the start.
 type snapshot struct {
 	state *state.State
-	topic uuid.UUID // zero: there is none, and the state is empty
-	owned bool      // as the leader saw it
+	topic uuid.UUID // zero: there is no topic, and the state is empty
+	owned bool      // Karst owns the topic, according to the leader
 	end   int64     // the offset that it has read up to
-	// epoch is the leader epoch of the last record that is no marker, or noRecords.
+	// epoch is the leader epoch of the last record that is not a transaction marker, or noRecords.
 	epoch metadata.LeaderEpoch
 }
 
@@ -43,14 +43,15 @@ type localCopy struct {
 	shown  atomic.Pointer[snapshot] // nil before the first load
 	loads  atomic.Int64
 
-	// Requests share a round of catching up, but only one that began after they arrived: an earlier
-	// one may lack a write that was acknowledged meanwhile.
+	// Requests share a round of catching up, but only a round that began after they arrived. An
+	// earlier round may lack a write that was acknowledged meanwhile.
 	begun atomic.Uint64
 	turn  turn // guards the rest
-	// The numbers of the last rounds that succeeded, without and with proof.
+	// The numbers of the last successful rounds, without and with a confirmed leadership.
 	done, doneStrict uint64
 
-	// The state that the next page goes into. A load that a request gives up is continued by the next.
+	// The state into which the next page of records is replayed. If a request gives up during a
+	// load, the next request continues it.
 	building *state.State
 	topic    uuid.UUID
 	at       *wire.PbSchemaPosition
@@ -167,10 +168,10 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 		if b.Control() {
 			continue
 		}
-		_ = r.Reset(b) // Err has it too
+		_ = r.Reset(b) // r.Err reports the same error below
 		for r.NextWithin(maxRecordBytes) {
 			key, value := r.Record().Key, r.Record().Value
-			if b.Codec() != batch.None { // the next record replaces them
+			if b.Codec() != batch.None { // the next record overwrites the decompressed bytes
 				key, value = pending.clone(key), pending.clone(value)
 			}
 			pending.records = append(pending.records, state.Record{Key: key, Value: value})
@@ -187,7 +188,7 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 	return nil
 }
 
-// pendingRecords are those of one batch, which take effect at once.
+// pendingRecords holds the records of one batch, which take effect together.
 type pendingRecords struct {
 	records []state.Record
 	clones  []byte

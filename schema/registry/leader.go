@@ -19,8 +19,9 @@ const (
 	// pageBytes is the size above which a page gets no more batches.
 	pageBytes = 256 << 10
 	scanBytes = 32 << 10
-	// idGap is how many ids are left out after a restore or the end of a mirror. The old cluster may
-	// have given them out later, and its clients have cached them.
+	// idGap is how many schema ids are left out after a restore or the end of a mirror. The old
+	// cluster may have given out those ids after the backup or the last copy, and its clients have
+	// cached them.
 	idGap = 10_000
 )
 
@@ -29,7 +30,8 @@ var (
 	errChanged  = errors.New("its topic has changed meanwhile")
 )
 
-// leader is a broker's part while it leads the topic: it serves the log, and is the one writer.
+// leader is the registry's role on the broker that leads its topic: it serves the log to other
+// brokers, and is the only writer.
 type leader struct {
 	o       *Options
 	copy    *localCopy
@@ -52,8 +54,8 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 	return p, ends, err
 }
 
-// prove checks that no later leader has committed anything. The followers tell that fastest, and
-// the metadata log does if too few of them are left.
+// confirmLeadership checks that no later leader has committed anything. The followers confirm that
+// fastest. If too few of them are left, the metadata log does.
 func (l *leader) prove(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
 	if !replica.Unrivalled(p) {
 		if err := l.o.Barrier(ctx); err != nil {
@@ -80,7 +82,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	removedBelow, removals := replica.RemovalsOf(p)
 	from := q.GetFrom().GetNext()
 	page := &wire.PbSchemaPage{Owned: p.Settings().Topic.Schemas.Owner, Batches: buf}
-	// An unclean election or a mirror may have taken back what the copy has read.
+	// An unclean election or a mirror may have truncated records that the caller has already read.
 	diverged := from > ends.HighWatermark || int32(p.EpochAt(from-1)) != q.GetFrom().GetEpoch()
 	missedTombstone := from < removedBelow && removals != q.GetFrom().GetRemovals()
 	if from > 0 && (diverged || missedTombstone) {
@@ -127,12 +129,12 @@ func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchem
 	return a
 }
 
-// attempt is one write.
+// attempt holds the state of one write.
 type attempt struct {
 	*leader
 	p        *replica.Partition
 	epoch    metadata.LeaderEpoch
-	base     *snapshot // the whole log
+	base     *snapshot // the state after replaying the whole log
 	appended bool
 }
 
@@ -151,7 +153,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 	if !w.base.owned {
 		return none, state.NotOwned(w.o.Topic)
 	}
-	if w.epoch-w.base.epoch >= metadata.EpochGap { // a copy has ended
+	if w.epoch-w.base.epoch >= metadata.EpochGap { // a mirror or a restore of the topic has ended
 		if err := w.append(ctx, w.base.state.SkipIDs(idGap)...); err != nil {
 			return none, err
 		}
@@ -164,13 +166,14 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 	if err == nil && len(d.Records) > 0 {
 		return d.Result, w.append(ctx, d.Records...)
 	}
-	if doubt := w.prove(ctx, w.p, w.epoch); doubt != nil { // no commit proves it
+	if doubt := w.prove(ctx, w.p, w.epoch); doubt != nil { // without a commit, nothing else confirms the leadership
 		return none, doubt
 	}
 	return d.Result, err
 }
 
-// decide bounds the state, which every broker must hold in its memory.
+// decide decides on a change. It also limits the size of the state, which every broker must hold in
+// memory.
 func (w *attempt) decide(c state.Change) (state.Decision, error) {
 	d, err := w.base.state.Decide(c)
 	if limit := w.o.Memory.Schemas.StoredBytes; err == nil && len(d.Records) > 0 && c.Kind == state.Register &&
@@ -181,8 +184,8 @@ func (w *attempt) decide(c state.Change) (state.Decision, error) {
 	return d, err
 }
 
-// settle waits until the whole log is committed and replayed. It may end with the batch of a write
-// that gave up.
+// settle waits until the whole log is committed and replayed. The log may end with the batch of a
+// write that timed out.
 func (w *attempt) settle(ctx context.Context, topic []byte) error {
 	p, ends, err := w.partition(topic)
 	if err != nil {
@@ -211,7 +214,7 @@ func (w *attempt) append(ctx context.Context, records ...state.Record) error {
 		return err
 	}
 	a, err := w.p.AppendIn(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
-	if errors.As(err, new(*metadata.CopyingError)) { // on the way back to a mirror's source
+	if errors.As(err, new(*metadata.CopyingError)) { // the topic is being copied back to a mirror's source
 		return state.Errorf(state.CodeNotPermitted, "%v", err)
 	} else if err != nil {
 		return err
@@ -226,7 +229,8 @@ func (w *attempt) append(ctx context.Context, records ...state.Record) error {
 	return nil
 }
 
-// build obeys max.message.bytes, because a mirror's cut-over freezes its source with that.
+// build makes the batch for the records. It obeys max.message.bytes, because a mirror's cut-over
+// uses that setting to stop writes at its source.
 func (w *attempt) build(records []state.Record, now time.Time) (batch.Batch, error) {
 	limit := w.p.Rules().MaxBytes
 	builder := batch.NewBuilder(batch.BuilderOptions{})

@@ -19,7 +19,8 @@ type leaderClient struct {
 	local *leader
 }
 
-// topic returns nil if the cluster had no such topic at the time of the call.
+// topic returns the registry's topic, or nil if the cluster had no such topic at the time of the
+// call.
 func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 	t, ok := c.o.Replicas.Image().Topic(c.o.Topic)
 	if !ok { // another broker may have just created it
@@ -36,7 +37,7 @@ func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 	return t, nil
 }
 
-// read may append the page's batches to buf.
+// read fetches a page of records from the leader. It may append the page's batches to buf.
 func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaRead, buf []byte,
 ) (page *wire.PbSchemaPage, err error) {
 	if t.Partitions[0].Leader == c.o.Self {
@@ -53,7 +54,7 @@ func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSc
 	return page, err
 }
 
-// write reports every failure in its answer.
+// write sends a change to the leader. Every failure is reported in the answer.
 func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaWrite) (a *wire.PbSchemaWritten) {
 	if t.Partitions[0].Leader == c.o.Self {
 		return c.local.write(ctx, q)
@@ -69,7 +70,8 @@ func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbS
 	return a
 }
 
-// call gives up as soon as the topic has another leader: a paused one never answers.
+// call runs f against the topic's leader. It gives up as soon as the topic has another leader,
+// because a paused leader never answers.
 func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(context.Context, metadata.BrokerID) error,
 ) error {
 	to := t.Partitions[0].Leader

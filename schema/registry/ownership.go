@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// rivalProtocol is the protocol type of the group in which Confluent's registry and Karapace elect
-// their writer.
+// otherRegistryProtocol is the protocol type of the group in which Confluent's registry and
+// Karapace elect their writer.
 const rivalProtocol = "sr"
 
 // topicCall serves private.RegistryTopicPath.
@@ -56,7 +56,8 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 		return t, err
 	}
 	owned := u.method == http.MethodPost
-	// Without a topic there is nothing to adopt yet, and one of Karst's own would keep a mirror's out.
+	// Without a topic there is nothing to adopt yet. If Karst created one, a mirror could no longer
+	// copy the source's topic.
 	if op == state.Alter && now.topic.IsZero() {
 		return t, state.Errorf(http.StatusNotFound, "There is no topic %s. The first registration creates it.", u.o.Topic)
 	}
@@ -76,7 +77,8 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	}, nil
 }
 
-// mark returns once the topic's leader obeys the change.
+// mark records whether Karst owns the topic, and returns once the topic's leader has applied the
+// change.
 func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, err error) {
 	if err := retry(ctx, func() error {
 		if owned {
@@ -104,7 +106,8 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 	return now, err
 }
 
-// checkNoRival asks every coordinator of groups. One that does not answer may have the rival.
+// checkNoOtherRegistry returns an error if another schema registry is running on this cluster. It
+// asks every group coordinator, since one that does not answer may hold that registry's group.
 func (s *Service) checkNoRival(ctx context.Context) error {
 	if err := s.o.Barrier(ctx); err != nil {
 		return err

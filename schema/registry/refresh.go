@@ -11,15 +11,16 @@ import (
 const (
 	// refreshInterval is how long validation goes on accepting a schema that was deleted.
 	refreshInterval = 5 * time.Second
-	// refreshPatience is how long a batch waits for such a periodic refresh.
+	// refreshTimeout is how long a produced batch waits for a periodic refresh.
 	refreshPatience = 100 * time.Millisecond
 )
 
-// refresh paces the catch-ups of validation. Produce requests do not ask the leader each time.
+// refresh limits how often validation catches up with the leader, so that Produce requests do not
+// ask the leader each time.
 type refresh struct {
 	sync.Mutex
 	due     time.Time
-	failure error // of the last catch-up for a miss
+	failure error // error of the last catch-up that an unknown schema caused
 	failed  time.Time
 }
 

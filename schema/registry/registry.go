@@ -3,8 +3,9 @@
 //
 // The state is the replay of one compacted partition. Its leader is the only writer, so the leader
 // epoch fences writes as it does for any producer. The broker that receives a request brings its
-// own copy up to the leader's high watermark, checks the user's rights, and then answers or passes
-// the change on. All of that runs on the request's goroutine: the registry has none of its own.
+// own copy up to the leader's high watermark, checks the user's permissions, and then answers or
+// passes the change on. All of that runs on the request's goroutine: the registry has none of its
+// own.
 package registry
 
 import (
@@ -31,13 +32,14 @@ import (
 )
 
 const (
-	// patience is how long a request waits for a leader.
+	// leaderTimeout is how long a request waits for the leader of the registry's topic.
 	patience = 10 * time.Second
-	// shortPatience is how long it waits if an older copy can give its answer.
+	// shortLeaderTimeout is how long a request waits for the leader if an older copy can answer it.
 	shortPatience = time.Second
 	maxPause      = 50 * time.Millisecond
 
-	// codeOldBrokers has the status 503.
+	// codeOldBrokers is the error code while some broker's release lacks the registry. Its HTTP
+	// status is 503.
 	codeOldBrokers = 50301
 )
 
@@ -47,7 +49,7 @@ type Topics interface {
 	Mark(ctx context.Context, owned, dryRun bool) error
 }
 
-// Options names the parts of a broker that the registry uses.
+// Options holds the components of a broker that the registry uses.
 type Options struct {
 	Self      metadata.BrokerID
 	Topic     string // karst.registry.topic
@@ -90,7 +92,7 @@ func New(o Options) *Service {
 	return s
 }
 
-// PeerAPIs returns the rows for the cluster port.
+// PeerAPIs returns the routes for the cluster port.
 func (s *Service) PeerAPIs() []protocol.API {
 	l := s.leader.local
 	return []protocol.API{
@@ -108,7 +110,8 @@ func (s *Service) PeerAPIs() []protocol.API {
 	}
 }
 
-// checkLevel refuses every call while a broker lacks the registry: it may be the leader.
+// checkLevel refuses every call while any broker's release lacks the registry, because that broker
+// may lead the topic.
 func (s *Service) checkLevel() error {
 	const need = metadata.SchemaLevel
 	support := s.o.Support()
@@ -129,7 +132,7 @@ func (s *Service) catchUp(ctx context.Context, strict bool) (now *snapshot, err 
 }
 
 // retry repeats f until it returns nil or a *state.Error. If ctx ends first, the error is 50003
-// with the last cause that was not ctx's doing. It is never 404, which clients take for an answer.
+// with the last error that ctx did not cause. It is never 404, which clients take for an answer.
 func retry(ctx context.Context, f func() error) error {
 	var cause error
 	backoff := tick.Backoff{First: time.Millisecond, Max: maxPause}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// smallBodyBytes and smallCallBytes need no claim, so that large calls never hold up the ordinary
-	// ones. A connection has one call at a time.
+	// Calls up to smallBodyBytes and smallCallBytes need no memory reservation, so that large calls
+	// never hold up ordinary ones. A connection has one call at a time.
 	smallBodyBytes = 4 << 10
 	smallCallBytes = 128 << 10
 	// parseRatio is about what parsing and comparing allocate for each byte of a schema.
@@ -27,7 +27,8 @@ const (
 	httpTimeout = 30 * time.Second
 )
 
-// API returns the row for the client listeners. The handler waits, as those for topics do.
+// API returns the route for the client listeners. Its handler blocks the connection, like the
+// handlers that change topics.
 func (s *Service) API() protocol.API {
 	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaCall) {
 		u := s.newUser(*c.Identity(), q.Method, q.URI, len(q.Body))
@@ -54,7 +55,8 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 	}
 	u := s.newUser(who, r.Method, r.URL.EscapedPath(), size)
 	defer u.claim.Release()
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*patience + httpTimeout)) // if it can
+	// The error is dropped, because not every ResponseWriter supports deadlines.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*patience + httpTimeout))
 	if u.path == private.RegistryTopicPath {
 		routes.Answer(u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery})).Send(w, r)
 		return
@@ -92,7 +94,8 @@ func (u *user) serve(ctx context.Context, q private.SchemaCall) private.SchemaAn
 	return private.SchemaAnswer{Status: http.StatusOK, Body: state.JSON(t)}
 }
 
-// claimMemory makes a large call wait for its share of the budget, once.
+// reserveMemory makes a large call wait for its share of the memory budget. It reserves only once
+// for each call.
 func (u *user) claimMemory(ctx context.Context, s *state.State) (err error) {
 	need := parseRatio * u.bodyBytes
 	switch path.Base(u.path) {
@@ -122,7 +125,8 @@ func errNoMemory() error {
 	return state.Errorf(state.CodeNoLeader, "The registry is busy with other large requests: try again")
 }
 
-// countedBody is a body that holds memory. One that came without a length tells it at its end.
+// countedBody is a request body that holds reserved memory. If the request had no Content-Length,
+// the size is known only at the body's end.
 type countedBody struct {
 	io.ReadCloser
 	user  *user
@@ -141,7 +145,8 @@ func (b countedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// pacedAnswer makes a client that does not read give way to the calls that wait for its memory.
+// watchedAnswer is a response writer that disconnects a client which does not read while other
+// calls wait for its memory.
 type pacedAnswer struct {
 	http.ResponseWriter
 	request *http.Request

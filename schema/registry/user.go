@@ -20,7 +20,7 @@ type user struct {
 	*Service
 	who      protocol.Identity
 	clientID string
-	// The call, for the audit log and for the size of claim.
+	// The call's method and path, for the audit log and for sizing the memory reservation.
 	method, path string
 	bodyBytes    int
 	claim        memory.Claim
@@ -38,9 +38,9 @@ func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	if immutable { // any copy that has the id has the right schema; only a miss needs a proof
+	if immutable { // any copy with the id has the right schema; only a miss needs the leader
 		short, cancel := context.WithTimeout(ctx, shortPatience)
-		_, _ = u.catchUp(short, false) // the older copy stays
+		_, _ = u.catchUp(short, false) // on failure the older copy is used
 		cancel()
 		if now := u.copy.shown.Load(); now != nil && u.query(ctx, now, query) == nil {
 			return nil
@@ -54,7 +54,8 @@ func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) 
 }
 
 func (u *user) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
-	// Another registry's topic was open only to its readers before Karst served it.
+	// Before Karst served another registry's topic, only users who may read that topic could see
+	// it. Keep it so.
 	if now.foreign() && !u.decide(acl.Read, u.o.Topic).Allowed {
 		return &state.Error{
 			Code: state.CodeDenied, Denied: &state.Need{Operation: "Read", Topic: u.o.Topic},
@@ -90,7 +91,7 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 		return result, u.audited(err)
 	}
 	u.log(audit.Change, operation(need.Operation), need.Topic, describe(c))
-	if now.topic.IsZero() { // only a change that is made creates it
+	if now.topic.IsZero() { // only a change that is really written creates the topic
 		if d, err := now.state.Decide(c); err != nil || len(d.Records) == 0 {
 			return d.Result, err
 		}
@@ -105,7 +106,7 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 	return result, err
 }
 
-// send makes one attempt, and notes in c if that may have been written.
+// send makes one attempt to write a change. If the attempt may have been written, it sets c.Repeat.
 func (u *user) send(ctx context.Context, c *state.Change) (result state.Result, err error) {
 	t, err := u.leader.topic(ctx)
 	if err != nil {
@@ -129,7 +130,8 @@ func (u *user) send(ctx context.Context, c *state.Change) (result state.Result, 
 	return result, err
 }
 
-// describe leaves out the schema, whose text is long and in the topic anyway.
+// describe describes a change for the audit log. It leaves out the schema, whose text is long and
+// is in the topic anyway.
 func describe(c state.Change) string {
 	c.Schema, c.Expected = state.Schema{}, state.Result{}
 	return string(state.JSON(c))
@@ -144,7 +146,7 @@ func operation(op state.Operation) acl.Operation {
 	panic("registry: no ACL has the operation " + op)
 }
 
-// access is an operation on a topic, or on the cluster if topic is "".
+// access builds the ACL request for an operation on a topic, or on the cluster if topic is "".
 func (u *user) access(op acl.Operation, topic string) acl.Request {
 	q := acl.Request{Principal: u.who.Principal, Host: u.who.Host, Operation: op, Type: acl.Topic, Name: topic}
 	if topic == "" {
@@ -157,7 +159,7 @@ func (u *user) decide(op acl.Operation, topic string) acl.Decision {
 	return u.o.Decide(u.access(op, topic))
 }
 
-// audited records err if it is a refusal for lack of a right.
+// audited writes err to the audit log if it is a refusal for lack of a permission.
 func (u *user) audited(err error) error {
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Denied != nil {
 		kind := audit.Change

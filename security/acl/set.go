@@ -75,7 +75,7 @@ func (s *Set) Without(bindings ...Binding) *Set {
 	return s
 }
 
-// replace returns a copy of the set with other rules for b's resource pattern.
+// replace returns a copy of the set with the rules rs for b's resource pattern.
 func (s *Set) replace(b Binding, rs rules, growth int) *Set {
 	next := &Set{size: s.Len() + growth}
 	if s != nil {

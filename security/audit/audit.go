@@ -93,10 +93,10 @@ type Logger struct {
 	queue   []line
 	counts  map[account]int
 	repeats map[Event]int    // without their Call
-	inCall  map[Event]bool   // what requests have recorded
-	dropped map[account]gaps // of a spent budget, or else of a whole class
+	inCall  map[Event]bool   // the events that each request has recorded
+	dropped map[account]gaps // by spent budget, or else by whole class
 	own     debts[account]
-	shared  debts[Kind] // refusals
+	shared  debts[Kind] // the shared budgets of refusals
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
@@ -146,7 +146,8 @@ func callKey(e Event) Event {
 	return e
 }
 
-// admit counts and charges an event, or names the account whose limit it met.
+// admit counts an event and charges it to its budgets. If a limit refuses the event, it returns the
+// account that has that limit.
 func (l *Logger) admit(e Event) (account, bool) {
 	now, who := l.now(), accountOf(e)
 	everybody := account{class: who.class}

@@ -7,18 +7,19 @@ import (
 )
 
 // The log rotates by size, so whoever can write to it quickly can erase its history. Therefore each
-// principal has a budget of bytes for each class of events. A budget is a burst that is repaid at a
-// steady rate. With all of them spent, one principal needs hours to fill the files, and costs
-// nobody else a line. Refusals need no rights, so all of one kind also share a budget.
+// principal has a budget of bytes for each class of events. A budget is a token bucket: a burst
+// that refills at a steady rate. Even if it spends all its budgets, one principal needs hours to
+// fill the files, and suppresses no line of anybody else. Anybody can cause refusals, so all
+// refusals of one kind also share a budget.
 
 // allowance is the size of a budget.
 type allowance struct{ burst, perSecond int }
 
 var (
 	changeAllowance  = allowance{16 << 20, 2 << 10} // one request may create tens of thousands of ACLs
-	loginAllowance   = allowance{4 << 20, 4 << 10}  // a fleet that shares one user restarts
+	loginAllowance   = allowance{4 << 20, 4 << 10}  // enough for many clients with one user to restart
 	otherAllowance   = allowance{1 << 20, 1 << 10}
-	refusalAllowance = allowance{4 << 20, 16 << 10} // shared
+	refusalAllowance = allowance{4 << 20, 16 << 10} // shared by all principals
 )
 
 // class is a set of events that is limited apart from the others.
@@ -36,7 +37,8 @@ type account struct {
 	principal, host string
 }
 
-// accountOf charges a failed login to its address, because the name in it is only a claim.
+// accountOf returns whom an event is charged to. A failed login is charged to its address, because
+// its user name is unverified.
 func accountOf(e Event) account {
 	a := account{class: class{e.Kind, e.Allowed, e.Trial}}
 	if e.Kind != Login || e.Allowed {
@@ -59,7 +61,7 @@ func (c class) allowance() allowance {
 	return otherAllowance
 }
 
-// debts holds the time at which each budget is whole again.
+// debts holds the time at which each budget will be full again.
 type debts[K comparable] map[K]time.Time
 
 func (d debts[K]) spent(k K, a allowance, now time.Time) bool {

@@ -37,7 +37,8 @@ type revocationList struct {
 	serials                map[string]bool
 }
 
-// isOf compares key ids too, because the old and the new authority of a rotation may have one name.
+// isOf reports whether the list comes from this issuer. It compares key ids too, because the old
+// and the new authority of a rotation may have the same name.
 func (l revocationList) isOf(issuer, keyID []byte) bool {
 	return bytes.Equal(l.issuer, issuer) && (len(l.keyID) == 0 || len(keyID) == 0 || bytes.Equal(l.keyID, keyID))
 }
@@ -64,7 +65,8 @@ func (m *Material) Check(state tls.ConnectionState) error {
 // Check is Material.Check with the newest lists.
 func (s *Source) Check(state tls.ConnectionState) error { return s.Current().Check(state) }
 
-// readRevocations returns the lists of the file; old if they are unchanged, and also with an error.
+// readRevocations returns the revocation lists of the file. It returns old if the file is
+// unchanged, and also together with an error.
 func (c Config) readRevocations(old *revocations, trusted []*x509.Certificate) (*revocations, error) {
 	if c.CRL == "" {
 		return nil, nil
@@ -112,7 +114,7 @@ func parseLists(text string, trusted []*x509.Certificate) (lists []revocationLis
 }
 
 // parseList verifies the signature if the trust store has the issuer. The list of an intermediate
-// authority, which peers send, is enforced unverified: it can only refuse more.
+// authority, whose certificate peers send, is enforced unverified: it can only refuse more.
 func parseList(der []byte, trusted []*x509.Certificate) (revocationList, error) {
 	parsed, err := x509.ParseRevocationList(der)
 	if err != nil {
@@ -140,7 +142,7 @@ func (l revocationList) issuersAmong(trusted []*x509.Certificate) []*x509.Certif
 	})
 }
 
-// checkReplaces refuses a file that goes back to an older list, or lacks that of a trusted
+// checkReplaces refuses a file that goes back to an older list, or lacks the list of a trusted
 // authority.
 func (r *revocations) checkReplaces(old *revocations, trusted []*x509.Certificate) error {
 	for _, before := range old.lists {

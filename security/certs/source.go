@@ -37,7 +37,7 @@ type Config struct {
 type Material struct {
 	Certificate *tls.Certificate    // with Leaf
 	Pool        *x509.CertPool      // nil: the system's
-	Trusted     []*x509.Certificate // those of Pool
+	Trusted     []*x509.Certificate // the certificates in Pool
 
 	revoked *revocations // nil: there are no lists
 }
@@ -167,7 +167,8 @@ type Source struct {
 // Current returns the material for a new connection.
 func (s *Source) Current() *Material { return s.current.Load() }
 
-// switchTo takes over other stores and lists. After an error nothing has changed.
+// switchTo switches to the key stores and revocation lists of another Config. After an error
+// nothing has changed.
 func (s *Source) switchTo(config Config, now time.Time) error {
 	m, err := s.readStores(config, now)
 	if err != nil {
@@ -186,8 +187,8 @@ func (s *Source) switchTo(config Config, now time.Time) error {
 	return nil
 }
 
-// reload renews the stores and the lists separately, so that a bad key does not hold a revocation
-// back.
+// reload reloads the key stores and the revocation lists separately, so that a bad key does not
+// delay a revocation.
 func (s *Source) reload(now time.Time) (storesErr, listsErr error) {
 	m, storesErr := s.readStores(s.config, now)
 	if storesErr != nil {
@@ -198,7 +199,8 @@ func (s *Source) reload(now time.Time) (storesErr, listsErr error) {
 	return storesErr, listsErr
 }
 
-// publish keeps the current material if nothing has changed, because its users compare pointers.
+// publish makes new material current. It keeps the current material if nothing has changed, because
+// its users compare pointers.
 func (s *Source) publish(stores *Material, revoked *revocations) {
 	if old := s.Current(); old == nil || old.Certificate != stores.Certificate || old.revoked != revoked {
 		m := *stores
@@ -207,8 +209,8 @@ func (s *Source) publish(stores *Material, revoked *revocations) {
 	}
 }
 
-// readStores compares contents and not modification times, so it also notices a swapped symbolic
-// link.
+// readStores reads the key store and the trust store. To detect a change it compares contents and
+// not modification times, so it also notices a swapped symbolic link.
 func (s *Source) readStores(config Config, now time.Time) (*Material, error) {
 	old, last := s.Current(), &s.last
 	files, err := config.read()

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// Every user may create tokens, so these bound what one user adds to the metadata.
+// Every user may create tokens, so these limits bound what one user can add to the metadata.
 const (
 	maxPerRequester   = 10_000
 	maxPrincipalBytes = 8 << 10 // of all principals of a token
@@ -79,7 +79,8 @@ func atMost(asked, limit int64) int64 {
 	return min(asked, limit)
 }
 
-// Find returns the token with this HMAC if the principal may change it. ErrNotRenewer comes with the token.
+// Find returns the token with this HMAC if the principal may change it. With ErrNotRenewer, the
+// token is returned too.
 func (i Issuer) Find(all iter.Seq[Token], mac []byte, principal string) (Token, error) {
 	for t := range all {
 		if !hmac.Equal(mac, i.HMAC(t.ID)) {
@@ -98,7 +99,8 @@ func (t Token) MayChange(principal string) bool {
 	return t.Owner == principal || slices.Contains(t.Renewers, principal)
 }
 
-// Renew is ExpireAfter with a period of at most delegation.token.expiry.time.ms, which 0 or less asks for.
+// Renew moves a token's expiry like ExpireAfter, by at most delegation.token.expiry.time.ms. A
+// period of 0 or less asks for that maximum.
 func (i Issuer) Renew(t Token, now, period int64) (Token, error) {
 	return ExpireAfter(t, now, atMost(period, i.Expiry.Milliseconds()))
 }

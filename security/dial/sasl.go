@@ -53,7 +53,8 @@ func (s Settings) SASL() (sasl.Mechanism, error) {
 // Tokens returns a current OAuth token. It is safe for concurrent use.
 type Tokens func(context.Context) (string, error)
 
-// Bearer is OAUTHBEARER. It gets a token for each login, so that a client outlives the first one.
+// Bearer returns the OAUTHBEARER mechanism. It gets a token for each login, so that a client
+// outlives its first token.
 func (s Settings) Bearer(tokens Tokens) sasl.Mechanism {
 	extensions := s.under(ExtensionName)
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {

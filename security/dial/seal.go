@@ -30,14 +30,16 @@ const (
 )
 
 // Seal returns the stored settings with the changes applied and their secrets sealed. stored is nil
-// for a new mirror, and an empty value removes a setting. It refuses a result that makes no client.
+// for a new mirror, and an empty value removes a setting. It refuses settings from which no client
+// can be built.
 func Seal(key string, stored, changes Settings) (Settings, error) {
 	next := Settings{}
 	maps.Copy(next, stored)
 	maps.Copy(next, changes)
 	maps.DeleteFunc(next, func(_, value string) bool { return value == "" })
 
-	// Secrets that stay need not open, so that a change of filters works on a broker without the key.
+	// Unchanged secrets are not decrypted, so that a change of filters works on a broker without
+	// the key.
 	kept := slices.DeleteFunc(next.secrets(), func(name string) bool { return changes[name] != "" })
 	switch same := slices.Equal(stored.binding(""), next.binding("")); {
 	case !same && len(kept) > 0:

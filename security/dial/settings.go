@@ -129,7 +129,8 @@ func (s Settings) Options() ([]kgo.Opt, error) {
 	return opts, nil
 }
 
-// checkNames refuses what would be ignored: an unknown name may hold a secret that is not sealed.
+// checkNames refuses unknown setting names instead of ignoring them, because an unknown name may
+// hold a secret that is not sealed.
 func (s Settings) checkNames() error {
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		if IsSetting(name) && !isKnown(name) {

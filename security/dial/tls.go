@@ -48,7 +48,7 @@ func (s Settings) loosen(c *tls.Config) {
 	}
 }
 
-// Trust adds authorities.
+// Trust adds certificate authorities to the trusted ones.
 func (s Settings) Trust(authorities []*x509.Certificate) {
 	var text strings.Builder
 	for _, a := range authorities {

@@ -121,7 +121,8 @@ func parse(text []byte) ([]User, error) {
 	return users, nil
 }
 
-// Remove deletes the file durably, so that a power cut cannot bring back a user who was deleted afterwards.
+// Remove deletes the file durably, so that a power failure cannot bring back a user who was deleted
+// afterwards.
 func Remove(dir string) error {
 	if err := os.Remove(filepath.Join(dir, FileName)); err != nil {
 		return err

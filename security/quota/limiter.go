@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// maxBuckets bounds the memory for each kind, since clients choose their ids. Further accounts share their rule's bucket.
+	// maxBuckets bounds the memory for each kind, since clients choose their ids. Accounts beyond
+	// the limit share their rule's bucket.
 	maxBuckets = 100_000
 	// maxWaiting bounds the connections that one bucket remembers.
 	maxWaiting = 10_000

@@ -75,7 +75,8 @@ func ForListener(name string, rate float64) Limit {
 	return Limit{Connection, rate, account, account}
 }
 
-// resolve gives each client that falls under a default a budget of its own.
+// resolve replaces a default name with the client's own name, so that each client under a default
+// quota has its own budget.
 func resolve(n Name, name string) Name {
 	if n.Scope == Default {
 		return Name{Scope: Exact, Name: name}

@@ -21,7 +21,8 @@ const (
 	userPrefix = "User:"
 	maxCached  = 100_000
 
-	// A token that was just created on another broker gets a moment to arrive.
+	// A login polls this many times for an unknown token, which another broker may have just
+	// created.
 	tokenPolls        = 40
 	tokenPollInterval = 25 * time.Millisecond
 )
@@ -62,8 +63,9 @@ func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
 	}
 }
 
-// CheckPassword verifies a password against static, the users of a JAAS line, or else against the stored user.
-// Guesses are slowed for the address of ctx's seat in the lobby.
+// CheckPassword verifies a password against static, the users of a JAAS line, or else against the
+// stored user. Failed attempts are throttled by the client's address, which ctx carries (see
+// lobby.With).
 func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, user, password string) bool {
 	return a.guesses.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
 }
@@ -86,7 +88,8 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 	return ok
 }
 
-// paced runs the step of a login that checks the client's proof, as CheckPassword does.
+// throttled runs the step of a login that checks the client's proof, and throttles failures as
+// CheckPassword does.
 func (a *Accounts) paced(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
 	a.guesses.attempt(ctx, user, func() bool {
@@ -101,8 +104,9 @@ func (a *Accounts) decoy(name string, m scram.Mechanism) scram.Credential {
 	return a.store.Decoys().For(name, m, a.saltSeed)
 }
 
-// derive computes a password's credential with the parameters of like, and caches it if it is correct.
-// A changed user has another stored key, so old entries never match.
+// derive computes a password's credential with the salt and iteration count of the credential like,
+// and caches it if it is correct. A changed user has another stored key, so old entries never
+// match.
 func (a *Accounts) derive(
 	ctx context.Context, like scram.Credential, password string, correct func(scram.Credential) bool,
 ) (scram.Credential, bool) {
@@ -150,7 +154,7 @@ func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
 		if token, ok := a.store.Token(id); ok || ctx.Err() != nil {
 			return token, ok
 		}
-		lobby.From(ctx).Wait() // anybody can name a token that does not exist
+		lobby.From(ctx).Wait() // this wait counts against the client: anybody can name an unknown token
 		tick.Sleep(ctx.Done(), tokenPollInterval)
 	}
 	return Token{}, false

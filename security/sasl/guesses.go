@@ -12,35 +12,38 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// Guessing is slowed in three places, and none delays another address.
+// Password guessing is throttled in three ways, and none of them delays another address.
 //
-// An address learns of its failures at a fixed pace. That parks whoever waits for the answer, and a
-// right password from the same address passes them. But a guesser can take silence for a no. So
-// guesses at one user are also checked at that pace, unless the user has logged in from that
-// address before: there, clients with an outdated password must not hold up those with the new one.
+// First, an address is told of its failed logins at a fixed rate. That blocks a client that waits
+// for the answer, while a correct password from the same address is answered at once. But a guesser
+// can take silence for a failure. So, second, the guesses at one user are also checked at that
+// rate, unless the user has logged in from that address before: there, clients with an outdated
+// password must not hold up those with the new one.
 //
-// That leaves the guesser who hangs up and tries many users. Once an address has often left before
-// the answer, the first logins of all its users share one pace. Each user has one place in that
-// line, and whoever hangs up loses it.
+// That leaves the guesser who disconnects early and tries many users. So, third, once an address
+// has often disconnected before the answer, the first logins of all its users share one rate limit.
+// Each user has one position in that queue, and loses it by disconnecting.
 
 const (
 	freeFailures = 50
 	failurePause = 200 * time.Millisecond
-	// sharedPause is shorter, so that the outdated passwords of a few users do not use it up.
+	// sharedPause is the cost of a failure in the queue that all users of an address share. It is
+	// shorter, so that the outdated passwords of a few users do not use up the rate.
 	sharedPause = 50 * time.Millisecond
 	// hangUpsLast is the longest that hang-ups count against an address.
 	hangUpsLast = 5 * time.Minute
-	// maxLines is from how many lines those that nobody stands in are forgotten.
+	// maxQueues is the number of login queues from which the empty ones are forgotten.
 	maxLines = 10_000
 )
 
-// guesses holds the lines that logins stand in. The zero value is ready.
+// guesses throttles password guessing. It holds the queues in which logins wait. The zero value is
+// ready to use.
 type guesses struct {
 	mu struct {
 		sync.Mutex
 		lines    map[lineKey]*line
 		familiar map[lineKey]bool
-		hungUp   map[netip.Addr]time.Time // when its hang-ups are forgiven
+		hungUp   map[netip.Addr]time.Time // by address: when its early disconnects stop counting
 	}
 }
 
@@ -48,20 +51,20 @@ type lineKey struct {
 	from     netip.Addr
 	user     [sha256.Size]byte // zero: all users
 	deriving bool
-	shared   bool // the checks of an address that hangs up
+	shared   bool // the queue shared by all users of an address that disconnects early
 }
 
-// line lets one login pass at a time.
+// loginQueue lets one login pass at a time.
 type line struct {
 	turn    chan struct{}
-	pause   time.Duration // that each failure costs
+	pause   time.Duration // the delay that each failure causes
 	members int           // guarded by guesses.mu
-	paidAt  time.Time     // when its failures are forgiven; guarded by the turn
+	paidAt  time.Time     // when the delay for past failures ends; guarded by turn
 }
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
 func (g *guesses) attempt(ctx context.Context, user string, check func() bool) bool {
-	if lobby.From(ctx) == nil { // not from a port
+	if lobby.From(ctx) == nil { // the login did not come from a network connection
 		return check()
 	}
 	from := lobby.From(ctx).Network()
@@ -90,7 +93,8 @@ func (g *guesses) noteHangUp(from netip.Addr) {
 	g.mu.hungUp[from] = time.Now().Add(min(owed, hangUpsLast))
 }
 
-// checkShared runs check, at the shared pace if the address often hangs up.
+// checkShared runs check. If the address often disconnects before the answer, the check waits in
+// the queue that all its users share.
 func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func() bool) bool {
 	g.mu.Lock()
 	hangsUp := time.Until(g.mu.hungUp[from]) > freeFailures*failurePause
@@ -136,8 +140,8 @@ func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() boo
 	return true
 }
 
-// queueToDerive gives each address one place in the queue for key derivations, and its users take
-// turns for that. The salt tells users apart.
+// queueToDerive waits for a key derivation. Each address has one position in the queue for
+// derivations, and its users take turns for that position. The salt tells users apart.
 func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(), ok bool) {
 	from := lobby.From(ctx).Network()
 	user, leaveUser := g.enter(ctx, lineKey{from: from, user: sha256.Sum256(salt), deriving: true})
@@ -152,11 +156,11 @@ func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(),
 	return func() { leaveAddress(); leaveUser() }, true
 }
 
-// enter waits for the turn in a line. It returns nil if ctx ends first.
+// enter waits for the turn in a login queue. It returns nil if ctx ends first.
 func (g *guesses) enter(ctx context.Context, key lineKey) (l *line, leave func()) {
 	l = g.join(key)
 	seat := lobby.From(ctx)
-	seat.Wait() // or guessers would keep the lobby full
+	seat.Wait() // otherwise waiting guessers could not be evicted
 	defer seat.Work()
 	select {
 	case l.turn <- struct{}{}:
@@ -199,7 +203,8 @@ func (g *guesses) part(key lineKey, l *line) {
 	}
 }
 
-// await waits until the line may fail once more. It reports false if ctx ends first.
+// await waits until the queue's rate limit allows another failure. It reports false if ctx ends
+// first.
 func (l *line) await(ctx context.Context) bool {
 	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * l.pause)); wait > 0 {
 		seat := lobby.From(ctx)

@@ -98,7 +98,7 @@ type token struct {
 
 type tokens struct {
 	rest []token
-	line int // of the last one taken
+	line int // line number of the last token
 }
 
 func tokenize(text string) *tokens {
@@ -113,7 +113,7 @@ func tokenize(text string) *tokens {
 	return t
 }
 
-// next returns "" at the end.
+// next returns the next token, or "" at the end.
 func (t *tokens) next() (text string) {
 	if len(t.rest) > 0 {
 		text, t.line, t.rest = t.rest[0].text, t.rest[0].line, t.rest[1:]

@@ -48,7 +48,7 @@ type KeySet struct {
 	log     *slog.Logger
 	keys    atomic.Pointer[[]jose.JSONWebKey]
 	unknown chan struct{} // a token named a key that is not in the set
-	failed  bool          // the last load
+	failed  bool          // the last load failed
 }
 
 // OpenKeySet loads the keys. A bad file is an error. An unreachable issuer is only logged, so that it cannot keep the

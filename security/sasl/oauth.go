@@ -83,7 +83,8 @@ func parseBearer(message string) (authorizationID, token string, ok bool) {
 	return authorizationID, token, token != ""
 }
 
-// validate never quotes a claim in an error: claims are personal data.
+// validate checks a token and returns its claims. An error never quotes a claim, because claims are
+// personal data.
 func (b *Bearer) validate(token string) (claims, error) {
 	payload, err := b.Verify(token)
 	if err != nil {
@@ -121,7 +122,8 @@ func Unsecured(token string) ([]byte, error) {
 	return base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
 }
 
-// claims returns zero values for claims that are missing or of another type.
+// claims holds a token's claims. Its methods return zero values for claims that are missing or of
+// another type.
 type claims map[string]any
 
 func (c claims) text(name string) string {

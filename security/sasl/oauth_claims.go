@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Holder is who a valid token stands for.
+// Holder describes the user for whom a valid token was issued.
 type Holder struct {
 	Principal       string
 	Issued, Expires time.Time // Issued is zero without the claim iat
@@ -48,9 +48,10 @@ func (b *Bearer) holder(c claims) Holder {
 	return Holder{Principal: userPrefix + c.text(b.SubjectClaim), Issued: c.time("iat"), Expires: c.time("exp")}
 }
 
-// An issuer signs more than access tokens with the same key, and some of those name the same
-// audience (RFC 8725, 3.11). The types of access tokens differ from issuer to issuer, so these
-// lists name the others: in the header, and in the claim typ, where Keycloak puts it.
+// An issuer signs other kinds of tokens with the same key as access tokens, and some of those name
+// the same audience (RFC 8725, 3.11). The type of an access token differs from issuer to issuer, so
+// these lists name the types that are refused: in the header, and in the claim typ, where Keycloak
+// puts the type.
 var (
 	otherHeaderTypes = []string{
 		"logout+jwt", "secevent+jwt", "dpop+jwt", "kb+jwt", "oauth-authz-req+jwt", "token-introspection+jwt",
@@ -77,7 +78,8 @@ func checkPurpose(token string, c claims) error {
 	return nil
 }
 
-// checkLifetime is optional, because long-lived tokens and those without iat are in use.
+// checkLifetime enforces MaxLifetime. That limit is optional, because long-lived tokens and tokens
+// without iat are in use.
 func (b *Bearer) checkLifetime(c claims) error {
 	switch issued := c.time("iat"); {
 	case b.MaxLifetime <= 0:

@@ -80,8 +80,8 @@ func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
 		return failed(userPrefix+s.name, otherAuthorizationID, "")
 	}
 	a := s.accounts
-	// A token's salt differs from that of a user of its name, or the two would be equal only for
-	// unknown users.
+	// An unknown token's decoy salt must differ from that of a user with the same name. Otherwise
+	// equal salts would reveal that the user does not exist.
 	s.credential = a.decoy("\x00"+s.name, s.mechanism)
 	if !s.viaToken {
 		s.credential = a.decoy(s.name, s.mechanism)

@@ -10,11 +10,10 @@ import (
 )
 
 // A server shows the salt and the iteration count before the client has proved anything. So that
-// these do not tell whether a user exists, an unknown name borrows the look of a real user: the
-// iteration count, and the length and alphabet of the salt, which differ between tools. Its salt
-// derives from that user's server key, which is secret and the same on all brokers and after a
-// restart. The user is chosen on a hash ring, so a change of one user changes only a share of the
-// decoys.
+// these do not tell whether a user exists, an unknown name imitates a real user: the iteration
+// count, and the length and alphabet of the salt, which differ between tools. Its salt derives from
+// that user's server key, which is secret and the same on all brokers and after a restart. The user
+// is chosen on a hash ring, so a change of one user changes only a share of the decoys.
 
 // Decoys makes credentials for names that have none. It is immutable.
 type Decoys struct{ ring []model }
@@ -38,11 +37,12 @@ func NewDecoys(credentials iter.Seq2[string, Credential]) *Decoys {
 	return d
 }
 
-// Strongest asks Decoys.For for the strongest mechanism of the real user, so that checking a
+// Strongest makes Decoys.For use the strongest mechanism of the real user, so that checking a
 // password against the decoy takes as long.
 const Strongest Mechanism = 0
 
-// For returns a credential that no password matches. seed serves while there are no users.
+// For returns a credential that no password matches. seed determines the salt while there are no
+// users.
 func (d *Decoys) For(name string, m Mechanism, seed []byte) Credential {
 	like := Credential{Mechanism: SHA512, Iterations: MinIterations, Salt: make([]byte, saltBytes), ServerKey: seed}
 	if len(d.ring) > 0 {

@@ -26,7 +26,7 @@ import (
 const (
 	maxDiscoveryBytes = 1 << 20
 	discoveryLifetime = time.Hour
-	maxCalls          = 4 // to the provider at once, because strangers can cause them
+	maxCalls          = 4 // concurrent calls to the provider; unauthenticated clients can cause them
 )
 
 // Options describes the provider, and the console as its client.
@@ -60,7 +60,7 @@ type endpoints struct {
 	fetched time.Time
 }
 
-// New fetches nothing.
+// New returns a Provider. It does not contact the provider yet.
 func New(o Options) *Provider { return &Provider{o: o, calls: make(chan struct{}, maxCalls)} }
 
 // CheckURL returns an error unless secrets may be sent to an address.
@@ -83,7 +83,8 @@ func (p *Provider) LoginURL(ctx context.Context, a Attempt) (string, error) {
 	return c.AuthCodeURL(a.State, oauth2.S256ChallengeOption(a.Verifier), oauth2.SetAuthURLParam("nonce", a.Nonce)), nil
 }
 
-// IDToken trades the code that the browser brought back. The caller verifies the token.
+// IDToken exchanges the code that the browser brought back for an ID token. The caller verifies the
+// token.
 func (p *Provider) IDToken(ctx context.Context, a Attempt, code string) (string, error) {
 	c, err := p.config(ctx, a)
 	if err != nil {

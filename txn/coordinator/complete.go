@@ -14,8 +14,8 @@ import (
 )
 
 // Each prepared transaction is completed by a goroutine of its own, so none waits for a partition
-// or a broker that it does not use. One that cannot finish is parked, and costs nothing until one of
-// its partitions changes or parkTime has passed.
+// or a broker that it does not use. A transaction that cannot finish is parked, and costs nothing
+// until one of its partitions changes or parkTime has passed.
 
 const (
 	retryPause = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
@@ -32,10 +32,10 @@ const (
 type completion struct {
 	id       string
 	revision uint64
-	missing  []metadata.TxnPartition // that have no marker yet
-	attempts int                     // left before it is parked
+	missing  []metadata.TxnPartition // the partitions that have no marker yet
+	attempts int                     // attempts left before the transaction is parked
 	epochs   int64                   // epochsOf(missing) at the last attempt
-	until    time.Time               // of its parking
+	until    time.Time               // when the transaction stops being parked
 }
 
 // epochsOf sums up the partition epochs. The sum grows when a leader or an ISR changes.
@@ -65,8 +65,8 @@ func leaderless(im *metadata.Image, partitions []metadata.TxnPartition) bool {
 	})
 }
 
-// enqueue starts the completion of a prepared transaction, if this broker is the coordinator. If too
-// many are running, sweep finds it later. Half of the places are reserved for new decisions.
+// enqueue starts the completion of a prepared transaction, if this broker is the coordinator. If
+// too many are running, sweep finds it later. Half of the capacity is reserved for new decisions.
 func (c *Coordinator) enqueue(id string) {
 	im := c.o.Quorum.Image()
 	t, ok := im.Txn(id)
@@ -163,7 +163,7 @@ func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
 }
 
 // mark sends the markers of some partitions to their leaders, and returns the partitions that still
-// lack theirs. deposed: another coordinator is at work.
+// lack theirs. deposed reports that another coordinator has taken over.
 func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.Txn, partitions []metadata.TxnPartition,
 ) (missing []metadata.TxnPartition, deposed bool) {
 	epoch, err := c.epoch()
@@ -175,7 +175,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
 	for _, at := range partitions {
 		switch topic, p := partitionOf(im, at); {
-		case p == nil: // deleted: nobody will ask for its marker
+		case p == nil: // the topic was deleted, so it needs no marker
 		case p.Leader == metadata.NoBroker || failpoint.Marker(t.ID, topic, at.Partition):
 			missing = append(missing, at)
 		default:

@@ -1,9 +1,11 @@
-// Package coordinator is the transaction coordinator, which runs on the leader of the metadata log. The state is in that log, so
-// there is nothing to load; package txn decides how it changes. The coordinator serves clients, retries markers until every
-// partition has one, aborts timed-out transactions and expires unused transactional ids.
+// Package coordinator is the transaction coordinator, which runs on the leader of the metadata log.
+// The state is in that log, so there is nothing to load; package txn decides how it changes. The
+// coordinator serves clients, retries markers until every partition has one, aborts timed-out
+// transactions and expires unused transactional ids.
 //
-// Begin, Verify and Mark run on every broker, against its own image. A partition's leader uses them to check a batch's transaction
-// and to write the markers that the coordinator requests. It also writes again the markers that a power cut has taken; see kept.go.
+// Begin, Verify and Mark run on every broker, against its own image. A partition's leader uses them
+// to check a batch's transaction and to write the markers that the coordinator requests. It also
+// writes again the markers that were lost in a power failure; see kept.go.
 package coordinator
 
 import (
@@ -32,7 +34,7 @@ var (
 	ErrTermTooLarge   = errors.New("the metadata log's term is too large for the markers") // UNKNOWN_SERVER_ERROR
 )
 
-// Quorum is the metadata log. *quorum.Quorum is one.
+// Quorum is the metadata log. *quorum.Quorum implements it.
 type Quorum interface {
 	Image() *metadata.Image
 	ProposeEach(ctx context.Context, cs []metadata.Command) []error
@@ -48,9 +50,11 @@ type ProducerIDs interface {
 
 // Peers asks other brokers to write markers and to sync.
 type Peers interface {
-	// Mark answers for each partition, or why the broker did not answer.
+	// Mark asks a broker to write markers. It returns a result for each partition, or an error if
+	// the broker did not answer.
 	Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
-	// Sync calls Coordinator.Sync there. It returns nil for a broker of a release that lacks it.
+	// Sync calls Coordinator.Sync on another broker. It returns nil for a broker whose release
+	// lacks that call.
 	Sync(ctx context.Context, broker metadata.BrokerID, s Syncs) error
 }
 
@@ -60,7 +64,7 @@ type Options struct {
 	Quorum   Quorum
 	Set      *replica.Set
 	IDs      ProducerIDs
-	// Subscribe delivers the images that Set follows as well.
+	// Subscribe subscribes to the same metadata images that Set follows.
 	Subscribe func() replica.Subscription
 	Offsets   Offsets // writes the markers of __consumer_offsets; nil: no group coordinator
 	Peers     Peers   // nil: there are no other brokers
@@ -82,16 +86,16 @@ type Options struct {
 // Calls that wait need Run.
 type Coordinator struct {
 	o       Options
-	start   time.Time // zero of the monotonic clock
+	start   time.Time // the origin of the monotonic time
 	metrics *metrics
-	term    atomic.Uint64   // in which a barrier was passed, so that the image is not older than the leadership
-	work    chan completion // to be started
+	term    atomic.Uint64   // the term in which a barrier has made the image current
+	work    chan completion // completions to be started
 	marker  marker
 
 	mu struct {
 		sync.Mutex
 		changed chan struct{}       // closed at the next change of the image
-		applied chan struct{}       // closed when the partitions here have applied the next one
+		applied chan struct{}       // closed when the local partitions have applied the next image
 		working map[string]struct{} // transactional ids whose completion is running
 		parked  map[string]completion
 		calls   map[metadata.BrokerID]chan struct{} // see callsTo
@@ -173,14 +177,15 @@ func (c *Coordinator) broadcast(who *chan struct{}) {
 	*who = make(chan struct{})
 }
 
-// nextChange returns a channel that is closed at the next change of the image. Ask before looking at the image.
+// nextChange returns a channel that is closed at the next change of the image. Call it before
+// reading the image.
 func (c *Coordinator) nextChange() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.changed
 }
 
-// nextApplied is nextChange for the image that the partitions here have.
+// nextApplied is like nextChange, but for the image that the local partitions have applied.
 func (c *Coordinator) nextApplied() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 )
 
 // Before it decides a commit, the coordinator has the leaders sync the partitions that txn.MustSync
-// names. A sync does not bring back what a power cut took while the transaction was open, and no
-// log shows that its end is missing. But acknowledged records are lost only if every in-sync
+// names. A sync does not bring back what a power failure lost while the transaction was open, and
+// no log shows that its end is missing. But acknowledged records are lost only if every in-sync
 // replica restarts without proof that its logs are complete. So a leader that has started that way
 // since the transaction began refuses the commit, and the producer aborts and repeats its work.
 //

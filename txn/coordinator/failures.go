@@ -10,17 +10,18 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// retried describes work that fails during every failover, and that another broker may take over.
+// retried returns the failing.Work for a job that fails during every failover, and that another
+// broker may take over.
 func retried(part failing.Part, owner failing.Owner) failing.Work {
 	return failing.Work{Part: part, Owner: owner, Grace: failing.Failover, Expiry: failing.Recent}
 }
 
-// controllerRole lasts while this broker is the coordinator.
+// controllerRole is a failing.Owner that lasts while this broker is the coordinator.
 type controllerRole struct{ c *Coordinator }
 
 func (r controllerRole) Ended() bool { return !r.c.o.Quorum.IsLeader() }
 
-// undone lasts while this broker has to complete a prepared transaction.
+// undone is a failing.Owner that lasts while this broker has to complete a prepared transaction.
 type undone struct {
 	controllerRole
 	id       string
@@ -32,8 +33,9 @@ func (u undone) Ended() bool {
 	return !ok || t.Revision != u.revision || u.controllerRole.Ended()
 }
 
-// reportProposal records the outcome of a command that the coordinator has made by itself. One that
-// finds the transaction changed shows that the metadata log works.
+// reportProposal records the outcome of a command that the coordinator has made by itself. A
+// conflict with a concurrent change counts as a success, since it shows that the metadata log
+// works.
 func (c *Coordinator) reportProposal(err error) {
 	if errors.As(err, new(*metadata.TxnConflictError)) {
 		err = nil
@@ -50,7 +52,7 @@ func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, a
 	c.o.Failures.Report(work, fmt.Errorf("its leader does not write the marker that ends a transaction: %w", err))
 }
 
-// leadership lasts while this broker leads a partition in one epoch.
+// leadership is a failing.Owner that lasts while this broker leads a partition in one epoch.
 type leadership struct {
 	p     *replica.Partition
 	epoch metadata.LeaderEpoch
@@ -61,8 +63,8 @@ func (l leadership) Ended() bool {
 	return err != nil
 }
 
-// reportWrite records the outcome of a marker's append. A marker that the producer's state refuses
-// shows that the log works.
+// reportWrite records the outcome of a marker's append. A refusal because of the producer's state
+// counts as a success, since it shows that the log works.
 func (m *marker) reportWrite(p *replica.Partition, err error) {
 	if err != nil && (errors.As(err, new(*producer.EpochError)) || errors.As(err, new(*producer.TxnChangedError))) {
 		err = nil

@@ -14,14 +14,17 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Every broker looks after the kept decisions (metadata.Ledger) of the partitions that it leads. It
-// writes the markers that a log has lost, and releases a decision once the log is synced on the
-// in-sync replicas. It requests no sync for that, and no producer waits for one. The coordinator
-// takes no part, so its changes do not matter here. txn.Log and txn.Keeper have the rules.
+// The outcome of a completed transaction stays in the metadata (metadata.Ledger) as a kept
+// decision, until its markers are synced to disk. Every broker maintains the kept decisions of the
+// partitions that it leads. It writes the markers that a log has lost, and releases a decision once
+// the log is synced on the in-sync replicas. It requests no sync for that, and no producer waits
+// for one. The coordinator takes no part, so a change of coordinator does not matter here. txn.Log
+// and txn.Keeper have the rules.
 
 const (
 	keptInterval = 200 * time.Millisecond
-	// keptShare limits the work to that part of the time, when many decisions cannot be released.
+	// keptPauseFactor is how many times as long as a round the pause after it lasts. That limits
+	// the work while many decisions cannot be released.
 	keptShare = 20
 	// maxKeptPause bounds the pause after a round that was slow because it had to load logs.
 	maxKeptPause = 2 * time.Second
@@ -91,7 +94,8 @@ func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn
 	}
 }
 
-// tendKept runs rounds while there are kept decisions, and sleeps otherwise.
+// maintainKept rewrites lost markers and releases kept decisions, in rounds. It sleeps while there
+// are no kept decisions.
 func (c *Coordinator) tendKept(ctx context.Context) {
 	var keeper txn.Keeper
 	for {

@@ -47,7 +47,7 @@ type marker struct {
 
 	mu struct {
 		sync.Mutex
-		early   []earlyMarks // for revisions that the partitions here do not know yet
+		early   []earlyMarks // requests for revisions that the local partitions do not know yet
 		stopped bool
 	}
 }
@@ -76,10 +76,11 @@ func (m *marker) init(o Options, counted *metrics) {
 	m.failures = o.Failures
 }
 
-// Mark writes the markers of partitions that this broker leads, for the coordinator of transactions, which may be another
-// broker. done is called once, with an answer for each partition, from any goroutine; it must not block. nil: the
-// partition has its marker, committed, or needs none any more. *producer.CoordinatorEpochError: there is a newer
-// coordinator.
+// Mark writes the markers of partitions that this broker leads, for the coordinator of
+// transactions, which may be another broker. done is called once, with an answer for each
+// partition, from any goroutine; it must not block. An answer of nil means that the partition's
+// marker is committed or no longer needed. A *producer.CoordinatorEpochError means that there is a
+// newer coordinator.
 func (c *Coordinator) Mark(m Marks, done func([]error)) {
 	c.marker.mark(m, done, time.Now().Add(earlyWait))
 }
@@ -143,7 +144,8 @@ func (m *marker) stop() {
 	}
 }
 
-// markOne writes the marker of the prepared transaction t, after those that a power cut has taken.
+// markOne writes the marker of the prepared transaction t, after any markers that were lost in a
+// power failure.
 func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, tries int, done func(error)) {
 	l, p, err := m.look(t.ID, at, t.ProducerID)
 	if err != nil {
@@ -193,9 +195,10 @@ func passed(p *replica.Partition, offset int64) error {
 	return err
 }
 
-// look returns the state of a producer in a partition that this broker leads. The guard is taken
-// before the image is read, so that any later append is detected. The image is the quorum's: the
-// set shows one only after it has given all partitions their roles.
+// producerState returns the state of a producer in a partition that this broker leads. The guard is
+// taken before the image is read, so that any later append is detected. The image comes from the
+// quorum, because the replica set shows an image only after it has given all partitions their
+// roles.
 func (m *marker) look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, *replica.Partition, error) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
@@ -208,7 +211,8 @@ func (m *marker) look(id string, at metadata.TxnPartition, producerID int64) (tx
 // write appends the marker of a decision, unless the log has changed since g was taken.
 //
 // A log may know a coordinator epoch above any term of the metadata log, from Apache Kafka. The
-// marker then takes that epoch. This fences nobody less: its content comes from this broker's image.
+// marker then takes that epoch. That does not weaken fencing, because the marker's content comes
+// from this broker's image.
 func (m *marker) write(p *replica.Partition, d metadata.Decision, g *producer.TxnGuard, epoch int32, done func(error)) {
 	now := m.wall()
 	o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
@@ -322,7 +326,7 @@ func repeat(err error, n int) []error {
 // it is committed or could not be; it must not block.
 func (c *Coordinator) Write(topic string, partition int32, m batch.Marker, done func(error)) {
 	p, err := c.o.Set.Get(topic, partition)
-	if err == nil && replica.CopierOf(p).Foreign() { // it would drop the marker, and the admin must know
+	if err == nil && replica.CopierOf(p).Foreign() { // the log of a copied partition would silently drop the marker
 		err = replica.CopierOf(p).Refusal()
 	}
 	if err != nil {

@@ -220,7 +220,7 @@ func unavailable(err error) error {
 	return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 }
 
-// await waits until the transactional id has left the revision.
+// await waits until the transactional id has a revision other than the given one.
 func (c *Coordinator) await(ctx context.Context, id string, revision uint64, changed <-chan struct{}, until time.Time) error {
 	c.enqueue(id)
 	limit := time.NewTimer(time.Until(until))

@@ -14,8 +14,8 @@ import (
 const (
 	// sweepInterval is how often sweep looks for prepared transactions that are not being completed.
 	sweepInterval = 200 * time.Millisecond
-	// expireAtATime is the number of commands in one proposal of background work. Clients' commands
-	// pass between two proposals.
+	// expireAtATime is the most commands in one proposal of background work. Clients' commands can
+	// run between two proposals.
 	expireAtATime = 256
 )
 
@@ -54,7 +54,8 @@ func (c *Coordinator) enqueuePrepared() {
 	}
 }
 
-// pruneParked forgets the parked transactions that are over, or another coordinator's.
+// pruneParked forgets the parked transactions that are complete, or that another coordinator has
+// taken over.
 func (c *Coordinator) pruneParked() {
 	im, leads := c.o.Quorum.Image(), c.o.Quorum.IsLeader()
 	c.mu.Lock()

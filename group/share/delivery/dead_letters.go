@@ -21,15 +21,17 @@ import (
 )
 
 const (
-	maxLetters     = 1000     // in one round
+	maxLetters     = 1000     // dead letters in one round
 	maxLetterBytes = 64 << 20 // in one batch, whatever the topic allows
 )
 
-// errDeadLetterTopic marks the failures that a retry cannot cure. The records are archived without dead letters then.
+// errDeadLetterTopic marks the failures that a retry cannot fix. The records are archived without
+// dead letters then.
 var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 
-// forward writes the queue's dead letters (KIP-1191) until none is left. A record stays in flight until its letter is
-// committed and synced, so a failover or a power cut may repeat a letter and cannot lose one.
+// forward writes the queue's dead letters (KIP-1191) until none is left. A record stays in flight
+// until its letter is committed and synced, so a failover or a power failure may repeat a letter
+// and cannot lose one.
 func (q *queue) forward(ctx context.Context) {
 	work := q.failingWork(failing.DeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
@@ -93,7 +95,7 @@ func (s *Service) deadLetterTopic(ctx context.Context, conf config.DeadLetters) 
 	return t, min(int(settings.Records.MaxBatchBytes), maxLetterBytes), nil
 }
 
-// letters builds and sends the batches of one round.
+// letters builds and sends the batches of dead letters for one round.
 type letters struct {
 	*queue
 	conf     *config.ShareGroup
@@ -131,7 +133,8 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 	return l.send(ctx)
 }
 
-// addBatch adds the letters for offsets of one batch. Those of a batch that cannot be unpacked have no copy.
+// addBatch adds the dead letters for offsets of one record batch. If the batch cannot be
+// decompressed, its letters have no copy of the record.
 func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
 	damage := reader.Reset(b)
 	more := damage == nil && reader.NextWithin(l.maxBytes)
@@ -142,7 +145,7 @@ func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Ba
 			}
 			original := &batch.Record{Offset: offset}
 			if more && reader.Record().Offset == offset {
-				if !reader.Cut() { // else it is too large for a copy
+				if !reader.Cut() { // otherwise the record is too large to copy
 					original = reader.Record()
 				}
 			} else if damage == nil && reader.Err() == nil {
@@ -156,7 +159,8 @@ func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Ba
 	return nil
 }
 
-// letter describes a record with Kafka's headers. It includes a copy if the group asks for that and the topic has room.
+// letter builds the dead letter for a record, with Kafka's headers. It includes a copy of the
+// record if the group asks for that and the topic allows the size.
 func (l *letters) letter(original *batch.Record, deliveries int16) batch.Record {
 	cause := "Offset rejected by client."
 	if int(deliveries) >= l.conf.DeliveryLimit {
@@ -263,7 +267,8 @@ func (s *Service) appendLetters(ctx context.Context, topic uuid.UUID, partition 
 	return replica.WaitDurable(ctx, part, a.Epoch, a.Last+1)
 }
 
-// API takes the dead letters of other brokers on the cluster port. It blocks its connection until they are committed.
+// API returns the route that accepts other brokers' dead letters on the cluster port. The handler
+// blocks its connection until they are committed.
 func (s *Service) API() protocol.API {
 	api := wire.DeadLetters.Route(func(c *protocol.Call, req *wire.PbDeadLetters) {
 		var topic uuid.UUID

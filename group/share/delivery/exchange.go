@@ -52,11 +52,11 @@ type Result struct {
 	Bytes       int                  // of Records
 	Acquired    []share.Batch
 
-	acked *queue // took the acknowledgements
-	saved *save  // covers them
+	acked *queue // the queue that took the acknowledgements
+	saved *save  // the write that stores the acknowledgements
 }
 
-// exchange is one request in progress.
+// exchange is one ShareFetch or ShareAcknowledge request in progress.
 type exchange struct {
 	Request
 	s       *Service
@@ -80,7 +80,7 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 			res.AckErr = x.acknowledge(res, p.Acks)
 		}
 	}
-	x.Partitions = nil // a fetch may wait long
+	x.Partitions = nil // free the memory, since a fetch may wait long
 	if !s.tasks.Go(func(ctx context.Context) { reply(x.finish(ctx)) }) {
 		return ErrNoSession
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/group/share"
 )
 
-// source is a partition during one attempt of a fetch.
+// fetchedPartition is a partition during one attempt of a fetch.
 type source struct {
 	*queue
 	seen    int64 // the partition's counter of readable bytes before the attempt
@@ -66,7 +66,7 @@ func (x *exchange) watch(wake signal) (sources []source, failed bool) {
 	for _, tp := range x.sources {
 		q, err := x.queue(tp)
 		if err == nil {
-			_ = q.part.AwaitConfirmed() // ConfirmedEnds refuses in the right order
+			_ = q.part.AwaitConfirmed() // ConfirmedEnds reports the same error, in the right order
 			_, err = q.part.ConfirmedEnds(q.epoch)
 		}
 		if err != nil {

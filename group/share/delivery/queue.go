@@ -24,7 +24,8 @@ const (
 // errClosed makes a client refresh its metadata and fetch again.
 var errClosed = &replica.NotLeaderError{Leader: metadata.NoBroker, Epoch: -1}
 
-// queue is a share partition under one claim of its stored state.
+// queue is a share partition in memory. It lives for as long as this broker owns the stored state
+// (see share.OpClaim).
 type queue struct {
 	s     *Service
 	key   share.Key
@@ -40,7 +41,7 @@ type queue struct {
 	failure      error            // of the last load or save; nothing is acquired meanwhile
 	working      bool             // a goroutine loads or saves
 	forwarding   bool             // a goroutine writes dead letters
-	saving, next *save            // in flight, and to follow it
+	saving, next *save            // the save in flight, and the one that will follow it
 	saved        time.Duration
 	waiters      map[signal]struct{}
 }
@@ -78,7 +79,8 @@ func (c signal) fire() {
 	}
 }
 
-// watch has c fired when records become available again, and starts the load. It reports whether records can be acquired.
+// watch registers c to be signalled when records become available again, and starts loading the
+// state. It reports whether records can be acquired.
 func (q *queue) watch(c signal) (ready bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -108,7 +110,7 @@ func (q *queue) wakeLocked() {
 	}
 }
 
-// update lets f change the machine, if that is loaded. Changes are saved by the next flush.
+// update lets f change the share partition, if it is loaded. Changes are saved by the next flush.
 func (q *queue) update(f func(*share.Partition)) {
 	conf := q.s.o.Settings(q.key.Group)
 	q.mu.Lock()
@@ -173,7 +175,7 @@ func (q *queue) work(ctx context.Context) {
 		q.mu.Lock()
 		if w.err != nil {
 			q.machine.Touch()
-			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was claimed, reset or deleted
+			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was taken over, reset or deleted
 				w.err = errClosed
 				q.closeLocked()
 			}
@@ -204,7 +206,7 @@ func (q *queue) outcomeLocked(err error) {
 	}
 	q.failure = err
 	if !errors.Is(err, store.ErrNotAvailable) {
-		err = nil // other errors are answers about the group, and no failure of the coordinator
+		err = nil // other errors concern the group, and are no failure of the coordinator
 	}
 	work := q.failingWork(failing.ShareGroups)
 	work.Expiry = failing.Recent // it is tried again only while members fetch
@@ -270,7 +272,8 @@ func (q *queue) surviving(s share.State) share.State {
 	return s
 }
 
-// sweep lets time pass.
+// sweep does the queue's periodic work: it expires locks, saves changes, and closes the queue if it
+// is idle, could not be loaded or has lost its leadership.
 func (q *queue) sweep() {
 	if _, err := q.part.Ends(q.epoch); err != nil {
 		q.close()

@@ -21,7 +21,8 @@ const (
 	chunkBytes = 64 << 10
 	// maxSkippedBytes bounds what one attempt reads without delivering it, such as a long aborted transaction.
 	maxSkippedBytes = 16 << 20
-	// usualBatchBytes is claimed for a read at least, and is the largest buffer that is kept.
+	// usualBatchBytes is the least memory that a read reserves, and the size of the largest buffer
+	// that is kept for reuse.
 	usualBatchBytes = 2 << 20
 	// yieldBytes is how much is read before other goroutines may run.
 	yieldBytes = 1 << 20
@@ -35,16 +36,17 @@ var (
 	batches = sync.Pool{New: func() any { return new([]byte) }}
 )
 
-// read is what one fetch takes from one queue. Batches pass through memory one chunk at a time, to be verified and
-// acquired. The response refers to their place in the file, so a consumer that reads slowly holds no memory.
+// read is what one fetch takes from one queue. Batches pass through memory one chunk at a time, to
+// be verified and acquired. The response refers to their position in the file, so a consumer that
+// reads slowly holds no memory.
 type read struct {
 	share.Acquisition
 	queue      *queue
 	maxBytes   int
 	wholeFirst bool // the first batch may exceed maxBytes (KIP-74)
 	records    []protocol.FileRange
-	last       *commitlog.Slice // of records
-	bytes      int              // of records
+	last       *commitlog.Slice // the last element of records
+	bytes      int              // the total size of records
 	saved      *save
 	pending    context.Context // set if the next records are being loaded from the archive
 }
@@ -74,8 +76,9 @@ func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at i
 	return res, at, err
 }
 
-// run acquires records and notes where their batches are. It reports whether it stopped early and should be repeated. One
-// chunk needs no claim, so a consumer that keeps up never waits behind those that do not.
+// run acquires records and notes where their batches are. It reports whether it stopped early and
+// should be repeated. Reading one chunk needs no memory reservation, so a consumer that keeps up
+// never waits behind lagging ones.
 func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error) {
 	q := r.queue
 	q.reading.Lock()
@@ -111,7 +114,7 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 	return true, nil
 }
 
-// takeChunk loads a result for take, and releases it.
+// takeChunk loads the bytes of a read result, passes them to take, and releases the result.
 func (r *read) takeChunk(res *replica.ReadResult, at int64) (next int64, more bool, err error) {
 	defer res.Slice.Release()
 	pool := &chunks
@@ -156,7 +159,7 @@ func (r *read) take(p *share.Partition, chunk []byte, at int64, res *replica.Rea
 	return at, false, nil
 }
 
-// deliver adds n bytes at an offset of a slice to the records.
+// deliver adds n bytes of a log slice, starting at the position at, to the response's records.
 func (r *read) deliver(from *commitlog.Slice, at, n int) {
 	r.bytes += n
 	if r.last == nil || !r.last.Extend(from, at, n) {

@@ -48,7 +48,7 @@ type Options struct {
 type Service struct {
 	o       Options
 	tasks   *tasks.Group
-	started time.Time // zero of the monotonic clock
+	started time.Time // the origin of the monotonic time
 	metrics *metrics
 	sweeper sync.Once
 

@@ -45,7 +45,7 @@ type session struct {
 	interrupt  context.CancelFunc // ends the wait of the last fetch
 }
 
-// enter checks and advances the session of an exchange.
+// enter checks the session epoch of a request, and advances the session.
 func (s *Service) enter(x *exchange) error {
 	key := sessionKey{x.Group, x.Member}
 	s.mu.Lock()
@@ -141,7 +141,7 @@ func (s *Service) release(ss *session) {
 	successor := s.sessions[ss.key]
 	for tp := range ss.holds {
 		if successor != nil {
-			if _, ok := successor.holds[tp]; ok { // locks are by member: the old ones must time out
+			if _, ok := successor.holds[tp]; ok { // locks belong to the member id, so the old ones must time out
 				continue
 			}
 		}

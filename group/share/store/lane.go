@@ -68,7 +68,8 @@ func (l *lane) do(ops []share.Op) []Result {
 	return results
 }
 
-// flush makes one call for the operations that wait, of which there must be one. Those to be retried keep their places.
+// flush sends the waiting operations in one call. At least one must be waiting. Operations that
+// must be retried keep their position in the queue.
 func (l *lane) flush() {
 	var ops []share.Op
 	l.mu.Lock()
@@ -85,7 +86,7 @@ func (l *lane) flush() {
 			retry = append(retry, taken[i])
 			continue
 		}
-		if errors.Is(r.Err, ErrNotCoordinator) { // the caller did not choose the broker
+		if errors.Is(r.Err, ErrNotCoordinator) { // the caller did not choose the broker, so this error would mislead it
 			r.Err = ErrNotAvailable
 		}
 		taken[i].result <- r

@@ -26,7 +26,8 @@ type shard struct {
 	mu     sync.Mutex                 // held while loading and appending
 	states map[share.Key]*share.State // nil until loaded
 	end    int64                      // of the log
-	// founded is the log's end after the last change that a power cut must not undo; see founds.
+	// mustSyncEnd is the log's end after the last change that a power failure must not undo; see
+	// mustSync.
 	founded int64
 }
 
@@ -80,15 +81,16 @@ func (sh *shard) await(end, founded int64) error {
 	return replica.WaitDurable(ctx, sh.part, sh.epoch, founded)
 }
 
-// founds reports whether a change creates, resets or deletes a state, or gives it its first start offset.
-// The group records the first three as done and never repeats them. Without the last, a group that starts
-// at the end of the log would start there again, and skip records. Losing any other change only causes
-// a second delivery.
+// mustSync reports whether a change creates, resets or deletes a state, or gives it its first start
+// offset. The group records the first three as done and never repeats them. If the first start
+// offset were lost, a group that starts at the end of the log would start there again, and skip
+// records. Losing any other change only causes a second delivery.
 func founds(op *share.Op, old, next *share.State) bool {
 	return old == nil || next == nil || op.Kind == share.OpInitialize || old.Start == share.NoStart && next.Start >= 0
 }
 
-// apply returns results that hold once the log is committed up to end, and synced up to founded.
+// apply runs operations on the shard's states. The results are valid once the log is committed up
+// to end and synced up to mustSyncEnd.
 func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, err error) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()

@@ -25,7 +25,7 @@ import (
 // Topic is where the state is kept.
 const Topic = metadata.ShareStateTopic
 
-// Errors that a retry can cure. The operation may have taken effect.
+// Errors that a retry can fix. The operation may have taken effect.
 var (
 	ErrNotCoordinator = errors.New("this broker does not coordinate the share partition")
 	ErrNotAvailable   = errors.New("the state of the share partition is not available")
@@ -44,7 +44,8 @@ type Options struct {
 	Failures    *failing.Tracker
 }
 
-// Store is this broker's part of the state and its way to the other parts.
+// Store holds the share state that this broker leads, and routes operations on other state to its
+// leaders.
 type Store struct {
 	o    Options
 	ctx  context.Context // ends with Run: loads and batches outlive the caller that began them

@@ -1,5 +1,5 @@
-// Package compare keeps the books of one comparison of two recursive schemas: the pairs that are
-// settled, and the steps that are left.
+// Package compare tracks the state of one comparison of two recursive schemas: the pairs of types
+// that are already decided, and the steps that are left.
 package compare
 
 import (
@@ -11,7 +11,8 @@ import (
 // maxDepth bounds the stack. References can chain types far beyond the nesting of any one text.
 const maxDepth = 5000
 
-// Refusals have paths that are relative to the pair for which they are returned.
+// Refusals lists incompatibilities. Their paths are relative to the pair of types for which they
+// are returned.
 type Refusals = []schema.Refusal
 
 // Run is one comparison of schemas whose parts have the type N. The zero value is ready.
@@ -59,13 +60,14 @@ func (r *Run[N]) Spend(steps int) bool {
 	return r.steps <= schema.MaxSteps
 }
 
-// Refuse returns one refusal of the pair at hand.
+// Refuse returns one incompatibility of the pair that is being compared.
 func (r *Run[N]) Refuse(rule, format string, args ...any) Refusals {
-	r.Spend(4) // for its memory
+	r.Spend(4) // account for the refusal's memory
 	return Refusals{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
 }
 
-// Add appends the refusals of a part, which is at the path step.
+// Add appends the refusals that were found in a part of the schema, and prefixes their paths with
+// step.
 func (r *Run[N]) Add(to Refusals, step string, found Refusals) Refusals {
 	for _, refusal := range found {
 		if len(to) == schema.MaxRefusals {

@@ -12,13 +12,13 @@ type Fault struct {
 	inner *Fault
 }
 
-// Faultf returns a fault of the value at hand.
+// Faultf returns a fault of the current value.
 func Faultf(format string, args ...any) *Fault { return &Fault{text: fmt.Sprintf(format, args...)} }
 
-// In returns f as a fault of the object that has the value under a name.
+// In prefixes the fault's path with the name of an object's member.
 func (f *Fault) In(name string) *Fault { return &Fault{text: "." + Clip(name), inner: f} }
 
-// At returns f as a fault of the array that has the value at an index.
+// At prefixes the fault's path with an array index.
 func (f *Fault) At(index int) *Fault { return &Fault{text: "[" + strconv.Itoa(index) + "]", inner: f} }
 
 // Depth is the length of the path.

@@ -40,7 +40,7 @@ type Value struct {
 	Kind  Kind
 	Name  string  // of a member of an object
 	Text  string  // a string's content, or the literal of null, a boolean or a number
-	Items []Value // of an array, or the members of an object; no name stands twice
+	Items []Value // an array's items or an object's members; no name occurs twice
 }
 
 // Get returns the member of an object with a name, or nil.

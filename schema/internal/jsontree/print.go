@@ -124,7 +124,7 @@ func (v *Value) AppendIndented(b []byte, depth int) []byte {
 	return append(append(append(b, '\n'), strings.Repeat("  ", depth)...), brackets[1])
 }
 
-// room returns about how many of the columns are left after v.
+// room returns about how many of the columns are left after printing v on one line.
 func (v *Value) room(columns int) int {
 	columns -= len(v.Name) + len(v.Text) + 5
 	for i := 0; i < len(v.Items) && columns >= 0; i++ {

@@ -39,7 +39,7 @@ func (a Answer) Send(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(a.Body)))
-	w.Header().Set("X-Content-Type-Options", "nosniff") // a schema's text is the user's, and no page
+	w.Header().Set("X-Content-Type-Options", "nosniff") // a schema is user text, and must not be rendered as a page
 	w.WriteHeader(a.Status)
 	_, _ = w.Write(a.Body) // the client has gone
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// request is a call on its way through a route. Its readers of parameters keep the first error,
-// which read and write then return.
+// request is a call on its way through a route. The methods that read its parameters keep the first
+// error, which read and write then return.
 type request struct {
 	ctx       context.Context
 	backend   Backend

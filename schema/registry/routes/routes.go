@@ -1,5 +1,6 @@
 // Package routes is the REST API of Confluent's Schema Registry over a Backend. It turns calls into
-// queries and changes, and their results into JSON. The rules, those of rights too, are in state.
+// queries and changes, and their results into JSON. The rules, including those for permissions, are
+// in state.
 package routes
 
 import (
@@ -121,7 +122,7 @@ func serve(ctx context.Context, b Backend, c Call) ([]byte, error) {
 		}
 	}
 	// An empty segment may be a variable that a script did not set. Dropping it would turn the
-	// deletion of one thing into that of another.
+	// deletion of one resource into the deletion of another.
 	if strings.Contains(strings.TrimLeft(path, "/"), "//") {
 		return nil, state.Errorf(state.CodeNoRoute, "The path has an empty segment")
 	}

@@ -146,7 +146,8 @@ func check(r *request) ([]byte, error) {
 	return answer(c, err)
 }
 
-// register answers a schema that the subject has from this broker's copy, and writes any other.
+// register handles a registration. If the subject already has the schema, it answers from this
+// broker's copy. Otherwise it writes the schema.
 func register(r *request) ([]byte, error) {
 	body := decode[state.Version](r)
 	c := state.Change{

@@ -6,8 +6,9 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// ConfigUpdate is the body of PUT /config and its answer. It calls the level by another name than
-// GET does. The other name is taken too, so that what GET returns can be sent back.
+// ConfigUpdate is the body of PUT /config and its answer. Its field for the compatibility level has
+// a different name than in GET's answer. GET's name is accepted too, so that what GET returns can
+// be sent back.
 type ConfigUpdate struct {
 	Compatibility state.Level `json:"compatibility,omitempty"`
 	state.Config

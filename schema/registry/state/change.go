@@ -34,8 +34,8 @@ type Change struct {
 	Mode      Mode   `json:"mode,omitempty"`
 	Force     bool   `json:"force,omitempty"` // IMPORT mode despite live versions
 
-	// Lookalikes are the ids that a registration may get although its text is another. Authorize
-	// sets them.
+	// Lookalikes are the ids of stored schemas that may be equivalent although their text differs.
+	// A registration may reuse one of them. Authorize sets them.
 	Lookalikes []int32 `json:"lookalikes,omitempty"`
 
 	// Repeat says that an earlier attempt may have been written. A deletion that finds nothing to
@@ -52,7 +52,7 @@ type Result struct {
 	Mode     Mode    `json:"mode,omitempty"`     // likewise
 }
 
-// Decision is what a Change comes to.
+// Decision is the outcome of a Change: the records to write, and the answer.
 type Decision struct {
 	// Records must be appended as one batch. There are none if nothing changes.
 	Records []Record
@@ -62,9 +62,9 @@ type Decision struct {
 
 func (k Kind) deletes() bool { return strings.HasPrefix(string(k), "delete-") }
 
-// Authorize checks the user's rights on the broker that received a change, and returns the right
-// that allows it. It replaces aliases and "latest" by what they stand for now, so that the leader
-// and each retry act on what was checked.
+// Authorize checks the user's permissions on the broker that received a change, and returns the
+// permission that allows it. It replaces aliases and "latest" by what they stand for now, so that
+// the leader and each retry act on what was checked.
 func (v View) Authorize(c Change) (Change, Need, error) {
 	c.Subject, c.Mode = canonical(c.Subject), Mode(strings.ToUpper(string(c.Mode)))
 	if c.Kind == Register || c.Kind == DeleteVersion || c.Kind == DeleteSubject {
@@ -118,7 +118,8 @@ func (s *State) Decide(c Change) (Decision, error) {
 	return Decision{}, err
 }
 
-// done reports whether a deletion fails with this code after it has succeeded.
+// done reports whether this is the error code that a deletion gets when it is repeated after a
+// success.
 func done(code int) bool {
 	return code == CodeNoSubject || code == CodeNoVersion || code == CodeSubjectDeleted || code == CodeVersionDeleted
 }

@@ -127,9 +127,9 @@ func (s *State) mark(e *entry, deleted bool) []Record {
 	return append([]Record{schemaRecord(v)}, s.rivalsLast([]*entry{e})...)
 }
 
-// rivalsLast follows the records that rewrite or remove versions of one subject. If another schema
-// has the id of one, that could become the first in the log, and so take the id over. These records
-// move it to the end.
+// rewriteConflicts returns the records to append after versions of one subject are rewritten or
+// removed. If a different schema has the same id as one of those versions, it could become the
+// first in the log, and so take over the id. These records move it to the end of the log.
 func (s *State) rivalsLast(changed []*entry) []Record {
 	var records []Record
 	for _, e := range changed {

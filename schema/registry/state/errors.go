@@ -39,7 +39,7 @@ const (
 type Error struct {
 	Code    int    `json:"error_code"`
 	Message string `json:"message"`
-	// Denied is the right that the user lacks, for the audit log. Only CodeDenied has one.
+	// Denied is the permission that the user lacks, for the audit log. Only CodeDenied has one.
 	Denied *Need `json:"-"`
 }
 
@@ -75,7 +75,7 @@ func noVersion(subject string, version int32) error {
 	return Errorf(CodeNoVersion, "Version %d not found in subject '%s'.", version, subject)
 }
 
-// invalid gives the error of a parser its code.
+// invalid wraps a parser's error in an *Error with the matching code.
 func invalid(err error) error {
 	if errors.Is(err, schema.ErrTooLarge) {
 		return Errorf(CodeTooLarge, "Invalid schema: %v", err)

@@ -50,7 +50,8 @@ type candidate struct {
 	subject   string
 	normalize bool
 	parsed    schema.Schema
-	// metadata and rules are the canonical forms, which many versions are compared with.
+	// metadata and rules are the candidate's canonical forms, computed once because many versions
+	// are compared with them.
 	metadata, rules string
 }
 
@@ -64,8 +65,8 @@ func (s *State) candidate(subject string, sch Schema, normalize bool) *candidate
 	}
 }
 
-// parse parses the schema and gives it the text to store. isNew also refuses what only stored
-// schemas may have.
+// parse parses the schema and gives it the text to store. With isNew it also refuses faults that
+// are tolerated in stored schemas.
 func (c *candidate) parse(isNew bool) error {
 	if c.parsed != nil {
 		return nil
@@ -87,8 +88,9 @@ func (c *candidate) parse(isNew bool) error {
 	return nil
 }
 
-// among returns the version that is the same schema, or nil. It prefers the same text, then the
-// newest. A serializer knows no metadata and no rules, so absent ones match any, if none is equal.
+// among returns the one of versions that is the same schema as the candidate, or nil. It prefers
+// the same text, and then the newest version. A serializer sends no metadata and no rules, so if no
+// version is exactly equal, absent metadata and rules match any.
 func (c *candidate) among(versions []*entry) (*entry, error) {
 	versions = filter(versions, func(e *entry) bool {
 		return e.Type == c.Type && (c.Metadata == nil || c.metadata == e.Metadata.canonical()) &&
@@ -138,7 +140,7 @@ func (c *candidate) sameAttachments(e *entry) bool {
 	return c.metadata == e.Metadata.canonical() && c.rules == e.RuleSet.canonical()
 }
 
-// sameReferences ignores their order.
+// sameReferences reports whether the candidate and e have the same references, in any order.
 func (c *candidate) sameReferences(e *entry) bool {
 	sorted := func(subject string, references []schema.Reference) []schema.Reference {
 		list := qualified(subject, references)
@@ -176,7 +178,8 @@ func (v View) lookup(subject string, s Schema, normalize, deleted bool) (Version
 }
 
 // Known returns the live version that answers a registration without any change. That needs only
-// the right to read it, so producers that register at their start work on a read-only registry.
+// the permission to read the subject, so producers that register at their start work on a read-only
+// registry.
 func (v View) Known(c Change) (Version, bool) {
 	found, err := v.Lookup(c.Subject, c.Schema, c.Normalize, false)
 	return found, err == nil && c.accepts(found)

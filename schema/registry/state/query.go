@@ -11,8 +11,8 @@ import (
 
 // Filter selects versions for a list.
 type Filter struct {
-	// Prefix begins the subjects. It matches in the default context, unless it names another one
-	// or begins with AllContexts.
+	// Prefix is what the subjects must begin with. It matches in the default context, unless it
+	// names another context or begins with AllContexts.
 	Prefix      string
 	Deleted     bool // also soft-deleted versions
 	DeletedOnly bool
@@ -79,8 +79,8 @@ func (v View) Schemas(f Filter) []Version {
 	return answers(entries)
 }
 
-// Contexts returns the default context and the others, sorted. It leaves out one with subjects of
-// which the user may describe none.
+// Contexts returns the default context and the others, sorted. It leaves out a context that has
+// subjects if the user may describe none of them.
 func (v View) Contexts() []string {
 	shown := copyOf(v.State, v.State.mu.contexts)
 	subjects := copyOf(v.State, v.State.mu.subjects)

@@ -51,10 +51,11 @@ func (k key) appendTo(b []byte) []byte {
 	return append(b, `,"magic":0}`...)
 }
 
-// spells reports whether b is what bytes returns.
+// spells reports whether b is exactly what key.bytes returns.
 func (k key) spells(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
 
-// readKey decodes a key. Nearly all name a version in our spelling, so it tries that guess first.
+// readKey decodes a key. Nearly all keys name a version and are spelled as Karst writes them, so it
+// tries that form first.
 func readKey(b []byte) (key, error) {
 	rest := bytes.TrimPrefix(b, []byte(`{"keytype":"SCHEMA","subject":"`))
 	quoted, rest, _ := bytes.Cut(rest, []byte(`","version":`))
@@ -96,7 +97,8 @@ type schemaValue struct {
 }
 
 // readSchemaValue decodes a value. Most of it is the schema's text, which encoding/json passes over
-// three times. So where the value ends as ours and Confluent's do, the text is read in one pass.
+// three times. So if the value ends like those that Karst and Confluent write, the text is read in
+// one pass.
 func readSchemaValue(value []byte) (schemaValue, error) {
 	var v schemaValue
 	head, rest, _ := bytes.Cut(value, []byte(`,"schema":"`))

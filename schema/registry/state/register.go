@@ -129,20 +129,20 @@ func nextVersion(all []*entry) (int32, error) {
 // maxLookalikes bounds the schemas of other subjects that one registration parses.
 const maxLookalikes = 100
 
-// lookalikes returns the newest ids that may be the same schema as that of a registration. Avro and
-// JSON Schema are stored in one form, so the GUID finds them. Protobuf is stored as given, so it is
-// sought by the name of its message. Whoever shares an id gets its text, comments included, so the
-// user must be able to read that already.
+// lookalikes returns the newest ids whose schemas may be equivalent to the one being registered.
+// Avro and JSON Schema are stored in one form, so the GUID finds them. Protobuf is stored as given,
+// so it is sought by the name of its message. Whoever shares an id gets its text, comments
+// included, so the user must be able to read that already.
 func (v View) lookalikes(c Change) (ids []int32) {
 	if c.Schema.Type != schema.Protobuf {
 		return nil
 	}
 	cand := v.State.candidate(c.Subject, c.Schema, false)
-	if cand.parse(false) != nil { // the decision says why
+	if cand.parse(false) != nil { // Decide reports the error
 		return nil
 	}
 	parts := strings.Split(cand.parsed.RecordName([]int{0}), ".")
-	slices.Reverse(parts) // the message's own name tells most
+	slices.Reverse(parts) // the message's own name is the most selective part
 	for _, e := range v.State.within(Qualify(contextOf(c.Subject), "")) {
 		lacks := func(part string) bool { return !strings.Contains(e.Text, part) }
 		if e.Type == cand.Type && !slices.ContainsFunc(parts, lacks) && cand.sameReferences(e) && v.mayRead(e) {
@@ -153,8 +153,8 @@ func (v View) lookalikes(c Change) (ids []int32) {
 	return ids[max(0, len(ids)-maxLookalikes):]
 }
 
-// stored returns a version in the context whose id the candidate can share, or nil. own are the
-// versions of its subject.
+// stored returns a version in the context whose id the candidate can share, or nil. own holds the
+// versions of the candidate's subject.
 func (c *candidate) stored(own []*entry, lookalikes []int32) *entry {
 	s, context := c.state, contextOf(c.subject)
 	usable := func(e *entry) bool {

@@ -9,14 +9,16 @@ import (
 // View is a State as one user sees it.
 type View struct {
 	State *State
-	// May reports whether the user has a right, and nil allows all. Lists call it for each subject
-	// that they filter, so it must not write to the audit log; Error.Denied is for that.
+	// May reports whether the user has a permission. A nil May allows everything. Lists call it for
+	// each subject that they filter, so it must not write to the audit log; Error.Denied is for
+	// that.
 	May func(Need) bool
-	// A refusal names the topic of an alias in place of that of its hidden target; see follow.
+	// If a subject is an alias whose target the user may not see, a refusal names the alias's topic
+	// instead of the target's; see follow.
 	aliasTopic, hiddenTopic string
 }
 
-// Need is a right of Kafka's ACLs.
+// Need is a permission in Kafka's ACLs that an operation requires.
 type Need struct {
 	Operation Operation
 	Topic     string // "" is the cluster
@@ -34,8 +36,8 @@ const (
 	Alter        Operation = "Alter" // only on the cluster
 )
 
-// needOf returns the right for an operation on a subject. T-key and T-value are the topic T in
-// every context, and any other subject is a topic of its own name.
+// needOf returns the permission for an operation on a subject. The subjects T-key and T-value map
+// to the topic T in every context, and any other subject maps to a topic of its own name.
 func needOf(op Operation, subject string) Need {
 	_, name := split(subject)
 	for _, suffix := range []string{"-key", "-value"} {
@@ -57,9 +59,9 @@ func (v View) require(n Need) error {
 	return v.denied(n)
 }
 
-// follow returns the subject that a name stands for, and the view to go on with. The target of an
-// alias is one of its settings. So a user who may not read those gets the refusals that any
-// subject of that name would give.
+// follow resolves an alias. It returns the subject that a name stands for, and the view to continue
+// with. An alias's target is one of its settings, so a user who may not read those settings gets
+// the same refusals as for an ordinary subject of that name.
 func (v View) follow(subject string) (View, string) {
 	target := v.State.resolve(subject)
 	if subject = canonical(subject); target != subject && !v.mayDescribe(subject) && !v.mayDescribe(target) {

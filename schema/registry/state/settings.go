@@ -135,7 +135,7 @@ func (v View) Config(subject string, inherited bool) (Config, error) {
 	return own.Config, err
 }
 
-// Mode is like Config.
+// Mode returns the mode of a subject or context, by the same rules as Config.
 func (v View) Mode(subject string, inherited bool) (Mode, error) {
 	subject = canonical(subject)
 	if _, err := v.setting(keyMode, subject, inherited); err != nil {
@@ -202,7 +202,8 @@ func (s *State) setMode(subject string, m Mode, force bool) (Decision, error) {
 	return Decision{[]Record{subjectRecord(keyMode, subjectValue{Subject: subject, Mode: m})}, Result{Mode: m}}, nil
 }
 
-// deleteSetting answers with the setting that it removes.
+// deleteSetting decides to delete a subject's CONFIG or MODE record. The result holds the setting
+// that is removed.
 func (s *State) deleteSetting(keyType, subject string) (Decision, error) {
 	own, ok := s.setting(keyType, subject)
 	if subject == "" {

@@ -1,6 +1,7 @@
 // Package state is the schema registry without I/O. Apply builds a State from the records of the
-// registry's topic, which have Confluent's format. A View answers queries with a user's rights, and
-// decides which records a Change needs. The state changes in no other way than by Apply.
+// registry's topic, which have Confluent's format. A View answers queries with a user's
+// permissions, and decides which records a Change needs. The state changes in no other way than by
+// Apply.
 package state
 
 import (
@@ -17,8 +18,8 @@ import (
 )
 
 // State is the content of the registry's topic. It is safe for concurrent use. Its lock is held
-// only for look-ups, so a slow parser or comparison delays nobody else: readers take the slices in
-// its maps with them, and Apply only appends to such a slice or replaces it.
+// only for look-ups, so a slow parser or comparison delays nobody else: readers keep using the
+// slices in its maps after unlocking, and Apply only appends to such a slice or replaces it.
 type State struct {
 	mu struct {
 		sync.RWMutex
@@ -52,7 +53,8 @@ type schemaID struct {
 	id      int32
 }
 
-// entry is a stored version. Only deleted changes; parsed and keys are computed when needed.
+// entry is a stored version. Only its field deleted changes. The fields parsed and keys are
+// computed when needed.
 type entry struct {
 	Schema
 	subject     string
@@ -318,7 +320,7 @@ func filter(entries []*entry, keep func(*entry) bool) []*entry {
 }
 
 // holders returns the versions that have an id and its schema. Registries with an unfenced writer
-// have given one id to two schemas, and then the first in the log counts.
+// have given one id to two schemas, and then the first schema in the log counts.
 func (s *State) holders(id schemaID) []*entry {
 	all := get(s, s.mu.ids, id)
 	rival := func(e *entry) bool { return e.guid != all[0].guid }

@@ -106,7 +106,8 @@ func (s Schema) equal(o Schema) bool {
 		s.Metadata.canonical() == o.Metadata.canonical() && s.RuleSet.canonical() == o.RuleSet.canonical()
 }
 
-// canonical is equal for equal metadata, in which tags are sets. It is "{}" if there is none.
+// canonical returns a text that is equal for equal metadata, treating tags as sets. It is "{}" if
+// there is no metadata.
 func (m *Metadata) canonical() string {
 	if m == nil {
 		return "{}"
@@ -118,7 +119,7 @@ func (m *Metadata) canonical() string {
 	return string(JSON(c))
 }
 
-// canonical is equal for equal rule sets. It is "{}" if there is none.
+// canonical returns a text that is equal for equal rule sets. It is "{}" if there is no rule set.
 func (rs *RuleSet) canonical() string {
 	if rs == nil {
 		return "{}"

@@ -14,21 +14,22 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// payloadBytes is the first claim for validating payloads. Only JSON is built up as a tree, and
-// only a record with thousands of values needs more.
+// payloadBytes is the memory that is first reserved for validating payloads. Only JSON is built up
+// as a tree, and only a record with thousands of values needs more.
 const payloadBytes = 1 << 20
 
-// maxHeldBytes bounds the parsed schemas of one batch, beyond a first key and value. It stands for
-// about 8 MiB of text.
+// maxHeldBytes bounds the parsed schemas of one batch, not counting the first key schema and value
+// schema. It corresponds to about 8 MiB of text.
 const maxHeldBytes = 128 << 20
 
 // Registry is a broker's copy of the registry.
 type Registry interface {
-	// Current returns the copy as it is, or nil. due asks this caller for a CatchUp, so that
-	// deletions take effect.
+	// Current returns the copy as it is now, or nil. If due is set, the caller must call CatchUp,
+	// so that deletions take effect.
 	Current() (s *state.State, due bool)
-	// CatchUp waits for a second at most. After a miss, nil means that the copy has all that was
-	// acknowledged before.
+	// CatchUp brings the copy up to date, and waits for a second at most. miss says that a schema
+	// was not found. A nil result then means that the copy has every write that was acknowledged
+	// before the call.
 	CatchUp(ctx context.Context, miss bool) error
 }
 
@@ -44,13 +45,14 @@ type Check struct {
 	// with another id than the last would be parsed anew.
 	held      map[version]schema.Schema
 	heldBytes int
-	// claimed is the memory of this attempt, and wanted that of the next if it was too little.
+	// reserved is the memory of this attempt. If that was too little, wanted is the memory for the
+	// next attempt.
 	claimed, wanted int
-	manyBytes       int // the part of heldBytes beyond a first key and value
+	manyBytes       int // heldBytes without the first key schema and value schema
 
-	due      bool  // the periodic refresh comes first
-	caughtUp bool  // so a miss is final
-	failure  error // of the catch-up
+	due      bool  // a periodic refresh must come first
+	caughtUp bool  // the copy is up to date, so a missing schema is a refusal
+	failure  error // the error of the catch-up
 }
 
 type version struct {
@@ -58,8 +60,8 @@ type version struct {
 	number  int32
 }
 
-// side is the keys or the values. It remembers the last schema that passed, which is nearly always
-// that of the next record too.
+// side holds the state for checking either the keys or the values. It remembers the last schema
+// that passed, which is nearly always that of the next record too.
 type side struct {
 	config.SchemaRule
 	name, header string
@@ -68,7 +70,7 @@ type side struct {
 	id      int32
 	guid    [16]byte
 	message []int         // with a record name strategy, the Protobuf message that passed
-	parsed  schema.Schema // nil if the id is all that counts
+	parsed  schema.Schema // nil if only the id is checked
 }
 
 // New returns the check of a topic's batch.
@@ -85,7 +87,8 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 	return c
 }
 
-// CatchUp follows batch.ErrUndecided. It reports whether another attempt may end otherwise.
+// CatchUp updates the registry's copy after batch.ErrUndecided. It reports whether another attempt
+// may have a different result.
 func (c *Check) CatchUp(ctx context.Context) bool {
 	// Nothing is held while the caller waits.
 	c.held, c.heldBytes, c.manyBytes, c.key.known, c.value.known = nil, 0, 0, false, false
@@ -108,7 +111,8 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 // Bytes implements batch.RecordCheck.
 func (c *Check) Bytes() int { return c.claimed }
 
-// fit checks that the claim covers the batch's schemas and a tree. Doubling keeps the attempts few.
+// fit checks that the reserved memory covers the batch's schemas and a JSON tree. If not, it asks
+// for at least double, which keeps the attempts few.
 func (c *Check) fit(treeBytes int) error {
 	if need := c.manyBytes + treeBytes; need > c.claimed {
 		c.wanted = max(need, 2*c.claimed)
@@ -206,8 +210,8 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 }
 
-// find makes a frame's schema the side's. With the record name strategies, the subject follows from
-// the schema, and is checked afterwards.
+// find looks up the schema that a frame names, and stores it in the side. With the record name
+// strategies, the subject follows from the schema, and is checked afterwards.
 func (c *Check) find(s *side, f schema.Frame) (err error) {
 	s.known, s.parsed = false, nil
 	var v state.Version
@@ -258,7 +262,8 @@ func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
 	return parsed, c.fit(0)
 }
 
-// checkRecordName names no subject, because the producer may have no right to know it.
+// checkRecordName checks a schema under a record name strategy. Its error names no subject, because
+// the producer may have no permission to know it.
 func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
 	subject := s.parsed.RecordName(message)
 	if subject == "" {
@@ -273,7 +278,8 @@ func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
 	return nil
 }
 
-// miss is a refusal only if the copy is known to be up to date.
+// miss reports a missing schema. That is a refusal only if the copy is known to be up to date, and
+// otherwise batch.ErrUndecided.
 func (c *Check) miss(format string, args ...any) error {
 	switch {
 	case c.caughtUp:
