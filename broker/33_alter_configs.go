@@ -48,7 +48,7 @@ func changedSettings(c controller.ConfigChange) string {
 }
 
 // checkOwnSettings runs Options.CheckSettings on a change that is otherwise valid. The controller reports other faults.
-func checkOwnSettings(a *adminAPI, c controller.ConfigChange) error {
+func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 	if a.checkSettings == nil || c.Resource.Type != metadata.ResourceBroker || c.Resource.Name == "" {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []con
 			errs[i] = a.alterLoggers(c, validateOnly)
 			continue
 		}
-		if errs[i] = checkOwnSettings(a, c); errs[i] == nil {
+		if errs[i] = a.checkOwnSettings(c); errs[i] == nil {
 			once, rows = append(once, c), append(rows, i)
 		}
 	}

@@ -75,7 +75,7 @@ func (s *session) pushLocked(p *sessionPartition) {
 	r.prev.next, r.prev = p, p
 }
 
-func unlink(p *sessionPartition) {
+func (p *sessionPartition) unlink() {
 	p.prev.next, p.next.prev = p.next, p.prev
 	p.prev, p.next = nil, nil
 }
@@ -99,7 +99,7 @@ func (s *session) forgetLocked(k fetchKey) (removed bool) {
 		return false
 	}
 	delete(s.mu.parts, k)
-	unlink(p)
+	p.unlink()
 	return true
 }
 
@@ -108,7 +108,7 @@ func (s *session) rotateLocked(p *sessionPartition) {
 	if p.next == nil { // forgotten meanwhile
 		return
 	}
-	unlink(p)
+	p.unlink()
 	s.pushLocked(p)
 }
 

@@ -14,7 +14,7 @@ func (g *Group) checkJoin(r *Join) error {
 	if r.Session < g.conf.MinSession || r.Session > g.conf.MaxSession {
 		return ErrInvalidSession
 	}
-	if tooLong(r) {
+	if r.tooLong() {
 		return ErrTooLong
 	}
 	return nil
@@ -52,7 +52,7 @@ func (g *Group) checkID() error {
 
 // tooLong reports whether something in the request does not fit into the record of the group. Flexible versions can carry
 // more than the 32767 bytes of a stored string.
-func tooLong(r *Join) bool {
+func (r *Join) tooLong() bool {
 	// A new member's id is built from these strings, so leave room for it.
 	if len(r.ClientID)+len(r.Fresh) >= maxString || len(r.InstanceID)+len(r.Fresh) >= maxString {
 		return true
@@ -147,7 +147,7 @@ func (g *Group) add(s *step, r *Join, id string) {
 	c := &g.class
 	m := &member{
 		id: id, instanceID: r.InstanceID, client: client{r.ClientID, r.ClientHost},
-		session: r.Session, rebalance: rebalanceTimeout(r), protocols: distinct(r.Protocols),
+		session: r.Session, rebalance: r.rebalanceTimeout(), protocols: distinct(r.Protocols),
 		deadline: s.now.Mono + newMemberTimeout, join: s.ticket, fresh: true,
 	}
 	if len(c.members) == 0 {
@@ -180,12 +180,12 @@ func (g *Group) park(s *step, m *member, r *Join) {
 func (g *Group) adopt(m *member, r *Join) {
 	g.class.count(m.protocols, -1)
 	m.client = client{r.ClientID, r.ClientHost}
-	m.session, m.rebalance, m.protocols = r.Session, rebalanceTimeout(r), distinct(r.Protocols)
+	m.session, m.rebalance, m.protocols = r.Session, r.rebalanceTimeout(), distinct(r.Protocols)
 	g.class.count(m.protocols, 1)
 }
 
 // rebalanceTimeout is how long the member may take to rejoin. Version 0 has only the session timeout.
-func rebalanceTimeout(r *Join) time.Duration {
+func (r *Join) rebalanceTimeout() time.Duration {
 	if r.Rebalance <= 0 {
 		return r.Session
 	}

@@ -27,9 +27,9 @@ type archiveParts struct {
 
 // openArchive builds the archive components that the logs depend on. The metadata log must be open.
 // It makes no request to the object store.
-func openArchive(n *Node, parts *stages) (err error) {
+func (n *Node) openArchive(parts *stages) (err error) {
 	a := &n.archive
-	if a.store, err = openStore(n); err != nil || a.store == nil {
+	if a.store, err = n.openStore(); err != nil || a.store == nil {
 		return err
 	}
 	parts.onStop("store", func() error { a.store.Close(); return nil })
@@ -61,7 +61,7 @@ func (a *archiveParts) configure(o *replica.Options) {
 
 // buildArchive builds the archive components that depend on the partitions, and returns the
 // handlers for kctl.
-func buildArchive(n *Node) *kctlapi.Archive {
+func (n *Node) buildArchive() *kctlapi.Archive {
 	a := &n.archive
 	if a.store == nil {
 		return nil
@@ -72,16 +72,16 @@ func buildArchive(n *Node) *kctlapi.Archive {
 		Image:   n.quorum.Image, Memory: n.budget, Now: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 		Failures: n.failures,
 	})
-	a.backups = newBackups(n)
+	a.backups = n.newBackups()
 	return &kctlapi.Archive{
 		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
-		Uploads: func(q private.ArchiveRequest) private.Archive { return uploadStatus(n, q) },
+		Uploads: n.uploadStatus,
 	}
 }
 
 // uploadStatus reports the state of uploads. If the cluster's level is too low for taking ownership
 // of the object store, it gives that as the reason why uploads are halted.
-func uploadStatus(n *Node, q private.ArchiveRequest) private.Archive {
+func (n *Node) uploadStatus(q private.ArchiveRequest) private.Archive {
 	const need = metadata.ArchiveLevel
 	status, support := n.archive.uploader.Status(q), n.cluster.Support()
 	if have := support.InForce(n.quorum.Image()); have < need && status.Halted != "" {

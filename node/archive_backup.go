@@ -13,7 +13,7 @@ import (
 
 // newBackups builds the backup service. The object store, the partitions and the uploader must
 // exist first.
-func newBackups(n *Node) *backup.Service {
+func (n *Node) newBackups() *backup.Service {
 	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()
@@ -35,7 +35,7 @@ func (a *archiveParts) afterCut(p *replica.Partition, deletion func()) {
 
 // txnQuorum returns the metadata log for the transaction coordinator. With an object store it is
 // wrapped, so that a backup can delay the ends of transactions while it fixes its offsets.
-func txnQuorum(n *Node) txncoordinator.Quorum {
+func (n *Node) txnQuorum() txncoordinator.Quorum {
 	if n.archive.store == nil {
 		return n.quorum
 	}

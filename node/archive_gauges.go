@@ -7,7 +7,7 @@ import (
 )
 
 // archiveGauges exports as metrics the archive status that the broker reports to kctl.
-func archiveGauges(n *Node, kctl *kctlapi.Handlers) gauges.Collector {
+func (n *Node) archiveGauges(kctl *kctlapi.Handlers) gauges.Collector {
 	return func() private.Archive {
 		if n.phase.Load() != nil {
 			return private.Archive{} // the node is starting or stopping

@@ -11,7 +11,7 @@ import (
 // newRestores builds the restore service. Call it after newMirrors and buildArchive. A broker
 // without an object store has the service too, because a restore request can name the store to
 // read.
-func newRestores(n *Node) *restore.Service {
+func (n *Node) newRestores() *restore.Service {
 	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()

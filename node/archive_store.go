@@ -25,7 +25,7 @@ type nodeStore struct {
 
 // openStore returns nil without karst.store. It makes no request, so a broker starts while its
 // store is unreachable.
-func openStore(n *Node) (*nodeStore, error) {
+func (n *Node) openStore() (*nodeStore, error) {
 	c := n.o.Config.Store
 	if c.URL == "" {
 		return nil, nil

@@ -16,7 +16,7 @@ const storeProbeTimeout = 3 * time.Second
 
 // wireBalancer hands the balancer to the controller, and returns its routes for kctl. It needs the
 // read model, and the cluster must not run yet.
-func wireBalancer(n *Node, kctl *kctlapi.Handlers) []protocol.API {
+func (n *Node) wireBalancer(kctl *kctlapi.Handlers) []protocol.API {
 	b := balancer.New(balancer.Options{
 		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log, Failures: n.failures,
 		StoreAnswers: func(ctx context.Context) bool {

@@ -14,10 +14,10 @@ import (
 )
 
 // Handler serves health, readiness and metrics. It has no pages, because the node cannot know who reaches it.
-func (n *Node) Handler() http.Handler { return monitoringHandler(n, &httpLogins{n: n}) }
+func (n *Node) Handler() http.Handler { return n.monitoringHandler(&httpLogins{n: n}) }
 
 func (n *Node) openConsole(ctx context.Context, parts *stages) error {
-	if err := openAPIPorts(ctx, n, parts); err != nil || n.o.Config.HTTPAddr == "" || n.http != nil {
+	if err := n.openAPIPorts(ctx, parts); err != nil || n.o.Config.HTTPAddr == "" || n.http != nil {
 		return err
 	}
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", n.o.Config.HTTPAddr)
@@ -29,17 +29,17 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 		return fmt.Errorf("console: %w", err)
 	}
 	n.http = l
-	server := newHTTPServer(n, portHandler(n))
-	serveHTTP(parts, "console", server, withTLS(n, n.lobby.Guard(server, l, n.o.Config.HTTPS())))
+	server := n.newHTTPServer(n.portHandler())
+	parts.serveHTTP("console", server, n.withTLS(n.lobby.Guard(server, l, n.o.Config.HTTPS())))
 	return nil
 }
 
-func newHTTPServer(n *Node, handler http.Handler) *http.Server {
+func (n *Node) newHTTPServer(handler http.Handler) *http.Server {
 	return &http.Server{Handler: handler, ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
 }
 
-func serveHTTP(parts *stages, name string, server *http.Server, l net.Listener) {
-	parts.start(name, func(ctx context.Context) error {
+func (s *stages) serveHTTP(name string, server *http.Server, l net.Listener) {
+	s.start(name, func(ctx context.Context) error {
 		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 		defer stop()
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {

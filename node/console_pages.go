@@ -14,22 +14,22 @@ import (
 
 // startRelay starts the relay for the console's Kafka requests. It runs even without a console,
 // because the consoles of other brokers reach this broker through it.
-func startRelay(n *Node, parts *stages) {
+func (n *Node) startRelay(parts *stages) {
 	o := relay.Options{ID: n.id, Server: n.server, Image: n.set.Image, Support: n.cluster.Support}
 	if n.member != nil {
 		o.Link = n.member.Link()
 	}
 	n.relay = relay.New(o)
 	parts.start("requests of the console", n.relay.Run, nil)
-	startRecordsAPI(n, parts)
+	n.startRecordsAPI(parts)
 }
 
 // portHandler serves the HTTP port: what Handler serves, the APIs, and the web console if it is on.
-func portHandler(n *Node) http.Handler {
+func (n *Node) portHandler() http.Handler {
 	c, logins := n.o.Config, &httpLogins{n: n, ownPort: true}
-	next := monitoringHandler(n, logins)
+	next := n.monitoringHandler(logins)
 	if !c.Console {
-		return withAPIs(n, logins, next)
+		return n.withAPIs(logins, next)
 	}
 	o := console.PageOptions{Loopback: n.loopbackHTTP(), Records: c.ConsoleRecords, Write: c.ConsoleWrite}
 	o.Hosts = append([]string{c.HTTPAddr}, c.HTTPHosts...)
@@ -45,24 +45,24 @@ func portHandler(n *Node) http.Handler {
 			return nil
 		}
 	}
-	if httpNeedsLogin(n) {
+	if n.httpNeedsLogin() {
 		o.Logins = logins
 	}
 	if c.SingleSignOn != nil {
 		o.SignOn, o.RedirectURL = true, c.SingleSignOn.RedirectURL
 	}
-	return withAPIs(n, logins, console.Pages(o, next))
+	return n.withAPIs(logins, console.Pages(o, next))
 }
 
 // monitoringHandler serves the health checks, the metrics and the profiles.
-func monitoringHandler(n *Node, logins *httpLogins) http.Handler {
+func (n *Node) monitoringHandler(logins *httpLogins) http.Handler {
 	c := n.o.Config
 	o := console.Options{
-		Metrics: metricsHandler(n), NotReady: n.notReady, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
+		Metrics: n.metricsHandler(), NotReady: n.notReady, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
 		Hosts: c.HTTPHosts, Critical: n.splits,
 	}
-	if httpNeedsLogin(n) {
-		o.Authorize = func(r *http.Request, op acl.Operation) (*http.Request, int) { return authorizeHTTP(logins, r, op) }
+	if n.httpNeedsLogin() {
+		o.Authorize = logins.authorizeHTTP
 	}
 	return console.Handler(o)
 }
@@ -72,14 +72,14 @@ func monitoringHandler(n *Node, logins *httpLogins) http.Handler {
 // The metrics then leave out the topics and groups that a Deny hides from the user. Names that are
 // merely not allowed stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers have only
 // this one permission.
-func authorizeHTTP(logins *httpLogins, r *http.Request, op acl.Operation) (*http.Request, int) {
-	n := logins.n
+func (h *httpLogins) authorizeHTTP(r *http.Request, op acl.Operation) (*http.Request, int) {
+	n := h.n
 	select {
 	case <-n.Ready():
 	default:
 		return r, http.StatusServiceUnavailable
 	}
-	login, err := logins.Request(r)
+	login, err := h.Request(r)
 	if err != nil {
 		return r, http.StatusUnauthorized
 	}

@@ -42,7 +42,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 
 // applySettings applies the settings that can change at run time.
 func (n *Node) applySettings(im *metadata.Image) {
-	if b, err := loginSettings(n, im); err == nil { // an error is met again, and reported, below
+	if b, err := n.loginSettings(im); err == nil { // an error is met again, and reported, below
 		n.logins.Apply(b)
 	}
 	b, err := n.effectiveSettings(im)

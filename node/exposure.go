@@ -17,9 +17,9 @@ import (
 
 // exposure gathers the facts behind doctor's security findings. DescribeConfigs would not do: it
 // lacks what the broker derives, such as an open cluster port, and cannot see the modes of files.
-func exposure(n *Node) *private.Security {
+func (n *Node) exposure() *private.Security {
 	c, im := n.o.Config, n.quorum.Image()
-	current, err := loginSettings(n, im)
+	current, err := n.loginSettings(im)
 	if err != nil { // then the changes at run time were not applied
 		current = c
 	}

@@ -7,14 +7,14 @@ import (
 )
 
 // openHTTPS reads the certificate of the HTTP port. A member of a cluster opens that port first.
-func openHTTPS(n *Node) (err error) {
+func (n *Node) openHTTPS() (err error) {
 	n.https, err = login.OpenPort(n.o.Config, login.Options{Certs: n.certs, Logger: n.log})
 	return err
 }
 
 // withTLS adds TLS to the HTTP port, or warns if logins would cross the network without it.
-func withTLS(n *Node, l net.Listener) net.Listener {
-	if c := n.o.Config; httpNeedsLogin(n) && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
+func (n *Node) withTLS(l net.Listener) net.Listener {
+	if c := n.o.Config; n.httpNeedsLogin() && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
 		n.log.Warn("passwords cross the network in clear text on the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
 			"addr", l.Addr().String())
 	}
@@ -25,6 +25,6 @@ func withTLS(n *Node, l net.Listener) net.Listener {
 }
 
 // httpNeedsLogin reports whether security is on.
-func httpNeedsLogin(n *Node) bool {
+func (n *Node) httpNeedsLogin() bool {
 	return n.o.Config.Authenticates() || n.o.Config.Authorization.Enabled
 }

@@ -67,7 +67,7 @@ func TestPlainPortWarnsOfPasswords(t *testing.T) {
 		}
 		var log strings.Builder
 		n := New(Options{Config: b, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		_ = withTLS(n, certstest.Must(net.Listen("tcp", "127.0.0.1:0"))).Close() // nobody has connected
+		_ = n.withTLS(certstest.Must(net.Listen("tcp", "127.0.0.1:0"))).Close() // nobody has connected
 		if strings.Contains(log.String(), "karst.http.addr=https://") != c.warns {
 			t.Errorf("%+v: log %q", c, log.String())
 		}
@@ -87,7 +87,7 @@ func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
 	n, parts := New(Options{Config: b}), &stages{fail: func(error) {}}
 	n.lobby = lobby.New(lobby.Options{})
 	n.certs = certs.NewWatcher(n.log, nil) // openMember has no other part either
-	if err := cmp.Or(openHTTPS(n), n.openConsole(t.Context(), parts)); err != nil {
+	if err := cmp.Or(n.openHTTPS(), n.openConsole(t.Context(), parts)); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = parts.stop(nil) }() // only the port runs

@@ -45,7 +45,7 @@ func (n *Node) form(ctx context.Context) error {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
 		}
 		n.clusterID = id
-		return importOptions(n).RefuseOutdated()
+		return n.importOptions().RefuseOutdated()
 	}
 	found, err := inspect.ImportScan(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
@@ -61,7 +61,7 @@ func (n *Node) form(ctx context.Context) error {
 		}
 	}
 	if n.o.Config.Import {
-		if err := importOptions(n).Run(ctx, n.quorum); err != nil {
+		if err := n.importOptions().Run(ctx, n.quorum); err != nil {
 			return err
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"github.com/karstlog/karst/node/migrate"
 )
 
-func importOptions(n *Node) migrate.Options {
+func (n *Node) importOptions() migrate.Options {
 	return migrate.Options{FS: n.o.FS, Config: n.o.Config, Static: n.o.Static, Self: n.id, Wall: n.o.Wall, Logger: n.log}
 }
 
 // finishImport runs at every start, once the broker is registered and before it gives out a producer id.
-func finishImport(ctx context.Context, n *Node, parts *stages, last migrate.LastRun) error {
-	o := importOptions(n)
+func (n *Node) finishImport(ctx context.Context, parts *stages, last migrate.LastRun) error {
+	o := n.importOptions()
 	release, err := o.Finish(ctx, n.cluster, n.dirs, last)
 	if release {
 		parts.start("Kafka's transactions", func(ctx context.Context) error {

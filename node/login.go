@@ -16,7 +16,7 @@ import (
 
 // openLogins loads the certificates and users of the client listeners.
 func (n *Node) openLogins(_ context.Context, parts *stages) error {
-	effective, err := loginSettings(n, n.quorum.Image())
+	effective, err := n.loginSettings(n.quorum.Image())
 	if err != nil {
 		return err
 	}
@@ -32,24 +32,23 @@ func (n *Node) openLogins(_ context.Context, parts *stages) error {
 }
 
 // loginSettings returns settings whose Logins include the changes made at run time.
-func loginSettings(n *Node, im *metadata.Image) (*config.Broker, error) {
+func (n *Node) loginSettings(im *metadata.Image) (*config.Broker, error) {
 	if len(n.o.Config.Logins) == 0 {
 		return n.o.Config, nil
 	}
 	return login.Effective(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
 }
 
-// checkLoginChange returns the value for broker.Options.CheckSettings.
-func checkLoginChange(n *Node) func(*metadata.Image, metadata.SetConfigs) error {
-	return func(im *metadata.Image, change metadata.SetConfigs) error {
-		before, after := im.Configs(change.Resource), map[string]string{}
-		maps.Copy(after, before)
-		maps.Copy(after, change.Set)
-		for _, name := range change.Delete {
-			delete(after, name)
-		}
-		return n.logins.CheckChange(n.o.Static, before, after)
+// checkLoginChange refuses a change of this broker's TLS and SASL settings that it could not apply.
+// It serves as broker.Options.CheckSettings.
+func (n *Node) checkLoginChange(im *metadata.Image, change metadata.SetConfigs) error {
+	before, after := im.Configs(change.Resource), map[string]string{}
+	maps.Copy(after, before)
+	maps.Copy(after, change.Set)
+	for _, name := range change.Delete {
+		delete(after, name)
 	}
+	return n.logins.CheckChange(n.o.Static, before, after)
 }
 
 // storedAccounts reads users and delegation tokens from the newest metadata image.

@@ -22,12 +22,12 @@ type mirrors struct {
 }
 
 // newMirrors builds the mirroring components. The partitions and the groups must exist first.
-func newMirrors(n *Node, budget *memory.Budget) mirrors {
+func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 	peers := &peerapi.Pool{Level: metadata.MirrorLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()
 	}
-	m := mirrors{extras: newMirrorExtras(n)}
+	m := mirrors{extras: n.newMirrorExtras()}
 	m.fetchers = fetcher.New(fetcher.Options{
 		Self: n.id, Replicas: n.set, Memory: budget.Mirror, Logger: n.log, Failures: n.failures,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },

@@ -10,7 +10,7 @@ import (
 
 // newMirrorExtras builds this broker's part in copying offsets, ACLs and quotas. It needs the
 // groups.
-func newMirrorExtras(n *Node) *extras.Service {
+func (n *Node) newMirrorExtras() *extras.Service {
 	c := n.o.Config
 	o := extras.Options{
 		ID: n.id, Image: n.quorum.Image, Replicas: n.set, Wall: n.o.Wall,

@@ -198,7 +198,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	n.certs.Failures = n.failures
 	parts.start("certificates", n.certs.Run, nil)
-	if err := openHTTPS(n); err != nil {
+	if err := n.openHTTPS(); err != nil {
 		return err
 	}
 	storage.MakeRoom(n.o.FS, n.o.Config.LogDirs, n.log)
@@ -264,38 +264,38 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	c := n.o.Config
 	var err error
 	parts.start("retries of failed loads", n.failures.Run, nil)
-	n.groups, n.share = newGroups(n, coordinator.Options{
+	n.groups, n.share = n.newGroups(coordinator.Options{
 		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure, Static: n.o.Static,
 		Failures: n.failures,
 	})
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
-	n.mirrors = newMirrors(n, n.budget)
-	n.schemas = newSchemas(n)
+	n.mirrors = n.newMirrors(n.budget)
+	n.schemas = n.newSchemas()
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
-		CheckSettings: checkLoginChange(n),
+		CheckSettings: n.checkLoginChange,
 		Share:         n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
 		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterCut, Schemas: n.schemas,
 	})
-	stored := buildArchive(n)
-	n.restores = newRestores(n)
+	stored := n.buildArchive()
+	n.restores = n.newRestores()
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
-		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
-		Security:      func() *private.Security { return exposure(n) },
+		UnknownPolicy: func() []private.UnknownPolicy { return n.importOptions().UnknownPolicy(n.cluster.View()) },
+		Security:      n.exposure,
 		Bound:         func(listener string) net.Addr { return n.server.Addr(listener) },
 		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
 		Failures: n.failures,
 	})
-	n.registry.MustRegister(archiveGauges(n, kctl))
-	n.model = newModel(n, kctl, pushes)
-	guarded := append(wireBalancer(n, kctl), kctl.GroupLags(n.model.Lags))
+	n.registry.MustRegister(n.archiveGauges(kctl))
+	n.model = n.newModel(kctl, pushes)
+	guarded := append(n.wireBalancer(kctl), kctl.GroupLags(n.model.Lags))
 	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), kctlAPIs...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
@@ -331,6 +331,6 @@ func (n *Node) serve(_ context.Context, parts *stages) error {
 	parts.start("read model", n.model.Run, nil)
 	parts.start("memory limit", n.watchMemory, nil)
 	parts.start("clients", n.server.Run, nil)
-	startRelay(n, parts)
+	n.startRelay(parts)
 	return nil
 }

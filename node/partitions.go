@@ -47,7 +47,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		return err
 	}
 	n.budget = newBudget(n.o.Config, n.registry)
-	if err := openArchive(n, parts); err != nil {
+	if err := n.openArchive(parts); err != nil {
 		return err
 	}
 	o := n.replicaOptions()
@@ -120,7 +120,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())
 	}
 	n.enter("recovering partitions")
-	if err := finishImport(ctx, n, parts, last); err != nil {
+	if err := n.finishImport(ctx, parts, last); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
 	parts.start("partitions", n.set.Run, nil)
@@ -133,7 +133,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 		return errors.Join(err, n.server.Close())
 	}
 	parts.start("groups", n.groups.Run, nil)
-	startShare(parts, n.share)
+	parts.startShare(n.share)
 	n.applySettings(n.quorum.Image())
 	parts.start("settings", n.followSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
-func newModel(n *Node, kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
+func (n *Node) newModel(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
 	pool := &peerapi.Pool{Level: metadata.FirstLevel, InForce: n.cluster.Level}
 	peers := peerapi.ModelPeers{Pool: pool, Support: n.cluster.Support}
 	if n.member != nil {
@@ -22,11 +22,11 @@ func newModel(n *Node, kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *read
 	return readmodel.New(readmodel.Options{
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode, Peer: peers.Peer,
 		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,
-		Wall: n.o.Wall, Registry: n.registry, Security: func() readmodel.Security { return securityReport(n) },
+		Wall: n.o.Wall, Registry: n.registry, Security: n.securityReport,
 	})
 }
 
-func securityReport(n *Node) (s readmodel.Security) {
+func (n *Node) securityReport() (s readmodel.Security) {
 	for _, c := range n.certs.Status() {
 		s.Certificates = append(s.Certificates, readmodel.Certificate(c))
 	}
@@ -37,7 +37,7 @@ func securityReport(n *Node) (s readmodel.Security) {
 }
 
 // metricsHandler serves /metrics, also while the node starts.
-func metricsHandler(n *Node) http.Handler {
+func (n *Node) metricsHandler() http.Handler {
 	return &compat.Handler{Native: n.registry, Sets: n.o.Config.Metrics.Compat, Source: func() *compat.Source {
 		select {
 		case <-n.Ready():

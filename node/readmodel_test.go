@@ -106,7 +106,7 @@ func TestModelMeasuresLag(t *testing.T) {
 	behind(0+1, 10_000)
 
 	w := httptest.NewRecorder()
-	metricsHandler(r.Node).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	r.Node.metricsHandler().ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	for _, line := range []string{`karst_group_time_lag_seconds{group="\"g\\xff\"",topic="t"} 10`, `kafka_topic_partitions{topic="t"} 2`} {
 		if !strings.Contains(w.Body.String(), line+"\n") {
 			t.Errorf("/metrics lacks %s", line)

@@ -10,7 +10,7 @@ import (
 )
 
 // newSchemas builds the schema registry. The partitions and the groups must exist first.
-func newSchemas(n *Node) *registry.Service {
+func (n *Node) newSchemas() *registry.Service {
 	peers := &peerapi.Pool{Level: metadata.SchemaLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()

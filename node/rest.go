@@ -35,7 +35,7 @@ func (n *Node) APIAddrs() (rest, registry net.Addr) {
 
 // openAPIPorts opens the separate ports of the REST APIs. They answer 503 until the broker is
 // ready.
-func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
+func (n *Node) openAPIPorts(ctx context.Context, parts *stages) error {
 	if n.api.addrs != nil {
 		return nil
 	}
@@ -49,19 +49,19 @@ func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
 		n.api.addrs[p.option] = l.Addr()
 		switch {
 		case !exposed(p.Addr):
-		case !httpNeedsLogin(n):
+		case !n.httpNeedsLogin():
 			n.log.Warn(p.option+" accepts clients from other machines without authentication; see docs/security.md",
 				"addr", l.Addr().String())
 		case !p.TLS:
 			n.log.Warn("passwords cross the network in clear text; set "+p.option+"=https://"+p.Addr,
 				"addr", l.Addr().String())
 		}
-		server := newHTTPServer(n, p.handler(n, newAPIGate(logins, p.Addr, "")))
+		server := n.newHTTPServer(p.handler(n, newAPIGate(logins, p.Addr, "")))
 		l = n.lobby.Guard(server, l, p.TLS)
 		if p.TLS {
 			l = n.https.Listen(l)
 		}
-		serveHTTP(parts, p.option, server, l)
+		parts.serveHTTP(p.option, server, l)
 	}
 	return nil
 }
@@ -74,18 +74,21 @@ type apiPort struct {
 
 // apiPorts lists the separate API ports that the configuration asks for.
 func apiPorts(c *config.Broker) []apiPort {
-	all := []apiPort{{c.RESTPort, restOption, recordsHandler}, {c.RegistryPort, registryOption, registryHandler}}
+	all := []apiPort{
+		{c.RESTPort, restOption, (*Node).recordsHandler},
+		{c.RegistryPort, registryOption, (*Node).registryHandler},
+	}
 	return slices.DeleteFunc(all, func(p apiPort) bool { return p.Addr == "" })
 }
 
 // withAPIs adds /v1 and /registry to the HTTP port. They come before its ServeMux, which would
 // redirect paths with such names as "..".
-func withAPIs(n *Node, logins *httpLogins, next http.Handler) http.Handler {
+func (n *Node) withAPIs(logins *httpLogins, next http.Handler) http.Handler {
 	c := n.o.Config
-	records := recordsHandler(n, newAPIGate(logins, c.HTTPAddr, restOption))
+	records := n.recordsHandler(newAPIGate(logins, c.HTTPAddr, restOption))
 	gate := newAPIGate(logins, c.HTTPAddr, registryOption)
 	gate.Forwarded = !c.Console // users who forward an unsecured port are told to turn the console off
-	registry := http.StripPrefix("/registry", registryHandler(n, gate))
+	registry := http.StripPrefix("/registry", n.registryHandler(gate))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case c.Console && rest.IsV1(r):
@@ -118,13 +121,13 @@ func newAPIGate(logins *httpLogins, addr, ownPort string) console.Gate {
 		}
 		return names
 	}
-	if httpNeedsLogin(n) {
+	if n.httpNeedsLogin() {
 		g.Logins = logins
 	}
 	return g
 }
 
-func recordsHandler(n *Node, gate console.Gate) http.Handler {
+func (n *Node) recordsHandler(gate console.Gate) http.Handler {
 	gate.Refuse = rest.Refuse
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if login, ok := gate.Admit(w, r); ok {
@@ -133,7 +136,7 @@ func recordsHandler(n *Node, gate console.Gate) http.Handler {
 	})
 }
 
-func registryHandler(n *Node, gate console.Gate) http.Handler {
+func (n *Node) registryHandler(gate console.Gate) http.Handler {
 	gate.Refuse = func(w http.ResponseWriter, r *http.Request, status int, message string) {
 		code := status*100 + 1
 		if status == http.StatusServiceUnavailable {
@@ -154,7 +157,7 @@ func httpIdentity(principal string, host netip.Addr) protocol.Identity {
 
 // startRecordsAPI starts the REST API for records. Call it after startRelay, so that it stops first
 // and its last requests can still be answered.
-func startRecordsAPI(n *Node, parts *stages) {
+func (n *Node) startRecordsAPI(parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
 		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),

@@ -21,7 +21,7 @@ import (
 const shareLevel metadata.Level = 2
 
 // newGroups builds the group coordinator together with the parts that serve share groups.
-func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broker.Share) {
+func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *broker.Share) {
 	conf, peers := n.o.Config.Share, &peerapi.Pool{Level: shareLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()
@@ -39,17 +39,17 @@ func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broke
 			BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
 			Failures:              n.failures,
 			Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
-			CreateDeadLetterTopic: func(ctx context.Context, name string) error { return createDeadLetterTopic(ctx, n, name) },
+			CreateDeadLetterTopic: n.createDeadLetterTopic,
 		}),
 	}
 }
 
 // startShare starts the share group components in such an order that the state store stops first.
 // That fails the pending writes for which the other components wait.
-func startShare(parts *stages, s *broker.Share) {
-	parts.start("share groups", s.Admin.Run, nil)
-	parts.start("share sessions", s.Delivery.Run, nil)
-	parts.start("share state", s.Store.Run, nil)
+func (s *stages) startShare(share *broker.Share) {
+	s.start("share groups", share.Admin.Run, nil)
+	s.start("share sessions", share.Delivery.Run, nil)
+	s.start("share state", share.Store.Run, nil)
 }
 
 func shareStateTopic(conf config.Share, brokers int) controller.NewTopic {
@@ -68,7 +68,7 @@ func shareStateTopic(conf config.Share, brokers int) controller.NewTopic {
 	return t
 }
 
-func createDeadLetterTopic(ctx context.Context, n *Node, name string) error {
+func (n *Node) createDeadLetterTopic(ctx context.Context, name string) error {
 	err := n.cluster.CreateTopics(ctx, []controller.NewTopic{{
 		Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default,
 		Configs: []controller.ConfigValue{{Name: "errors.deadletterqueue.group.enable", Value: new("true")}},

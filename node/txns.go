@@ -17,7 +17,7 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 		peers = peerapi.Txns{Link: n.member.Link(), Pool: pool}
 	}
 	return txncoordinator.New(txncoordinator.Options{
-		BrokerID: n.id, Quorum: txnQuorum(n), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
+		BrokerID: n.id, Quorum: n.txnQuorum(), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
 		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
 		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,

@@ -75,7 +75,7 @@ const firstPrivateKey = 10000
 func newTable(apis []API) (*table, error) {
 	t := &table{}
 	for _, a := range apis {
-		e := &entry{API: a, name: kmsg.NameForKey(a.Key), flexible: firstFlexible(a)}
+		e := &entry{API: a, name: kmsg.NameForKey(a.Key), flexible: a.firstFlexible()}
 		e.shapes = shapesOf(a.Key, a.Max)
 		if err := t.add(e); err != nil {
 			return nil, err
@@ -119,7 +119,7 @@ func (t *table) find(key int16) *entry {
 }
 
 // firstFlexible returns the first version with tagged fields (KIP-482), according to kmsg. Private keys always have them.
-func firstFlexible(a API) int16 {
+func (a API) firstFlexible() int16 {
 	req := kmsg.RequestForKey(a.Key)
 	if req == nil {
 		return 0

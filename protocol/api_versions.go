@@ -130,11 +130,11 @@ func (s *Server) listAPIs(resp *kmsg.ApiVersionsResponse, req *kmsg.ApiVersionsR
 		if e.Key >= firstPrivateKey && !private || !features.offers(e.Key) {
 			continue
 		}
-		resp.ApiKeys = append(resp.ApiKeys, listed(e))
+		resp.ApiKeys = append(resp.ApiKeys, e.listed())
 	}
 }
 
-func listed(e *entry) kmsg.ApiVersionsResponseApiKey {
+func (e *entry) listed() kmsg.ApiVersionsResponseApiKey {
 	k := kmsg.NewApiVersionsResponseApiKey()
 	k.ApiKey, k.MinVersion, k.MaxVersion = e.Key, e.Min, e.Max
 	return k
@@ -166,7 +166,7 @@ func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
 // range of ApiVersions, so that the client retries with one of those (KIP-511).
 func (s *Server) newVersionFallback() *entry {
 	e := *s.table.find(keyAPIVersions)
-	own := listed(&e)
+	own := e.listed()
 	e.Serve = func(c *Call) {
 		c.ReleaseBody()
 		resp := kmsg.NewPtrApiVersionsResponse()

@@ -31,7 +31,7 @@ func localizeAmong(all []*partition) (improved bool) {
 		}
 		key := situation{from.rack, p.racks}
 		i := scanned[key]
-		for i < len(all) && !worthSwapping(p, all[i]) {
+		for i < len(all) && !p.worthSwapping(all[i]) {
 			i++
 		}
 		scanned[key] = i
@@ -43,7 +43,7 @@ func localizeAmong(all []*partition) (improved bool) {
 }
 
 // worthSwapping reports whether p becomes local by a swap in which q loses nothing.
-func worthSwapping(p, q *partition) bool {
+func (p *partition) worthSwapping(q *partition) bool {
 	return p.localTo(q.owner) && (q.localTo(p.owner) || !q.localTo(q.owner)) &&
 		q.owner.Subscription.Has(p.topic.Name) && p.owner.Subscription.Has(q.topic.Name)
 }

@@ -28,7 +28,7 @@ func Range(topics []Topic, members []Member) []roster.Partitions {
 				first[i].previous = cmp.Or(first[i].previous, p.previous)
 			}
 		}
-		divide(bundle[0])
+		bundle[0].divide()
 		for _, t := range bundle[1:] {
 			for i, p := range t.partitions {
 				p.owner = first[i].owner
@@ -38,7 +38,7 @@ func Range(topics []Topic, members []Member) []roster.Partitions {
 	return pr.targets()
 }
 
-func divide(t *topic) {
+func (t *topic) divide() {
 	var members []*member
 	for _, c := range t.classes {
 		members = append(members, c.members...)

@@ -99,7 +99,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	g.Save(s, m)
 	if first || g.topology == nil {
 		g.setTopology(h.Topology)
-		s.Put(typeTopology, "", encodeTopology(h.Topology))
+		s.Put(typeTopology, "", h.Topology.encodeTopology())
 	}
 	if g.refreshBasis(conf) || added || moved {
 		g.Bump(s)
@@ -142,7 +142,7 @@ func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
 		}
 		return nil
 	}
-	if h.Topology != nil && !bytes.Equal(canonical(h.Topology), canonical(g.topology)) {
+	if h.Topology != nil && !bytes.Equal(h.Topology.canonical(), g.topology.canonical()) {
 		return invalid("the group runs another topology; stop all its members and wait until it is empty, or use a new application.id")
 	}
 	if _, err := g.Find(h.MemberID, h.InstanceID); err != nil && h.Topology == nil {
@@ -157,9 +157,9 @@ func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
 }
 
 // canonical encodes a topology regardless of the order of its subtopologies.
-func canonical(t *Topology) []byte {
+func (t *Topology) canonical() []byte {
 	byID := func(a, b Subtopology) int { return cmp.Compare(a.ID, b.ID) }
-	return encodeTopology(&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)})
+	return (&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)}).encodeTopology()
 }
 
 // update copies what a heartbeat says into its member. It reports whether that concerns the assignor.

@@ -81,7 +81,7 @@ func decodeCurrent(m *member, r *codec.Reader) {
 }
 
 // encodeTopology writes empty lists for source topic patterns, which no broker accepts yet.
-func encodeTopology(t *Topology) []byte {
+func (t *Topology) encodeTopology() []byte {
 	return appendList(codec.Value().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
 		w = appendTopics(w.String(s.ID).Strings(s.Sources).Count(0), s.Changelogs)
 		w = appendTopics(w.Strings(s.RepartitionSinks), s.RepartitionSources)

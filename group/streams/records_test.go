@@ -46,7 +46,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 		case typeGroup:
 			got = encodeGroup(decodeGroup(reader))
 		case typeTopology:
-			got = encodeTopology(decodeTopology(reader))
+			got = decodeTopology(reader).encodeTopology()
 		case typeMember:
 			decodeMember(m, reader)
 			got = encodeMember(m)

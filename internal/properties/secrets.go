@@ -32,7 +32,7 @@ const MaskedAdvice = "not a setting, and not shown since it may be part of a sec
 func Mask(lines []Property, known func(name string) bool) (out []Property) {
 	afterSecret := false
 	for _, p := range lines {
-		masked := !known(p.Name) && !isName(p, afterSecret)
+		masked := !known(p.Name) && !p.isName(afterSecret)
 		switch last := len(out) - 1; {
 		case !masked:
 			out = append(out, p)
@@ -46,7 +46,7 @@ func Mask(lines []Property, known func(name string) bool) (out []Property) {
 	return out
 }
 
-func isName(p Property, afterSecret bool) bool {
+func (p Property) isName(afterSecret bool) bool {
 	dotted := dottedName().MatchString(p.Name)
 	switch {
 	case HasGluedSecret(p.Name):

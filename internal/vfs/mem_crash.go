@@ -58,7 +58,7 @@ func (m *Mem) cutLocked(k keeper) {
 	m.boots.Add(1)
 	m.nextLifeLocked()
 	var changes []*dirChange
-	collectChanges(m.mu.root, map[*memDir]bool{}, &changes)
+	m.mu.root.collectChanges(map[*memDir]bool{}, &changes)
 	slices.SortFunc(changes, func(a, b *dirChange) int { return a.seq - b.seq })
 	for _, c := range changes {
 		if !c.done && k.keeps() {
@@ -66,7 +66,7 @@ func (m *Mem) cutLocked(k keeper) {
 		}
 	}
 	inodes := map[*inode]*inode{}
-	m.mu.root = reborn(m.mu.root, k, inodes)
+	m.mu.root = m.mu.root.reborn(k, inodes)
 	used := int64(0)
 	for _, i := range inodes {
 		used += int64(len(i.data))
@@ -74,7 +74,7 @@ func (m *Mem) cutLocked(k keeper) {
 	m.used.Store(used)
 }
 
-func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
+func (d *memDir) collectChanges(seen map[*memDir]bool, out *[]*dirChange) {
 	if seen[d] {
 		return
 	}
@@ -83,14 +83,14 @@ func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
 	for _, entries := range []map[string]memNode{d.entries, d.durable} {
 		for _, n := range entries {
 			if sub, ok := n.(*memDir); ok {
-				collectChanges(sub, seen, out)
+				sub.collectChanges(seen, out)
 			}
 		}
 	}
 	for _, c := range d.pending { // a directory that was made and removed again, or moved
 		for _, p := range c.parts {
 			if sub, ok := p.node.(*memDir); ok {
-				collectChanges(sub, seen, out)
+				sub.collectChanges(seen, out)
 			}
 		}
 	}
@@ -98,12 +98,12 @@ func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
 
 // survivingTree copies the durable tree, so that files opened before the power failure cannot
 // change it.
-func reborn(d *memDir, k keeper, inodes map[*inode]*inode) *memDir {
+func (d *memDir) reborn(k keeper, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
 		switch node := d.durable[name].(type) {
 		case *memDir:
-			n.entries[name] = reborn(node, k, inodes)
+			n.entries[name] = node.reborn(k, inodes)
 		case *inode:
 			if inodes[node] == nil {
 				inodes[node] = node.afterCut(k)

@@ -30,7 +30,7 @@ type placement struct {
 }
 
 // placeBroker chooses the addresses to bind and the host of the cluster port that others are told.
-func placeBroker(l *loader, b *config.Broker) {
+func (l *loader) placeBroker(b *config.Broker) {
 	record, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
 	p := &placement{l: l, b: b, upgrade: member && l.existing && !record.Named}
 	c := &b.Cluster

@@ -26,7 +26,7 @@ var (
 
 // correction recognizes the syntax of other file formats in a value. It returns a hint with the
 // correct line, to append to an error message.
-func correction(s setting) string {
+func (s setting) correction() string {
 	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Hides(s.value) || s.secret {
 		return ""
 	}
@@ -52,7 +52,7 @@ func (l *loader) checkLocations() {
 				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
 		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
 			l.refuseNew(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
-		case strings.Contains(value, ";/") || strings.Contains(strings.Join(config.SplitList(value), ","), " /") && correction(s) == "":
+		case strings.Contains(value, ";/") || strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.correction() == "":
 			l.refuseNew(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
 		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)
@@ -70,7 +70,7 @@ func (l *loader) checkLiteral(name string) {
 		return
 	}
 	value := l.value(name)
-	if fix := correction(l.raw[name]); fix != "" {
+	if fix := l.raw[name].correction(); fix != "" {
 		l.refuseNew(strings.TrimPrefix(fix, "; "), name)
 	} else if !utf8.ValidString(value) && l.raw[name].written != "" {
 		l.refuseNew(textfile.ErrNotUTF8.Error(), name)
@@ -132,7 +132,7 @@ func (l *loader) checkInitialTopics() {
 		l.rewrite(option, strings.ReplaceAll(l.value(option), separator, " "))
 	}
 	if _, err := config.ParseInitialTopics(l.value(option)); err != nil {
-		l.refuseNew(err.Error()+correction(l.raw[option]), option)
+		l.refuseNew(err.Error()+l.raw[option].correction(), option)
 		l.rewrite(option, "")
 	}
 }

@@ -12,13 +12,13 @@ import (
 // secureCluster decides how the cluster port is protected: how other brokers connect to it, and who
 // else may.
 func (l *loader) secureCluster(b *config.Broker) {
-	guardClusterPort(l, b)
-	placeBroker(l, b)
+	l.guardClusterPort(b)
+	l.placeBroker(b)
 }
 
 // guardClusterPort decides what to do if clients must log in but the cluster port has no
 // certificates.
-func guardClusterPort(l *loader, b *config.Broker) {
+func (l *loader) guardClusterPort(b *config.Broker) {
 	c := &b.Cluster
 	if CheckClusterPort(b) == nil {
 		return

@@ -142,16 +142,16 @@ func Load(o Options) (*Loaded, error) {
 		return l.Loaded, secrets{l}.hideSecrets()
 	}
 	b.ClusterID, b.SecretFiles, b.Store.Marker = clusterID, l.secretFiles(), storeMarker
-	complete(l, b)
+	l.complete(b)
 	old.noteOutdated(b)
-	checkReplication(l, b)
+	l.checkReplication(b)
 	l.secureCluster(b)
 	return l.Loaded, secrets{l}.hideSecrets()
 }
 
 // read merges the sources, weakest first; within a source the last setting of a name counts.
 func (l *loader) read() error {
-	file, fileErr := readProperties(l.o)
+	file, fileErr := l.o.readProperties()
 	env, envErr := readEnviron(l.o.Environ, l.o.ReadFile)
 	sets, setsErr := splitSets(l.o.Sets)
 	var flags []setting
@@ -166,7 +166,7 @@ func (l *loader) read() error {
 	return errors.Join(fileErr, envErr, setsErr)
 }
 
-func readProperties(o Options) ([]setting, error) {
+func (o Options) readProperties() ([]setting, error) {
 	if o.File == "" {
 		return nil, nil
 	}
@@ -281,7 +281,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 	}
 	v, err := o.Canonical(s.value)
 	if err != nil {
-		return e, fmt.Errorf("%w%s", err, correction(s))
+		return e, fmt.Errorf("%w%s", err, s.correction())
 	}
 	l.Static[s.name], l.Sources[s.name] = v, s.source
 	if s.secret {
@@ -351,7 +351,7 @@ func (l *loader) parseBroker() *config.Broker {
 		if conflict, ok := errors.AsType[*config.ConflictError](err); ok {
 			l.reject(err, conflict.Names...)
 		} else if bad, ok := errors.AsType[*config.ValueError](err); ok {
-			l.reject(fmt.Errorf("%w%s", err, correction(l.raw[bad.Name])), bad.Name)
+			l.reject(fmt.Errorf("%w%s", err, l.raw[bad.Name].correction()), bad.Name)
 		} else if err != nil {
 			l.reject(err)
 		}
@@ -360,7 +360,7 @@ func (l *loader) parseBroker() *config.Broker {
 }
 
 // complete adds what depends on this machine and on how the broker was started.
-func complete(l *loader, b *config.Broker) {
+func (l *loader) complete(b *config.Broker) {
 	name := sync.OnceValue(l.host.advertisedName)
 	for i := range b.Advertised {
 		if a := &b.Advertised[i]; a.Host == "" {

@@ -108,7 +108,7 @@ func (l *review) checkSecret(s setting) {
 // checkReplication warns of settings that ask for more brokers than the cluster begins with, as
 // those of a managed service do. Otherwise the problem would only show when the first topic is
 // created.
-func checkReplication(l *loader, b *config.Broker) {
+func (l *loader) checkReplication(b *config.Broker) {
 	_, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
 	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {
 		return // the number of brokers is not known here

@@ -188,7 +188,7 @@ func (e *encoder) bytes(n *node, v *jsontree.Value) (f fault) {
 	case e.mode == checkDefault:
 		return nil
 	case e.mode == userValue && n.precision > 0 && (!e.standard || v.Kind == jsontree.Number):
-		b, f = decimalBytes(n, v)
+		b, f = n.decimalBytes(v)
 	default:
 		b, f = latin1(v.Text)
 	}
@@ -217,7 +217,7 @@ func latin1(s string) ([]byte, fault) {
 }
 
 // decimalBytes returns the unscaled number in two's complement. It never rounds.
-func decimalBytes(n *node, v *jsontree.Value) ([]byte, fault) {
+func (n *node) decimalBytes(v *jsontree.Value) ([]byte, fault) {
 	number, err := jsontree.Parse([]byte(v.Text), 0)
 	if err != nil || number.Kind != jsontree.Number {
 		return nil, jsontree.Faultf(`a decimal must be a number such as "1.50", not %s`, v.Brief())

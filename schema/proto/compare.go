@@ -77,7 +77,7 @@ func (c *comparison) nested(r, w message) {
 }
 
 func (c *comparison) fields(r, w message) {
-	readers, writers := byNumber(r), byNumber(w)
+	readers, writers := r.byNumber(), w.byNumber()
 	oneofs := map[string]bool{}
 	for _, f := range r.Field {
 		rf := field{f, r}
@@ -213,7 +213,7 @@ func (f field) path() string { return f.in.name + "." + f.GetName() }
 
 func (f field) String() string { return fmt.Sprintf("field %s = %d", f.GetName(), f.GetNumber()) }
 
-func byNumber(m message) map[int32]field {
+func (m message) byNumber() map[int32]field {
 	fields := make(map[int32]field, len(m.Field))
 	for _, f := range m.Field {
 		fields[f.GetNumber()] = field{f, m}

@@ -120,7 +120,7 @@ func (l *Logger) Log(e Event) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	key := callKey(e)
+	key := e.callKey()
 	if l.inCall[key] {
 		return
 	}
@@ -139,7 +139,7 @@ func (l *Logger) Log(e Event) {
 }
 
 // callKey is equal for the events of a request that share a line.
-func callKey(e Event) Event {
+func (e Event) callKey() Event {
 	if e.Trial {
 		return Event{Call: e.Call, Allowed: e.Allowed, Trial: true}
 	}
@@ -149,7 +149,7 @@ func callKey(e Event) Event {
 // admit counts an event and charges it to its budgets. If a limit refuses the event, it returns the
 // account that has that limit.
 func (l *Logger) admit(e Event) (account, bool) {
-	now, who := l.now(), accountOf(e)
+	now, who := l.now(), e.accountOf()
 	everybody := account{class: who.class}
 	counted, most := who, maxOthers
 	if who.class == changes {
@@ -170,15 +170,15 @@ func (l *Logger) admit(e Event) (account, bool) {
 	if who.class != changes {
 		l.repeats[e]++
 	}
-	l.own.charge(who, who.allowance(), size(e), now)
+	l.own.charge(who, who.allowance(), e.size(), now)
 	if !e.Allowed {
-		l.shared.charge(e.Kind, refusalAllowance, size(e), now)
+		l.shared.charge(e.Kind, refusalAllowance, e.size(), now)
 	}
 	return who, true
 }
 
 // size is the length of an event's line. Escapes make a text up to six times as long.
-func size(e Event) int {
+func (e Event) size() int {
 	text, _ := json.Marshal(e) // cannot fail
 	return len(`"time":"",`+timeLayout+"\n") + len(text)
 }

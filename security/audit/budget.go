@@ -39,7 +39,7 @@ type account struct {
 
 // accountOf returns whom an event is charged to. A failed login is charged to its address, because
 // its user name is unverified.
-func accountOf(e Event) account {
+func (e Event) accountOf() account {
 	a := account{class: class{e.Kind, e.Allowed, e.Trial}}
 	if e.Kind != Login || e.Allowed {
 		a.principal = e.Principal

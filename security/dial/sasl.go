@@ -71,7 +71,7 @@ func (s Settings) Tokens() (Tokens, error) {
 	case s[TokenEndpoint] != "":
 		return s.issuedTokens()
 	case len(claims) > 0:
-		return func(context.Context) (string, error) { return unsecuredToken(claims) }, nil
+		return func(context.Context) (string, error) { return claims.unsecuredToken() }, nil
 	}
 	return nil, errors.New("sasl.mechanism=OAUTHBEARER needs " + Token + " or " + TokenEndpoint)
 }
@@ -115,10 +115,10 @@ func (s Settings) issuedTokens() (Tokens, error) {
 }
 
 // unsecuredToken builds the unsigned JWT that Kafka's default login handler makes for development.
-func unsecuredToken(texts Settings) (string, error) {
+func (s Settings) unsecuredToken() (string, error) {
 	now := time.Now()
 	claims := map[string]any{"iat": now.Unix(), "exp": now.Add(time.Hour).Unix()}
-	for name, value := range texts {
+	for name, value := range s {
 		claims[name] = value
 	}
 	body, err := json.Marshal(claims)

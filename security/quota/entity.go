@@ -78,7 +78,7 @@ func (p Part) name() Name {
 }
 
 // fields lists the parts of e in the order of partTypes.
-func fields(e *Entity) [3]*Name {
+func (e *Entity) fields() [3]*Name {
 	return [3]*Name{&e.User, &e.ClientID, &e.IP}
 }
 
@@ -92,19 +92,19 @@ func NewEntity(parts []Part) (e Entity, _ error) {
 		switch {
 		case i < 0:
 			return e, fmt.Errorf("%w: entity type %.100q, expected user, client-id or ip", ErrInvalid, p.Type)
-		case fields(&e)[i].Scope != Unset:
+		case e.fields()[i].Scope != Unset:
 			return e, fmt.Errorf("%w: entity type %s appears twice", ErrInvalid, p.Type)
 		case p.Type == "ip" && len(parts) > 1:
 			return e, fmt.Errorf("%w: ip cannot be combined with user or client-id", ErrInvalid)
 		}
-		*fields(&e)[i] = p.name()
+		*e.fields()[i] = p.name()
 	}
 	return e, nil
 }
 
 // Parts is the inverse of NewEntity.
 func Parts(e Entity) (parts []Part) {
-	for i, f := range fields(&e) {
+	for i, f := range e.fields() {
 		switch f.Scope {
 		case Default:
 			parts = append(parts, Part{Type: partTypes[i]})
@@ -173,7 +173,7 @@ func Filter(components []Component, strict bool) (func(Entity) bool, error) {
 	}
 	return func(e Entity) bool {
 		for _, c := range components {
-			have := *fields(&e)[slices.Index(partTypes, c.Type)]
+			have := *e.fields()[slices.Index(partTypes, c.Type)]
 			if have.Scope == Unset || !c.AnyName && have != c.name() {
 				return false
 			}

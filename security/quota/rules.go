@@ -50,7 +50,7 @@ func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
 		for _, c := range candidates(clientID) {
 			rule := Entity{User: u, ClientID: c}
 			if rate, ok := r.rates[k][rule]; ok {
-				return Limit{k, rate, Entity{User: resolve(u, user), ClientID: resolve(c, clientID)}, rule}, true
+				return Limit{k, rate, Entity{User: u.resolve(user), ClientID: c.resolve(clientID)}, rule}, true
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func (r *Rules) ForHost(host netip.Addr) (Limit, bool) {
 	for _, ip := range candidates(name) {
 		rule := Entity{IP: ip}
 		if rate, ok := r.rates[Connection][rule]; ok {
-			return Limit{Connection, rate, Entity{IP: resolve(ip, name)}, rule}, true
+			return Limit{Connection, rate, Entity{IP: ip.resolve(name)}, rule}, true
 		}
 	}
 	return Limit{}, false
@@ -77,7 +77,7 @@ func ForListener(name string, rate float64) Limit {
 
 // resolve replaces a default name with the client's own name, so that each client under a default
 // quota has its own budget.
-func resolve(n Name, name string) Name {
+func (n Name) resolve(name string) Name {
 	if n.Scope == Default {
 		return Name{Scope: Exact, Name: name}
 	}

@@ -109,7 +109,7 @@ func New(m Mechanism, password string, iterations int32, random io.Reader) (Cred
 
 // Derive computes the credential of a password. It takes milliseconds, by design.
 func Derive(m Mechanism, password string, salt []byte, iterations int32) (Credential, error) {
-	if err := checkParameters(m, salt, iterations); err != nil {
+	if err := m.checkParameters(salt, iterations); err != nil {
 		return Credential{}, err
 	}
 	salted, err := pbkdf2.Key(m.Hash, password, salt, int(iterations), m.Hash().Size())
@@ -121,7 +121,7 @@ func Derive(m Mechanism, password string, salt []byte, iterations int32) (Creden
 
 // FromSaltedPassword computes a credential from the salted password that an admin client sends.
 func FromSaltedPassword(m Mechanism, salted, salt []byte, iterations int32) (Credential, error) {
-	if err := checkParameters(m, salt, iterations); err != nil {
+	if err := m.checkParameters(salt, iterations); err != nil {
 		return Credential{}, err
 	}
 	if len(salted) == 0 {
@@ -133,7 +133,7 @@ func FromSaltedPassword(m Mechanism, salted, salt []byte, iterations int32) (Cre
 	}, nil
 }
 
-func checkParameters(m Mechanism, salt []byte, iterations int32) error {
+func (m Mechanism) checkParameters(salt []byte, iterations int32) error {
 	switch {
 	case !m.Valid():
 		return ErrMechanism
@@ -147,7 +147,7 @@ func checkParameters(m Mechanism, salt []byte, iterations int32) error {
 
 // Check validates a credential that was read from a file.
 func (c Credential) Check() error {
-	if err := checkParameters(c.Mechanism, c.Salt, c.Iterations); err != nil {
+	if err := c.Mechanism.checkParameters(c.Salt, c.Iterations); err != nil {
 		return err
 	}
 	if n := c.Mechanism.Hash().Size(); len(c.StoredKey) != n || len(c.ServerKey) != n {

@@ -124,7 +124,7 @@ func (s *State) tombstones(k key) []Record {
 func (s *State) mark(e *entry, deleted bool) []Record {
 	v := e.answer()
 	v.Deleted = deleted
-	return append([]Record{schemaRecord(v)}, s.rivalsLast([]*entry{e})...)
+	return append([]Record{v.schemaRecord()}, s.rivalsLast([]*entry{e})...)
 }
 
 // rewriteConflicts returns the records to append after versions of one subject are rewritten or
@@ -136,7 +136,7 @@ func (s *State) rivalsLast(changed []*entry) []Record {
 		all := get(s, s.mu.ids, e.schemaID())
 		for _, rival := range all {
 			if rival.guid != all[0].guid && find(changed, rival.version) != rival {
-				records = append(append(records, s.tombstones(rival.key())...), schemaRecord(rival.answer()))
+				records = append(append(records, s.tombstones(rival.key())...), rival.answer().schemaRecord())
 			}
 		}
 	}
