@@ -276,9 +276,9 @@ const (
 	// that would exceed the bound responds at once.
 	maxParked   = 500_000
 	parkedBytes = 400
-	// narrowFetch is the most partitions that a fetch may have to count as small. The last quarter
-	// of maxParked is reserved for small fetches.
-	narrowFetch = 16
+	// smallFetchPartitions is the most partitions that a fetch may have to count as small. The last
+	// quarter of maxParked is reserved for small fetches.
+	smallFetchPartitions = 16
 )
 
 // mayPark reserves a share of maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
@@ -291,7 +291,7 @@ func (f *fetch) mayPark() bool {
 		return false
 	}
 	bound := min(maxParked, f.call.Memory().ParkedBytes/parkedBytes)
-	if n > narrowFetch {
+	if n > smallFetchPartitions {
 		bound -= bound / 4
 	}
 	if f.api.parked.Add(int64(n)) > bound {
@@ -299,7 +299,7 @@ func (f *fetch) mayPark() bool {
 		return false
 	}
 	f.holds = n
-	if cap(f.items) > 2*n+narrowFetch { // the capacity is left from a larger fetch, and is not counted
+	if cap(f.items) > 2*n+smallFetchPartitions { // the capacity is left from a larger fetch, and is not counted
 		f.items, f.out = slices.Clone(f.items), fetchAnswer{}
 	}
 	return true

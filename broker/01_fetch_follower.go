@@ -74,7 +74,7 @@ const (
 
 // pollDeadline returns when a fetch that finds nothing is answered. The time is rounded to a shared
 // tick, so that an idle process wakes once for all followers.
-func until(received time.Time, wait time.Duration) time.Time {
+func pollDeadline(received time.Time, wait time.Duration) time.Time {
 	end := received.Add(wait)
 	if wait >= 2*tick.Base {
 		end = end.Add(-tick.Since(end, tick.Base))
@@ -147,7 +147,7 @@ func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	s.mu.maxBytes = min(s.api.maxBytes, int(r.MaxBytes))
 	s.take(r)
 	s.feed.Touch(s.sentAfter(r))
-	if r.MaxWait <= 0 || !s.park(c, until(c.Received(), r.MaxWait)) {
+	if r.MaxWait <= 0 || !s.park(c, pollDeadline(c.Received(), r.MaxWait)) {
 		s.answer(c)
 	}
 }

@@ -47,9 +47,9 @@ const (
 
 // offsetsAPI looks up offsets and producers of partitions, and deletes records.
 type offsetsAPI struct {
-	set      *replica.Set
-	guard    *Guard
-	afterCut func(*replica.Partition, func())
+	set         *replica.Set
+	guard       *Guard
+	afterBackup func(*replica.Partition, func())
 }
 
 func (h *offsetsAPI) apis() []protocol.API {

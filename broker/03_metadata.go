@@ -160,15 +160,15 @@ func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.Meta
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
 	out.AuthorizedOperations = operations
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
-	const lookBack = 6 // three replicas have six possible orders
+	const replicaOrders = 6 // three replicas have six possible orders
 	for i := range t.Partitions {
 		p, rp := &t.Partitions[i], &out.Partitions[i]
 		rp.Partition, rp.Leader, rp.LeaderEpoch = int32(i), int32(p.Leader), int32(p.LeaderEpoch)
 		like := i - 1
-		for like >= max(0, i-lookBack) && !sameLists(p, &t.Partitions[like]) {
+		for like >= max(0, i-replicaOrders) && !sameLists(p, &t.Partitions[like]) {
 			like--
 		}
-		if like >= max(0, i-lookBack) {
+		if like >= max(0, i-replicaOrders) {
 			q := &out.Partitions[like]
 			rp.Replicas, rp.ISR, rp.OfflineReplicas = q.Replicas, q.ISR, q.OfflineReplicas
 		} else {

@@ -58,7 +58,7 @@ func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
 	for _, p := range t.Partitions {
 		a := kmsg.NewOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
-		a.ErrorCode = o.set.add(missing, commitPlace{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
+		a.ErrorCode = o.set.add(missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
 			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
@@ -68,7 +68,7 @@ func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
 
 // done sends the response.
 func (o *offsetCommit) done(a group.Answer, err error) {
-	o.set.answer(a, err, func(at commitPlace, err error) {
+	o.set.answer(a, err, func(at commitIndex, err error) {
 		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = codeSince(err, o.call.Version(), 9)
 	})
 	o.call.Reply(o.resp)

@@ -68,10 +68,10 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 			p.AwaitStarts(start, timeout, done)
 		}
 	}
-	if h.afterCut == nil || offset < 0 { // later, the high watermark would cover newer records
+	if h.afterBackup == nil || offset < 0 { // later, the high watermark would cover newer records
 		trim()
 	} else {
-		h.afterCut(p, trim)
+		h.afterBackup(p, trim)
 	}
 }
 

@@ -85,7 +85,7 @@ func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
 	for _, p := range t.Partitions {
 		a := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
-		a.ErrorCode = o.set.add(missing, commitPlace{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
+		a.ErrorCode = o.set.add(missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
 			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
@@ -95,7 +95,7 @@ func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
 
 // done sends the response.
 func (o *txnOffsetCommit) done(a group.Answer, err error) {
-	o.set.answer(a, err, func(at commitPlace, err error) {
+	o.set.answer(a, err, func(at commitIndex, err error) {
 		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = txnOffsetCommitCode(err, o.call.Version())
 	})
 	o.call.Reply(o.resp)

@@ -31,8 +31,8 @@ func (h aclAPI) apis() []protocol.API {
 // catchUp applies the changes that other brokers have acknowledged. Without a quorum it gives up, and the caller
 // answers from the ACLs that this broker enforces.
 func (h aclAPI) catchUp(c *protocol.Call) {
-	const patienceMillis = 3000
-	ctx, cancel := adminContext(c, patienceMillis)
+	const timeoutMillis = 3000
+	ctx, cancel := adminContext(c, timeoutMillis)
 	defer cancel()
 	_ = h.guard.Store.Sync(ctx)
 }

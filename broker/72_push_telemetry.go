@@ -11,12 +11,13 @@ import (
 // PushTelemetry, key 72, version 0 (KIP-714).
 func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
 	if req.CompressionType != 0 {
-		claim, err := c.Memory().Validation.WaitToWork(c.Ctx(), batch.StoredDecodeBytes+c.Memory().RecordBytes, len(req.Metrics))
+		need := batch.StoredDecodeBytes + c.Memory().RecordBytes
+		reservation, err := c.Memory().Validation.WaitToWork(c.Ctx(), need, len(req.Metrics))
 		if err != nil {
 			c.Fail(err)
 			return
 		}
-		defer claim.Release()
+		defer reservation.Release()
 	}
 	err := h.receiver.Accept(c.Received(), telemetryClient(c, req.ClientInstanceID), telemetry.Request{
 		Subscription: req.SubscriptionID, Terminating: req.Terminating, Compression: req.CompressionType, Data: req.Metrics,

@@ -98,7 +98,7 @@ func New(o Options) *Broker {
 			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
 		},
 		fetches,
-		&offsetsAPI{set: o.Set, guard: o.Guard, afterCut: o.AfterCut},
+		&offsetsAPI{set: o.Set, guard: o.Guard, afterBackup: o.AfterCut},
 		newTxnAPI(o, verify),
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},
@@ -154,7 +154,7 @@ func (b *Broker) APIs() []protocol.API {
 		all = append(all, g.apis()...)
 	}
 	for _, api := range all {
-		mustHaveRights(api.Key)
+		mustHavePermissions(api.Key)
 	}
 	slices.SortFunc(all, func(x, y protocol.API) int { return int(x.Key) - int(y.Key) })
 	return all

@@ -14,11 +14,11 @@ type commitSet struct {
 	byID    bool // topics have ids instead of names
 	guard   *Guard
 	denied  error // the caller may not use the group or the transactional id
-	at      []commitPlace
+	at      []commitIndex
 	offsets []group.CommitOffset
 }
 
-type commitPlace struct{ topic, partition int }
+type commitIndex struct{ topic, partition int }
 
 // name returns the name of a topic of the request, and an error if its id is unknown or the caller may not commit to it.
 func (s *commitSet) name(c *protocol.Call, topic string, id [16]byte) (string, error) {
@@ -34,7 +34,7 @@ func (s *commitSet) name(c *protocol.Call, topic string, id [16]byte) (string, e
 
 // add accepts an offset if its topic and partition exist, and otherwise returns an error code. missing is the error of the
 // topic lookup.
-func (s *commitSet) add(missing error, at commitPlace, o group.CommitOffset) int16 {
+func (s *commitSet) add(missing error, at commitIndex, o group.CommitOffset) int16 {
 	err := missing
 	if err == nil {
 		o.TopicID, err = known(s.im, o.Topic, o.Partition)
@@ -46,7 +46,7 @@ func (s *commitSet) add(missing error, at commitPlace, o group.CommitOffset) int
 }
 
 // answer sets the error of each offset. An error of the whole request applies to all of them.
-func (s *commitSet) answer(a group.Answer, err error, put func(at commitPlace, err error)) {
+func (s *commitSet) answer(a group.Answer, err error, put func(at commitIndex, err error)) {
 	for i, at := range s.at {
 		each := err
 		if err == nil {

@@ -34,10 +34,10 @@ func newConversions() *conversions { return &conversions{} }
 
 // conversion is the memory that one response has reserved for down-conversion.
 type conversion struct {
-	claim       memory.Claim
-	claimed     int
-	raw         int // bytes of batches that the reservation covers; 0: nothing may be converted
-	recordBytes int // the largest record that the reservation covers
+	reservation   memory.Claim
+	reservedBytes int
+	raw           int // bytes of batches that the reservation covers; 0: nothing may be converted
+	recordBytes   int // the largest record that the reservation covers
 }
 
 // bytesInMemory bounds the converted or archived records of a response, so that several responses
@@ -53,18 +53,18 @@ func (f *fetch) beginConversion(raw, recordBytes int) {
 		return
 	}
 	need := raw + 2*max(raw, f.maxBytes) + 3*recordBytes + max(codecBytes, snappyRatio*min(raw, usualRecordBytes))
-	claim, err := budget.Reading.WaitToWork(f.call.Ctx(), need, raw)
+	reservation, err := budget.Reading.WaitToWork(f.call.Ctx(), need, raw)
 	if err != nil || short() {
-		claim.Release()
+		reservation.Release()
 		return
 	}
-	f.converting = conversion{claim: claim, claimed: need, raw: raw, recordBytes: recordBytes}
+	f.converting = conversion{reservation: reservation, reservedBytes: need, raw: raw, recordBytes: recordBytes}
 	f.api.converting.held.Add(int64(need))
 }
 
 func (f *fetch) endConversion() {
-	f.api.converting.held.Add(-int64(f.converting.claimed))
-	f.converting.claim.Release()
+	f.api.converting.held.Add(-int64(f.converting.reservedBytes))
+	f.converting.reservation.Release()
 	f.converting = conversion{}
 }
 
@@ -100,7 +100,7 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 // convertSlice converts one slice of the log, and reserves more memory if a large record needs it.
 // next has the same meaning as in batch.DownConvert.
 func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
-	set, next, err = f.convertClaimed(it, slice)
+	set, next, err = f.convertReserved(it, slice)
 	largest := max(f.call.Memory().RecordBytes, it.part.Rules().MaxBytes)
 	if _, large := errors.AsType[*batch.TooLargeError](err); !large || f.converting.recordBytes >= largest {
 		return set, next, err
@@ -109,12 +109,12 @@ func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte,
 		return nil, it.from, nil
 	}
 	f.beginConversion(f.converting.raw, largest)
-	return f.convertClaimed(it, slice)
+	return f.convertReserved(it, slice)
 }
 
 // convertReserved converts a slice within the memory that is already reserved. It keeps to the
 // client's size limits, except for the first batch. The topic's decompression limit also applies.
-func (f *fetch) convertClaimed(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
+func (f *fetch) convertReserved(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
 	if slice.Len() > f.converting.raw || f.out.spent > 0 && f.out.spent >= f.maxBytes {
 		return nil, it.from, nil
 	}

@@ -33,16 +33,16 @@ const (
 	// shortReplayPause replaces replayPause for a fetch that omits the other partitions which its
 	// connection reads. The Java client omits partitions for which it has buffered records, and has
 	// only one fetch in flight.
-	brieflyPaused = 10 * time.Millisecond
+	shortReplayPause = 10 * time.Millisecond
 	// growthCreditFactor times the bytes appended to a partition may be read by each of its readers
 	// outside the quota, so that every reader catches up.
-	gainOnEnd = 2
+	growthCreditFactor = 2
 	// probeEvery is how often to check whether a throttled partition's records are now in the page
 	// cache.
 	probeEvery = 250 * time.Millisecond
 	// recentFetchWindow is how long a connection's last fetch is taken to show what the connection
 	// reads.
-	lately = time.Second
+	recentFetchWindow = time.Second
 	// forgetAfter is how long a partition keeps its credit without a fetch: the default of
 	// max.poll.interval.ms.
 	forgetAfter = 5 * time.Minute
@@ -50,15 +50,15 @@ const (
 
 // replays holds the broker's state for karst.replay.bytes.per.second.
 type replays struct {
-	pacer     pace.Pacer
-	portion   atomic.Int64 // bytes
-	readers   sync.Map     // *replayer, by the id of its connection
-	throttled prometheus.Counter
+	rateLimiter pace.Pacer
+	portion     atomic.Int64 // bytes
+	readers     sync.Map     // *replayer, by the id of its connection
+	throttled   prometheus.Counter
 }
 
 func newReplays() *replays {
 	return &replays{
-		pacer: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
+		rateLimiter: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
 			Help: "Time for which karst.replay.bytes.per.second has held back records, summed over connections.",
@@ -74,13 +74,13 @@ func (all *replays) setRate(perSecond int64) {
 		perSecond = pace.Unlimited
 	}
 	all.portion.Store(min(max(1, perSecond/int64(time.Second/replayPause)), 1<<30))
-	all.pacer.SetRate(float64(perSecond))
+	all.rateLimiter.SetRate(float64(perSecond))
 }
 
 // replayer returns the state of the call's connection, or nil if no limit applies. No limit applies
 // to the console and the HTTP API, whose requests share connections and need an answer at once.
 func (q *Quotas) replayer(c *protocol.Call) *replayer {
-	if q == nil || !q.replays.pacer.Limits() || c.Relayed() {
+	if q == nil || !q.replays.rateLimiter.Limits() || c.Relayed() {
 		return nil
 	}
 	all, id := q.replays, c.Conn().ID
@@ -93,7 +93,7 @@ func (q *Quotas) replayer(c *protocol.Call) *replayer {
 }
 
 func (all *replays) newReplayer(now time.Time) *replayer {
-	return &replayer{all: all, turn: all.pacer.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
+	return &replayer{all: all, turn: all.rateLimiter.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
 }
 
 // replayer applies the replay quota to one connection. A fetch calls begin, then allow and got for
@@ -139,7 +139,7 @@ func (r *replayer) begin(items []fetchItem, now time.Time) {
 			return now.Sub(p.probedAt) > forgetAfter
 		})
 	}
-	if r.all.pacer.Until(r.turn, now) > 0 {
+	if r.all.rateLimiter.Until(r.turn, now) > 0 {
 		return
 	}
 	var waiting []*replayed
@@ -166,7 +166,7 @@ func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
 		r.limit = commitlog.Replay{Allowed: r.spare}
 		return &r.limit
 	}
-	p.credit += gainOnEnd * (it.seen - p.readable)
+	p.credit += growthCreditFactor * (it.seen - p.readable)
 	p.readable = it.seen
 	if p.wanted == 0 {
 		p.share = r.spare
@@ -208,7 +208,7 @@ func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
 	}
 	p.share, p.wanted, p.from, p.probedAt = 0, wanted, it.from, r.now
 	r.held, r.served = r.held || n == 0, r.served || n > 0
-	return n == 0 && r.now.Sub(p.since) >= lately
+	return n == 0 && r.now.Sub(p.since) >= recentFetchWindow
 }
 
 // replayOutcome is what the limit on replays means for the response to a fetch.
@@ -222,10 +222,10 @@ type replayOutcome struct {
 // end finishes an attempt and charges the bytes that it has read to the quota.
 func (r *replayer) end() replayOutcome {
 	if r.charged > 0 {
-		r.turn = r.all.pacer.Queue(r.charged, r.now)
+		r.turn = r.all.rateLimiter.Queue(r.charged, r.now)
 	}
 	if !r.heldAt.IsZero() {
-		r.all.throttled.Add(min(max(r.now.Sub(r.heldAt), 0), lately).Seconds())
+		r.all.throttled.Add(min(max(r.now.Sub(r.heldAt), 0), recentFetchWindow).Seconds())
 	}
 	r.heldAt = time.Time{}
 	if r.held {
@@ -234,13 +234,13 @@ func (r *replayer) end() replayOutcome {
 	if r.others {
 		r.othersAt = r.now
 	}
-	o := replayOutcome{served: r.served, held: r.held, alone: r.now.Sub(r.othersAt) >= lately}
+	o := replayOutcome{served: r.served, held: r.held, alone: r.now.Sub(r.othersAt) >= recentFetchWindow}
 	longest := replayPause
 	if !o.alone && !r.others {
-		longest = brieflyPaused
+		longest = shortReplayPause
 	}
 	if o.held {
-		o.pause = min(r.all.pacer.Until(r.turn, r.now), longest)
+		o.pause = min(r.all.rateLimiter.Until(r.turn, r.now), longest)
 	}
 	return o
 }

@@ -121,10 +121,10 @@ func TestCachedRecordsDoNotWaitForReplays(t *testing.T) {
 	// The client leaves the cached partition out, first for a moment and then for good.
 	r.logs = r.logs[:4]
 	r.fetch(r.now, time.Millisecond)
-	if r.last.alone || r.last.pause != brieflyPaused {
+	if r.last.alone || r.last.pause != shortReplayPause {
 		t.Errorf("after a moment: %+v", r.last)
 	}
-	r.fetch(r.now, lately)
+	r.fetch(r.now, recentFetchWindow)
 	if !r.last.alone || r.last.pause != replayPause {
 		t.Errorf("later: %+v", r.last)
 	}

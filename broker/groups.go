@@ -129,11 +129,11 @@ func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
 }
 
 // view shows a group to a caller who may describe it.
-func (h *groupAPI) view(c *protocol.Call, id string, look func(*group.Group)) error {
+func (h *groupAPI) view(c *protocol.Call, id string, visit func(*group.Group)) error {
 	if err := h.guard.check(c, acl.Describe, acl.Group, id); err != nil {
 		return err
 	}
-	return h.groups.View(id, look)
+	return h.groups.View(id, visit)
 }
 
 // useGroupType records the first use of a group type before r writes records that an older broker

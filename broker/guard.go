@@ -142,7 +142,8 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 	who := c.Identity()
 	return audit.Event{
 		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
-		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: rights[c.Key()].name, ResourceType: t.String(), Resource: name,
+		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: permissions[c.Key()].name,
+		ResourceType: t.String(), Resource: name,
 		Detail: detail, Trial: strings.HasPrefix(detail, validateOnlyMark),
 		Call: audit.CallID{Conn: c.Conn().ID, Received: c.Received().UnixNano()},
 	}

@@ -15,7 +15,7 @@ import (
 func (g *Guard) PrivateAPIs(apis []protocol.API) []protocol.API {
 	apis = append(slices.Clone(apis), private.CheckACL.Route(aclAPI{g}.checkACL))
 	for i, api := range apis {
-		op := mustHaveRights(api.Key)[acl.Cluster]
+		op := mustHavePermissions(api.Key)[acl.Cluster]
 		apis[i].Serve = func(c *protocol.Call) {
 			if err := g.checkPrivate(c, op); err != nil {
 				private.Deny(c, err)

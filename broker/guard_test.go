@@ -324,7 +324,7 @@ func TestPrivateCallsNeedClusterRights(t *testing.T) {
 
 func TestAPIWithoutRightsCannotBeRegistered(t *testing.T) {
 	defer func() {
-		if r := recover(); !strings.Contains(fmt.Sprint(r), "no row in the rights table") {
+		if r := recover(); !strings.Contains(fmt.Sprint(r), "no row in the permissions table") {
 			t.Errorf("recovered %v", r)
 		}
 	}()

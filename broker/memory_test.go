@@ -12,9 +12,9 @@ import (
 
 // occupy claims all of a pool, in place of other clients.
 func occupy(t *testing.T, p *memory.Pool) *memory.Claim {
-	claim := p.Force(int(p.Size()))
-	t.Cleanup(claim.Release)
-	return &claim
+	reservation := p.Force(int(p.Size()))
+	t.Cleanup(reservation.Release)
+	return &reservation
 }
 
 // zeros is a batch with one record of n zeros.

@@ -29,7 +29,7 @@ func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error)
 	}
 	var ok bool
 	if p.rebuilt, ok = budget.Validation.Try(need); ok {
-		return p.admitClaimed(records, admit)
+		return p.admitReserved(records, admit)
 	}
 	p.wakes.Fire() // the request's earlier batches need not wait
 	limit := p.rules.MaxDecompressedBytes
@@ -51,12 +51,12 @@ func (p *produce) admitWaiting(pool *memory.Pool, records []byte, admit admitFun
 	if p.rebuilt, err = pool.WaitToWork(p.call.Ctx(), batch.AdmitBytes(records, &p.rules), len(records)); err != nil {
 		return a, errTimedOut // the connection or the broker has ended; a client may retry
 	}
-	return p.admitClaimed(records, admit)
+	return p.admitReserved(records, admit)
 }
 
 // admitReserved validates records within reserved memory. It releases the decoder's memory before
 // the append, which may wait.
-func (p *produce) admitClaimed(records []byte, admit admitFunc) (batch.Admitted, error) {
+func (p *produce) admitReserved(records []byte, admit admitFunc) (batch.Admitted, error) {
 	a, err := admit(records, &p.rules)
 	if a.Rebuilt {
 		p.rebuilt.Shrink(cap(a.Batch))

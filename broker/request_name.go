@@ -13,5 +13,5 @@ func RequestName(label string) string {
 	if err != nil {
 		return label
 	}
-	return cmp.Or(rights[int16(key)].name, label)
+	return cmp.Or(permissions[int16(key)].name, label)
 }

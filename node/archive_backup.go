@@ -25,9 +25,9 @@ func (n *Node) newBackups() *backup.Service {
 	})
 }
 
-// afterCut runs a deletion of records once no running backup needs them; see
+// afterBackup runs a deletion of records once no running backup needs them; see
 // broker.Options.AfterCut.
-func (a *archiveParts) afterCut(p *replica.Partition, deletion func()) {
+func (a *archiveParts) afterBackup(p *replica.Partition, deletion func()) {
 	if a.backups == nil || !a.backups.Postpone(p, deletion) {
 		deletion()
 	}

@@ -62,17 +62,17 @@ func (n *Node) monitoringHandler(logins *httpLogins) http.Handler {
 		Hosts: c.HTTPHosts, Critical: n.splits,
 	}
 	if n.httpNeedsLogin() {
-		o.Authorize = logins.authorizeHTTP
+		o.Authorize = logins.authorize
 	}
 	return console.Handler(o)
 }
 
-// authorizeHTTP admits a request that logs in and has the given permission on the cluster.
+// authorize admits a request that logs in and has the given permission on the cluster.
 //
 // The metrics then leave out the topics and groups that a Deny hides from the user. Names that are
 // merely not allowed stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers have only
 // this one permission.
-func (h *httpLogins) authorizeHTTP(r *http.Request, op acl.Operation) (*http.Request, int) {
+func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request, int) {
 	n := h.n
 	select {
 	case <-n.Ready():

@@ -19,7 +19,7 @@ func connectionLimit(configured int, descriptors uint64) int {
 // maxUnauthenticated returns how many file descriptors the connections that have not logged in may
 // use. Authenticated HTTP requests may use as many again, so that both together leave a third of
 // connectionLimit's reserve free.
-func lobbySeats(descriptors uint64) int { return int(min(max(descriptors/24, 8), 1<<20)) }
+func maxUnauthenticated(descriptors uint64) int { return int(min(max(descriptors/24, 8), 1<<20)) }
 
 // descriptors is the limit on open files; the runtime has raised it as far as it may.
 func descriptors() uint64 { return vfs.DescriptorLimit() }

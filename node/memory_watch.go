@@ -23,10 +23,10 @@ const (
 	memoryInterval = 2 * time.Second
 	// memoryChecks is how many checks in a row must find the heap too large before that is
 	// reported. A short burst ends sooner.
-	memoryLooks = 3
+	memoryChecks = 3
 	// ownerChecks is the number of further checks after which the largest user of memory is
 	// estimated again.
-	ownerLooks = 30
+	ownerChecks = 30
 )
 
 // watchMemory reports a live heap that stays above the limit of Go's runtime, if that has one.
@@ -45,16 +45,16 @@ func (n *Node) watchMemory(ctx context.Context) error {
 			continue
 		}
 		above++
-		if above < memoryLooks {
+		if above < memoryChecks {
 			continue
 		}
-		if (above-memoryLooks)%ownerLooks == 0 {
+		if (above-memoryChecks)%ownerChecks == 0 {
 			owner = n.largestMemoryOwner()
 		}
 		err := fmt.Errorf("%s are in use with a limit of %s; the largest owner is %s, with about %s",
 			humanize.Size(live), limit, owner.name, humanize.Size(owner.bytes))
 		n.failures.Report(work, err)
-		if above == memoryLooks {
+		if above == memoryChecks {
 			n.log.Warn("the broker needs more memory than its limit allows", "err", err)
 		}
 	}

@@ -194,7 +194,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		return err
 	}
 	parts.start("start-up progress", n.reportProgress, nil)
-	n.lobby = lobby.New(lobby.Options{Seats: lobbySeats(descriptors()), Logger: n.log, Registry: n.registry})
+	n.lobby = lobby.New(lobby.Options{Seats: maxUnauthenticated(descriptors()), Logger: n.log, Registry: n.registry})
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	n.certs.Failures = n.failures
 	parts.start("certificates", n.certs.Run, nil)
@@ -280,7 +280,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
-		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterCut, Schemas: n.schemas,
+		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterBackup, Schemas: n.schemas,
 	})
 	stored := n.buildArchive()
 	n.restores = n.newRestores()

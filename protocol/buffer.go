@@ -38,11 +38,11 @@ type buffers struct {
 
 // buffer holds one large frame or several small ones. The reader and each call whose body lies here hold a reference.
 type buffer struct {
-	owner *buffers
-	bytes []byte
-	refs  atomic.Int32
-	claim memory.Claim
-	small *atomic.Bool // set if this buffer is the connection's allowance
+	owner       *buffers
+	bytes       []byte
+	refs        atomic.Int32
+	reservation memory.Claim
+	small       *atomic.Bool // set if this buffer is the connection's allowance
 }
 
 func newBuffers(r memory.Requests, poison bool) *buffers {
@@ -63,11 +63,11 @@ func size(n int) int {
 
 // try returns a buffer of n bytes or more, or nil when the pool has no room.
 func (p *buffers) try(from *memory.Pool, n int) *buffer {
-	claim, ok := from.Try(size(n))
+	reservation, ok := from.Try(size(n))
 	if !ok {
 		return nil
 	}
-	return p.make(n, claim)
+	return p.make(n, reservation)
 }
 
 // allowance returns the small buffer that a connection may have outside the budget, nil while it is in use.
@@ -81,14 +81,14 @@ func (p *buffers) allowance(taken *atomic.Bool) *buffer {
 }
 
 // make returns a buffer of size(n) bytes, which takes over the memory reservation.
-func (p *buffers) make(n int, claim memory.Claim) *buffer {
+func (p *buffers) make(n int, reservation memory.Claim) *buffer {
 	var b *buffer
 	if c := class(n); c > maxClass {
 		b = p.huge(size(n))
 	} else if b, _ = p.pools[c].Get().(*buffer); b == nil {
 		b = &buffer{owner: p, bytes: make([]byte, 1<<c)}
 	}
-	b.claim = claim
+	b.reservation = reservation
 	b.refs.Store(1)
 	return b
 }
@@ -125,8 +125,8 @@ func (b *buffer) release() {
 	case n < 0:
 		panic("protocol: frame released twice")
 	}
-	p, claim, small := b.owner, b.claim, b.small
-	b.claim, b.small = memory.Claim{}, nil
+	p, reservation, small := b.owner, b.reservation, b.small
+	b.reservation, b.small = memory.Claim{}, nil
 	if p.poison {
 		for i := range b.bytes {
 			b.bytes[i] = poison
@@ -140,5 +140,5 @@ func (b *buffer) release() {
 	if small != nil {
 		small.Store(false)
 	}
-	claim.Release()
+	reservation.Release()
 }

@@ -14,15 +14,15 @@ import (
 // ReplyProduce, ReplyFetch, NoReply or Fail, from any goroutine. A second answer is a bug and panics. Answering a call whose
 // connection is gone is not an error: what the answer held is released.
 type Call struct {
-	conn     *conn
-	api      *entry
-	version  int16
-	hasTurn  bool // this call holds the server's one slot for decoding a big body
-	timed    bool // see Timed
-	corr     int32
-	clientID string
-	received time.Time
-	size     int // of the request's frame, in bytes
+	conn           *conn
+	api            *entry
+	version        int16
+	hasBigBodySlot bool // this call holds the server's one slot for decoding a big body
+	timed          bool // see Timed
+	corr           int32
+	clientID       string
+	received       time.Time
+	size           int // of the request's frame, in bytes
 
 	body    []byte
 	frame   atomic.Pointer[buffer] // held until the body is released

@@ -72,7 +72,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 func (r *replies) open(c *conn) {
 	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
-	r.pacer = c.srv.pacer
+	r.heavyQueue = c.srv.heavyQueue
 	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.shed, newBacklog(c.srv.memory)
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
@@ -89,13 +89,13 @@ func addrPort(a net.Addr) netip.AddrPort {
 func (c *conn) run() {
 	c.activity.framed(c.srv.now())
 	reason := c.serve()
-	c.explain(reason)
+	c.logTLSOnPlainListener(reason)
 	_ = c.replies.flush() // best effort; the first error remains the reason
 	c.end(reason)
 	c.late.Wait()
 	c.frames.drop()
 	c.names.forget()
-	c.seat().Leave()
+	c.loginSlot().Leave()
 }
 
 // serve handles requests until a request cannot be read or served, and returns the reason.
@@ -115,7 +115,7 @@ func (c *conn) serve() (reason error) {
 		}
 		if heavy {
 			c.frames.shrink()
-			c.srv.pacer.pass()
+			c.srv.heavyQueue.pass()
 		} else {
 			runtime.Gosched()
 		}
@@ -125,7 +125,7 @@ func (c *conn) serve() (reason error) {
 // serveTurn handles requests until the connection should yield the CPU. It reports whether the turn
 // was heavy: its requests or responses were large, or more requests are buffered. queued says that
 // the connection has just waited in the heavyQueue.
-func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
+func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
 	var crowdedAt time.Duration
 	sent := c.replies.sent.Load()
@@ -142,9 +142,9 @@ func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
 			return false, err
 		}
 		bytes += len(f.bytes)
-		if crowdedAt == 0 && c.srv.pacer.crowded() {
-			if !paced && c.looksHeavy(f) {
-				c.srv.pacer.pass()
+		if crowdedAt == 0 && c.srv.heavyQueue.crowded() {
+			if !queued && c.looksHeavy(f) {
+				c.srv.heavyQueue.pass()
 			}
 			crowdedAt = c.srv.now()
 		}
@@ -235,7 +235,7 @@ func (c *conn) dispatch(f frame) error {
 // a response to wait for or a callback to run.
 func (c *conn) served(call *Call) error {
 	late, failed := c.replies.served(call)
-	c.endTurn(call)
+	c.releaseBigBodySlot(call)
 	c.shed()
 	if failed != nil {
 		return failed
@@ -250,23 +250,23 @@ func (c *conn) served(call *Call) error {
 	return nil
 }
 
-// takeTurn waits until no other request with a big body is being handled.
-func (c *conn) takeTurn(call *Call) error {
+// acquireBigBodySlot waits until no other request with a big body is being handled.
+func (c *conn) acquireBigBodySlot(call *Call) error {
 	if err := c.idle(readingNothing, 0); err != nil {
 		return err
 	}
 	select {
 	case c.srv.bigBodies <- struct{}{}:
-		call.hasTurn = true
+		call.hasBigBodySlot = true
 		return nil
 	case <-c.ctx.Done():
 		return c.ctx.Err()
 	}
 }
 
-func (c *conn) endTurn(call *Call) {
-	if call.hasTurn {
-		call.hasTurn = false
+func (c *conn) releaseBigBodySlot(call *Call) {
+	if call.hasBigBodySlot {
+		call.hasBigBodySlot = false
 		<-c.srv.bigBodies
 	}
 }

@@ -48,7 +48,7 @@ func (c *Call) decode(req kmsg.Request) error {
 		return err
 	}
 	if len(c.body) > bigBodyBytes || entries > maxKept {
-		if err := c.conn.takeTurn(c); err != nil {
+		if err := c.conn.acquireBigBodySlot(c); err != nil {
 			return err
 		}
 	}
@@ -56,7 +56,7 @@ func (c *Call) decode(req kmsg.Request) error {
 	c.ReleaseBody()
 	c.Hold(max(decodedFactor*len(body), entryBytes*entries))
 	req.SetVersion(c.version)
-	if err := guarded(func() error { return req.ReadFrom(body) }); err != nil {
+	if err := recoverPanic(func() error { return req.ReadFrom(body) }); err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	return nil
@@ -70,25 +70,25 @@ func (c *Call) entries() (int, error) {
 	return weigh(c.api.shapes[c.version], c.version >= c.api.flexible, c.body)
 }
 
-// decodeHot decodes a Produce or Fetch request. A client's request with very many entries must
-// first get the server's one slot for big bodies and is then decoded again, because entries of a
-// few bytes become results of a few hundred. A follower never waits for the slot.
-func (c *Call) decodeHot(req bodyDecoder) error {
+// decodeProduceOrFetch decodes a Produce or Fetch request. A client's request with very many
+// entries must first get the server's one slot for big bodies and is then decoded again, because
+// entries of a few bytes become results of a few hundred. A follower never waits for the slot.
+func (c *Call) decodeProduceOrFetch(req bodyDecoder) error {
 	if !c.conn.srv.opts.Internal {
-		err := guarded(func() error { return req.decodeUpTo(maxKept, c.version, c.body, &c.conn.names) })
+		err := recoverPanic(func() error { return req.decodeUpTo(maxKept, c.version, c.body, &c.conn.names) })
 		if !errors.Is(err, errManyEntries) {
 			return err
 		}
-		if err := c.conn.takeTurn(c); err != nil {
+		if err := c.conn.acquireBigBodySlot(c); err != nil {
 			return err
 		}
 	}
-	return guarded(func() error { return req.decodeBody(c.version, c.body, &c.conn.names) })
+	return recoverPanic(func() error { return req.decodeBody(c.version, c.body, &c.conn.names) })
 }
 
-// guarded turns a panic of a decoder into an error: what a peer sends must not stop the broker. It is the only place
-// that recovers.
-func guarded(f func() error) (err error) {
+// recoverPanic turns a panic of a decoder into an error: what a peer sends must not stop the
+// broker. It is the only place that recovers.
+func recoverPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("%w: decoder panicked: %v\n%s", ErrMalformed, r, debug.Stack())

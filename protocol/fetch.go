@@ -60,7 +60,7 @@ func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) 
 	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := fetchRequests.Get().(*FetchRequest)
 		c.recycle = req
-		if err := c.decodeHot(req); err != nil {
+		if err := c.decodeProduceOrFetch(req); err != nil {
 			c.Fail(err)
 			return
 		}

@@ -66,7 +66,7 @@ func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) 
 		}
 		first := len(r.partitions)
 		for m := d.count(first, d.array(flexible, 16)); m > 0 && !d.bad; m-- {
-			r.partitions = append(r.partitions, d.decodeFetchPartition(version))
+			r.partitions = append(r.partitions, d.fetchPartition(version))
 		}
 		t.Partitions = r.partitions[first:len(r.partitions):len(r.partitions)]
 		if flexible {
@@ -76,7 +76,7 @@ func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) 
 	}
 }
 
-func (d *decoder) decodeFetchPartition(version int16) FetchPartition {
+func (d *decoder) fetchPartition(version int16) FetchPartition {
 	p := FetchPartition{
 		Index: d.int32(), CurrentEpoch: -1, LastFetchedEpoch: -1, LogStart: -1, HighWatermark: math.MaxInt64, SyncedEnd: -1,
 	}

@@ -116,7 +116,7 @@ func (a *FollowerAnswer) Decode(frame []byte) (correlation int32, err error) {
 	for n := d.array(true, 16+2); n > 0 && !d.bad; n-- {
 		id := d.uuid()
 		for m := d.array(true, 37); m > 0 && !d.bad; m-- {
-			p := d.decodeFollowed()
+			p := d.followedPartition()
 			p.TopicID = id
 			a.Partitions = append(a.Partitions, p)
 		}
@@ -126,7 +126,7 @@ func (a *FollowerAnswer) Decode(frame []byte) (correlation int32, err error) {
 	return correlation, d.err()
 }
 
-func (d *decoder) decodeFollowed() FollowedPartition {
+func (d *decoder) followedPartition() FollowedPartition {
 	p := FollowedPartition{Index: d.int32(), ErrorCode: d.int16()}
 	p.HighWatermark, p.StableOffset, p.LogStart = d.int64(), d.int64(), d.int64()
 	if n := d.uvarint(); n > 0 { // aborted transactions, null to a follower

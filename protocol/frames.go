@@ -29,15 +29,15 @@ var errNoBuffer = errors.New("no buffer")
 // buffer of its own size, and a large request waits while holding only the connection's small
 // allowance buffer. So waiting requests never hold memory that a small request needs.
 type frames struct {
-	ctx      context.Context
-	nc       net.Conn
-	raw      syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
-	buffers  *buffers
-	seat     *lobby.Seat // charged for each frame; nil once the client has logged in
-	minBytes int
-	maxBytes int
-	idle     func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
-	busy     func()                   // called after a wait for the socket has ended
+	ctx       context.Context
+	nc        net.Conn
+	raw       syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
+	buffers   *buffers
+	loginSlot *lobby.Seat // charged for each frame; nil once the client has logged in
+	minBytes  int
+	maxBytes  int
+	idle      func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
+	busy      func()                   // called after a wait for the socket has ended
 
 	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
 	unseen     int                                       // bytes that may have arrived although the kernel no longer has them
@@ -82,7 +82,7 @@ func (f *frames) next() (frame, error) {
 		return frame{}, &FrameSizeError{Size: n, MaxBytes: f.maxBytes}
 	}
 	total := 4 + int(n)
-	if err := f.seat.Receive(total + loginResponseBytes); err != nil {
+	if err := f.loginSlot.Receive(total + loginResponseBytes); err != nil {
 		return frame{}, err
 	}
 	f.large = total > chunkBytes
@@ -158,27 +158,27 @@ func (f *frames) replace(n int) error {
 		return nil
 	}
 	pool := f.buffers.Small
-	claim, ok := pool.Try(size(n))
+	reservation, ok := pool.Try(size(n))
 	switch {
 	case ok:
 	case f.buf != nil && f.buf.small == nil: // the old buffer must be released before waiting for a new one
-		claim = pool.Force(size(n))
+		reservation = pool.Force(size(n))
 	default:
 		err := f.idle(readingMemory, 0)
 		if err == nil {
-			claim, err = pool.Wait(f.ctx, size(n))
+			reservation, err = pool.Wait(f.ctx, size(n))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	f.move(f.buffers.make(n, claim), n)
+	f.move(f.buffers.make(n, reservation), n)
 	return nil
 }
 
 // take returns a buffer for n bytes or more without waiting: a chunk, or the allowance, or nil.
 func (f *frames) take(n int) *buffer {
-	if pool := f.buffers.Small; f.seat == nil && pool.Ample() && pool.Size() >= 2*chunkBytes {
+	if pool := f.buffers.Small; f.loginSlot == nil && pool.Ample() && pool.Size() >= 2*chunkBytes {
 		if b := f.buffers.try(pool, chunkBytes); b != nil {
 			return b
 		}

@@ -38,11 +38,11 @@ func (f *frames) nextLarge(total int) (frame, error) {
 	}
 	b := f.buffers.try(f.buffers.Large, total)
 	if b == nil {
-		claim, err := f.awaitLarge(total, got)
+		reservation, err := f.awaitLarge(total, got)
 		if err != nil {
 			return frame{}, err
 		}
-		b = f.buffers.make(total, claim)
+		b = f.buffers.make(total, reservation)
 	}
 	copy(b.bytes, f.buf.bytes[f.r:f.w])
 	f.drop()
@@ -118,8 +118,8 @@ func (f *frames) awaitLarge(total, got int) (memory.Claim, error) {
 	missing := total - got - f.unseen
 	if !f.hasArrived(missing) {
 		_ = f.raw.Control(func(fd uintptr) { makeRoomFor(fd, total) }) // the next read reports a closed socket
-		if claim, ok, err := f.awaitLargeOrArrival(total, missing); ok || err != nil {
-			return claim, err
+		if reservation, ok, err := f.awaitLargeOrArrival(total, missing); ok || err != nil {
+			return reservation, err
 		}
 	}
 	return f.awaitArrived(total)
@@ -127,7 +127,7 @@ func (f *frames) awaitLarge(total, got int) (memory.Claim, error) {
 
 // awaitLargeOrArrival waits for the frame's memory. It returns without a reservation if the frame's
 // missing bytes arrive in the kernel first.
-func (f *frames) awaitLargeOrArrival(total, missing int) (claim memory.Claim, ok bool, err error) {
+func (f *frames) awaitLargeOrArrival(total, missing int) (reservation memory.Claim, ok bool, err error) {
 	ticket := f.buffers.Large.Queue(size(total))
 	backoff := tick.Backoff{First: minArrivalPause, Max: maxArrivalPause}
 	timer := time.NewTimer(backoff.First)
@@ -149,8 +149,8 @@ func (f *frames) awaitLargeOrArrival(total, missing int) (claim memory.Claim, ok
 
 // awaitArrived takes the memory of a complete frame from the pool that has room first.
 func (f *frames) awaitArrived(total int) (memory.Claim, error) {
-	if claim, ok := f.buffers.Arrived.Try(size(total)); ok {
-		return claim, nil
+	if reservation, ok := f.buffers.Arrived.Try(size(total)); ok {
+		return reservation, nil
 	}
 	arrived, large := f.buffers.Arrived.Queue(size(total)), f.buffers.Large.Queue(size(total))
 	select {

@@ -135,7 +135,7 @@ func decodeCapped(t *testing.T, key, version int16, body []byte) {
 	}
 	msg.SetVersion(version)
 	var err error
-	n := allocated(func() { err = guarded(func() error { return msg.ReadFrom(body) }) })
+	n := allocated(func() { err = recoverPanic(func() error { return msg.ReadFrom(body) }) })
 	if err != nil && strings.Contains(err.Error(), "panicked") {
 		t.Fatalf("key %d version %d: %v", key, version, err)
 	}
@@ -219,7 +219,7 @@ func TestHotDecodersDoNotAllocateForClaims(t *testing.T) {
 }
 
 func TestPanickingDecoderIsAnError(t *testing.T) {
-	if err := guarded(func() error { panic("index out of range") }); !errors.Is(err, ErrMalformed) {
+	if err := recoverPanic(func() error { panic("index out of range") }); !errors.Is(err, ErrMalformed) {
 		t.Errorf("error %v", err)
 	}
 }

@@ -26,9 +26,9 @@ func smallBudget() *memory.Budget { return memory.New(memory.Options{Limit: 128 
 
 // exhaust claims all of a pool until the test ends. Call it after serve.
 func exhaust(t *testing.T, p *memory.Pool) *memory.Claim {
-	claim := p.Force(int(p.Size()))
-	t.Cleanup(claim.Release)
-	return &claim
+	reservation := p.Force(int(p.Size()))
+	t.Cleanup(reservation.Release)
+	return &reservation
 }
 
 // The test holds the pool in place of slow clients, whom the server would disconnect in the end.
@@ -207,7 +207,7 @@ func TestCachedNamesAreCharged(t *testing.T) {
 func TestRequestWithManyPartitionsWaitsForItsTurn(t *testing.T) {
 	got := make(chan int, 1)
 	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
-		if c.hasTurn {
+		if c.hasBigBodySlot {
 			got <- len(r.Topics[0].Partitions)
 		}
 		c.ReplyProduce(&ProduceResponse{})

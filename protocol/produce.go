@@ -36,7 +36,7 @@ func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceReques
 	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := produceRequests.Get().(*ProduceRequest)
 		c.recycle = req
-		if err := c.decodeHot(req); err != nil {
+		if err := c.decodeProduceOrFetch(req); err != nil {
 			c.Fail(err)
 			return
 		}

@@ -18,7 +18,7 @@ type replies struct {
 	now         func() time.Duration
 	maxInFlight int
 	metrics     *metrics
-	pacer       *pacer
+	heavyQueue  *heavyQueue
 	shed        func()       // see conn.shed
 	sent        atomic.Int64 // bytes of all responses so far
 
@@ -170,8 +170,8 @@ func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration,
 	signal(r.room)
 	r.sent.Add(int64(bytes))
 	if bytes > chunkBytes {
-		r.pacer.beginWrite()
-		defer r.pacer.endWrite()
+		r.heavyQueue.beginWrite()
+		defer r.heavyQueue.endWrite()
 	}
 	if bytes > 0 {
 		r.activity.write(r.now(), bytes)

@@ -83,7 +83,7 @@ func (s *saslSession) advance() error {
 	if s.loggedIn {
 		s.conn.frames.buffers = s.conn.srv.buffers
 	}
-	s.conn.seat().Answered()
+	s.conn.loginSlot().Answered()
 	return nil
 }
 
@@ -126,7 +126,7 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 	case s.exchange == nil:
 		return nil, 0, ErrSASLState
 	default:
-		c.conn.endTurn(c) // a login may wait
+		c.conn.releaseBigBodySlot(c) // a login may wait
 		return s.step(message)
 	}
 }
@@ -135,9 +135,9 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 	c := s.conn
 	if s.failure == nil {
 		c.activity.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
-		c.seat().Work()
+		c.loginSlot().Work()
 		step := s.exchange(c.ctx, message)
-		c.seat().Wait()
+		c.loginSlot().Wait()
 		c.activity.work()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
@@ -185,7 +185,7 @@ func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
 	if lifetime > 0 {
 		s.expires = now.Add(lifetime)
 	}
-	c.leaveLobby()
+	c.releaseLoginSlot()
 	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
 	who := s.identity(step.Principal)
 	who.ViaToken = step.ViaToken
@@ -211,7 +211,7 @@ func (s *saslSession) exchangeBare() error {
 		if err != nil {
 			return errLogin
 		}
-		c.seat().Answered()
+		c.loginSlot().Answered()
 		if _, err := c.replies.writer.nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(reply))), reply...)); err != nil {
 			return err
 		}

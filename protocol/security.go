@@ -71,14 +71,14 @@ func (c *conn) secure() error {
 	}
 	security := c.l.Security()
 	c.loginBy.Store(int64(c.srv.now() + c.srv.opts.StallTimeout))
-	c.seat().Wait()
+	c.loginSlot().Wait()
 	if security.TLS != nil {
 		if err := c.startTLS(security); err != nil {
 			return err
 		}
 	}
 	if security.SASL == nil {
-		c.leaveLobby()
+		c.releaseLoginSlot()
 		return nil
 	}
 	c.sasl = &saslSession{conn: c}
@@ -108,8 +108,9 @@ func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
 	return errLogin
 }
 
-// explain logs a TLS client on a plain listener, whose first bytes read as an impossible frame size.
-func (c *conn) explain(reason error) {
+// logTLSOnPlainListener logs a TLS client on a plain listener, whose first bytes read as an
+// impossible frame size.
+func (c *conn) logTLSOnPlainListener(reason error) {
 	const tlsHandshakeRecord = 0x1603
 	if size, ok := errors.AsType[*FrameSizeError](reason); ok && size.Size>>16 == tlsHandshakeRecord && c.tls.Load() == nil {
 		_ = c.loginFailed(*c.identity.Load(), "", errTLSOnPlain)

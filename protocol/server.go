@@ -103,7 +103,7 @@ type Server struct {
 
 	loginBuffers *buffers      // for unauthenticated connections; their login slots are charged instead
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
-	pacer        *pacer
+	heavyQueue   *heavyQueue
 	failureLines lineLimit
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
@@ -139,7 +139,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	}
 	s.buffers = newBuffers(s.memory.Requests, o.Poison)
 	s.loginBuffers = newLoginBuffers(o.Poison)
-	s.pacer = newPacer()
+	s.heavyQueue = newHeavyQueue()
 	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
 	if !o.Internal {

@@ -43,7 +43,7 @@ func shapesOf(key, maxVersion int16) (shapes []string) {
 }
 
 // entryCounter counts the list entries of a request body.
-type scale struct {
+type entryCounter struct {
 	decoder
 	flexible bool
 }
@@ -51,13 +51,13 @@ type scale struct {
 // weigh returns the weighted number of list entries in a body. It returns ErrMalformed for a
 // damaged body, and for more than maxWeight entries.
 func weigh(shape string, flexible bool, body []byte) (int, error) {
-	s := scale{decoder{b: body}, flexible}
+	s := entryCounter{decoder{b: body}, flexible}
 	s.walk(shape, 1)
 	return s.entries, s.err()
 }
 
 // walk reads one struct. Each entry of its lists counts weight times.
-func (s *scale) walk(shape string, weight int) {
+func (s *entryCounter) walk(shape string, weight int) {
 	named := false
 	for i := 0; i < len(shape) && !s.bad; i++ {
 		switch kind := shape[i]; kind {
@@ -86,7 +86,7 @@ func (s *scale) walk(shape string, weight int) {
 
 // elements reads how many times the bracketed part of the shape follows, and adds those entries to
 // the count.
-func (s *scale) elements(bracket byte, weight int) (n int) {
+func (s *entryCounter) elements(bracket byte, weight int) (n int) {
 	switch {
 	case bracket == '(':
 		if s.int8() != -1 {
@@ -101,7 +101,7 @@ func (s *scale) elements(bracket byte, weight int) (n int) {
 	return n
 }
 
-func (s *scale) add(n, weight int) {
+func (s *entryCounter) add(n, weight int) {
 	if n > (maxWeight-s.entries)/weight {
 		s.many = true
 		s.fail()

@@ -46,7 +46,7 @@ func TestShapesAreThoseOfKmsg(t *testing.T) {
 		for version, shape := range shapes {
 			for _, req := range []kmsg.Request{empty, full} {
 				req.SetVersion(int16(version))
-				s := scale{decoder{b: req.AppendTo(nil)}, req.IsFlexible()}
+				s := entryCounter{decoder{b: req.AppendTo(nil)}, req.IsFlexible()}
 				s.walk(shape, 1)
 				if s.err() != nil || len(s.b) > 0 {
 					t.Errorf("%s v%d is no %s: %v, %d bytes left", f.Name, version, shape, s.err(), len(s.b))

@@ -55,7 +55,7 @@ func (c *conn) startTLS(security *Security) error {
 	err := s.tls.Handshake()
 	s.releaseSlot()
 	s.handshaking = false
-	c.seat().Answered()
+	c.loginSlot().Answered()
 
 	who := *c.identity.Load()
 	who.Principal, who.Mechanism = "", "SSL"
@@ -114,16 +114,16 @@ func (s *tlsSocket) Read(dst []byte) (int, error) {
 // readHandshake returns with a slot for the computation that follows. No slot is held while waiting for the peer.
 func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) {
 	s.releaseSlot()
-	seat := s.owner.seat()
-	seat.Wait()
+	loginSlot := s.owner.loginSlot()
+	loginSlot.Wait()
 	n, err := s.Conn.Read(dst)
 	if err != nil {
 		return n, err
 	}
-	if err := seat.Receive(n); err != nil {
+	if err := loginSlot.Receive(n); err != nil {
 		return 0, err
 	}
-	seat.Work()
+	loginSlot.Work()
 	select {
 	case s.owner.srv.handshakes <- struct{}{}:
 		s.hasSlot = true
@@ -147,7 +147,7 @@ func (s *tlsSocket) releaseSlot() {
 func (s *tlsSocket) Write(record []byte) (int, error) {
 	if s.handshaking {
 		s.releaseSlot()
-		s.owner.seat().Answered()
+		s.owner.loginSlot().Answered()
 		return s.Conn.Write(record)
 	}
 	s.mu.Lock()

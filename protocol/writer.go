@@ -45,10 +45,10 @@ var (
 // collector gathers the bytes of a write.
 type collector struct {
 	answerWriter
-	out   []byte // never grows
-	whole int    // out[:whole] is whole answers
-	loans []loan // mapped file ranges that are sent together with out
-	err   error
+	out         []byte       // never grows
+	whole       int          // out[:whole] is whole answers
+	mappedParts []mappedPart // mapped file ranges that are sent together with out
+	err         error
 }
 
 // write sends a list of finished calls.
@@ -58,8 +58,8 @@ func (w *answerWriter) write(batch *Call) error {
 		return nil
 	}
 	direct := single && len(p.files) == 0
-	claim, buffered := w.claimBuffers(direct, p)
-	defer claim.Release()
+	reservation, buffered := w.reserveBuffers(direct, p)
+	defer reservation.Release()
 	if w.tls != nil {
 		w.tls.cork(buffered)
 	}
@@ -80,7 +80,7 @@ func (w *answerWriter) write(batch *Call) error {
 
 // reserveBuffers reserves memory for write buffers. It returns false if the write needs no buffers
 // or the budget has no room. direct means that the write consists only of p's bytes.
-func (w *answerWriter) claimBuffers(direct bool, p *Parts) (memory.Claim, bool) {
+func (w *answerWriter) reserveBuffers(direct bool, p *Parts) (memory.Claim, bool) {
 	if direct && (w.tls == nil || p.Len() < leanBytes) {
 		return memory.Claim{}, false
 	}
@@ -105,7 +105,7 @@ func (w *answerWriter) collect(batch *Call, from *sync.Pool) error {
 	o.flush()
 	err := o.err
 	o.clear()
-	*o = collector{out: o.out, loans: o.loans}
+	*o = collector{out: o.out, mappedParts: o.mappedParts}
 	from.Put(o)
 	return err
 }
@@ -145,7 +145,7 @@ func (o *collector) append(b []byte) {
 // file adds a file range. A short read closes the connection, after the earlier responses are sent.
 func (o *collector) file(f FileRange) {
 	n := f.Len()
-	if o.borrow(f) {
+	if o.addMapped(f) {
 		return
 	}
 	if n < min(sendfileBytes, cap(o.out)) {
@@ -195,7 +195,7 @@ func (o *collector) copyFile(f FileRange, n int) {
 	}
 	if err != nil {
 		o.out = o.out[:o.whole]
-		o.loans = slices.DeleteFunc(o.loans, func(l loan) bool { return l.at > o.whole })
+		o.mappedParts = slices.DeleteFunc(o.mappedParts, func(l mappedPart) bool { return l.at > o.whole })
 		o.flush()
 		o.err = err
 		return
@@ -214,10 +214,10 @@ func (o *collector) flushAhead() {
 }
 
 func (o *collector) flush() {
-	if o.err != nil || len(o.out)+len(o.loans) == 0 {
+	if o.err != nil || len(o.out)+len(o.mappedParts) == 0 {
 		return
 	}
-	if len(o.loans) > 0 {
+	if len(o.mappedParts) > 0 {
 		o.send(0)
 		return
 	}

@@ -98,7 +98,7 @@ func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 
 // recordID identifies a record. Below the high watermark, a record does not change within a leader
 // epoch.
-type place struct {
+type recordID struct {
 	topic     uuid.UUID
 	partition int32
 	epoch     metadata.LeaderEpoch
@@ -106,19 +106,19 @@ type place struct {
 }
 
 // recordHeader is what a record's batch header says about the record.
-type head struct {
+type recordHeader struct {
 	written  int64 // in milliseconds since 1970
 	producer int64 // -1: none, or not known
 	marker   bool
 }
 
 // timestamps caches the recordHeader of records.
-type timestamps map[place]head
+type timestamps map[recordID]recordHeader
 
 // probe is a request to a partition's leader about one record, with the positions that wait for the
 // answer.
 type probe struct {
-	place
+	recordID
 	coordinator.Distance
 	positions []*Position
 }
@@ -131,7 +131,7 @@ type measurement struct {
 	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
 	failed      failures
 	known, used timestamps
-	probes      map[place]*probe
+	probes      map[recordID]*probe
 	anyOpen     bool                        // a partition has an open transaction
 	limits      map[string]config.Retention // by a topic's own settings; filled on demand
 	busy        map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
@@ -150,7 +150,7 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 	}
 	s := measurement{
 		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)),
-		probes: map[place]*probe{}, limits: map[string]config.Retention{},
+		probes: map[recordID]*probe{}, limits: map[string]config.Retention{},
 		logs: make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
 	}
 	if len(topics) > 0 {
@@ -197,33 +197,33 @@ func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 	}
 	for i, log := range s.leaderLogs(t) {
 		p, meta := &lag.Positions[i], &t.Partitions[i]
-		next := place{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
+		next := recordID{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
 		if !log.Leads {
 			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // it reports its end in the answer to a probe
 				s.ask(next, p)
 			}
 			continue
 		}
-		p.reach(Count(log.Start), Count(log.HighWatermark))
+		p.setLag(Count(log.Start), Count(log.HighWatermark))
 		p.Lag = max(0, p.Lag-g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}])
 		next.offset = max(next.offset, Count(log.Start))
 		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else {
-			s.look(next, p)
+			s.lookUpTime(next, p)
 		}
 		if log.Stable < log.HighWatermark {
 			s.anyOpen = true
 			if int64(next.offset) == log.Stable-1 { // perhaps only a marker lies between
 				next.offset++
-				s.look(next, &Position{End: p.End, Lag: 1})
+				s.lookUpTime(next, &Position{End: p.End, Lag: 1})
 			}
 		}
 	}
 }
 
 // lookUpTime finds a record's timestamp, and from it a position's time lag.
-func (s *measurement) look(at place, p *Position) {
+func (s *measurement) lookUpTime(at recordID, p *Position) {
 	if h, ok := s.known[at]; ok {
 		s.age(p, at, h)
 	} else {
@@ -233,7 +233,7 @@ func (s *measurement) look(at place, p *Position) {
 
 // setLag sets a position's end and its lag. An offset beyond the end is left over from a truncated
 // or recreated log.
-func (p *Position) reach(start, end Count) {
+func (p *Position) setLag(start, end Count) {
 	if p.Committed.Known() {
 		start = p.Committed
 	}
@@ -243,13 +243,13 @@ func (p *Position) reach(start, end Count) {
 	}
 }
 
-func (s *measurement) age(p *Position, of place, h head) {
+func (s *measurement) age(p *Position, of recordID, h recordHeader) {
 	s.used[of], p.TimeLagMs = h, Count(max(0, s.now-h.written)) // a producer's clock may be ahead
 }
 
-func (s *measurement) ask(at place, p *Position) {
+func (s *measurement) ask(at recordID, p *Position) {
 	if s.probes[at] == nil {
-		s.probes[at] = &probe{place: at}
+		s.probes[at] = &probe{recordID: at}
 	}
 	s.probes[at].positions = append(s.probes[at].positions, p)
 }
@@ -260,18 +260,18 @@ func (s *measurement) answer(a *probe) {
 	}
 	for _, p := range a.positions {
 		if !p.End.Known() {
-			p.reach(Count(*cmp.Or(a.Start, new(int64(Unknown)))), Count(a.End))
+			p.setLag(Count(*cmp.Or(a.Start, new(int64(Unknown)))), Count(a.End))
 		}
 		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else if p.Lag.Known() && a.Timestamp >= 0 {
-			s.age(p, a.place, head{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
+			s.age(p, a.recordID, recordHeader{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
 		}
 	}
 }
 
 // sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.
-func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[place]*probe) {
+func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[recordID]*probe) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	byLeader := map[metadata.BrokerID][]*probe{}

@@ -42,9 +42,9 @@ type trackKey struct {
 
 type track struct {
 	samples window[sample]
-	stills  map[int32]still // the partitions with unread records, while a member subscribes
-	since   int64           // time of the first measurement, in ms
-	used    bool            // measured since the last sweep
+	stalled map[int32]stalledOffset // the partitions with unread records, while a member subscribes
+	since   int64                   // time of the first measurement, in ms
+	used    bool                    // measured since the last sweep
 }
 
 // sample is one measurement of a group's offsets in a topic.
@@ -56,7 +56,7 @@ type sample struct {
 
 // stalledOffset is a committed offset that has unread records after it, and when it was first seen
 // so.
-type still struct {
+type stalledOffset struct {
 	offset Count
 	since  int64
 }
@@ -84,15 +84,15 @@ func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
 	t.used, o.WatchedMs = true, nowMs-t.since
 	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
 		now := o.waiting[partition]
-		if before, ok := t.stills[partition]; ok && before.offset == now.offset {
+		if before, ok := t.stalled[partition]; ok && before.offset == now.offset {
 			now.since = min(now.since, before.since)
 		}
 		o.waiting[partition] = now
 		if nowMs-now.since >= private.StuckAfterMs {
-			stand(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
+			addStalled(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
 		}
 	}
-	t.stills = o.waiting
+	t.stalled = o.waiting
 	if o.Unmeasured == 0 {
 		t.compare(o, time.UnixMilli(nowMs))
 	}
@@ -118,7 +118,7 @@ func (t *track) compare(o *observation, now time.Time) {
 
 // addStalled counts a stalled partition, and keeps the details of the one that has been stalled for
 // longest.
-func stand(all *private.Standing, one private.Standing) {
+func addStalled(all *private.Standing, one private.Standing) {
 	one.Partitions = all.Partitions + 1
 	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
 		*all = one
@@ -130,7 +130,7 @@ func stand(all *private.Standing, one private.Standing) {
 type observation struct {
 	private.TopicProgress
 	sample  sample
-	waiting map[int32]still
+	waiting map[int32]stalledOffset
 }
 
 // progress describes a group whose positions are measured.
@@ -172,7 +172,7 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 			continue
 		}
 		log := logs[i] // zero from an earlier release
-		next := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
+		next := recordID{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
 		open := log.Stable < log.HighWatermark
 		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable
 		// Most clients commit the offset after the last record, which is that of its transaction's
@@ -193,7 +193,7 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		}
 		held := open && int64(next.offset) == log.Stable
 		if first, ok := s.used[next]; held && ok {
-			stand(&o.Held, s.holder(next, first))
+			addStalled(&o.Held, s.holder(next, first))
 		}
 		if !p.Committed.Known() {
 			o.Uncommitted += int64(lag)
@@ -203,9 +203,9 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(lag)/float64(max(1, log.End-log.Start)))
 		if o.Subscribed && !held {
 			if o.waiting == nil {
-				o.waiting = map[int32]still{}
+				o.waiting = map[int32]stalledOffset{}
 			}
-			o.waiting[int32(i)] = still{p.Committed, s.now}
+			o.waiting[int32(i)] = stalledOffset{p.Committed, s.now}
 		}
 	}
 	if readsUncommitted {
@@ -238,7 +238,7 @@ func (o *observation) findSlowest(positions []Position) {
 // holder describes the open transaction that begins at a record. That record may have any
 // timestamp, and the transaction may have begun in another partition, so the later of the two times
 // counts.
-func (s *measurement) holder(at place, first head) private.Standing {
+func (s *measurement) holder(at recordID, first recordHeader) private.Standing {
 	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
 	if s.busy == nil {
 		s.busy = map[int64]*metadata.Txn{}

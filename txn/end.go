@@ -26,7 +26,7 @@ func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	switch {
 	case t == nil:
 		return Decision{}, ErrUnknownProducer
-	case q.Bump && owned(t, q.Producer) && t.State != metadata.TxnOngoing:
+	case q.Bump && ownedBefore(t, q.Producer) && t.State != metadata.TxnOngoing:
 		return q.repeated(t)
 	case q.Producer.ID != t.ProducerID:
 		return Decision{}, ErrUnknownProducer

@@ -80,7 +80,7 @@ func (r *round) visit(k *metadata.Kept) (releases []metadata.Command) {
 // synced returns the revision up to which the decisions of a partition may be released.
 func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
 	began, ok := r.leads.Progress(kept.At)
-	if !ok || !r.whole(id, kept) {
+	if !ok || !r.hasAllMarkers(id, kept) {
 		return 0, false
 	}
 	now, ok := r.leads.Progress(kept.At)
@@ -101,7 +101,7 @@ func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
 
 // hasAllMarkers reports whether the log lacks no marker. The decisions name more than one producer
 // id if the transactional id has used up its epochs.
-func (r *round) whole(id string, kept metadata.KeptPartition) bool {
+func (r *round) hasAllMarkers(id string, kept metadata.KeptPartition) bool {
 	var seen []int64
 	for _, d := range kept.Decisions {
 		if slices.Contains(seen, d.ProducerID) {

@@ -36,7 +36,7 @@ func (l Log) Lost() (metadata.Decision, bool) {
 	known, found := l.Guard.Ended != producer.EndedUnknown, false
 	for _, d := range l.kept() {
 		switch {
-		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended || l.outlived(d):
+		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended || l.mayHaveForgotten(d):
 			continue
 		case known:
 			return d, d.Outcome != metadata.OutcomeMixed
@@ -59,7 +59,7 @@ const forgetAfter = 24 * time.Hour
 // mayHaveForgotten reports whether the log may have forgotten the producer, and so the marker of d,
 // before the current transaction began. A leader of an older release neither releases d nor calls
 // Before.
-func (l Log) outlived(d metadata.Decision) bool {
+func (l Log) mayHaveForgotten(d metadata.Decision) bool {
 	if l.Guard.Ended != 0 || !l.mayBeCurrent() {
 		return false
 	}

@@ -108,7 +108,7 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 // mayInit accepts a new producer, or one with the current or the previous epoch (KIP-360). Once a transaction has begun in the
 // current epoch, the previous epoch can only be a zombie's.
 func (q Init) mayInit(t *metadata.Txn) error {
-	if q.Producer.ID < 0 || owns(t, q.Producer) || owned(t, q.Producer) && t.State != metadata.TxnOngoing {
+	if q.Producer.ID < 0 || owns(t, q.Producer) || ownedBefore(t, q.Producer) && t.State != metadata.TxnOngoing {
 		return nil
 	}
 	return ErrFenced
@@ -130,7 +130,7 @@ func owns(t *metadata.Txn, p Producer) bool { return p.ID == t.ProducerID && p.E
 
 // ownedBefore reports whether p is the current producer with its previous epoch. The producer may
 // not know of the last epoch bump.
-func owned(t *metadata.Txn, p Producer) bool {
+func ownedBefore(t *metadata.Txn, p Producer) bool {
 	id := t.ProducerID
 	if t.PreviousProducerID >= 0 {
 		id = t.PreviousProducerID

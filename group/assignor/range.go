@@ -76,12 +76,12 @@ func keepsRackLayout(all []*partition, members []*member) bool {
 
 // giveRanges gives each range to the member that had most of it, and the remaining ones to the others in order.
 func giveRanges(all []*partition, members []*member) {
-	type claim struct {
+	type spanOverlap struct {
 		by      *member
 		span    []*partition
 		overlap int
 	}
-	var claims []claim
+	var overlaps []spanOverlap
 	var spans [][]*partition
 	for left := len(members); len(all) > 0; left-- {
 		span := all[:(len(all)+left-1)/left]
@@ -90,7 +90,7 @@ func giveRanges(all []*partition, members []*member) {
 		for _, p := range span {
 			had[p.previous]++
 			if p.previous != nil {
-				claims = append(claims, claim{p.previous, span, had[p.previous]})
+				overlaps = append(overlaps, spanOverlap{p.previous, span, had[p.previous]})
 			}
 		}
 	}
@@ -101,8 +101,8 @@ func giveRanges(all []*partition, members []*member) {
 			}
 		}
 	}
-	slices.SortStableFunc(claims, func(a, b claim) int { return b.overlap - a.overlap })
-	for _, c := range claims {
+	slices.SortStableFunc(overlaps, func(a, b spanOverlap) int { return b.overlap - a.overlap })
+	for _, c := range overlaps {
 		offer(c.span, c.by)
 	}
 	for _, span := range spans {

@@ -44,7 +44,7 @@ type details struct {
 	subscription *assignor.Subscription // the union of names and matched
 	matched      []string               // the topics that regex matches and the member may describe
 	resolved     bool                   // matched is up to date for this regex and these permissions
-	rights       Rights
+	permissions  Rights
 	connection   string // the connection of the member's last heartbeat
 }
 
@@ -191,7 +191,7 @@ func (g *Group) MayCommit(c *group.Commit) error {
 	}
 	anyVersion := *c
 	anyVersion.KnowsEpochs = true
-	return inOwnProtocol(m, g.CheckCommit(&anyVersion, topic))
+	return errorForMember(m, g.CheckCommit(&anyVersion, topic))
 }
 
 // MayFetch implements group.Committer.
@@ -200,11 +200,11 @@ func (g *Group) MayFetch(memberID string, epoch int32) error {
 	if err != nil {
 		return err
 	}
-	return inOwnProtocol(m, g.Roster.MayFetch(memberID, epoch))
+	return errorForMember(m, g.Roster.MayFetch(memberID, epoch))
 }
 
-// inOwnProtocol translates an error for a classic member into one that the classic protocol has.
-func inOwnProtocol(m *member, err error) error {
+// errorForMember translates an error for a classic member into one that the classic protocol has.
+func errorForMember(m *member, err error) error {
 	if m.Data.classic != nil && errors.Is(err, group.ErrStaleEpoch) {
 		return group.ErrIllegalGeneration
 	}

@@ -73,9 +73,9 @@ func (r *Heartbeat) full() bool {
 	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
 }
 
-// over applies the heartbeat's fields to the member's earlier choices. A join starts from empty
-// choices.
-func (r *Heartbeat) over(c choices) choices {
+// appliedTo applies the heartbeat's fields to the member's earlier choices. A join starts from
+// empty choices.
+func (r *Heartbeat) appliedTo(c choices) choices {
 	if r.Epoch == roster.JoinEpoch {
 		c = choices{}
 	}
@@ -109,14 +109,14 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	}
 	// The last answer may be lost with its connection, and franz-go then repeats its request as it was.
 	reconnected := m.Data.connection != r.Connection
-	m.Data.resolved = m.Data.resolved && m.Data.rights.Holder == r.Rights.Holder
-	m.Data.connection, m.Data.rights = r.Connection, r.Rights
+	m.Data.resolved = m.Data.resolved && m.Data.permissions.Holder == r.Rights.Holder
+	m.Data.connection, m.Data.permissions = r.Connection, r.Rights
 	if r.RebalanceTimeout >= 0 {
 		m.RebalanceTimeout = r.RebalanceTimeout
 	}
 	if reconnected || r.RebalanceTimeout >= 0 || r.RackID != "" || r.Topics != nil || r.Regex != nil || r.Assignor != nil {
 		m.ClientID, m.ClientHost = r.ClientID, r.ClientHost
-		g.update(s, m, r.over(m.Data.choices), cmp.Or(r.RackID, m.RackID))
+		g.update(s, m, r.appliedTo(m.Data.choices), cmp.Or(r.RackID, m.RackID))
 	}
 	return g.resolve(s, m, func(s *group.Step) error {
 		g.followTopics(s)

@@ -75,22 +75,22 @@ func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) 
 	if p == nil || m.Data.resolved && !p.stale(s.Now, im) {
 		return then(s)
 	}
-	rights := map[string]Rights{m.Data.rights.Holder: m.Data.rights}
+	permissions := map[string]Rights{m.Data.permissions.Holder: m.Data.permissions}
 	users := func() []*member {
-		return slices.DeleteFunc(g.Members(), func(u *member) bool { return u.Data.regex != regex || u.Data.rights.MayDescribe == nil })
+		return slices.DeleteFunc(g.Members(), func(u *member) bool { return u.Data.regex != regex || u.Data.permissions.MayDescribe == nil })
 	}
 	everyone := p.stale(s.Now, im)
 	if everyone {
 		p.index, p.topicCount, p.resolved = im.Index(), im.TopicCount(), s.Now.Mono
 		for _, u := range users() {
-			rights[u.Data.rights.Holder] = u.Data.rights
+			permissions[u.Data.permissions.Holder] = u.Data.permissions
 		}
 	}
 	var all []string
 	visible, resume := map[string][]string{}, g.Resume(m, then)
 	s.Offload(func() {
 		all = match(regex, im)
-		for holder, r := range rights {
+		for holder, r := range permissions {
 			visible[holder] = filter(all, r.MayDescribe)
 		}
 	}, func(s *group.Step) error {
@@ -99,7 +99,7 @@ func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) 
 		}
 		changed := false
 		for _, u := range users() {
-			if names, ok := visible[u.Data.rights.Holder]; ok && (everyone || u == m) {
+			if names, ok := visible[u.Data.permissions.Holder]; ok && (everyone || u == m) {
 				same := slices.Equal(u.Data.matched, names)
 				u.Data.matched, u.Data.resolved = names, true
 				changed = !same && g.topics.subscribe(u) || changed

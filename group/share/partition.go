@@ -17,7 +17,7 @@ type Partition struct {
 	// Config may be replaced between calls.
 	Config *config.ShareGroup
 
-	claimed    State // the epochs from OpClaim, without batches
+	owner      State // the epochs from OpClaim, without batches
 	start, end int64
 	runs       []run // cover [start, end) in order
 	dirty      bool
@@ -40,8 +40,8 @@ type Events struct {
 
 // NewPartition resumes from the result of an OpClaim. It begins at reset if the state has no start offset.
 func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
-	p := &Partition{Config: conf, claimed: s, start: s.Start}
-	p.claimed.Batches = nil
+	p := &Partition{Config: conf, owner: s, start: s.Start}
+	p.owner.Batches = nil
 	if s.Start <= NoStart {
 		p.start, p.dirty = reset, true
 	}
@@ -67,7 +67,7 @@ func (p *Partition) Touch() { p.dirty = true }
 
 // Snapshot returns the arguments of an OpSave and clears Dirty.
 func (p *Partition) Snapshot() State {
-	s := p.claimed
+	s := p.owner
 	s.Start, p.dirty = p.start, false
 	for _, r := range p.runs {
 		if r.Status == Acquired {

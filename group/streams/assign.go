@@ -11,7 +11,7 @@ const Assignor = "sticky"
 // candidate is a member as the assignor sees it.
 type candidate struct {
 	Client
-	previous claims // its last target
+	previous taskRoles // its last target
 
 	process *process
 	racks   []string // its values of the rack tags
@@ -43,7 +43,7 @@ type assignor struct {
 }
 
 // assign returns the targets of the members, in their order. counts is the number of tasks by subtopology.
-func assign(t *Topology, counts map[string]int32, members []*candidate, standbys int, rackTags []string) []claims {
+func assign(t *Topology, counts map[string]int32, members []*candidate, standbys int, rackTags []string) []taskRoles {
 	processes := map[string]*process{}
 	for _, m := range members {
 		m.process = cmp.Or(processes[m.ProcessID], &process{})
@@ -154,7 +154,7 @@ func (a *assignor) placeStandbys(slots []*slot, copies int) {
 		for _, s := range slots {
 			for len(s.holders) <= copies {
 				m := a.bestStandby(s, quota)
-				if onlyWarm && s.warmth(m, quota) == 0 {
+				if onlyWarm && s.stateAffinity(m, quota) == 0 {
 					break
 				}
 				a.place(s, m)
@@ -169,9 +169,9 @@ func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
 		if slices.ContainsFunc(s.holders, m.sameProcess) {
 			continue
 		}
-		spread, warmth := s.spread(m), s.warmth(m, quota)
-		if best == nil || cmp.Or(spread-bestSpread, warmth-bestWarmth, byLoad(best, m)) > 0 {
-			best, bestSpread, bestWarmth = m, spread, warmth
+		spread, stateAffinity := s.spread(m), s.stateAffinity(m, quota)
+		if best == nil || cmp.Or(spread-bestSpread, stateAffinity-bestWarmth, byLoad(best, m)) > 0 {
+			best, bestSpread, bestWarmth = m, spread, stateAffinity
 		}
 	}
 	return best
@@ -187,9 +187,9 @@ func (s *slot) spread(m *candidate) (n int) {
 	return n
 }
 
-// warmth ranks a member by how close it is to the task's state: 2 if it held the state, 1 if its
-// process has the state, and otherwise 0. A member that has reached its quota gets 0.
-func (s *slot) warmth(m *candidate, quota int) int {
+// stateAffinity ranks a member by how close it is to the task's state: 2 if it held the state, 1 if
+// its process has the state, and otherwise 0. A member that has reached its quota gets 0.
+func (s *slot) stateAffinity(m *candidate, quota int) int {
 	switch {
 	case m.load >= quota:
 		return 0
@@ -201,10 +201,10 @@ func (s *slot) warmth(m *candidate, quota int) int {
 	return 0
 }
 
-func (a *assignor) targets(slots []*slot) []claims {
-	targets, of := make([]claims, len(a.members)), map[*candidate]claims{}
+func (a *assignor) targets(slots []*slot) []taskRoles {
+	targets, of := make([]taskRoles, len(a.members)), map[*candidate]taskRoles{}
 	for i, m := range a.members {
-		targets[i] = claims{}
+		targets[i] = taskRoles{}
 		of[m] = targets[i]
 	}
 	for _, s := range slots {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func reassign(counts map[string]int32, clients []Client, previous []claims, standbys int) []claims {
+func reassign(counts map[string]int32, clients []Client, previous []taskRoles, standbys int) []taskRoles {
 	members := make([]*candidate, len(clients))
 	for i, c := range clients {
 		members[i] = (&candidate{Client: c})
@@ -23,7 +23,7 @@ func TestAssignmentsAreBalancedSpreadAndSticky(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		counts, standbys := map[string]int32{"0": rng.Int32N(20), "1": rng.Int32N(20)}, rng.IntN(3)
 		var clients []Client
-		var targets []claims
+		var targets []taskRoles
 		for range 8 {
 			p := rng.IntN(6)
 			clients = append(clients, Client{ProcessID: fmt.Sprint(p), Tags: []Pair{{"zone", fmt.Sprint(p % 3)}}})
@@ -40,7 +40,7 @@ func TestAssignmentsAreBalancedSpreadAndSticky(t *testing.T) {
 	}
 }
 
-func checkTargets(counts map[string]int32, clients []Client, targets []claims, standbys int) string {
+func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles, standbys int) string {
 	var all, stateful []int
 	processes, zones := map[string]bool{}, map[string]bool{}
 	for i, c := range targets {
@@ -71,7 +71,7 @@ func checkTargets(counts map[string]int32, clients []Client, targets []claims, s
 
 func TestTasksFollowTheirState(t *testing.T) {
 	clients := []Client{{ProcessID: "A"}, {ProcessID: "B", Offsets: []TaskOffset{{Task{"1", 2}, 5}}}, {ProcessID: "C"}}
-	targets := reassign(map[string]int32{"1": 3}, clients, []claims{2: {stateOf("1"): {0}}}, 0)
+	targets := reassign(map[string]int32{"1": 3}, clients, []taskRoles{2: {stateOf("1"): {0}}}, 0)
 	for i, want := range []string{" 1_1", " 1_2", " 1_0"} {
 		if got := show(assignmentOf(targets[i]).Active); got != want {
 			t.Errorf("member %d has%s, want%s", i, got, want)

@@ -83,7 +83,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	if h.Epoch < roster.JoinEpoch {
 		return g.leave(s, h)
 	}
-	conf, owned, first := g.env.Config(), h.Owned.claims(), g.Len() == 0
+	conf, owned, first := g.env.Config(), h.Owned.taskRoles(), g.Len() == 0
 	if err := g.checkTopology(h, owned); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	g.Save(s, m)
 	if first || g.topology == nil {
 		g.setTopology(h.Topology)
-		s.Put(typeTopology, "", h.Topology.encodeTopology())
+		s.Put(typeTopology, "", h.Topology.encode())
 	}
 	if g.refreshBasis(conf) || added || moved {
 		g.Bump(s)
@@ -135,7 +135,7 @@ func (g *Group) noteShutdown(h *Heartbeat) {
 
 // checkTopology checks a heartbeat's topology and tasks against the group's topology. The first
 // member of an empty group may bring any topology.
-func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
+func (g *Group) checkTopology(h *Heartbeat, owned taskRoles) error {
 	if g.topology == nil || g.Len() == 0 {
 		if h.Topology == nil {
 			return group.ErrUnknownMember
@@ -159,7 +159,7 @@ func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
 // canonical encodes a topology regardless of the order of its subtopologies.
 func (t *Topology) canonical() []byte {
 	byID := func(a, b Subtopology) int { return cmp.Compare(a.ID, b.ID) }
-	return (&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)}).encodeTopology()
+	return (&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)}).encode()
 }
 
 // update copies what a heartbeat says into its member. It reports whether that concerns the assignor.
@@ -188,8 +188,8 @@ func (g *Group) update(m *member, h *Heartbeat) bool {
 	return c.ProcessID != before.ProcessID || !slices.Equal(c.Tags, before.Tags)
 }
 
-func (g *Group) plan(conf *config.StreamsGroup) roster.Plan[claim, Client] {
-	return func(members []*member) func() []claims {
+func (g *Group) plan(conf *config.StreamsGroup) roster.Plan[taskRole, Client] {
+	return func(members []*member) func() []taskRoles {
 		topology, tasks := g.topology, g.layout.tasks
 		if g.layout.problem != nil {
 			tasks = nil
@@ -198,11 +198,11 @@ func (g *Group) plan(conf *config.StreamsGroup) roster.Plan[claim, Client] {
 		for i, m := range members {
 			candidates[i] = &candidate{Client: m.Data, previous: m.Target}
 		}
-		return func() []claims { return assign(topology, tasks, candidates, conf.Standbys, conf.RackTags) }
+		return func() []taskRoles { return assign(topology, tasks, candidates, conf.Standbys, conf.RackTags) }
 	}
 }
 
-func (g *Group) reconcile(s *group.Step, m *member, owned claims, conf *config.StreamsGroup) *Answer {
+func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *config.StreamsGroup) *Answer {
 	changed := g.Reconcile(s, m, owned, nil)
 	if changed && m.Data.Endpoint != nil {
 		g.directory = nil

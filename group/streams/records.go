@@ -64,24 +64,24 @@ func decodeMember(m *member, r *codec.Reader) {
 	m.Data.Tags = readPairs(r)
 }
 
-func encodeTarget(m *member) []byte { return appendClaims(codec.Value(), m.Target, nil).Tags() }
+func encodeTarget(m *member) []byte { return appendTaskRoles(codec.Value(), m.Target, nil).Tags() }
 
-func decodeTarget(m *member, r *codec.Reader) { m.Target = readClaims(r, nil) }
+func decodeTarget(m *member, r *codec.Reader) { m.Target = readTaskRoles(r, nil) }
 
 // encodeCurrent numbers the member's progress from 1, unlike the records of consumer groups.
 func encodeCurrent(m *member) []byte {
 	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress) + 1)
-	return appendClaims(appendClaims(w, m.Assigned, &m.Since), m.Revoking, &m.Since).Tags()
+	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.Since), m.Revoking, &m.Since).Tags()
 }
 
 func decodeCurrent(m *member, r *codec.Reader) {
 	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8()-1)
-	m.Assigned = readClaims(r, &m.Since)
-	m.Revoking = readClaims(r, &m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
+	m.Assigned = readTaskRoles(r, &m.Since)
+	m.Revoking = readTaskRoles(r, &m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
 }
 
-// encodeTopology writes empty lists for source topic patterns, which no broker accepts yet.
-func (t *Topology) encodeTopology() []byte {
+// encode writes empty lists for source topic patterns, which no broker accepts yet.
+func (t *Topology) encode() []byte {
 	return appendList(codec.Value().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
 		w = appendTopics(w.String(s.ID).Strings(s.Sources).Count(0), s.Changelogs)
 		w = appendTopics(w.Strings(s.RepartitionSinks), s.RepartitionSources)

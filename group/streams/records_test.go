@@ -46,7 +46,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 		case typeGroup:
 			got = encodeGroup(decodeGroup(reader))
 		case typeTopology:
-			got = decodeTopology(reader).encodeTopology()
+			got = decodeTopology(reader).encode()
 		case typeMember:
 			decodeMember(m, reader)
 			got = encodeMember(m)

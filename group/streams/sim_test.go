@@ -39,7 +39,7 @@ type sim struct {
 type thread struct {
 	id, instance, process string
 	epoch                 int32
-	owned, told           claims // it starts new tasks at once, and takes time to close old ones
+	owned, told           taskRoles // it starts new tasks at once, and takes time to close old ones
 	report, waiting       bool
 	pausedUntil           time.Duration
 }
@@ -162,7 +162,7 @@ func (s *sim) heartbeat(t *thread) {
 func (s *sim) accept(t *thread, a *Answer) {
 	t.epoch = a.Epoch
 	if a.Assignment != nil {
-		t.told = a.Assignment.claims()
+		t.told = a.Assignment.taskRoles()
 		t.report = t.report || len(t.told.Minus(t.owned)) > 0
 		t.owned = t.owned.Minus(nil)
 		for k, partitions := range t.told {
@@ -213,7 +213,7 @@ func (s *sim) commit(t *thread) {
 
 func (s *sim) checkSettled() {
 	var clients []Client
-	var owned []claims
+	var owned []taskRoles
 	for _, t := range s.threads {
 		clients, owned = append(clients, Client{ProcessID: t.process}), append(owned, t.owned)
 	}

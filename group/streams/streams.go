@@ -54,11 +54,11 @@ func (c *Client) tag(key string) string {
 	return ""
 }
 
-type member = roster.Member[claim, Client]
+type member = roster.Member[taskRole, Client]
 
 // Group is the group.Membership of a streams group.
 type Group struct {
-	*roster.Roster[claim, Client]
+	*roster.Roster[taskRole, Client]
 	env   Env
 	basis basis
 
@@ -79,10 +79,10 @@ type Group struct {
 func Load(env Env, now group.Now, rs group.Records) *Group {
 	epoch, basis := decodeGroup(codec.ReadValue(rs[group.Key{Type: typeGroup}]))
 	g := &Group{env: env, basis: basis}
-	g.Roster = roster.Load(roster.Schema[claim, Client]{
-		Member:          roster.Codec[claim, Client]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
-		Target:          roster.Codec[claim, Client]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
-		Current:         roster.Codec[claim, Client]{Type: typeCurrent, Encode: encodeCurrent, Decode: decodeCurrent},
+	g.Roster = roster.Load(roster.Schema[taskRole, Client]{
+		Member:          roster.Codec[taskRole, Client]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
+		Target:          roster.Codec[taskRole, Client]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
+		Current:         roster.Codec[taskRole, Client]{Type: typeCurrent, Encode: encodeCurrent, Decode: decodeCurrent},
 		TargetEpochType: typeTargetEpoch,
 		SaveGroup:       func(s *group.Step) { s.Put(typeGroup, "", encodeGroup(g.Epoch, g.basis)) },
 		Session:         func(*member) time.Duration { return env.Config().SessionTimeout },
@@ -145,7 +145,7 @@ func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 
 // blocked reports whether a member must wait for a task. It gives the same answer for a task's
 // state and its input (see taskRole), so that a member gets both together.
-func (g *Group) blocked(m *member, k claim, partition int32) bool {
+func (g *Group) blocked(m *member, k taskRole, partition int32) bool {
 	input := inputOf(k.subtopology)
 	if m.Target.Has(input, partition) && len(g.Holders(input, partition)) > 0 {
 		return true
@@ -179,5 +179,5 @@ func (g *Group) Subscribed(topic string) bool {
 
 // MayCommit accepts an older epoch only for the inputs of tasks that the member has run since.
 func (g *Group) MayCommit(c *group.Commit) error {
-	return g.CheckCommit(c, func(o *group.CommitOffset) claim { return inputOf(g.reader[o.Topic]) })
+	return g.CheckCommit(c, func(o *group.CommitOffset) taskRole { return inputOf(g.reader[o.Topic]) })
 }

@@ -24,22 +24,22 @@ type Assignment struct{ Active, Standby Tasks }
 // state, which one member per process may hold. An active task also needs the task's input, which
 // one member of the group may hold. A task that changes its role thus keeps its state open: a
 // promoted standby does not restore from the beginning.
-type claim struct {
+type taskRole struct {
 	subtopology string
 	input       bool
 }
 
-type claims = roster.Set[claim]
+type taskRoles = roster.Set[taskRole]
 
-func inputOf(subtopology string) claim { return claim{subtopology, true} }
-func stateOf(subtopology string) claim { return claim{subtopology, false} }
+func inputOf(subtopology string) taskRole { return taskRole{subtopology, true} }
+func stateOf(subtopology string) taskRole { return taskRole{subtopology, false} }
 
 // roles converts an assignment to the roster's form. It returns nil for a nil assignment.
-func (a *Assignment) claims() claims {
+func (a *Assignment) taskRoles() taskRoles {
 	if a == nil {
 		return nil
 	}
-	c := claims{}
+	c := taskRoles{}
 	for id, partitions := range a.Active {
 		c.Add(inputOf(id), partitions...)
 		c.Add(stateOf(id), partitions...)
@@ -50,7 +50,7 @@ func (a *Assignment) claims() claims {
 	return c
 }
 
-func assignmentOf(c claims) Assignment {
+func assignmentOf(c taskRoles) Assignment {
 	a := Assignment{Tasks{}, Tasks{}}
 	for k, p := range c.All() {
 		if k.input {
@@ -63,10 +63,11 @@ func assignmentOf(c claims) Assignment {
 }
 
 // epochs are the member epochs at which a member was given its tasks.
-type epochs = *roster.Epochs[claim]
+type epochs = *roster.Epochs[taskRole]
 
-// appendClaims writes the lists of active, standby and warm-up tasks. Unless since is nil, active tasks carry their epochs.
-func appendClaims(w codec.Writer, c claims, since epochs) codec.Writer {
+// appendTaskRoles writes the lists of active, standby and warm-up tasks. Unless since is nil,
+// active tasks carry their epochs.
+func appendTaskRoles(w codec.Writer, c taskRoles, since epochs) codec.Writer {
 	a := assignmentOf(c)
 	return appendTasks(appendTasks(w, a.Active, since), a.Standby, nil).Count(0)
 }
@@ -78,7 +79,7 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 		if since != nil {
 			tag = tag.Count(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since.Get(roster.Unit[claim]{Key: inputOf(id), Partition: p}))
+				tag = tag.Int32(since.Get(roster.Unit[taskRole]{Key: inputOf(id), Partition: p}))
 			}
 		}
 		w = w.String(id).Int32s(tasks[id]).Tags(tag)
@@ -86,12 +87,12 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 	return w
 }
 
-func readClaims(r *codec.Reader, since epochs) claims {
+func readTaskRoles(r *codec.Reader, since epochs) taskRoles {
 	a := Assignment{Tasks{}, Tasks{}}
 	readTasks(r, a.Active, since)
 	readTasks(r, a.Standby, nil)
 	readTasks(r, a.Standby, nil)
-	return a.claims()
+	return a.taskRoles()
 }
 
 func readTasks(r *codec.Reader, into Tasks, since epochs) {
@@ -104,7 +105,7 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 				return
 			}
 			for i, p := range partitions {
-				since.Set(roster.Unit[claim]{Key: inputOf(id), Partition: p}, granted[i])
+				since.Set(roster.Unit[taskRole]{Key: inputOf(id), Partition: p}, granted[i])
 			}
 		})
 	}

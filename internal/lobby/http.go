@@ -76,7 +76,7 @@ func Admit(ctx context.Context) {
 	s.update(func() {
 		size, all := s.lobby.size, &s.lobby.mu.admitted
 		if all.seats < size.seats && all.bytes+s.bytes <= size.bytes {
-			s.leaveLocked()
+			s.releaseLocked()
 			s.admitted, all.seats, all.bytes = true, all.seats+1, all.bytes+s.bytes
 		}
 	})
@@ -95,15 +95,15 @@ func Exempt(ctx context.Context) {
 	switch {
 	case s.bytes > smallSeat:
 	case s.admitted:
-		s.dismissLocked()
+		s.releaseAdmittedLocked()
 		s.exempt = true
-	case s.seated.Load():
-		s.leaveLocked()
+	case s.acquired.Load():
+		s.releaseLocked()
 		s.exempt = true
 	}
 }
 
-func (s *Seat) dismissLocked() {
+func (s *Seat) releaseAdmittedLocked() {
 	all := &s.lobby.mu.admitted
 	s.admitted, all.seats, all.bytes = false, all.seats-1, all.bytes-s.bytes
 }
@@ -122,14 +122,14 @@ func (s *Seat) endRequest(stays bool) {
 	case s.exempt:
 		s.exempt = false
 		if stays {
-			s.sitLocked()
+			s.acquireLocked()
 		}
 	case s.admitted:
-		s.dismissLocked()
+		s.releaseAdmittedLocked()
 		if stays {
-			s.sitLocked()
+			s.acquireLocked()
 		}
-	case s.seated.Load():
+	case s.acquired.Load():
 		s.received = 0
 		s.chargeLocked(s.cost.Base)
 	}

@@ -40,15 +40,15 @@ const (
 	// The silence limit is how long a peer may be silent while other connections wait for room. In
 	// that time, the kernel's accept queue of some thousand connections advances by as many as the
 	// Lobby holds. A client's first bytes need no round trip, and arrive while it is in that queue.
-	maxPatience   = 500 * time.Millisecond
-	minPatience   = 15 * time.Millisecond
-	minRoundTrip  = 100 * time.Millisecond // the lowest limit for a peer that has been answered
-	lostPatience  = 2 * time.Millisecond   // for each eviction; a large connection counts as several
-	wonPatience   = 8 * time.Millisecond   // for each login
-	shortageLasts = 10 * time.Second       // after the last eviction; also the pause between warnings
+	maxSilenceLimit      = 500 * time.Millisecond
+	minSilenceLimit      = 15 * time.Millisecond
+	minRoundTrip         = 100 * time.Millisecond // the lowest limit for a peer that has been answered
+	silenceLimitDecrease = 2 * time.Millisecond   // for each eviction; a large connection counts as several
+	silenceLimitIncrease = 8 * time.Millisecond   // for each login
+	shortageDuration     = 10 * time.Second       // after the last eviction; also the pause between warnings
 	// maxSeatAge is the age from which an unauthenticated connection may be evicted, whatever its
 	// state and its address's share.
-	overstay = 5 * time.Second
+	maxSeatAge = 5 * time.Second
 	// retryPause is how often a connection that waits for room tries again to evict another one.
 	retryPause = 5 * time.Millisecond
 )
@@ -78,7 +78,7 @@ type Lobby struct {
 		ports    map[string]int           // the number of seats, by port
 		admitted usage                    // authenticated HTTP requests, which have the same limit again
 
-		patience           time.Duration
+		silenceLimit       time.Duration
 		closedAt, warnedAt time.Time
 	}
 }
@@ -117,15 +117,15 @@ func New(o Options) *Lobby {
 func (l *Lobby) Enter(ctx context.Context, port string, nc net.Conn, cost Cost) (*Seat, error) {
 	s := &Seat{lobby: l, origin: origin{port, network(nc)}, cost: cost, evicted: make(chan struct{})}
 	s.close = func() { Reset(nc) }
-	sit := func() bool {
+	acquire := func() bool {
 		full := len(l.mu.seats) >= l.size.seats || !l.fitsLocked(cost.Base, false)
 		if full && l.mu.ports[port] >= spareSeats {
 			return false
 		}
-		s.sitLocked()
+		s.acquireLocked()
 		return true
 	}
-	if !l.makeRoom(ctx.Done(), sit, nil) {
+	if !l.makeRoom(ctx.Done(), acquire, nil) {
 		Reset(nc)
 		return nil, ctx.Err()
 	}
@@ -162,8 +162,8 @@ func (l *Lobby) fitsLocked(more int, small bool) bool {
 }
 
 // makeRoom evicts connections other than own until reserve, which runs under the lock, succeeds.
-func (l *Lobby) makeRoom(stop <-chan struct{}, claim func() bool, own *Seat) bool {
-	for !l.try(claim) {
+func (l *Lobby) makeRoom(stop <-chan struct{}, reserve func() bool, own *Seat) bool {
+	for !l.try(reserve) {
 		if !l.evict(func(origin) bool { return true }, own) && !l.pause(stop) {
 			return false
 		}
@@ -171,10 +171,10 @@ func (l *Lobby) makeRoom(stop <-chan struct{}, claim func() bool, own *Seat) boo
 	return true
 }
 
-func (l *Lobby) try(claim func() bool) bool {
+func (l *Lobby) try(reserve func() bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return claim()
+	return reserve()
 }
 
 func (l *Lobby) pause(stop <-chan struct{}) bool {
@@ -193,21 +193,21 @@ func (l *Lobby) pause(stop <-chan struct{}) bool {
 func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	l.mu.Lock()
 	now := time.Now()
-	if now.Sub(l.mu.closedAt) > shortageLasts {
-		l.mu.patience = maxPatience
+	if now.Sub(l.mu.closedAt) > shortageDuration {
+		l.mu.silenceLimit = maxSilenceLimit
 	}
 	s := l.victimLocked(now, match, own)
 	if s == nil {
 		l.mu.Unlock()
 		return false
 	}
-	held, closeSeat, warn := s.share.seats, s.close, now.Sub(l.mu.warnedAt) > shortageLasts
+	held, closeSeat, warn := s.share.seats, s.close, now.Sub(l.mu.warnedAt) > shortageDuration
 	if warn {
 		l.mu.warnedAt = now
 	}
-	lost := lostPatience * time.Duration(max(1, s.bytes/TLS.Base))
-	l.mu.closedAt, l.mu.patience = now, max(minPatience, l.mu.patience-lost)
-	s.leaveLocked()
+	lost := silenceLimitDecrease * time.Duration(max(1, s.bytes/TLS.Base))
+	l.mu.closedAt, l.mu.silenceLimit = now, max(minSilenceLimit, l.mu.silenceLimit-lost)
+	s.releaseLocked()
 	l.mu.Unlock()
 
 	close(s.evicted)
@@ -231,9 +231,9 @@ func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) 
 	}
 	most, mean := time.Duration(-1), bytes/max(1, origins)
 	for _, s := range l.mu.seats {
-		overdue := now.Sub(s.entered) - overstay
+		overdue := now.Sub(s.entered) - maxSeatAge
 		if !s.since.IsZero() && 2*s.share.bytes >= mean {
-			overdue = max(overdue, s.waited+now.Sub(s.since)-s.allowed(l.mu.patience))
+			overdue = max(overdue, s.waited+now.Sub(s.since)-s.allowed(l.mu.silenceLimit))
 		}
 		if overdue > most && s != own && match(s.origin) {
 			victim, most = s, overdue

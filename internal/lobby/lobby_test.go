@@ -165,7 +165,7 @@ func TestLargeLoginDoesNotStandBehindACrowdFromElsewhere(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			l, start := New(Options{}), time.Now()
 			var claims sync.WaitGroup
-			claim := func(port, ip string, bytes int, then func(*Seat, error)) {
+			reserve := func(port, ip string, bytes int, then func(*Seat, error)) {
 				seat := silent(t, l, port, ip).seat
 				seat.Work()
 				claims.Go(func() { then(seat, seat.Receive(bytes)) })
@@ -173,12 +173,12 @@ func TestLargeLoginDoesNotStandBehindACrowdFromElsewhere(t *testing.T) {
 			}
 			var holder *Seat
 			for range 4 { // they fill the lobby
-				claim("cluster", "192.0.2.9", 1<<20, func(s *Seat, _ error) { holder = s })
+				reserve("cluster", "192.0.2.9", 1<<20, func(s *Seat, _ error) { holder = s })
 			}
 			for range 10 {
-				claim("client", "192.0.2.1", 700<<10, func(s *Seat, _ error) { s.Wait() })
+				reserve("client", "192.0.2.1", 700<<10, func(s *Seat, _ error) { s.Wait() })
 			}
-			claim(port, ip, 400<<10, func(_ *Seat, err error) {
+			reserve(port, ip, 400<<10, func(_ *Seat, err error) {
 				if took := time.Since(start); err != nil || took > 2*retryPause {
 					t.Errorf("%s: %v after %v", port, err, took)
 				}

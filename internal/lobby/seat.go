@@ -32,11 +32,11 @@ var (
 // Seat is the slot that one unauthenticated connection holds in the Lobby. It starts in the state
 // that Work sets. The methods of a nil Seat, and of a released one, do nothing.
 type Seat struct {
-	lobby   *Lobby
-	origin  origin
-	cost    Cost
-	evicted chan struct{}
-	seated  atomic.Bool // the slot is held; changes under the Lobby's lock
+	lobby    *Lobby
+	origin   origin
+	cost     Cost
+	evicted  chan struct{}
+	acquired atomic.Bool // the slot is held; changes under the Lobby's lock
 
 	// Guarded by the lobby's lock.
 	close    func()
@@ -54,12 +54,12 @@ type Seat struct {
 
 // update runs change under the Lobby's lock, unless the seat has been released.
 func (s *Seat) update(change func()) {
-	if s == nil || !s.seated.Load() {
+	if s == nil || !s.acquired.Load() {
 		return
 	}
 	s.lobby.mu.Lock()
 	defer s.lobby.mu.Unlock()
-	if s.seated.Load() {
+	if s.acquired.Load() {
 		change()
 	}
 }
@@ -98,23 +98,23 @@ func (s *Seat) Answered() {
 }
 
 // allowed returns how long the peer may be silent. A peer that has been answered gets longer.
-func (s *Seat) allowed(patience time.Duration) time.Duration {
+func (s *Seat) allowed(silenceLimit time.Duration) time.Duration {
 	if s.answers > 0 {
-		return max(minRoundTrip, 2*patience)
+		return max(minRoundTrip, 2*silenceLimit)
 	}
-	return patience
+	return silenceLimit
 }
 
 // Receive charges n bytes that the peer has sent or announced. It waits for room, and may be
 // evicted meanwhile. No connection is charged more than a quarter of the memory limit, so any login
 // fits.
 func (s *Seat) Receive(n int) error {
-	if s == nil || !s.seated.Load() {
+	if s == nil || !s.acquired.Load() {
 		return nil
 	}
 	l := s.lobby
 	grow := func() bool {
-		if !s.seated.Load() {
+		if !s.acquired.Load() {
 			return true
 		}
 		paid := min(max(0, s.received+n-s.cost.Free), l.size.bytes)
@@ -142,7 +142,7 @@ func (s *Seat) Receive(n int) error {
 
 // growInTurn evicts other connections until reserve succeeds. Each port has its own queue for that,
 // with one entry for each address, so that nobody waits behind a whole flood from another address.
-func (s *Seat) growInTurn(claim func() bool) {
+func (s *Seat) growInTurn(reserve func() bool) {
 	var turns []chan struct{}
 	s.update(func() { turns = append(turns, s.share.growing, s.lobby.mu.growing[s.origin.port]) })
 	for _, turn := range turns {
@@ -153,19 +153,19 @@ func (s *Seat) growInTurn(claim func() bool) {
 			return
 		}
 	}
-	s.lobby.makeRoom(s.evicted, claim, s)
+	s.lobby.makeRoom(s.evicted, reserve, s)
 }
 
 // LoggedIn releases the seat after a successful login.
 func (s *Seat) LoggedIn() {
 	s.update(func() {
-		s.lobby.mu.patience = min(maxPatience, s.lobby.mu.patience+wonPatience)
-		s.leaveLocked()
+		s.lobby.mu.silenceLimit = min(maxSilenceLimit, s.lobby.mu.silenceLimit+silenceLimitIncrease)
+		s.releaseLocked()
 	})
 }
 
 // Leave releases the seat.
-func (s *Seat) Leave() { s.update(s.leaveLocked) }
+func (s *Seat) Leave() { s.update(s.releaseLocked) }
 
 // Network is the peer's address, or its /64 with IPv6. It stays valid after the login.
 func (s *Seat) Network() netip.Addr {
@@ -175,7 +175,7 @@ func (s *Seat) Network() netip.Addr {
 	return s.origin.network
 }
 
-func (s *Seat) sitLocked() {
+func (s *Seat) acquireLocked() {
 	m := &s.lobby.mu
 	if s.share = m.shares[s.origin]; s.share == nil {
 		s.share = &share{growing: make(chan struct{}, 1)}
@@ -190,7 +190,7 @@ func (s *Seat) sitLocked() {
 	s.entered, s.since, s.waited = time.Now(), time.Time{}, 0
 	s.bytes, s.received, s.answers = 0, 0, 0
 	s.chargeLocked(s.cost.Base)
-	s.seated.Store(true)
+	s.acquired.Store(true)
 }
 
 func (s *Seat) chargeLocked(bytes int) {
@@ -199,11 +199,11 @@ func (s *Seat) chargeLocked(bytes int) {
 	s.bytes = bytes
 }
 
-// leaveLocked releases the seat. It keeps s.bytes, which Admit needs for an authenticated HTTP
+// releaseLocked releases the seat. It keeps s.bytes, which Admit needs for an authenticated HTTP
 // request.
-func (s *Seat) leaveLocked() {
+func (s *Seat) releaseLocked() {
 	m := &s.lobby.mu
-	s.seated.Store(false)
+	s.acquired.Store(false)
 	s.share.bytes -= s.bytes
 	m.bytes -= s.bytes
 	if s.share.seats--; s.share.seats == 0 {

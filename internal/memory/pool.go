@@ -23,8 +23,8 @@ type Pool struct {
 
 	mu struct {
 		sync.Mutex
-		line   []*Ticket // the waiting reservations, by rank
-		served int64
+		waiters []*Ticket // the waiting reservations, by rank
+		served  int64
 	}
 }
 
@@ -70,7 +70,7 @@ func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 
 // Try reserves n bytes if they are free and nobody waits.
 func (p *Pool) Try(n int) (Claim, bool) {
-	c := p.claim(n)
+	c := p.reservation(n)
 	if p.waiting.Load() > 0 || !p.take(c.bytes) {
 		return Claim{}, false
 	}
@@ -79,7 +79,7 @@ func (p *Pool) Try(n int) (Claim, bool) {
 
 // Force reserves n bytes even if they are not free. It is for a buffer that replaces another.
 func (p *Pool) Force(n int) Claim {
-	c := p.claim(n)
+	c := p.reservation(n)
 	p.add(c.bytes)
 	return c
 }
@@ -104,7 +104,7 @@ func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
 	}
 }
 
-func (p *Pool) claim(n int) Claim { return Claim{p, max(int64(n), p.least)} }
+func (p *Pool) reservation(n int) Claim { return Claim{p, max(int64(n), p.least)} }
 
 func (p *Pool) take(n int64) bool {
 	for {
@@ -130,35 +130,35 @@ func (p *Pool) add(n int64) {
 // Ticket is a reservation that waits in a pool's queue. Its holder either takes the Claim or calls
 // Cancel.
 type Ticket struct {
-	claim   Claim
-	asked   int64
-	place   int64
-	granted chan struct{}
+	reservation Claim
+	asked       int64
+	rank        int64
+	granted     chan struct{}
 }
 
 // Queue is Wait for a caller that also waits for something else.
 func (p *Pool) Queue(n int) *Ticket { return p.queue(n, n) }
 
 func (p *Pool) queue(n, work int) *Ticket {
-	t := &Ticket{claim: p.claim(n), asked: int64(work), granted: make(chan struct{})}
+	t := &Ticket{reservation: p.reservation(n), asked: int64(work), granted: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t.place = p.mu.served + t.asked
-	i := len(p.mu.line)
-	for i > 0 && p.mu.line[i-1].place > t.place {
+	t.rank = p.mu.served + t.asked
+	i := len(p.mu.waiters)
+	for i > 0 && p.mu.waiters[i-1].rank > t.rank {
 		i--
 	}
-	p.mu.line = slices.Insert(p.mu.line, i, t)
+	p.mu.waiters = slices.Insert(p.mu.waiters, i, t)
 	p.waiting.Add(1)
 	p.grantLocked()
 	return t
 }
 
 func (p *Pool) grantLocked() {
-	for len(p.mu.line) > 0 && p.take(p.mu.line[0].claim.bytes) {
-		t := p.mu.line[0]
-		p.mu.served += 1 + t.asked/int64(len(p.mu.line))
-		p.mu.line = slices.Delete(p.mu.line, 0, 1)
+	for len(p.mu.waiters) > 0 && p.take(p.mu.waiters[0].reservation.bytes) {
+		t := p.mu.waiters[0]
+		p.mu.served += 1 + t.asked/int64(len(p.mu.waiters))
+		p.mu.waiters = slices.Delete(p.mu.waiters, 0, 1)
 		p.waiting.Add(-1)
 		close(t.granted)
 	}
@@ -168,18 +168,18 @@ func (p *Pool) grantLocked() {
 func (t *Ticket) Granted() <-chan struct{} { return t.granted }
 
 // Claim is valid once Granted is closed.
-func (t *Ticket) Claim() Claim { return t.claim }
+func (t *Ticket) Claim() Claim { return t.reservation }
 
 // Cancel leaves the queue, or gives the memory back if it was granted meanwhile.
 func (t *Ticket) Cancel() {
-	p := t.claim.pool
+	p := t.reservation.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.Index(p.mu.line, t); i >= 0 {
-		p.mu.line = slices.Delete(p.mu.line, i, i+1)
+	if i := slices.Index(p.mu.waiters, t); i >= 0 {
+		p.mu.waiters = slices.Delete(p.mu.waiters, i, i+1)
 		p.waiting.Add(-1)
 	} else {
-		p.used.Add(-t.claim.bytes)
+		p.used.Add(-t.reservation.bytes)
 	}
 	p.grantLocked()
 }

@@ -19,14 +19,14 @@ func (m *Mem) KillProcess() {
 func (m *Mem) PowerCut() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.cutLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
+	m.failPowerLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
 // LoseUnsynced simulates a power failure that loses everything that was not synced.
 func (m *Mem) LoseUnsynced() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.cutLocked(keeper{m.mu.rng, 0})
+	m.failPowerLocked(keeper{m.mu.rng, 0})
 }
 
 // BootID identifies the boot of the machine that a Mem simulates: it changes with each power
@@ -54,7 +54,7 @@ func (m *Mem) nextLifeLocked() {
 	clear(m.mu.locks)
 }
 
-func (m *Mem) cutLocked(k keeper) {
+func (m *Mem) failPowerLocked(k keeper) {
 	m.boots.Add(1)
 	m.nextLifeLocked()
 	var changes []*dirChange
@@ -66,7 +66,7 @@ func (m *Mem) cutLocked(k keeper) {
 		}
 	}
 	inodes := map[*inode]*inode{}
-	m.mu.root = m.mu.root.reborn(k, inodes)
+	m.mu.root = m.mu.root.survivingTree(k, inodes)
 	used := int64(0)
 	for _, i := range inodes {
 		used += int64(len(i.data))
@@ -98,15 +98,15 @@ func (d *memDir) collectChanges(seen map[*memDir]bool, out *[]*dirChange) {
 
 // survivingTree copies the durable tree, so that files opened before the power failure cannot
 // change it.
-func (d *memDir) reborn(k keeper, inodes map[*inode]*inode) *memDir {
+func (d *memDir) survivingTree(k keeper, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
 		switch node := d.durable[name].(type) {
 		case *memDir:
-			n.entries[name] = node.reborn(k, inodes)
+			n.entries[name] = node.survivingTree(k, inodes)
 		case *inode:
 			if inodes[node] == nil {
-				inodes[node] = node.afterCut(k)
+				inodes[node] = node.afterPowerFailure(k)
 			}
 			n.entries[name] = inodes[node]
 		}

@@ -144,7 +144,7 @@ func (i *inode) freedLocked() int64 {
 }
 
 // afterPowerFailure returns the file as a power failure leaves it.
-func (i *inode) afterCut(k keeper) *inode {
+func (i *inode) afterPowerFailure(k keeper) *inode {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	size := i.synced

@@ -72,20 +72,20 @@ func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 // serveJoin responds at once if it can, and queues requests that need the metadata log.
 func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	if q.Probe || m.cluster.Load() == nil {
-		wire.Join.Reply(c, m.aboutMe())
+		wire.Join.Reply(c, m.publicJoinAnswer())
 		return
 	}
 	select {
 	case m.admissions <- admission{c, q}:
 	default:
-		a := m.aboutMe()
+		a := m.publicJoinAnswer()
 		a.Wait = "many brokers join at once"
 		wire.Join.Reply(c, a)
 	}
 }
 
-// aboutMe returns the part of a join response that any non-member may see.
-func (m *Member) aboutMe() *wire.PbJoined {
+// publicJoinAnswer returns the part of a join response that any non-member may see.
+func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	a := m.forming.Answer()
 	return &wire.PbJoined{
 		Directory: fromID(a.Directory), ClusterId: fromID(a.ClusterID), Promise: fromID(a.Promise),
@@ -98,7 +98,7 @@ func (m *Member) admit(ctx context.Context) error {
 	for {
 		select {
 		case a := <-m.admissions:
-			answer := m.aboutMe()
+			answer := m.publicJoinAnswer()
 			limited, cancel := context.WithTimeout(ctx, admissionTimeout)
 			m.decideJoin(limited, a.q, answer)
 			cancel()
@@ -123,7 +123,7 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 		return
 	}
 	a.Wait = ""
-	id, err := m.takeIn(ctx, q)
+	id, err := m.admitBroker(ctx, q)
 	var refused *forming.RefusedError
 	switch {
 	case errors.As(err, &refused):
@@ -134,9 +134,9 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 	a.Node = int32(id)
 }
 
-// takeIn gives a joining broker its id and, once that broker is ready, starts replicating the
+// admitBroker gives a joining broker its id and, once that broker is ready, starts replicating the
 // metadata log to it. A *forming.RefusedError is final; other errors may be retried.
-func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
+func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
 	if err := m.quorum.Load().Barrier(ctx); err != nil {
 		return metadata.NoBroker, err
 	}

@@ -52,7 +52,8 @@ func (l *loader) checkLocations() {
 				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
 		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
 			l.refuseNew(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
-		case strings.Contains(value, ";/") || strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.correction() == "":
+		case strings.Contains(value, ";/") ||
+			strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.correction() == "":
 			l.refuseNew(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
 		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)

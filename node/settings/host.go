@@ -40,14 +40,14 @@ type Host struct {
 func LocalHost() *Host {
 	name, _ := os.Hostname() // without a name, an address is advertised
 	return &Host{
-		name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: remembering(lookupHost),
+		name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: cachedLookup(lookupHost),
 		inUse: AddrInUse, shell: runShell, source: routeSource,
 	}
 }
 
-// remembering wraps a DNS lookup with a cache, because a name that does not resolve can take
+// cachedLookup wraps a DNS lookup with a cache, because a name that does not resolve can take
 // seconds.
-func remembering(lookup func(string) []netip.Addr) func(string) []netip.Addr {
+func cachedLookup(lookup func(string) []netip.Addr) func(string) []netip.Addr {
 	known := map[string][]netip.Addr{}
 	return func(name string) []netip.Addr {
 		if _, ok := known[name]; !ok {

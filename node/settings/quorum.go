@@ -103,7 +103,8 @@ func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	for _, entry := range config.SplitList(l.value(q.option)) {
 		v, ok := parseVoter(entry)
 		if !ok {
-			l.refuseNew(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s", entry, l.raw[q.option].correction()), q.option)
+			l.refuseNew(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
+				entry, l.raw[q.option].correction()), q.option)
 			return q, false
 		}
 		if slices.ContainsFunc(q.voters, func(o voter) bool { return o.Addr() == v.Addr() || o.id != "" && o.id == v.id }) {

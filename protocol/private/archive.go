@@ -30,7 +30,7 @@ type Archive struct {
 	Broker int32  `json:"broker"`
 	Store  string `json:"store"` // its URL; "": this broker has none
 	// Halted says why the broker neither uploads nor deletes local segments: the cluster's level is
-	// too low, the store is not claimed, or another cluster owns it.
+	// too low, no cluster owns the store yet, or another cluster owns it.
 	Halted string `json:"halted,omitempty"`
 	// BackupDefault is this broker's value of karst.backup, which may differ between the brokers'
 	// configuration files.

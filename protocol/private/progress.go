@@ -10,7 +10,7 @@ type GroupProgress struct {
 	Members    int             `json:"members"`
 	Topics     []TopicProgress `json:"topics,omitempty"`
 	Rebalances []Rebalance     `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
-	Hidden     bool            `json:"hidden,omitempty"`     // topics are left out for lack of rights
+	Hidden     bool            `json:"hidden,omitempty"`     // topics are left out for lack of permissions
 }
 
 // TopicProgress describes how well a consumer group keeps up with one topic.

@@ -101,7 +101,7 @@ func (c *comparison) combined(r, w *shape) refusals {
 		return len(reads(short[i], long[j])) == 0
 	}}
 	for i, branch := range short {
-		if !c.Spend(len(long)/64) || m.place(i, make([]bool, len(long))) {
+		if !c.Spend(len(long)/64) || m.findPartner(i, make([]bool, len(long))) {
 			continue
 		}
 		found := c.Refuse("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
@@ -124,14 +124,14 @@ type matching struct {
 
 // findPartner finds a partner for the branch i. It first tries the same position in the other list,
 // where an unchanged branch would be.
-func (m *matching) place(i int, tried []bool) bool {
+func (m *matching) findPartner(i int, tried []bool) bool {
 	for k := range m.partner {
 		j := (i + k) % len(m.partner)
 		if tried[j] || !m.fits(i, j) {
 			continue
 		}
 		tried[j] = true
-		if m.partner[j] == 0 || m.place(m.partner[j]-1, tried) {
+		if m.partner[j] == 0 || m.findPartner(m.partner[j]-1, tried) {
 			m.partner[j] = i + 1
 			return true
 		}

@@ -30,7 +30,7 @@ const (
 // Decode writes Protobuf's own JSON mapping, with the field names of the schema. It also shows
 // fields that have their zero value, so that a search finds them.
 func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
-	defer contain(&err)
+	defer recoverPanic(&err)
 	if p.Pathless != nil && s.RecordName(p.Message) == "" {
 		// Only a full match counts, or any bytes would be shown as unknown fields.
 		if first := (schema.Payload{Bytes: p.Pathless}); s.Validate(first) == nil {
@@ -70,11 +70,11 @@ func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, dep
 	if !w.view.hasAny {
 		return m, nil
 	}
-	return m, w.anys(m, depth)
+	return m, w.checkAnys(m, depth)
 }
 
 // checkAnys checks the content of each Any in m, which protojson would unpack without any limit.
-func (w *walker) anys(m protoreflect.Message, depth int) error {
+func (w *walker) checkAnys(m protoreflect.Message, depth int) error {
 	fields := m.Descriptor().Fields()
 	if m.Descriptor().FullName() == anyName {
 		url, content := m.Get(fields.ByNumber(1)).String(), m.Get(fields.ByNumber(2)).Bytes()
@@ -93,7 +93,7 @@ func (w *walker) anys(m protoreflect.Message, depth int) error {
 	}
 	for f, v := range m.Range {
 		for _, child := range children(f, v) {
-			if err := w.anys(child, depth+1); err != nil {
+			if err := w.checkAnys(child, depth+1); err != nil {
 				return err
 			}
 		}

@@ -18,7 +18,7 @@ import (
 
 // Encode reads Protobuf's own JSON mapping. A field has its name in the schema or its JSON name.
 func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) {
-	defer contain(&err)
+	defer recoverPanic(&err)
 	if _, err := schema.CheckValues(text); err != nil {
 		return schema.Payload{}, err
 	}

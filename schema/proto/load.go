@@ -140,7 +140,7 @@ func (l *loader) link(name, text string, symbols *linker.Symbols) (linker.Result
 	if err := l.charge(file, text); err != nil {
 		return nil, err
 	}
-	result, err := linker.Link(unlinked, imports, symbols, excusing("unknown extension ", "invalid extension: "))
+	result, err := linker.Link(unlinked, imports, symbols, ignoringErrors("unknown extension ", "invalid extension: "))
 	if err = failure(err); err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func parse(name, text string) (parser.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	tree, err := parser.Parse(name, strings.NewReader(text), excusing())
+	tree, err := parser.Parse(name, strings.NewReader(text), ignoringErrors())
 	if err != nil {
 		return nil, failure(err)
 	}
@@ -166,7 +166,7 @@ func parse(name, text string) (parser.Result, error) {
 	if newer {
 		tree.Edition.Edition = edition2023{tree.Edition.Edition}
 	}
-	result, err := parser.ResultFromAST(tree, true, excusing(
+	result, err := parser.ResultFromAST(tree, true, ignoringErrors(
 		"map_entry option should not be set explicitly", // Java prints every map so
 		"first value of enum have numeric value zero",
 		"allow_alias is true but no values are aliases",
@@ -275,9 +275,9 @@ func (l *loader) charge(file *fileProto, text string) error {
 	return nil
 }
 
-// excusing returns an error handler that ignores errors containing one of the phrases, and stops at
-// the first other error. The library's errors have no types, so a test checks each phrase.
-func excusing(phrases ...string) *reporter.Handler {
+// ignoringErrors returns an error handler that ignores errors containing one of the phrases, and
+// stops at the first other error. The library's errors have no types, so a test checks each phrase.
+func ignoringErrors(phrases ...string) *reporter.Handler {
 	return reporter.NewHandler(reporter.NewReporter(func(err reporter.ErrorWithPos) error {
 		text := err.Unwrap().Error()
 		if slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, phrase) }) {

@@ -53,7 +53,7 @@ type message struct {
 // Parse reads the text of a .proto file, or a FileDescriptorProto in base64. An import is one of
 // the source's Imports or a built-in file, and never anything else.
 func Parse(source schema.Source) (_ schema.Schema, err error) {
-	defer contain(&err)
+	defer recoverPanic(&err)
 	if strings.TrimSpace(source.Text) == "" {
 		return nil, errors.New("the schema is empty")
 	}
@@ -71,9 +71,9 @@ func Parse(source schema.Source) (_ schema.Schema, err error) {
 	return s, nil
 }
 
-// contain turns a panic into an error. The libraries assume that protoc has checked a schema: a
-// message that is called google.protobuf.Timestamp but has other fields makes them panic.
-func contain(err *error) {
+// recoverPanic turns a panic into an error. The libraries assume that protoc has checked a schema:
+// a message that is called google.protobuf.Timestamp but has other fields makes them panic.
+func recoverPanic(err *error) {
 	if r := recover(); r != nil {
 		*err = fmt.Errorf("the Protobuf library cannot handle this schema: %v", r)
 	}

@@ -16,12 +16,12 @@ import (
 // buildTypes makes the types that read and write records. The linker's descriptors could serve,
 // but they search all fields of a message at each access.
 func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
-	defer contain(&err)
+	defer recoverPanic(&err)
 	var files protoregistry.Files
 	for _, file := range s.files {
 		built := descriptorpb.File_google_protobuf_descriptor_proto
 		if _, builtin := descriptorFile(); file != builtin {
-			built, err = protodesc.NewFile(mended(file), &files)
+			built, err = protodesc.NewFile(repaired(file), &files)
 		}
 		if err == nil {
 			err = files.RegisterFile(built)
@@ -35,7 +35,7 @@ func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 
 // repaired returns a copy of a file without the faults that the registry accepts and protoc does
 // not: an enum without 0 first, allow_alias without aliases, a JSON name that is a field name too.
-func mended(file *fileProto) *fileProto {
+func repaired(file *fileProto) *fileProto {
 	file = proto.CloneOf(file)
 	enums := slices.Clone(file.EnumType)
 	eachMessage(file, func(m message) {

@@ -88,7 +88,7 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 	round := c.begun.Add(1)
 	if err := c.read(ctx, strict); err != nil {
 		c.leader.o.Failures.Retry(c.work(), err, func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, shortPatience) // requests wait for their turn meanwhile
+			ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout) // requests wait for their turn meanwhile
 			defer cancel()
 			_, err := c.catchUp(ctx, strict)
 			return err

@@ -56,7 +56,7 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 
 // confirmLeadership checks that no later leader has committed anything. The followers confirm that
 // fastest. If too few of them are left, the metadata log does.
-func (l *leader) prove(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
+func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
 	if !replica.Unrivalled(p) {
 		if err := l.o.Barrier(ctx); err != nil {
 			return fmt.Errorf("broker %d cannot confirm that it leads its topic: %w", l.o.Self, err)
@@ -105,7 +105,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	}
 	page.To = &wire.PbSchemaPosition{Next: next, Epoch: int32(p.EpochAt(next - 1)), Removals: removals}
 	if q.GetStrict() && !page.More {
-		return page, l.prove(ctx, p, ends.Epoch)
+		return page, l.confirmLeadership(ctx, p, ends.Epoch)
 	}
 	return page, nil
 }
@@ -166,8 +166,9 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 	if err == nil && len(d.Records) > 0 {
 		return d.Result, w.append(ctx, d.Records...)
 	}
-	if doubt := w.prove(ctx, w.p, w.epoch); doubt != nil { // without a commit, nothing else confirms the leadership
-		return none, doubt
+	// Without a commit, nothing else confirms the leadership.
+	if unconfirmed := w.confirmLeadership(ctx, w.p, w.epoch); unconfirmed != nil {
+		return none, unconfirmed
 	}
 	return d.Result, err
 }

@@ -23,7 +23,7 @@ import (
 
 // otherRegistryProtocol is the protocol type of the group in which Confluent's registry and
 // Karapace elect their writer.
-const rivalProtocol = "sr"
+const otherRegistryProtocol = "sr"
 
 // topicCall serves private.RegistryTopicPath.
 func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTopic, err error) {
@@ -49,7 +49,7 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	if err := u.checkLevel(); err != nil {
 		return t, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	now, err := u.catchUp(ctx, true)
 	if err != nil {
@@ -82,7 +82,7 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, err error) {
 	if err := retry(ctx, func() error {
 		if owned {
-			if err := s.checkNoRival(ctx); err != nil {
+			if err := s.checkNoOtherRegistry(ctx); err != nil {
 				return err
 			}
 		}
@@ -108,7 +108,7 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 
 // checkNoOtherRegistry returns an error if another schema registry is running on this cluster. It
 // asks every group coordinator, since one that does not answer may hold that registry's group.
-func (s *Service) checkNoRival(ctx context.Context) error {
+func (s *Service) checkNoOtherRegistry(ctx context.Context) error {
 	if err := s.o.Barrier(ctx); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (s *Service) checkNoRival(ctx context.Context) error {
 			continue
 		}
 		asked[id] = true
-		groups, err := s.rivalsAt(ctx, id)
+		groups, err := s.registryGroupsAt(ctx, id)
 		if err != nil {
 			return fmt.Errorf("cannot tell whether another registry runs: the groups of %s-%d: %w", offsets.Name, i, err)
 		}
@@ -135,13 +135,13 @@ func (s *Service) checkNoRival(ctx context.Context) error {
 	return nil
 }
 
-func (s *Service) rivalsAt(ctx context.Context, id metadata.BrokerID) (groups []string, err error) {
+func (s *Service) registryGroupsAt(ctx context.Context, id metadata.BrokerID) (groups []string, err error) {
 	var a *wire.PbSchemaGroups
 	switch id {
 	case metadata.NoBroker:
 		return nil, errors.New("it has no leader")
 	case s.o.Self:
-		a = s.localRivals()
+		a = s.localRegistryGroups()
 	default:
 		a, err = wire.SchemaGroups.Call(ctx, s.o.Peers, id, &emptypb.Empty{})
 	}
@@ -151,10 +151,10 @@ func (s *Service) rivalsAt(ctx context.Context, id metadata.BrokerID) (groups []
 	return a.GetGroups(), err
 }
 
-func (s *Service) localRivals() *wire.PbSchemaGroups {
+func (s *Service) localRegistryGroups() *wire.PbSchemaGroups {
 	a := &wire.PbSchemaGroups{}
 	if err := s.o.Groups(func(g *group.Group) {
-		if g.ProtocolType() == rivalProtocol && g.State() != group.Empty && g.State() != group.Dead {
+		if g.ProtocolType() == otherRegistryProtocol && g.State() != group.Empty && g.State() != group.Dead {
 			a.Groups = append(a.Groups, g.ID())
 		}
 	}); err != nil {

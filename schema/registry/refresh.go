@@ -12,7 +12,7 @@ const (
 	// refreshInterval is how long validation goes on accepting a schema that was deleted.
 	refreshInterval = 5 * time.Second
 	// refreshTimeout is how long a produced batch waits for a periodic refresh.
-	refreshPatience = 100 * time.Millisecond
+	refreshTimeout = 100 * time.Millisecond
 )
 
 // refresh limits how often validation catches up with the leader, so that Produce requests do not
@@ -43,21 +43,21 @@ func (s *Service) Current() (_ *state.State, due bool) {
 // request with many partitions does not wait for each.
 func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
 	if !miss {
-		ctx, cancel := context.WithTimeout(ctx, refreshPatience)
+		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 		defer cancel()
 		_, err = s.copy.catchUp(ctx, false)
 		return err
 	}
 	r := &s.refresh
 	r.Lock()
-	if time.Since(r.failed) < shortPatience {
+	if time.Since(r.failed) < shortLeaderTimeout {
 		err = r.failure
 	}
 	r.Unlock()
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, shortPatience)
+	limited, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
 	defer cancel()
 	if _, err = s.catchUp(limited, true); err != nil && ctx.Err() == nil {
 		r.Lock()

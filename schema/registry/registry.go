@@ -33,10 +33,10 @@ import (
 
 const (
 	// leaderTimeout is how long a request waits for the leader of the registry's topic.
-	patience = 10 * time.Second
+	leaderTimeout = 10 * time.Second
 	// shortLeaderTimeout is how long a request waits for the leader if an older copy can answer it.
-	shortPatience = time.Second
-	maxPause      = 50 * time.Millisecond
+	shortLeaderTimeout = time.Second
+	maxPause           = 50 * time.Millisecond
 
 	// codeOldBrokers is the error code while some broker's release lacks the registry. Its HTTP
 	// status is 503.
@@ -98,7 +98,7 @@ func (s *Service) PeerAPIs() []protocol.API {
 	return []protocol.API{
 		wire.ReadSchemas.Route(func(c *protocol.Call, q *wire.PbSchemaRead) {
 			c.ReleaseBody()
-			ctx, cancel := context.WithTimeout(c.Ctx(), patience)
+			ctx, cancel := context.WithTimeout(c.Ctx(), leaderTimeout)
 			defer cancel()
 			wire.ReadSchemas.Reply(c, l.read(ctx, q, nil))
 		}),
@@ -106,7 +106,9 @@ func (s *Service) PeerAPIs() []protocol.API {
 			c.ReleaseBody()
 			wire.WriteSchemas.Reply(c, l.write(c.Ctx(), q))
 		}),
-		wire.SchemaGroups.Route(func(c *protocol.Call, _ *emptypb.Empty) { wire.SchemaGroups.Reply(c, s.localRivals()) }),
+		wire.SchemaGroups.Route(func(c *protocol.Call, _ *emptypb.Empty) {
+			wire.SchemaGroups.Reply(c, s.localRegistryGroups())
+		}),
 	}
 }
 

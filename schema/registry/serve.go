@@ -32,7 +32,7 @@ const (
 func (s *Service) API() protocol.API {
 	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaCall) {
 		u := s.newUser(*c.Identity(), q.Method, q.URI, len(q.Body))
-		defer u.claim.Release()
+		defer u.reservation.Release()
 		u.clientID = c.ClientID()
 		c.ReleaseBody()
 		c.Hold(len(q.Body))
@@ -43,7 +43,7 @@ func (s *Service) API() protocol.API {
 // Serve answers a call for a user who has logged in elsewhere.
 func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaCall) private.SchemaAnswer {
 	u := s.newUser(who, q.Method, q.URI, len(q.Body))
-	defer u.claim.Release()
+	defer u.reservation.Release()
 	return u.serve(ctx, q)
 }
 
@@ -54,15 +54,15 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 		size = routes.MaxBodyBytes
 	}
 	u := s.newUser(who, r.Method, r.URL.EscapedPath(), size)
-	defer u.claim.Release()
+	defer u.reservation.Release()
 	// The error is dropped, because not every ResponseWriter supports deadlines.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*patience + httpTimeout))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*leaderTimeout + httpTimeout))
 	if u.path == private.RegistryTopicPath {
 		routes.Answer(u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery})).Send(w, r)
 		return
 	}
 	if size > smallBodyBytes {
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		ctx, cancel := context.WithTimeout(r.Context(), leaderTimeout)
 		body, err := s.o.Memory.HTTP.Bodies.Wait(ctx, size)
 		cancel()
 		if err != nil {
@@ -74,7 +74,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 		defer dog.Stop()
 		r.Body, u.bodyBytes = countedBody{r.Body, u, &body, dog}, 0
 	}
-	routes.ServeHTTP(pacedAnswer{w, r, s.o.Memory}, r, u)
+	routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u)
 }
 
 func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *user {
@@ -96,7 +96,7 @@ func (u *user) serve(ctx context.Context, q private.SchemaCall) private.SchemaAn
 
 // reserveMemory makes a large call wait for its share of the memory budget. It reserves only once
 // for each call.
-func (u *user) claimMemory(ctx context.Context, s *state.State) (err error) {
+func (u *user) reserveMemory(ctx context.Context, s *state.State) (err error) {
 	need := parseRatio * u.bodyBytes
 	switch path.Base(u.path) {
 	case "schemas":
@@ -104,13 +104,13 @@ func (u *user) claimMemory(ctx context.Context, s *state.State) (err error) {
 	case "subjects", "contexts":
 		need += 128 * s.Counts().Subjects
 	}
-	if u.claimed || need <= smallCallBytes {
+	if u.reserved || need <= smallCallBytes {
 		return nil
 	}
-	if u.claim, err = u.o.Memory.Schemas.Calls.Wait(ctx, need); err != nil {
+	if u.reservation, err = u.o.Memory.Schemas.Calls.Wait(ctx, need); err != nil {
 		return errNoMemory()
 	}
-	u.claimed = true
+	u.reserved = true
 	return nil
 }
 
@@ -129,9 +129,9 @@ func errNoMemory() error {
 // the size is known only at the body's end.
 type countedBody struct {
 	io.ReadCloser
-	user  *user
-	claim *memory.Claim
-	dog   *stall.Watchdog
+	user        *user
+	reservation *memory.Claim
+	dog         *stall.Watchdog
 }
 
 func (b countedBody) Read(p []byte) (int, error) {
@@ -140,19 +140,19 @@ func (b countedBody) Read(p []byte) (int, error) {
 	b.dog.Moved(n)
 	if err != nil {
 		b.dog.Stop()
-		b.claim.Shrink(b.user.bodyBytes)
+		b.reservation.Shrink(b.user.bodyBytes)
 	}
 	return n, err
 }
 
 // watchedAnswer is a response writer that disconnects a client which does not read while other
 // calls wait for its memory.
-type pacedAnswer struct {
+type watchedAnswer struct {
 	http.ResponseWriter
 	request *http.Request
 	memory  *memory.Budget
 }
 
-func (a pacedAnswer) Write(p []byte) (int, error) {
+func (a watchedAnswer) Write(p []byte) (int, error) {
 	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }

@@ -23,8 +23,8 @@ type user struct {
 	// The call's method and path, for the audit log and for sizing the memory reservation.
 	method, path string
 	bodyBytes    int
-	claim        memory.Claim
-	claimed      bool
+	reservation  memory.Claim
+	reserved     bool
 	current      *snapshot // with all writes that were acknowledged before the call, once it is known
 }
 
@@ -36,10 +36,10 @@ func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) 
 	if err := u.checkLevel(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	if immutable { // any copy with the id has the right schema; only a miss needs the leader
-		short, cancel := context.WithTimeout(ctx, shortPatience)
+		short, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
 		_, _ = u.catchUp(short, false) // on failure the older copy is used
 		cancel()
 		if now := u.copy.shown.Load(); now != nil && u.query(ctx, now, query) == nil {
@@ -62,7 +62,7 @@ func (u *user) query(ctx context.Context, now *snapshot, query func(state.View) 
 			Message: "Access denied: until `kctl schema adopt`, this needs Read on the topic " + u.o.Topic,
 		}
 	}
-	if err := u.claimMemory(ctx, now.state); err != nil {
+	if err := u.reserveMemory(ctx, now.state); err != nil {
 		return err
 	}
 	return query(state.View{State: now.state, May: func(n state.Need) bool {
@@ -75,7 +75,7 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 	if err := u.checkLevel(); err != nil {
 		return result, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	now := u.current // a registration has just done a Read
 	if now == nil {

@@ -149,7 +149,7 @@ func (e Event) callKey() Event {
 // admit counts an event and charges it to its budgets. If a limit refuses the event, it returns the
 // account that has that limit.
 func (l *Logger) admit(e Event) (account, bool) {
-	now, who := l.now(), e.accountOf()
+	now, who := l.now(), e.account()
 	everybody := account{class: who.class}
 	counted, most := who, maxOthers
 	if who.class == changes {

@@ -37,9 +37,9 @@ type account struct {
 	principal, host string
 }
 
-// accountOf returns whom an event is charged to. A failed login is charged to its address, because
+// account returns whom an event is charged to. A failed login is charged to its address, because
 // its user name is unverified.
-func (e Event) accountOf() account {
+func (e Event) account() account {
 	a := account{class: class{e.Kind, e.Allowed, e.Trial}}
 	if e.Kind != Login || e.Allowed {
 		a.principal = e.Principal

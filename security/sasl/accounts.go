@@ -90,7 +90,7 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 
 // throttled runs the step of a login that checks the client's proof, and throttles failures as
 // CheckPassword does.
-func (a *Accounts) paced(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
+func (a *Accounts) throttled(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
 	a.guesses.attempt(ctx, user, func() bool {
 		step = check()

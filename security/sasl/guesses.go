@@ -33,7 +33,7 @@ const (
 	// hangUpsLast is the longest that hang-ups count against an address.
 	hangUpsLast = 5 * time.Minute
 	// maxQueues is the number of login queues from which the empty ones are forgotten.
-	maxLines = 10_000
+	maxQueues = 10_000
 )
 
 // guesses throttles password guessing. It holds the queues in which logins wait. The zero value is
@@ -41,13 +41,13 @@ const (
 type guesses struct {
 	mu struct {
 		sync.Mutex
-		lines    map[lineKey]*line
-		familiar map[lineKey]bool
+		queues   map[queueKey]*loginQueue
+		familiar map[queueKey]bool
 		hungUp   map[netip.Addr]time.Time // by address: when its early disconnects stop counting
 	}
 }
 
-type lineKey struct {
+type queueKey struct {
 	from     netip.Addr
 	user     [sha256.Size]byte // zero: all users
 	deriving bool
@@ -55,7 +55,7 @@ type lineKey struct {
 }
 
 // loginQueue lets one login pass at a time.
-type line struct {
+type loginQueue struct {
 	turn    chan struct{}
 	pause   time.Duration // the delay that each failure causes
 	members int           // guarded by guesses.mu
@@ -68,10 +68,10 @@ func (g *guesses) attempt(ctx context.Context, user string, check func() bool) b
 		return check()
 	}
 	from := lobby.From(ctx).Network()
-	if g.checkInTurn(ctx, lineKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
+	if g.checkInTurn(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
 		return true
 	}
-	if l, leave := g.enter(ctx, lineKey{from: from}); l != nil {
+	if l, leave := g.enter(ctx, queueKey{from: from}); l != nil {
 		defer leave()
 		if l.await(ctx) {
 			l.fail()
@@ -86,7 +86,7 @@ func (g *guesses) attempt(ctx context.Context, user string, check func() bool) b
 func (g *guesses) noteHangUp(from netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxLines {
+	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxQueues {
 		g.mu.hungUp = map[netip.Addr]time.Time{}
 	}
 	owed := max(0, time.Until(g.mu.hungUp[from])) + failurePause
@@ -102,10 +102,10 @@ func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func()
 	if !hangsUp {
 		return check()
 	}
-	return g.checkInLine(ctx, lineKey{from: from, shared: true}, check)
+	return g.checkInQueue(ctx, queueKey{from: from, shared: true}, check)
 }
 
-func (g *guesses) checkInLine(ctx context.Context, key lineKey, check func() bool) bool {
+func (g *guesses) checkInQueue(ctx context.Context, key queueKey, check func() bool) bool {
 	l, leave := g.enter(ctx, key)
 	if l == nil {
 		return false
@@ -121,20 +121,20 @@ func (g *guesses) checkInLine(ctx context.Context, key lineKey, check func() boo
 	return true
 }
 
-func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() bool) bool {
+func (g *guesses) checkInTurn(ctx context.Context, key queueKey, check func() bool) bool {
 	g.mu.Lock()
 	familiar := g.mu.familiar[key]
 	g.mu.Unlock()
 	if familiar {
 		return check()
 	}
-	if !g.checkInLine(ctx, key, func() bool { return g.checkShared(ctx, key.from, check) }) {
+	if !g.checkInQueue(ctx, key, func() bool { return g.checkShared(ctx, key.from, check) }) {
 		return false
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.familiar == nil || len(g.mu.familiar) >= maxCached {
-		g.mu.familiar = map[lineKey]bool{}
+		g.mu.familiar = map[queueKey]bool{}
 	}
 	g.mu.familiar[key] = true
 	return true
@@ -144,11 +144,11 @@ func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() boo
 // derivations, and its users take turns for that position. The salt tells users apart.
 func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(), ok bool) {
 	from := lobby.From(ctx).Network()
-	user, leaveUser := g.enter(ctx, lineKey{from: from, user: sha256.Sum256(salt), deriving: true})
+	user, leaveUser := g.enter(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
 	}
-	address, leaveAddress := g.enter(ctx, lineKey{from: from, deriving: true})
+	address, leaveAddress := g.enter(ctx, queueKey{from: from, deriving: true})
 	if address == nil {
 		leaveUser()
 		return nil, false
@@ -157,11 +157,11 @@ func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(),
 }
 
 // enter waits for the turn in a login queue. It returns nil if ctx ends first.
-func (g *guesses) enter(ctx context.Context, key lineKey) (l *line, leave func()) {
+func (g *guesses) enter(ctx context.Context, key queueKey) (l *loginQueue, leave func()) {
 	l = g.join(key)
-	seat := lobby.From(ctx)
-	seat.Wait() // otherwise waiting guessers could not be evicted
-	defer seat.Work()
+	loginSlot := lobby.From(ctx)
+	loginSlot.Wait() // otherwise waiting guessers could not be evicted
+	defer loginSlot.Work()
 	select {
 	case l.turn <- struct{}{}:
 		return l, func() {
@@ -174,48 +174,48 @@ func (g *guesses) enter(ctx context.Context, key lineKey) (l *line, leave func()
 	}
 }
 
-func (g *guesses) join(key lineKey) *line {
+func (g *guesses) join(key queueKey) *loginQueue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := g.mu.lines[key]
+	l := g.mu.queues[key]
 	if l == nil {
-		if g.mu.lines == nil {
-			g.mu.lines = map[lineKey]*line{}
+		if g.mu.queues == nil {
+			g.mu.queues = map[queueKey]*loginQueue{}
 		}
-		if len(g.mu.lines) >= maxLines {
-			maps.DeleteFunc(g.mu.lines, func(_ lineKey, l *line) bool { return l.members == 0 })
+		if len(g.mu.queues) >= maxQueues {
+			maps.DeleteFunc(g.mu.queues, func(_ queueKey, l *loginQueue) bool { return l.members == 0 })
 		}
-		l = &line{turn: make(chan struct{}, 1), pause: failurePause}
+		l = &loginQueue{turn: make(chan struct{}, 1), pause: failurePause}
 		if key.shared {
 			l.pause = sharedPause
 		}
-		g.mu.lines[key] = l
+		g.mu.queues[key] = l
 	}
 	l.members++
 	return l
 }
 
-func (g *guesses) part(key lineKey, l *line) {
+func (g *guesses) part(key queueKey, l *loginQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if l.members--; l.members == 0 && !l.paidAt.After(time.Now()) {
-		delete(g.mu.lines, key)
+		delete(g.mu.queues, key)
 	}
 }
 
 // await waits until the queue's rate limit allows another failure. It reports false if ctx ends
 // first.
-func (l *line) await(ctx context.Context) bool {
+func (l *loginQueue) await(ctx context.Context) bool {
 	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * l.pause)); wait > 0 {
-		seat := lobby.From(ctx)
-		seat.Wait()
-		defer seat.Work()
+		loginSlot := lobby.From(ctx)
+		loginSlot.Wait()
+		defer loginSlot.Work()
 		tick.Sleep(ctx.Done(), wait)
 	}
 	return ctx.Err() == nil
 }
 
-func (l *line) fail() {
+func (l *loginQueue) fail() {
 	if now := time.Now(); l.paidAt.Before(now) {
 		l.paidAt = now
 	}

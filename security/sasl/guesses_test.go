@@ -21,11 +21,11 @@ type addressed struct {
 func (a addressed) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, a.last)} }
 
 func fromAddress(t *testing.T, last byte) context.Context {
-	seat, err := lobby.New(lobby.Options{}).Enter(t.Context(), "client", addressed{last: last}, lobby.Plain)
+	loginSlot, err := lobby.New(lobby.Options{}).Enter(t.Context(), "client", addressed{last: last}, lobby.Plain)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return lobby.With(t.Context(), seat)
+	return lobby.With(t.Context(), loginSlot)
 }
 
 func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {

@@ -46,7 +46,7 @@ func (s *scramLogin) step(ctx context.Context, message []byte) protocol.Step {
 	case s.transcript == "":
 		return s.first(ctx, string(message))
 	}
-	return s.accounts.paced(ctx, s.name, func() protocol.Step { return s.final(string(message)) })
+	return s.accounts.throttled(ctx, s.name, func() protocol.Step { return s.final(string(message)) })
 }
 
 func (s *scramLogin) fail(cause string) protocol.Step {

@@ -139,7 +139,7 @@ func New(o Options) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expire, c.tendKept} {
+	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expire, c.maintainKept} {
 		wg.Go(func() { run(ctx) })
 	}
 	err := c.follow(ctx)

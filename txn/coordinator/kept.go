@@ -25,7 +25,7 @@ const (
 	keptInterval = 200 * time.Millisecond
 	// keptPauseFactor is how many times as long as a round the pause after it lasts. That limits
 	// the work while many decisions cannot be released.
-	keptShare = 20
+	keptPauseFactor = 20
 	// maxKeptPause bounds the pause after a round that was slow because it had to load logs.
 	maxKeptPause = 2 * time.Second
 )
@@ -42,7 +42,7 @@ func (c *Coordinator) Continues(id string, p txn.Producer, at metadata.TxnPartit
 // Errors: txn.ErrBusy, ErrNotAvailable.
 func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
 	for tries := 0; tries < markTries; tries++ {
-		l, part, err := c.marker.look(id, at, p.ID)
+		l, part, err := c.marker.producerState(id, at, p.ID)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 		}
@@ -96,14 +96,14 @@ func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn
 
 // maintainKept rewrites lost markers and releases kept decisions, in rounds. It sleeps while there
 // are no kept decisions.
-func (c *Coordinator) tendKept(ctx context.Context) {
+func (c *Coordinator) maintainKept(ctx context.Context) {
 	var keeper txn.Keeper
 	for {
 		applied := c.nextApplied()
 		began, ledger := time.Now(), metadata.LedgerOf(c.o.Set.Image())
 		c.metrics.kept.Set(float64(ledger.Len()))
 		lost, releases := keeper.Round(ledger, &c.marker)
-		pause := max(min(keptShare*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
+		pause := max(min(keptPauseFactor*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
 		if len(lost) > 0 && c.catchUp(ctx) == nil {
 			c.marker.rewriteAll(lost)
 		}
@@ -123,7 +123,7 @@ func (c *Coordinator) tendKept(ctx context.Context) {
 // rewriteAll starts to write the markers that logs still lack. The next round sees the result.
 func (m *marker) rewriteAll(lost []txn.Log) {
 	for _, was := range lost {
-		if l, p, err := m.look(was.ID, was.At, was.ProducerID); err == nil {
+		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {
 			if d, ok := l.Lost(); ok {
 				m.rewrite(p, l, d, func(error) {})
 			}
@@ -133,7 +133,7 @@ func (m *marker) rewriteAll(lost []txn.Log) {
 
 // Look implements txn.Leaderships.
 func (m *marker) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
-	l, _, err := m.look(id, at, producerID)
+	l, _, err := m.producerState(id, at, producerID)
 	return l, err == nil
 }
 

@@ -99,7 +99,7 @@ func (m *marker) mark(q Marks, done func([]error), until time.Time) {
 	}
 	w := newMarkWait(len(q.Partitions), done)
 	for i, at := range q.Partitions {
-		m.markOne(t, q, at, 0, w.ender(i))
+		m.markOne(t, q, at, 0, w.callback(i))
 	}
 }
 
@@ -147,7 +147,7 @@ func (m *marker) stop() {
 // markOne writes the marker of the prepared transaction t, after any markers that were lost in a
 // power failure.
 func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, tries int, done func(error)) {
-	l, p, err := m.look(t.ID, at, t.ProducerID)
+	l, p, err := m.producerState(t.ID, at, t.ProducerID)
 	if err != nil {
 		if errors.As(err, new(*metadata.UnknownTopicIDError)) {
 			err = nil
@@ -199,7 +199,9 @@ func passed(p *replica.Partition, offset int64) error {
 // taken before the image is read, so that any later append is detected. The image comes from the
 // quorum, because the replica set shows an image only after it has given all partitions their
 // roles.
-func (m *marker) look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, *replica.Partition, error) {
+func (m *marker) producerState(
+	id string, at metadata.TxnPartition, producerID int64,
+) (txn.Log, *replica.Partition, error) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
 		return txn.Log{}, nil, err
@@ -259,8 +261,8 @@ func newMarkWait(partitions int, done func([]error)) *markWait {
 	return w
 }
 
-// ender returns the callback for partition i.
-func (w *markWait) ender(i int) func(error) {
+// callback returns the callback for partition i.
+func (w *markWait) callback(i int) func(error) {
 	return func(err error) {
 		w.mu.Lock()
 		if w.mu.done != nil {

@@ -21,14 +21,14 @@ const (
 
 // sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
 func (c *Coordinator) sweep(ctx context.Context) {
-	look, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
-	defer look.Stop()
+	producerState, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
+	defer producerState.Stop()
 	defer abort.Stop()
 	var clock txn.Clock
 	for {
 		select {
-		case <-look.C:
-			look.Reset(tick.Until(time.Now(), sweepInterval))
+		case <-producerState.C:
+			producerState.Reset(tick.Until(time.Now(), sweepInterval))
 			c.pruneParked()
 			if !c.o.Quorum.IsLeader() {
 				clock = txn.Clock{} // timeouts restart in the next term

@@ -59,13 +59,13 @@ type Result struct {
 // exchange is one ShareFetch or ShareAcknowledge request in progress.
 type exchange struct {
 	Request
-	s       *Service
-	session *session
-	waiting context.Context        // ends when the fetch must acquire no more
-	sources []share.TopicPartition // to fetch from
-	added   []share.TopicPartition // new in the session
-	results []*Result
-	index   map[share.TopicPartition]*Result
+	s         *Service
+	session   *session
+	waiting   context.Context        // ends when the fetch must acquire no more
+	fetchable []share.TopicPartition // to fetch from
+	added     []share.TopicPartition // new in the session
+	results   []*Result
+	index     map[share.TopicPartition]*Result
 }
 
 // Serve advances the session and applies the acknowledgements. Unless it returns an error, it calls reply from another

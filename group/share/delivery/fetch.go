@@ -10,7 +10,7 @@ import (
 )
 
 // fetchedPartition is a partition during one attempt of a fetch.
-type source struct {
+type fetchedPartition struct {
 	*queue
 	seen    int64 // the partition's counter of readable bytes before the attempt
 	ready   bool
@@ -30,13 +30,14 @@ func (x *exchange) fetch(ctx context.Context) {
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
 	for done := false; !done; {
-		sources, failed := x.watch(wake)
-		last := failed || len(sources) == 0 || !time.Now().Before(x.Fetch.Deadline) || x.waiting.Err() != nil || ctx.Err() != nil
-		done = (last || x.hasMinBytes(sources)) && x.attempt(ctx, sources, wake) || last
+		fetchable, failed := x.watch(wake)
+		last := failed || len(fetchable) == 0 || !time.Now().Before(x.Fetch.Deadline) ||
+			x.waiting.Err() != nil || ctx.Err() != nil
+		done = (last || x.hasMinBytes(fetchable)) && x.attempt(ctx, fetchable, wake) || last
 		x.flushAcks()
 		if !done {
-			appends.Arm(1, len(sources))
-			for _, src := range sources {
+			appends.Arm(1, len(fetchable))
+			for _, src := range fetchable {
 				src.part.Park(&appends, src.seen)
 				if src.pending != nil {
 					appends.FireAfter(src.pending)
@@ -51,7 +52,7 @@ func (x *exchange) fetch(ctx context.Context) {
 			appends.Disarm()
 			appends.Unpark()
 		}
-		for _, src := range sources {
+		for _, src := range fetchable {
 			src.unwatch(wake)
 			// Clients treat a coordinator's errors in a fetch as fatal, so other failures look like an empty partition.
 			if done && errors.Is(src.failure, share.ErrNoState) {
@@ -62,8 +63,8 @@ func (x *exchange) fetch(ctx context.Context) {
 }
 
 // watch looks up the session's partitions and reports whether one has an error for the client.
-func (x *exchange) watch(wake signal) (sources []source, failed bool) {
-	for _, tp := range x.sources {
+func (x *exchange) watch(wake signal) (fetchable []fetchedPartition, failed bool) {
+	for _, tp := range x.fetchable {
 		q, err := x.queue(tp)
 		if err == nil {
 			_ = q.part.AwaitConfirmed() // ConfirmedEnds reports the same error, in the right order
@@ -73,21 +74,21 @@ func (x *exchange) watch(wake signal) (sources []source, failed bool) {
 			x.result(tp).Err, failed = err, true
 			continue
 		}
-		src := source{queue: q, seen: q.part.Readable()}
+		src := fetchedPartition{queue: q, seen: q.part.Readable()}
 		src.ready, src.failure = q.watch(wake)
-		sources = append(sources, src)
+		fetchable = append(fetchable, src)
 	}
-	return sources, failed
+	return fetchable, failed
 }
 
 // hasMinBytes reports whether the logs have enough bytes from their first available records on.
 // Archived records are always enough.
-func (x *exchange) hasMinBytes(sources []source) bool {
+func (x *exchange) hasMinBytes(fetchable []fetchedPartition) bool {
 	missing := x.Fetch.MinBytes
 	if missing <= 1 {
 		return true
 	}
-	for _, src := range sources {
+	for _, src := range fetchable {
 		res, _, err := src.readNext(0, missing)
 		missing -= res.Slice.Len()
 		archived := res.Pending != nil || res.Slice.Held() > 0
@@ -100,12 +101,12 @@ func (x *exchange) hasMinBytes(sources []source) bool {
 }
 
 // attempt acquires and saves what is available, and reports whether there is something to answer.
-func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (answer bool) {
+func (x *exchange) attempt(ctx context.Context, fetchable []fetchedPartition, wake signal) (answer bool) {
 	x.session.fetching.Lock()
 	defer x.session.fetching.Unlock()
 	var reads []*read
 	records, bytes := x.Fetch.MaxRecords, x.Fetch.MaxBytes
-	for i, src := range sources {
+	for i, src := range fetchable {
 		if !src.ready || records <= 0 || bytes <= 0 || x.waiting.Err() != nil {
 			continue
 		}
@@ -113,7 +114,7 @@ func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (
 		r := &read{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
 		r.Acquisition = share.Acquisition{Member: x.Member, Left: records, Exact: x.Fetch.Exact, BatchSize: x.Fetch.BatchSize}
 		more, err := r.run(x.waiting, x.Fetch.Memory)
-		r.saved, sources[i].pending = src.flush(), r.pending
+		r.saved, fetchable[i].pending = src.flush(), r.pending
 		switch {
 		case len(r.Batches) > 0:
 			reads, records, bytes = append(reads, r), r.Left, r.maxBytes-r.bytes

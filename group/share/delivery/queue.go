@@ -36,14 +36,14 @@ type queue struct {
 	closed  atomic.Bool
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 
-	mu           sync.Mutex
-	machine      *share.Partition // nil until loaded
-	failure      error            // of the last load or save; nothing is acquired meanwhile
-	working      bool             // a goroutine loads or saves
-	forwarding   bool             // a goroutine writes dead letters
-	saving, next *save            // the save in flight, and the one that will follow it
-	saved        time.Duration
-	waiters      map[signal]struct{}
+	mu             sync.Mutex
+	sharePartition *share.Partition // nil until loaded
+	failure        error            // of the last load or save; nothing is acquired meanwhile
+	working        bool             // a goroutine loads or saves
+	forwarding     bool             // a goroutine writes dead letters
+	saving, next   *save            // the save in flight, and the one that will follow it
+	saved          time.Duration
+	waiters        map[signal]struct{}
 }
 
 // save is one write of the state. All changes made while another is in flight share the next one.
@@ -92,10 +92,10 @@ func (q *queue) watch(c signal) (ready bool, failure error) {
 		q.waiters = map[signal]struct{}{}
 	}
 	q.waiters[c] = struct{}{}
-	if q.machine == nil && q.failure == nil {
+	if q.sharePartition == nil && q.failure == nil {
 		q.workLocked()
 	}
-	return q.machine != nil && q.failure == nil, q.failure
+	return q.sharePartition != nil && q.failure == nil, q.failure
 }
 
 func (q *queue) unwatch(c signal) {
@@ -115,7 +115,7 @@ func (q *queue) update(f func(*share.Partition)) {
 	conf := q.s.o.Settings(q.key.Group)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p := q.machine
+	p := q.sharePartition
 	if p == nil {
 		return
 	}
@@ -135,7 +135,7 @@ func (q *queue) flush() *save {
 	switch {
 	case q.closed.Load():
 		return finished(errClosed)
-	case q.machine != nil && q.machine.Dirty():
+	case q.sharePartition != nil && q.sharePartition.Dirty():
 		if q.next == nil {
 			q.next = &save{done: make(chan struct{})}
 		}
@@ -157,16 +157,16 @@ func (q *queue) workLocked() {
 func (q *queue) work(ctx context.Context) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.machine == nil {
+	if q.sharePartition == nil {
 		q.mu.Unlock()
 		p, err := q.load(ctx)
 		q.mu.Lock()
-		q.machine = p
+		q.sharePartition = p
 		q.outcomeLocked(err)
 		q.wakeLocked()
 	}
 	for q.next != nil {
-		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.machine.Snapshot()}
+		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.sharePartition.Snapshot()}
 		q.saving, q.next = w, nil
 		q.mu.Unlock()
 		began := time.Now()
@@ -174,7 +174,7 @@ func (q *queue) work(ctx context.Context) {
 		q.s.metrics.saveSeconds.Observe(time.Since(began).Seconds())
 		q.mu.Lock()
 		if w.err != nil {
-			q.machine.Touch()
+			q.sharePartition.Touch()
 			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was taken over, reset or deleted
 				w.err = errClosed
 				q.closeLocked()
@@ -195,7 +195,7 @@ func (q *queue) outcomeLocked(err error) {
 		if q.failure != nil {
 			q.wakeLocked()
 		}
-		if !q.forwarding && q.machine.Count(share.Archiving) > 0 {
+		if !q.forwarding && q.sharePartition.Count(share.Archiving) > 0 {
 			q.forwarding = q.s.tasks.Go(q.forward)
 		}
 	case errors.Is(err, store.ErrNotAvailable):
@@ -282,7 +282,7 @@ func (q *queue) sweep() {
 	now := q.s.now()
 	q.update(func(p *share.Partition) { p.Expire(now) })
 	q.mu.Lock()
-	p, watched := q.machine, len(q.waiters) > 0
+	p, watched := q.sharePartition, len(q.waiters) > 0
 	switch {
 	case q.working:
 	case p == nil: // the next fetch loads anew

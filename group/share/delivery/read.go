@@ -83,9 +83,9 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 	q := r.queue
 	q.reading.Lock()
 	defer q.reading.Unlock()
-	var claim memory.Claim
-	defer claim.Release()
-	for from, total, claimed := int64(0), 0, 0; total-r.bytes < maxSkippedBytes; {
+	var reservation memory.Claim
+	defer reservation.Release()
+	for from, total, reserved := int64(0), 0, 0; total-r.bytes < maxSkippedBytes; {
 		res, at, err := q.readNext(from, chunkBytes)
 		n := res.Slice.Len()
 		if err != nil || n == 0 {
@@ -95,10 +95,10 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 		if res.Slice.Held() > 0 {
 			r.maxBytes = min(r.maxBytes, maxArchivedBytes)
 		}
-		if total += n; total > chunkBytes && n > claimed {
-			claim.Release()
-			claimed = max(n, usualBatchBytes)
-			if claim, err = pool.WaitToWork(ctx, claimed, n); err != nil {
+		if total += n; total > chunkBytes && n > reserved {
+			reservation.Release()
+			reserved = max(n, usualBatchBytes)
+			if reservation, err = pool.WaitToWork(ctx, reserved, n); err != nil {
 				res.Slice.Release()
 				return false, nil // the fetch is over
 			}

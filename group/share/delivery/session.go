@@ -110,7 +110,7 @@ func (s *Service) beginFetchLocked(ss *session, x *exchange) error {
 	ss.interrupt()
 	x.waiting, ss.interrupt = context.WithCancel(x.Conn)
 	first := ss.fetches % max(1, len(partitions)) // each partition takes its turn at the front
-	x.sources = slices.Concat(partitions[first:], partitions[:first])
+	x.fetchable = slices.Concat(partitions[first:], partitions[:first])
 	ss.partitions = partitions
 	ss.fetches++
 	return nil

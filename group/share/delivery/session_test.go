@@ -49,7 +49,7 @@ func (s *sessions) send(member string, epoch int32, fetch *Fetch, want error, pa
 func (s *sessions) wantSources(x *exchange, want string) {
 	s.t.Helper()
 	var got []int32
-	for _, tp := range x.sources {
+	for _, tp := range x.fetchable {
 		got = append(got, tp.Partition)
 	}
 	if fmt.Sprint(got) != want {

@@ -28,7 +28,7 @@ type shard struct {
 	end    int64                      // of the log
 	// mustSyncEnd is the log's end after the last change that a power failure must not undo; see
 	// mustSync.
-	founded int64
+	mustSyncEnd int64
 }
 
 // apply runs operations on a partition that this broker leads.
@@ -37,9 +37,9 @@ func (s *Store) apply(partition int32, ops []share.Op) []Result {
 	if err != nil {
 		return failed(len(ops), ErrNotCoordinator)
 	}
-	results, end, founded, err := sh.apply(ops)
+	results, end, mustSyncEnd, err := sh.apply(ops)
 	if err == nil {
-		err = sh.await(end, founded)
+		err = sh.await(end, mustSyncEnd)
 	}
 	if err != nil {
 		return failed(len(ops), unavailable(err))
@@ -72,26 +72,26 @@ func (s *Store) shard(partition int32) (*shard, error) {
 	return s.shards[partition], nil
 }
 
-func (sh *shard) await(end, founded int64) error {
+func (sh *shard) await(end, mustSyncEnd int64) error {
 	ctx, cancel := context.WithTimeout(sh.store.ctx, sh.store.o.Config.WriteTimeout)
 	defer cancel()
 	if err := replica.WaitCommitted(ctx, sh.part, sh.epoch, end); err != nil {
 		return err
 	}
-	return replica.WaitDurable(ctx, sh.part, sh.epoch, founded)
+	return replica.WaitDurable(ctx, sh.part, sh.epoch, mustSyncEnd)
 }
 
 // mustSync reports whether a change creates, resets or deletes a state, or gives it its first start
 // offset. The group records the first three as done and never repeats them. If the first start
 // offset were lost, a group that starts at the end of the log would start there again, and skip
 // records. Losing any other change only causes a second delivery.
-func founds(op *share.Op, old, next *share.State) bool {
+func mustSync(op *share.Op, old, next *share.State) bool {
 	return old == nil || next == nil || op.Kind == share.OpInitialize || old.Start == share.NoStart && next.Start >= 0
 }
 
 // apply runs operations on the shard's states. The results are valid once the log is committed up
 // to end and synced up to mustSyncEnd.
-func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, err error) {
+func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64, err error) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if err := sh.loadLocked(); err != nil {
@@ -110,7 +110,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, er
 			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
 		}
 		if next != old {
-			changed[op.Key], founding = next, founding || founds(&op, old, next)
+			changed[op.Key], founding = next, founding || mustSync(&op, old, next)
 		}
 		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpClaim {
 			next = new(*next)
@@ -124,9 +124,9 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, er
 	}
 	err = sh.append(records)
 	if founding {
-		sh.founded = sh.end
+		sh.mustSyncEnd = sh.end
 	}
-	return results, sh.end, sh.founded, err
+	return results, sh.end, sh.mustSyncEnd, err
 }
 
 // loadLocked loads the states, unless that is done. After a failure it is retried without a
@@ -215,7 +215,7 @@ func (sh *shard) load() error {
 	if ends.HighWatermark < ends.End {
 		return errors.New("the end of the log is not committed yet")
 	}
-	sh.states, sh.end, sh.founded = map[share.Key]*share.State{}, ends.End, ends.End
+	sh.states, sh.end, sh.mustSyncEnd = map[share.Key]*share.State{}, ends.End, ends.End
 	updated, damaged := map[share.Key]bool{}, 0
 	reader := batch.NewReader(maxBatchBytes)
 	defer reader.Close()

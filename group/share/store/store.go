@@ -58,7 +58,7 @@ type Store struct {
 
 // Result is the outcome of an operation.
 type Result struct {
-	State *share.State // afterwards; nil if there is none. Only reads and claims return its batches.
+	State *share.State // afterwards; nil if there is none. Only OpRead and OpClaim return its batches.
 	Err   error
 }
 

@@ -79,7 +79,7 @@ func (s *State) purge(gone []*entry, last bool) []Record {
 	for _, e := range gone {
 		records = append(records, s.tombstones(e.key())...)
 	}
-	records = append(records, s.rivalsLast(gone)...)
+	records = append(records, s.rewriteConflicts(gone)...)
 	for _, keyType := range []string{keyConfig, keyMode} {
 		if _, ok := s.setting(keyType, gone[0].subject); ok && last {
 			records = append(records, s.tombstones(key{Type: keyType, Subject: gone[0].subject})...)
@@ -124,19 +124,19 @@ func (s *State) tombstones(k key) []Record {
 func (s *State) mark(e *entry, deleted bool) []Record {
 	v := e.answer()
 	v.Deleted = deleted
-	return append([]Record{v.schemaRecord()}, s.rivalsLast([]*entry{e})...)
+	return append([]Record{v.record()}, s.rewriteConflicts([]*entry{e})...)
 }
 
 // rewriteConflicts returns the records to append after versions of one subject are rewritten or
 // removed. If a different schema has the same id as one of those versions, it could become the
 // first in the log, and so take over the id. These records move it to the end of the log.
-func (s *State) rivalsLast(changed []*entry) []Record {
+func (s *State) rewriteConflicts(changed []*entry) []Record {
 	var records []Record
 	for _, e := range changed {
 		all := get(s, s.mu.ids, e.schemaID())
-		for _, rival := range all {
-			if rival.guid != all[0].guid && find(changed, rival.version) != rival {
-				records = append(append(records, s.tombstones(rival.key())...), rival.answer().schemaRecord())
+		for _, conflicting := range all {
+			if conflicting.guid != all[0].guid && find(changed, conflicting.version) != conflicting {
+				records = append(append(records, s.tombstones(conflicting.key())...), conflicting.answer().record())
 			}
 		}
 	}

@@ -154,7 +154,7 @@ type noopValue struct {
 	HighestIDs map[string]int32 `json:"highestIds"`
 }
 
-func (v Version) schemaRecord() Record {
+func (v Version) record() Record {
 	k := key{Type: keySchema, Subject: v.Subject, Version: v.Version}
 	return Record{k.bytes(), JSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted})}
 }

@@ -227,7 +227,7 @@ func (s *State) write(v Version) Decision {
 	if slices.Contains(get(s, s.mu.cleared, v.Subject), v.Version) {
 		d.Records = append(d.Records, s.highestIDs()) // the new record replaces one with another id
 	}
-	d.Records = append(d.Records, v.schemaRecord())
+	d.Records = append(d.Records, v.record())
 	v.GUID = schema.FormatGUID(v.guid())
 	d.Result.Version = v
 	return d

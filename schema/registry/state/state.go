@@ -323,9 +323,9 @@ func filter(entries []*entry, keep func(*entry) bool) []*entry {
 // have given one id to two schemas, and then the first schema in the log counts.
 func (s *State) holders(id schemaID) []*entry {
 	all := get(s, s.mu.ids, id)
-	rival := func(e *entry) bool { return e.guid != all[0].guid }
-	if slices.ContainsFunc(all, rival) {
-		return slices.DeleteFunc(slices.Clone(all), rival)
+	conflicting := func(e *entry) bool { return e.guid != all[0].guid }
+	if slices.ContainsFunc(all, conflicting) {
+		return slices.DeleteFunc(slices.Clone(all), conflicting)
 	}
 	return all
 }

@@ -47,8 +47,8 @@ type Check struct {
 	heldBytes int
 	// reserved is the memory of this attempt. If that was too little, wanted is the memory for the
 	// next attempt.
-	claimed, wanted int
-	manyBytes       int // heldBytes without the first key schema and value schema
+	reserved, wanted int
+	manyBytes        int // heldBytes without the first key schema and value schema
 
 	due      bool  // a periodic refresh must come first
 	caughtUp bool  // the copy is up to date, so a missing schema is a refusal
@@ -82,7 +82,7 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 	}
 	c.state, c.due = r.Current()
 	if c.payload {
-		c.claimed = payloadBytes
+		c.reserved = payloadBytes
 	}
 	return c
 }
@@ -92,8 +92,8 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 func (c *Check) CatchUp(ctx context.Context) bool {
 	// Nothing is held while the caller waits.
 	c.held, c.heldBytes, c.manyBytes, c.key.known, c.value.known = nil, 0, 0, false, false
-	if c.wanted > c.claimed {
-		c.claimed = c.wanted
+	if c.wanted > c.reserved {
+		c.reserved = c.wanted
 		return true
 	}
 	if c.caughtUp || c.failure != nil {
@@ -109,13 +109,13 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 }
 
 // Bytes implements batch.RecordCheck.
-func (c *Check) Bytes() int { return c.claimed }
+func (c *Check) Bytes() int { return c.reserved }
 
 // fit checks that the reserved memory covers the batch's schemas and a JSON tree. If not, it asks
 // for at least double, which keeps the attempts few.
 func (c *Check) fit(treeBytes int) error {
-	if need := c.manyBytes + treeBytes; need > c.claimed {
-		c.wanted = max(need, 2*c.claimed)
+	if need := c.manyBytes + treeBytes; need > c.reserved {
+		c.wanted = max(need, 2*c.reserved)
 		return batch.ErrUndecided
 	}
 	return nil

@@ -36,17 +36,17 @@ func (s *Server) enter(ctx context.Context, l *listener, nc net.Conn) *conn {
 	if l.Security().TLS != nil {
 		cost = lobby.TLS
 	}
-	seat, err := s.opts.Lobby.Enter(ctx, l.Name, nc, cost)
+	loginSlot, err := s.opts.Lobby.Enter(ctx, l.Name, nc, cost)
 	if err != nil {
 		return nil // the server stops
 	}
-	c := s.admit(lobby.With(ctx, seat), l, nc)
+	c := s.admit(lobby.With(ctx, loginSlot), l, nc)
 	if c == nil {
-		seat.Leave()
+		loginSlot.Leave()
 		return nil
 	}
-	c.frames.seat = seat
-	seat.CloseWith(func() {
+	c.frames.loginSlot = loginSlot
+	loginSlot.CloseWith(func() {
 		c.reset()
 		c.end(lobby.ErrEvicted)
 	})
@@ -76,10 +76,10 @@ func (s *Server) displace(ctx context.Context, l *listener, nc net.Conn) {
 
 // loginSlot returns the connection's place among the unauthenticated ones, or nil once the client
 // has logged in. Only the reading goroutine uses it.
-func (c *conn) seat() *lobby.Seat { return c.frames.seat }
+func (c *conn) loginSlot() *lobby.Seat { return c.frames.loginSlot }
 
-func (c *conn) leaveLobby() {
+func (c *conn) releaseLoginSlot() {
 	c.loginBy.Store(0)
-	c.frames.seat.LoggedIn()
-	c.frames.seat = nil
+	c.frames.loginSlot.LoggedIn()
+	c.frames.loginSlot = nil
 }

@@ -18,29 +18,31 @@ const wideBytes = 2 << 10
 // heartbeat by a second. Such connections wait in this queue instead, and only one for each core is
 // in the scheduler's run queue at a time. A connection holds nothing once it has passed the queue,
 // so a slow client delays nobody.
-type pacer struct {
+type heavyQueue struct {
 	turns   chan struct{}
 	writers atomic.Int32 // goroutines that are writing large responses
 }
 
-func newPacer() *pacer { return &pacer{turns: make(chan struct{}, runtime.GOMAXPROCS(0))} }
+func newHeavyQueue() *heavyQueue {
+	return &heavyQueue{turns: make(chan struct{}, runtime.GOMAXPROCS(0))}
+}
 
 // pass returns when the heavy connections that came earlier, and all other goroutines, have run.
-func (p *pacer) pass() {
+func (p *heavyQueue) pass() {
 	p.turns <- struct{}{}
 	runtime.Gosched()
 	<-p.turns
 }
 
 // crowded reports whether pass would wait.
-func (p *pacer) crowded() bool { return len(p.turns) == cap(p.turns) }
+func (p *heavyQueue) crowded() bool { return len(p.turns) == cap(p.turns) }
 
 // beginWrite precedes a large write, and endWrite follows it. Writers queue only when there are
 // many of them.
-func (p *pacer) beginWrite() {
+func (p *heavyQueue) beginWrite() {
 	if int(p.writers.Add(1)) > 4*cap(p.turns) {
 		p.pass()
 	}
 }
 
-func (p *pacer) endWrite() { p.writers.Add(-1) }
+func (p *heavyQueue) endWrite() { p.writers.Add(-1) }

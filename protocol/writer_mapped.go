@@ -11,9 +11,9 @@ const (
 	// minMappedBytes is the size from which a file range is sent from its memory mapping instead of
 	// being copied. At this size, a write with the most ranges allowed is as large as a full
 	// buffer.
-	loanBytes = 512
+	minMappedBytes = 512
 	// maxMappedBytes is the size from which sendfile is cheaper than sending from a mapping.
-	maxLoanBytes = 128 << 10
+	maxMappedBytes = 128 << 10
 )
 
 // mappedRange is a FileRange that may have its bytes in a mapping, until it is released.
@@ -24,26 +24,26 @@ type mappedRange interface {
 }
 
 // mappedPart is a file range that is sent from its mapping, just before collector.out[at:].
-type loan struct {
+type mappedPart struct {
 	at    int
 	bytes []byte
 	from  FileRange
 }
 
 // addMapped adds a range to the write without copying it, and reports whether that was possible.
-func (o *collector) borrow(f FileRange) bool {
+func (o *collector) addMapped(f FileRange) bool {
 	m, ok := f.(mappedRange)
-	if !ok || o.raw == nil || f.Len() < loanBytes || f.Len() >= maxLoanBytes {
+	if !ok || o.raw == nil || f.Len() < minMappedBytes || f.Len() >= maxMappedBytes {
 		return false
 	}
 	bytes := m.Mapped()
 	if bytes == nil {
 		return false
 	}
-	if len(o.loans) == cap(o.out)/loanBytes {
+	if len(o.mappedParts) == cap(o.out)/minMappedBytes {
 		o.flush()
 	}
-	o.loans = append(o.loans, loan{at: len(o.out), bytes: bytes, from: f})
+	o.mappedParts = append(o.mappedParts, mappedPart{at: len(o.out), bytes: bytes, from: f})
 	return true
 }
 
@@ -51,8 +51,8 @@ func (o *collector) borrow(f FileRange) bool {
 // their files instead, and a read error ends the connection.
 func (o *collector) send(flags int) {
 	defer o.clear()
-	rest, at := make([][]byte, 0, 2*len(o.loans)+1), 0
-	for _, l := range o.loans {
+	rest, at := make([][]byte, 0, 2*len(o.mappedParts)+1), 0
+	for _, l := range o.mappedParts {
 		rest, at = append(rest, o.out[at:l.at], l.bytes), l.at
 	}
 	rest, o.err = o.writeAll(append(rest, o.out[at:]), flags)
@@ -61,7 +61,7 @@ func (o *collector) send(flags int) {
 	}
 	for i, piece := range rest {
 		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a mapped range
-			if piece, o.err = o.loans[len(o.loans)-1-after/2].reread(len(piece)); o.err != nil {
+			if piece, o.err = o.mappedParts[len(o.mappedParts)-1-after/2].reread(len(piece)); o.err != nil {
 				return
 			}
 		}
@@ -72,7 +72,7 @@ func (o *collector) send(flags int) {
 }
 
 // reread returns the last n bytes of the range, from its file.
-func (l loan) reread(n int) ([]byte, error) {
+func (l mappedPart) reread(n int) ([]byte, error) {
 	b, err := l.from.Append(nil)
 	if err != nil || len(b) != len(l.bytes) {
 		return nil, errors.Join(&ShortFileError{Want: int64(len(l.bytes)), Got: int64(len(b))}, err)
@@ -113,5 +113,5 @@ func advance(pieces [][]byte, n int) [][]byte {
 }
 
 func (o *collector) clear() {
-	o.out, o.whole, o.loans = o.out[:0], 0, slices.Delete(o.loans, 0, len(o.loans))
+	o.out, o.whole, o.mappedParts = o.out[:0], 0, slices.Delete(o.mappedParts, 0, len(o.mappedParts))
 }

@@ -95,7 +95,7 @@ func joined(ranges []FileRange) (body []byte) {
 }
 
 func TestMappedRangesAreNotCopied(t *testing.T) {
-	a, b := newLent(t, noise(loanBytes), loanBytes), newLent(t, noise(maxLoanBytes-1), maxLoanBytes-1)
+	a, b := newLent(t, noise(minMappedBytes), minMappedBytes), newLent(t, noise(maxMappedBytes-1), maxMappedBytes-1)
 	ranges := []FileRange{a, b, newRange(5000), b, newRange(sendfileBytes)}
 	ranges = append(append(ranges, slices.Repeat([]FileRange{a}, 1100)...), b) // more than one write takes
 	for _, lean := range []bool{false, true} {                                 // the second without room in the memory budget

@@ -1,8 +1,0 @@
-package broker
-
-import "github.com/karstlog/karst/security/acl"
-
-// RightsOf gives the external tests a row of the rights table. The name is empty if there is none.
-func RightsOf(key int16) (name string, needs map[acl.ResourceType]acl.Operation) {
-	return rights[key].name, rights[key].needs
-}
