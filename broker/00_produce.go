@@ -49,7 +49,7 @@ func (h *produceAPI) apis() []protocol.API {
 
 func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	if len(r.Topics) == 0 && (r.Acks == 0 || c.Version() < firstBatchVersion) {
-		c.Fail(errEmptyProduce) // more likely garbage than a client
+		c.Fail(errEmptyProduce) // such a request is more likely garbage than a client's
 		return
 	}
 	p := h.pool.Get().(*produce)

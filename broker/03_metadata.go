@@ -50,7 +50,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 			resp.Topics = append(resp.Topics, unknownTopic(t.Topic, t.TopicID, codeInvalidRequest))
 		}
 	default:
-		resp.Topics = a.asked(c, im, req)
+		resp.Topics = a.requestedTopics(c, im, req)
 	}
 	a.dismissals.reply(c, resp, withholdLapsed(a.set, a.id, resp.Topics))
 }
@@ -69,7 +69,9 @@ func byIDTooEarly(req *kmsg.MetadataRequest) bool {
 }
 
 // requestedTopics describes the topics that the request names, each once.
-func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.MetadataResponseTopic {
+func (a *adminAPI) requestedTopics(
+	c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest,
+) []kmsg.MetadataResponseTopic {
 	out := []kmsg.MetadataResponseTopic{}
 	type wanted struct {
 		name string

@@ -32,7 +32,7 @@ type Call struct {
 	holds    int // bytes that the handler keeps until it answers; see Hold
 
 	answered atomic.Bool
-	next     *Call  // in conn.mu.calls
+	next     *Call  // the next call in the connection's replies queue
 	done     bool   // the call is answered; guarded by replies.mu
 	out      *Parts // nil: nothing is sent
 	charged  int    // bytes charged to the connection's backlog, under the same lock

@@ -123,7 +123,7 @@ func TestFaultInAMappedRangeIsReadFromTheFile(t *testing.T) {
 	}
 }
 
-func TestUnreadableRangeAfterLoansClosesTheConnection(t *testing.T) {
+func TestUnreadableRangeAfterMappedOnesClosesTheConnection(t *testing.T) {
 	sound, faulty, short := newLent(t, noise(3000), 3000), newLent(t, noise(20_000), 0), newRange(1000)
 	faulty.broken, short.missing = syscall.EIO, 1
 	for _, bad := range []FileRange{faulty, short} {

@@ -62,7 +62,7 @@ type Model struct {
 	running atomic.Bool
 }
 
-// New starts nothing.
+// New returns a Model, which does no work before Run.
 func New(o Options) *Model {
 	m := &Model{o: o, history: recorder{store: history.New(o.HistoryBytes)}, tracks: tracks{of: map[trackKey]*track{}}}
 	m.report, m.view = newCached(newReporter(m).report), newCached(m.gather)

@@ -77,7 +77,9 @@ func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) 
 	}
 	permissions := map[string]Rights{m.Data.permissions.Holder: m.Data.permissions}
 	users := func() []*member {
-		return slices.DeleteFunc(g.Members(), func(u *member) bool { return u.Data.regex != regex || u.Data.permissions.MayDescribe == nil })
+		return slices.DeleteFunc(g.Members(), func(u *member) bool {
+			return u.Data.regex != regex || u.Data.permissions.MayDescribe == nil
+		})
 	}
 	everyone := p.stale(s.Now, im)
 	if everyone {

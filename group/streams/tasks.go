@@ -34,7 +34,7 @@ type taskRoles = roster.Set[taskRole]
 func inputOf(subtopology string) taskRole { return taskRole{subtopology, true} }
 func stateOf(subtopology string) taskRole { return taskRole{subtopology, false} }
 
-// roles converts an assignment to the roster's form. It returns nil for a nil assignment.
+// taskRoles converts an assignment to the roster's form. It returns nil for a nil assignment.
 func (a *Assignment) taskRoles() taskRoles {
 	if a == nil {
 		return nil

@@ -45,7 +45,7 @@ type Balancer struct {
 	status atomic.Pointer[balance.Status]
 }
 
-// New starts nothing.
+// New returns a Balancer. It starts no goroutine.
 func New(o Options) *Balancer { return &Balancer{o: o} }
 
 // Step implements cluster.Balancer.

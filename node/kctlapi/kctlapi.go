@@ -58,7 +58,7 @@ type Handlers struct {
 	growth        growth
 }
 
-// New starts nothing; the caller runs the workers.
+// New returns the handlers. It starts no goroutine: the caller runs the workers.
 func New(o Options) *Handlers {
 	h := &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
 	if o.Archive != nil {

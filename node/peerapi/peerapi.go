@@ -39,7 +39,7 @@ type Server struct {
 	txns   *txncoordinator.Coordinator
 }
 
-// NewServer starts nothing; the caller runs its workers.
+// NewServer returns a Server. It starts no goroutine: the caller runs its workers.
 func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoordinator.Coordinator) *Server {
 	return &Server{Workers: private.NewWorkers(), set: set, groups: groups, txns: txns}
 }

@@ -82,7 +82,7 @@ type Service struct {
 	refresh refresh
 }
 
-// New starts nothing, and reads nothing.
+// New returns the registry of this broker. It starts no goroutine, and does not read the topic yet.
 func New(o Options) *Service {
 	s := &Service{o: &o}
 	s.leader = &leaderClient{o: s.o}

@@ -112,15 +112,15 @@ func (s *State) Decide(c Change) (Decision, error) {
 	if err == nil {
 		return d, nil
 	}
-	if code := AsError(err).Code; c.Repeat && c.Kind.deletes() && done(code) {
+	if code := AsError(err).Code; c.Repeat && c.Kind.deletes() && isAlreadyDeleted(code) {
 		return Decision{Result: c.Expected}, nil
 	}
 	return Decision{}, err
 }
 
-// done reports whether this is the error code that a deletion gets when it is repeated after a
-// success.
-func done(code int) bool {
+// isAlreadyDeleted reports whether this is the error code that a deletion gets when it is repeated
+// after a success.
+func isAlreadyDeleted(code int) bool {
 	return code == CodeNoSubject || code == CodeNoVersion || code == CodeSubjectDeleted || code == CodeVersionDeleted
 }
 
