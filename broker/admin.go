@@ -186,6 +186,6 @@ var (
 	errEndpointType     = errors.New("the given endpoint type is not served here")
 	errDuplicateTopic   = errors.New("the topic is named twice in the request")
 	errElectionType     = errors.New("unknown type of election")
-	errFeatureLevel     = errors.New("level refused")
+	errFeatureLevel     = errors.New("the feature level is refused")
 	errBadRequest       = &controller.RequestError{Reason: "The request contradicts itself."}
 )

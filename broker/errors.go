@@ -162,7 +162,7 @@ var (
 	errTopicRecreated     = errors.New("the topic was deleted and created again")
 	errTxnTimeout         = errors.New("transaction timeout is not between 1 ms and transaction.max.timeout.ms")
 	errCutOff             = errors.New("this broker cannot tell who leads: ask another")
-	errEmptyProduce       = errors.New("nothing to append")
+	errEmptyProduce       = errors.New("the Produce request has nothing to append")
 	errNotInTransaction   = errors.New("partition was not added to the transaction")
 	errNotInTxnAbortable  = errors.New("partition was not added to the transaction, which must be aborted")
 	errTransactionalBatch = errors.New("transactional batch in a request without transactional id")

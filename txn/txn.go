@@ -30,7 +30,7 @@ var (
 
 // ErrRecordsLost refuses a commit whose records may have been lost in a power failure; see
 // MustSync. The producer must abort.
-var ErrRecordsLost = errors.New("a power cut may have taken records or offsets of the transaction")
+var ErrRecordsLost = errors.New("records or offsets of the transaction may have been lost in a power failure")
 
 // MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
 const MaxEpoch = 32766

@@ -68,7 +68,7 @@ func (ls *Listeners) CheckCertificate(state *tls.ConnectionState) (string, error
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	if s.settings.TLS.ClientAuth == "none" {
-		return "", errors.New("certificates no longer log in")
+		return "", errors.New("logins by client certificate are no longer accepted")
 	}
 	for _, issuer := range state.PeerCertificates[1:] {
 		o.Intermediates.AddCert(issuer)

@@ -68,7 +68,7 @@ func (t turn) take(ctx context.Context) error {
 	case t <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return errors.New("earlier requests still wait for the leader of its topic")
+		return errors.New("earlier requests still wait for the leader of the schemas topic")
 	}
 }
 
@@ -136,7 +136,7 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 		batches = page.GetBatches()
 		if err := c.replay(batches, &pending); err != nil {
 			c.restart(t.ID)
-			return fmt.Errorf("its topic cannot be read: %w", err)
+			return fmt.Errorf("the schemas topic cannot be read: %w", err)
 		}
 		c.at = page.GetTo()
 		if !page.GetMore() {

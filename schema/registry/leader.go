@@ -26,8 +26,8 @@ const (
 )
 
 var (
-	errPageFull = errors.New("the page is full")
-	errChanged  = errors.New("its topic has changed meanwhile")
+	errPageFull = errors.New("the page of records is full")
+	errChanged  = errors.New("the schemas topic has changed meanwhile")
 )
 
 // leader is the registry's role on the broker that leads its topic: it serves the log to other
@@ -59,7 +59,7 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
 	if !replica.Unrivalled(p) {
 		if err := l.o.Barrier(ctx); err != nil {
-			return fmt.Errorf("broker %d cannot confirm that it leads its topic: %w", l.o.Self, err)
+			return fmt.Errorf("broker %d cannot confirm that it leads the schemas topic: %w", l.o.Self, err)
 		}
 	}
 	_, err := p.Ends(epoch)

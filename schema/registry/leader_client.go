@@ -32,7 +32,7 @@ func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 		}
 	}
 	if copying := metadata.CopyOf(t); copying != nil && copying.Hold {
-		return nil, errors.New("its topic is being restored")
+		return nil, errors.New("the schemas topic is being restored")
 	}
 	return t, nil
 }
@@ -76,7 +76,7 @@ func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(conte
 ) error {
 	to := t.Partitions[0].Leader
 	if to == metadata.NoBroker {
-		return fmt.Errorf("its topic %s has no leader", t.Name)
+		return fmt.Errorf("the schemas topic %s has no leader", t.Name)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -90,7 +90,7 @@ func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(conte
 	}
 	defer time.AfterFunc(watchInterval, watch).Stop()
 	if err := f(ctx, to); err != nil {
-		return fmt.Errorf("broker %d, which leads its topic, does not answer: %w", to, err)
+		return fmt.Errorf("broker %d, which leads the schemas topic, does not answer: %w", to, err)
 	}
 	return nil
 }

@@ -96,7 +96,7 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 	}
 	err = retry(ctx, func() (err error) {
 		if now, err = s.copy.catchUp(ctx, false); err == nil && !dryRun && now.owned != owned {
-			return errors.New("the leader of its topic has not applied the change yet")
+			return errors.New("the leader of the schemas topic has not applied the change yet")
 		}
 		return err
 	})

@@ -113,7 +113,7 @@ func (u *user) send(ctx context.Context, c *state.Change) (result state.Result, 
 		return result, err
 	}
 	if t == nil {
-		return result, errors.Join(u.o.Topics.Create(ctx), errors.New("its topic is being created"))
+		return result, errors.Join(u.o.Topics.Create(ctx), errors.New("the schemas topic is being created"))
 	}
 	deadline, _ := ctx.Deadline()
 	a := u.leader.write(ctx, t, &wire.PbSchemaWrite{

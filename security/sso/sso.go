@@ -157,7 +157,7 @@ func (p *Provider) discover(ctx context.Context) error {
 		return err
 	}
 	if e.Issuer != p.o.Issuer {
-		return fmt.Errorf("it names another issuer, %.200q", e.Issuer)
+		return fmt.Errorf("the configuration names another issuer, %.200q", e.Issuer)
 	}
 	if err := errors.Join(CheckURL(e.Authorization), CheckURL(e.Token)); err != nil {
 		return err

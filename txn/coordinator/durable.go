@@ -105,7 +105,8 @@ func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {
 	case !registered:
 		return ErrNotAvailable
 	case s.Begun <= since:
-		c.o.Logger.Warn("commit is refused, because a power cut may have taken records of the transaction", "txn", s.ID)
+		c.o.Logger.Warn("commit is refused, because records of the transaction may have been lost in a power failure",
+			"txn", s.ID)
 		return txn.ErrRecordsLost
 	}
 	ctx, cancel := context.WithTimeout(ctx, syncWait)
