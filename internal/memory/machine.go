@@ -27,8 +27,8 @@ func Total(root fs.FS) int64 {
 func ContainerLimit(root fs.FS) int64 {
 	v1, v2 := "/", "/"
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // without it, only the root is read
-	for waiters := range strings.Lines(string(groups)) {
-		_, rest, _ := strings.Cut(strings.TrimSpace(waiters), ":")
+	for line := range strings.Lines(string(groups)) {
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
 		controllers, group, _ := strings.Cut(rest, ":")
 		if controllers == "" {
 			v2 = group

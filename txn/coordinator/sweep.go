@@ -21,14 +21,14 @@ const (
 
 // sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
 func (c *Coordinator) sweep(ctx context.Context) {
-	producerState, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
-	defer producerState.Stop()
+	sweepTimer, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
+	defer sweepTimer.Stop()
 	defer abort.Stop()
 	var clock txn.Clock
 	for {
 		select {
-		case <-producerState.C:
-			producerState.Reset(tick.Until(time.Now(), sweepInterval))
+		case <-sweepTimer.C:
+			sweepTimer.Reset(tick.Until(time.Now(), sweepInterval))
 			c.pruneParked()
 			if !c.o.Quorum.IsLeader() {
 				clock = txn.Clock{} // timeouts restart in the next term

@@ -98,7 +98,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		return nil, 0, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
 	}
 	now, im := sh.store.o.Wall().UnixMilli(), sh.store.o.Set.Image()
-	changed, founding := map[share.Key]*share.State{}, false
+	changed, needsSync := map[share.Key]*share.State{}, false
 	for _, op := range ops {
 		old, ok := changed[op.Key]
 		if !ok {
@@ -110,7 +110,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
 		}
 		if next != old {
-			changed[op.Key], founding = next, founding || mustSync(&op, old, next)
+			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
 		}
 		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpClaim {
 			next = new(*next)
@@ -123,7 +123,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		records = append(records, share.StateRecord{Key: key, State: state})
 	}
 	err = sh.append(records)
-	if founding {
+	if needsSync {
 		sh.mustSyncEnd = sh.end
 	}
 	return results, sh.end, sh.mustSyncEnd, err
