@@ -30,7 +30,7 @@ import (
 // firstBatchVersion is the first version that carries record batches instead of message sets (KIP-98).
 const firstBatchVersion = 3
 
-// produceAPI appends records.
+// produceAPI handles Produce requests.
 type produceAPI struct {
 	set     *replica.Set
 	wall    func() time.Time
@@ -73,7 +73,8 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	}
 }
 
-// produce is a request in flight. It is reused once it is answered and its timer can no longer fire.
+// produce is a Produce request in flight. It is reused once it is answered and its timer can no
+// longer fire.
 type produce struct {
 	api  *produceAPI
 	call *protocol.Call
@@ -115,10 +116,11 @@ func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}}
 // maxKeptResults bounds the partition results that a pooled request retains.
 const maxKeptResults = 4096
 
-// resultBytes is about what a partition costs while its request waits.
+// resultBytes is about the memory that one partition takes while its request waits.
 const resultBytes = 256
 
-// begin allocates the whole response up front, so that pointers into it stay valid.
+// begin prepares for a request. It allocates the whole response up front, so that pointers into it
+// stay valid.
 func (p *produce) begin(r *protocol.ProduceRequest) {
 	n := 0
 	for i := range r.Topics {
@@ -134,7 +136,8 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	}
 }
 
-// appendAll leaves in p.waits the partitions that the response must wait for.
+// appendAll appends the records of all partitions. It leaves in p.waits the partitions that the
+// response must wait for.
 func (p *produce) appendAll(r *protocol.ProduceRequest) {
 	p.findPartitions(r)
 	p.appendWithHelpers(r)

@@ -27,7 +27,7 @@ import (
 // v13 topic ids (KIP-516)
 // v16 leader hints (KIP-951)
 
-// fetchAPI reads records.
+// fetchAPI handles the Fetch requests of clients.
 type fetchAPI struct {
 	set      *replica.Set
 	hint     leaderHint
@@ -59,7 +59,8 @@ func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	f.resume()
 }
 
-// fetch is a request in flight. It is reused once it is answered and its timer can no longer fire.
+// fetch is a Fetch request in flight. It is reused once it is answered and its timer can no longer
+// fire.
 type fetch struct {
 	api       *fetchAPI
 	call      *protocol.Call
@@ -76,7 +77,7 @@ type fetch struct {
 	full      bool // all partitions are in the answer, not only those that changed
 
 	mu    sync.Mutex // one attempt at a time
-	over  bool       // answered, or the connection is gone
+	over  bool       // the fetch is answered, or its connection is gone
 	items []fetchItem
 	wait  replica.Waiter
 	timer *time.Timer
@@ -93,7 +94,7 @@ type fetch struct {
 type fetchItem struct {
 	fetchTarget
 	part   *replica.Partition
-	member *sessionPartition // nil without session
+	member *sessionPartition // the partition's entry in the fetch session; nil without a session
 	seen   int64             // part's counter of readable bytes, from before the read
 	res    replica.ReadResult
 	err    error

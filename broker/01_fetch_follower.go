@@ -209,7 +209,7 @@ func (s *follower) park(c *protocol.Call, deadline time.Time) bool {
 	return true
 }
 
-// woken is called by the replicas, with locks held, and by the timer.
+// woken wakes the parked fetch. It is called by the replicas, with locks held, and by the timer.
 func (s *follower) woken(urgent bool) {
 	w := &s.wait
 	w.Lock()

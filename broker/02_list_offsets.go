@@ -201,7 +201,7 @@ func (l *offsetLookup) failed(err error) listedOffset {
 	return a
 }
 
-// answer is for version 1 and later. Fields stay -1 if no offset is found.
+// answer looks up the offset for version 1 and later. Fields stay -1 if no offset is found.
 func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listedOffset {
 	if l.timestamp < 0 && l.timestamp != tsMax {
 		return l.position()

@@ -43,7 +43,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 // maxRetentionMillis keeps a client's retention within what a time.Duration can hold.
 const maxRetentionMillis = 1 << 40
 
-// offsetCommit is a request in flight.
+// offsetCommit is an OffsetCommit request in flight.
 type offsetCommit struct {
 	call *protocol.Call
 	resp *kmsg.OffsetCommitResponse

@@ -133,7 +133,7 @@ func (h *groupAPI) fetchGroup(f offsetFetch, req *kmsg.OffsetFetchRequest, q *km
 	return out
 }
 
-// offsetFetch makes the answer for one group.
+// offsetFetch builds the OffsetFetch response for one group.
 type offsetFetch struct {
 	call    *protocol.Call
 	guard   *Guard
@@ -187,7 +187,7 @@ func (f *offsetFetch) all(g *group.Group) {
 	}
 }
 
-// topic answers for the partitions that were asked for.
+// topic builds the results for the requested partitions of one topic.
 func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(string, int32) (group.Offset, bool)) {
 	t := kmsg.NewOffsetFetchResponseGroupTopic()
 	t.Topic, t.TopicID = q.Topic, q.TopicID

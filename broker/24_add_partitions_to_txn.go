@@ -164,7 +164,8 @@ func (h *txnAPI) add(c *protocol.Call, id string, p txn.Producer, a *txnAdd) {
 	a.fail(h.txns.Add(ctx, id, p, a.at))
 }
 
-// unknownProducer checks the producer, because fencing errors take precedence over unknown partitions.
+// unknownProducer reports whether the producer is unknown or fenced. If so, it sets that error for
+// every partition, because it takes precedence over unknown partitions.
 func (h *txnAPI) unknownProducer(c *protocol.Call, id string, p txn.Producer, a *txnAdd) bool {
 	ctx, cancel := txnContext(c)
 	defer cancel()

@@ -52,7 +52,7 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 	w.end()
 }
 
-// txnMarkers is a request in flight.
+// txnMarkers is a WriteTxnMarkers request in flight.
 type txnMarkers struct {
 	call *protocol.Call
 	resp *kmsg.WriteTxnMarkersResponse

@@ -69,7 +69,7 @@ func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest
 	return guard, err
 }
 
-// txnOffsetCommit is a request in flight.
+// txnOffsetCommit is a TxnOffsetCommit request in flight.
 type txnOffsetCommit struct {
 	call *protocol.Call
 	resp *kmsg.TxnOffsetCommitResponse

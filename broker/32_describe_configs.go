@@ -61,7 +61,8 @@ func configOwner(r metadata.Resource) (acl.ResourceType, string) {
 	return acl.Cluster, acl.ClusterName
 }
 
-// topicOptions is shared, because a request may name every topic.
+// topicOptions lists the options of topics. The list is built once, because a request may name
+// every topic.
 var topicOptions = sync.OnceValue(func() []config.Option { return config.Options(config.ScopeTopic) })
 
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig
@@ -110,7 +111,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 
 var errOtherBroker = errors.New("a broker's settings must be requested from that broker")
 
-// thisBroker refuses names that are not this broker's id.
+// thisBroker returns an error unless a resource name is this broker's id.
 func (a *adminAPI) thisBroker(name string) error {
 	if name != strconv.Itoa(int(a.id)) {
 		return errOtherBroker

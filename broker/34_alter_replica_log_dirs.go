@@ -36,7 +36,8 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 	c.Reply(resp)
 }
 
-// move distinguishes a partition that does not exist from one without a replica on this broker.
+// move starts to move one log to another directory. Its error distinguishes a partition that does
+// not exist from one without a replica on this broker.
 func (h *logDirsAPI) move(c *protocol.Call, topic string, partition int32, dir string) error {
 	if err := h.guard.alterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
 		return err

@@ -91,8 +91,8 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 	return nil
 }
 
-// tokensAllowed is the precondition of all token requests. Kafka checks the login first; a broker with neither tokens nor
-// an authorizer reports that tokens are disabled.
+// tokensAllowed checks the precondition of all delegation token requests. Kafka checks the login
+// first; a broker with neither tokens nor an authorizer reports that tokens are disabled.
 func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
 	who, enabled := c.Identity(), h.tokens.SecretKey != ""
 	switch {

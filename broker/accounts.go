@@ -37,7 +37,8 @@ func (h *accountsAPI) apis() []protocol.API {
 // syncMillis is how long a listing waits for changes that other brokers have acknowledged.
 const syncMillis = 2000
 
-// current returns the state for a listing. Without a quorum it is the last one that this broker knows.
+// current returns the users, tokens and quotas for a listing. Without a quorum, it is the last
+// state that this broker knows.
 func (h *accountsAPI) current(c *protocol.Call) *metadata.Security {
 	ctx, cancel := adminContext(c, syncMillis)
 	defer cancel()

@@ -64,7 +64,7 @@ type Options struct {
 	Telemetry *telemetry.Receiver // nil: a receiver without subscriptions is used
 }
 
-// Broker is the table of handlers.
+// Broker holds the handlers of all APIs.
 type Broker struct {
 	set    *replica.Set
 	admin  Admin
@@ -74,7 +74,7 @@ type Broker struct {
 	telemetry *telemetry.Receiver
 }
 
-// handlers is a group of APIs that need the same parts.
+// handlers is a group of APIs that need the same components.
 type handlers interface {
 	apis() []protocol.API
 }

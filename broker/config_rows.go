@@ -26,7 +26,8 @@ type configRows struct {
 	defaults                      int // bytes of the resources that have only default settings
 }
 
-// onlyDefaults reports whether a resource is answered although nothing is stored about it.
+// onlyDefaults reports whether a resource gets an answer with default settings although nothing is
+// stored about it.
 func onlyDefaults(im *metadata.Image, r metadata.Resource) bool {
 	return (r.Type == metadata.ResourceGroup || r.Type == metadata.ResourceClientMetrics) && len(im.Configs(r)) == 0
 }

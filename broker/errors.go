@@ -187,7 +187,7 @@ func value(target error, code int16) errorRow {
 	return errorRow{code: code, old: code, is: func(err error) bool { return errors.Is(err, target) }}
 }
 
-// orOld gives the code for request versions that predate the row's code.
+// orOld sets the code to use for request versions that predate the row's code.
 func (r errorRow) orOld(code int16) errorRow {
 	r.old = code
 	return r

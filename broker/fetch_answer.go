@@ -57,7 +57,7 @@ func (it *fetchItem) recordSent(f *fetch) bool {
 	m := it.member
 	m.replica = it.part
 	if it.err != nil {
-		m.sentState = nothingSent // so that the next answer is complete again
+		m.sentState = nothingSent // so that the next response includes all fields again
 		return true
 	}
 	now := sentState{highWatermark: it.res.HighWatermark, stable: it.res.StableOffset, logStart: it.res.LogStart}

@@ -136,7 +136,7 @@ func (f *fetch) convertReserved(it *fetchItem, slice *commitlog.Slice) (set []by
 	return set, next, err
 }
 
-// wholeFirst reports whether a partition's first batch may exceed the limits.
+// wholeFirst reports whether a partition's first batch may exceed the size limits of the fetch.
 func (f *fetch) wholeFirst(it *fetchItem) bool {
 	return f.version == 3 || f.out.spent == 0 && f.wantsMore(it)
 }

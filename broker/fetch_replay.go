@@ -66,7 +66,8 @@ func newReplays() *replays {
 	}
 }
 
-// SetReplayRate changes karst.replay.bytes.per.second. 0 is no limit.
+// SetReplayRate changes karst.replay.bytes.per.second, the limit on reads from the disk. 0 is no
+// limit.
 func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
 
 func (all *replays) setRate(perSecond int64) {
@@ -109,7 +110,7 @@ type replayer struct {
 	othersAt time.Time // when it last fetched a partition that it does not replay
 	heldAt   time.Time // time of the last attempt, if that held a partition back
 
-	// The rest is about the current attempt.
+	// The remaining fields describe the current attempt of a fetch.
 	now                  time.Time
 	spare                int              // unassigned bytes of the portion, for newly found replays
 	limit                commitlog.Replay // of the current read
@@ -117,7 +118,8 @@ type replayer struct {
 	held, served, others bool
 }
 
-// replayed is a partition that a connection replays, or has replayed.
+// replayed is the quota state of a partition that a connection reads from the disk, or has read
+// from it.
 type replayed struct {
 	readable  int64     // the partition's counter of bytes at the last read
 	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
@@ -179,8 +181,8 @@ func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
 	return &r.limit
 }
 
-// got counts the n bytes of the read that allow has limited. It reports whether the limit has been
-// slowing that partition down for a while.
+// got counts the n bytes that a read returned under the limit from allow. It reports whether the
+// limit has been slowing that partition down for a while.
 func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
 	p, wanted := r.parts[it.part], r.limit.Wanted
 	if p == nil && wanted > 0 {
@@ -211,7 +213,7 @@ func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
 	return n == 0 && r.now.Sub(p.since) >= recentFetchWindow
 }
 
-// replayOutcome is what the limit on replays means for the response to a fetch.
+// replayOutcome says how the replay quota affects the response to a fetch.
 type replayOutcome struct {
 	served bool          // the response has counted bytes, so the fetch must not read again
 	held   bool          // a partition is held back

@@ -34,7 +34,8 @@ type sentState struct {
 	highWatermark, stable, logStart int64
 }
 
-// nothingSent makes the first answer of a session complete.
+// nothingSent is the initial sentState. It makes the first response for a partition include all
+// fields.
 var nothingSent = sentState{highWatermark: -2, stable: -2, logStart: -2}
 
 // sessionPartition is a partition of a session. They form a ring in the order in which the next fetch reads them.
@@ -300,7 +301,8 @@ func ifErr(yes bool, err error) error {
 	return nil
 }
 
-// nextSessionEpoch wraps to 1: 0 and -1 have meanings of their own.
+// nextSessionEpoch returns the epoch after e. It wraps around to 1, because 0 and -1 have special
+// meanings.
 func nextSessionEpoch(e int32) int32 {
 	if e == 1<<31-1 {
 		return 1

@@ -128,7 +128,7 @@ func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
 	h.groups.Call(id, r, done)
 }
 
-// view shows a group to a caller who may describe it.
+// view calls a function with a group, if the caller may describe that group.
 func (h *groupAPI) view(c *protocol.Call, id string, visit func(*group.Group)) error {
 	if err := h.guard.check(c, acl.Describe, acl.Group, id); err != nil {
 		return err

@@ -23,7 +23,7 @@ type Guard struct {
 	Audit  *audit.Logger
 }
 
-// The refusals, one per error code.
+// The authorization errors, one for each error code.
 var (
 	errTopicDenied   = errors.New("topic authorization failed")
 	errGroupDenied   = errors.New("group authorization failed")
@@ -58,7 +58,8 @@ func (g *Guard) allows(c *protocol.Call, op acl.Operation, t acl.ResourceType, n
 	return !g.enforces() || g.Decide(accessBy(c.Identity(), op, t, name)).Allowed
 }
 
-// filter returns allows as a function that may outlive the call. It always uses the current ACLs.
+// filter returns a function that does what allows does, and that may be used after the call has
+// ended. It always uses the current ACLs.
 func (g *Guard) filter(c *protocol.Call, op acl.Operation, t acl.ResourceType) func(name string) bool {
 	who := c.Identity()
 	return func(name string) bool { return g.Decide(accessBy(who, op, t, name)).Allowed }
@@ -92,7 +93,7 @@ func (g *Guard) checkChange(c *protocol.Call, op acl.Operation, t acl.ResourceTy
 	return g.enforce(c, q, g.Decide(q), detail)
 }
 
-// createTopic accepts Create on the cluster or on the topic.
+// createTopic authorizes the creation of a topic. It accepts Create on the cluster or on the topic.
 func (g *Guard) createTopic(c *protocol.Call, name, detail string) error {
 	if g == nil {
 		return nil
@@ -105,7 +106,8 @@ func (g *Guard) createTopic(c *protocol.Call, name, detail string) error {
 	return g.enforce(c, q, d, detail)
 }
 
-// idempotentWrite accepts IdempotentWrite on the cluster or Write on any topic (KIP-679).
+// idempotentWrite authorizes an idempotent producer. It accepts IdempotentWrite on the cluster or
+// Write on any topic (KIP-679).
 func (g *Guard) idempotentWrite(c *protocol.Call) error {
 	if g.allows(c, acl.IdempotentWrite, acl.Cluster, acl.ClusterName) ||
 		g.Policy.AllowsAny(g.ACLs(), accessBy(c.Identity(), acl.Write, acl.Topic, "")) {
@@ -131,7 +133,7 @@ func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail 
 	return fmt.Errorf("%w: %.256s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
 }
 
-// changed audits a change that no ACL decides on.
+// changed writes a change to the audit log that is not authorized by an ACL.
 func (g *Guard) changed(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
 	if g != nil {
 		g.Audit.Log(auditEvent(c, t, name, detail, allowed))

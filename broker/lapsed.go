@@ -22,7 +22,7 @@ import (
 // closed. A tool that asks once is not affected.
 const dismissAfter = time.Second
 
-// dismissals remembers when each connection first got an answer that lacked a leader.
+// dismissals remembers when each connection first got a response that withheld a leader.
 type dismissals struct{ since sync.Map } // by protocol.ConnInfo.ID
 
 // reply sends a response. If it withholds a leader, the connection may be closed instead.

@@ -194,7 +194,8 @@ func (q *Quotas) mutations(c *protocol.Call, strictFrom int16, validateOnly bool
 	return &mutations{quotas: q, call: c, strict: c.Version() >= strictFrom, reserved: map[string]float64{}}
 }
 
-// reserve admits a change of any size while some budget is left.
+// reserve charges the partitions of one topic's change. It admits a change of any size while some
+// budget is left.
 func (m *mutations) reserve(topic string, partitions int) error {
 	delay, applies := m.quotas.charge(m.call, quota.Mutation, 0)
 	switch {

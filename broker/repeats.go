@@ -14,7 +14,8 @@ type repeats[K comparable] struct {
 	spent int
 }
 
-// omit reports whether to leave out the answer about key.
+// omit reports whether to leave the resource key out of the response, because it is a repeat beyond
+// the limit.
 func (r *repeats[K]) omit(key K) bool {
 	if _, r.again = r.seen[key]; !r.again {
 		if r.seen == nil {
@@ -25,7 +26,8 @@ func (r *repeats[K]) omit(key K) bool {
 	return r.again && r.spent >= repeatBytes
 }
 
-// answered counts the answer about the last key: its rows, and the bytes of their texts.
+// answered counts the size of the answer about the last key: its rows, and the bytes of their
+// texts.
 func (r *repeats[K]) answered(rows, bytes int) {
 	const rowBytes = 128
 	if r.again {

@@ -94,7 +94,7 @@ type Group struct {
 	kind   kind    // the members, if the group is not classic
 }
 
-// stored is what the applied records say about the membership.
+// stored is the group's membership according to the committed records.
 type stored struct {
 	exists  bool
 	meta    Metadata
@@ -140,8 +140,9 @@ func (g *Group) Apply(r Record) {
 	}
 }
 
-// Resume makes this broker the coordinator, after Apply of everything that was in the log when it became the leader. The
-// sessions of the stored members start now, so the failover does not count against them.
+// Resume makes this broker the group's coordinator. Call it after Apply of everything that was in
+// the log when it became the leader. The sessions of the stored members start now, so the failover
+// does not count against them.
 func (g *Group) Resume(now Now) { g.kind.load(now, &g.stored) }
 
 // resumeClassic starts the classic protocol at a stored generation.

@@ -20,7 +20,7 @@ func (g *Group) checkJoin(r *Join) error {
 	return nil
 }
 
-// join decides on JoinGroup.
+// join handles a JoinGroup request.
 func (g *Group) join(s *step, r *Join) error {
 	if err := g.checkJoin(r); err != nil {
 		return err

@@ -84,7 +84,8 @@ func (k *kind) run(s *step, decide func(*Step) error) {
 	k.finish(s, st)
 }
 
-// finish turns a Step into the decision. Answers wait for the newest write, because they may depend on it.
+// finish turns what a Membership decided in a Step into the group's Decision. Answers wait for the
+// newest write, because they may depend on it.
 func (k *kind) finish(s *step, st *Step) {
 	g := k.g
 	if m := st.downgrade; m != nil {
@@ -126,7 +127,8 @@ func (k *kind) reset() (tombstones []Record) {
 	return tombstones
 }
 
-// create decides on the first request of a new Membership. It returns mismatch if a classic group is in the way.
+// create handles the first request of a new Membership. It returns the error mismatch if a classic
+// group already has the id.
 func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 	g := k.g
 	if err := g.checkID(); err != nil {

@@ -1,6 +1,6 @@
 package group
 
-// heartbeat decides on Heartbeat.
+// heartbeat handles a Heartbeat request.
 func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 	if err := g.checkID(); err != nil {
 		return err
@@ -17,8 +17,8 @@ func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 	return nil
 }
 
-// leave decides on LeaveGroup. It is answered at once: after a failover, the members that left time out on the new
-// coordinator.
+// leave handles a LeaveGroup request. It is answered at once: after a failover, the members that
+// left time out on the new coordinator.
 func (g *Group) leave(s *step, r *Leave) error {
 	if err := g.checkID(); err != nil {
 		return err

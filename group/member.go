@@ -82,7 +82,7 @@ func newClassic() classic {
 	return classic{since: -1, topics: topics{known: true}, wake: never}
 }
 
-// due registers a deadline at d.
+// due registers a deadline at the time d, so that Tick runs no later than that.
 func (c *classic) due(d time.Duration) { c.wake = min(c.wake, d) }
 
 // insert adds a member.

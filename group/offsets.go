@@ -59,7 +59,7 @@ func inOrder(a, b TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
-// commitOffsets decides on OffsetCommit.
+// commitOffsets handles an OffsetCommit request.
 func (g *Group) commitOffsets(s *step, r *Commit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
@@ -148,7 +148,7 @@ func utf16Length(s string) (n int) {
 	return n
 }
 
-// deleteOffsets decides on OffsetDelete, and removes what was committed for topics that are gone.
+// deleteOffsets handles an OffsetDelete request. It also removes the offsets of deleted topics.
 func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	if err := g.mayDeleteOffsets(r); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 // An empty instance id means a dynamic member.
 type Request interface{ isRequest() }
 
-// Join is JoinGroup (11).
+// Join is a JoinGroup request (key 11).
 type Join struct {
 	MemberID       string // empty for a new member
 	InstanceID     string // KIP-345
@@ -52,7 +52,7 @@ type Assignment struct {
 	Data     []byte
 }
 
-// Heartbeat is Heartbeat (12).
+// Heartbeat is a Heartbeat request (key 12).
 type Heartbeat struct {
 	MemberID   string
 	InstanceID string
@@ -106,7 +106,7 @@ type DeleteOffsets struct {
 	Gone       bool // the topics were deleted, so subscriptions to them are ignored
 }
 
-// Delete is DeleteGroups (42), for this group.
+// Delete is a DeleteGroups request (key 42) for this group.
 type Delete struct{}
 
 func (*Join) isRequest()          {}

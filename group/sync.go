@@ -1,6 +1,6 @@
 package group
 
-// sync decides on SyncGroup: members wait until the leader's assignments are committed.
+// sync handles a SyncGroup request. Members wait until the leader's assignments are committed.
 func (g *Group) sync(s *step, r *Sync) error {
 	if err := g.checkID(); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 //
 // Of two records for one partition the later one in the log wins, whenever its marker comes. Compaction keeps that one too.
 
-// TxnCommit is TxnOffsetCommit (28).
+// TxnCommit is a TxnOffsetCommit request (key 28).
 type TxnCommit struct {
 	Producer   Producer
 	MemberID   string
@@ -68,7 +68,7 @@ func (p *pending) hold(tps []TopicPartition, n int) {
 	}
 }
 
-// txnCommit decides on TxnOffsetCommit.
+// txnCommit handles a TxnOffsetCommit request.
 func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID

@@ -51,7 +51,7 @@ func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 // Writing reports whether the group still waits for write w. See Refused.
 func (g *Group) Writing(w Write) bool { return g.writes.open[w] != nil }
 
-// endWrite takes a write off the list.
+// endWrite removes a write from those in flight, and returns it.
 func (g *Group) endWrite(id Write) *pendingWrite {
 	f := g.writes.end(id)
 	if f != nil && f.txn {
@@ -60,7 +60,7 @@ func (g *Group) endWrite(id Write) *pendingWrite {
 	return f
 }
 
-// end takes a write off the list.
+// end removes a write from those in flight, and returns it.
 func (w *writes) end(id Write) *pendingWrite {
 	f := w.open[id]
 	if f == nil {

@@ -91,7 +91,7 @@ func (n *Node) uploadStatus(q private.ArchiveRequest) private.Archive {
 	return status
 }
 
-// start runs the parts. They stop before the partitions do.
+// start runs the archive components. They stop before the partitions do.
 func (a *archiveParts) start(parts *stages) {
 	if a.store == nil {
 		return

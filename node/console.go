@@ -49,7 +49,7 @@ func (s *stages) serveHTTP(name string, server *http.Server, l net.Listener) {
 	}, nil)
 }
 
-// notReady lists the reasons for /readyz.
+// notReady lists the reasons why the node is not ready, for /readyz.
 func (n *Node) notReady() []string {
 	if p := n.phase.Load(); p != nil {
 		return []string{*p}

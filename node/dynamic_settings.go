@@ -46,7 +46,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 		n.logins.Apply(b)
 	}
 	b, err := n.effectiveSettings(im)
-	if err != nil { // each was checked when it was set
+	if err != nil { // unexpected, since each setting was checked when it was set
 		n.log.Error("the new settings conflict; keeping the previous ones", "err", err)
 		return
 	}

@@ -39,7 +39,7 @@ type httpLogins struct {
 	audited map[audit.Event]time.Time
 }
 
-// attempt is a login whose credentials have been checked.
+// attempt is an HTTP login whose credentials have been checked.
 type attempt struct {
 	sasl.Holder // only the principal is set, unless the login used a token
 
@@ -78,8 +78,8 @@ func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (
 	return h.decide(r, attempt{Holder: who, mechanism: "OIDC", session: true}, err)
 }
 
-// password keeps the password and checks it at every request, so that a changed password or a
-// deleted user ends the session.
+// password logs a user in by password. It keeps the password and checks it at every request, so
+// that a changed password or a deleted user ends the session.
 func (h *httpLogins) password(r *http.Request, user, password string, session bool) (console.Login, error) {
 	a := attempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
 	a.valid = func(r *http.Request) error {

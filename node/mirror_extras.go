@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/mirror/link/extras"
 )
 
-// newMirrorExtras builds this broker's part in copying offsets, ACLs and quotas. It needs the
-// groups.
+// newMirrorExtras builds the service that copies a mirror's offsets, ACLs and quotas. The groups
+// must exist first.
 func (n *Node) newMirrorExtras() *extras.Service {
 	c := n.o.Config
 	o := extras.Options{

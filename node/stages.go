@@ -19,10 +19,11 @@ type stage struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 	err    error
-	last   func() error // after the part has ended; may be nil
+	last   func() error // runs after the component has ended; may be nil
 }
 
-// start runs a part until the stages stop. last is called once it has ended.
+// start runs a component until the stages stop. The function last is called once the component has
+// ended.
 func (s *stages) start(name string, run func(context.Context) error, last func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	st := &stage{name: name, cancel: cancel, done: make(chan struct{}), last: last}
@@ -42,7 +43,8 @@ func (s *stages) onStop(name string, last func() error) {
 	s.list = append(s.list, &stage{name: name, cancel: func() {}, done: done, last: last})
 }
 
-// stop ends the parts, the newest first, and waits for each. It returns cause joined with any other errors.
+// stop ends the components, the newest first, and waits for each. It returns cause joined with any
+// other errors.
 func (s *stages) stop(cause error) error {
 	errs := []error{cause}
 	for i := len(s.list) - 1; i >= 0; i-- {

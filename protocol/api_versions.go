@@ -140,7 +140,8 @@ func (e *entry) listed() kmsg.ApiVersionsResponseApiKey {
 	return k
 }
 
-// listFeatures leaves out what a v3 client would misread: features that may be off (KIP-584 as amended by KIP-1022).
+// listFeatures adds the features to a response. It leaves out those that a version 3 client would
+// misread: features that may be off (KIP-584 as amended by KIP-1022).
 func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
 	if version < 3 {
 		return

@@ -39,7 +39,7 @@ func newBacklog(pools *memory.Connections) backlog {
 	}
 }
 
-// park charges a call whose handler has returned without an answer.
+// park charges the connection for a call whose handler has returned without answering it.
 func (b *backlog) park(c *Call) {
 	c.charged = callBytes + len(c.clientID) + c.holds
 	b.calls.Add(c.charged)
@@ -70,7 +70,8 @@ func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
 // Hold says that the handler keeps about n bytes until it answers. Call it within API.Serve.
 func (c *Call) Hold(n int) { c.holds += n }
 
-// unread returns the charge for the connection's responses, and since when they have waited.
+// unread returns the bytes charged for the connection's unsent responses, and since when they have
+// waited.
 func (r *replies) unread() (bytes int, since time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -42,7 +42,7 @@ type buffer struct {
 	bytes       []byte
 	refs        atomic.Int32
 	reservation memory.Claim
-	small       *atomic.Bool // set if this buffer is the connection's allowance
+	small       *atomic.Bool // set if this is the connection's small buffer outside the budget
 }
 
 func newBuffers(r memory.Requests, poison bool) *buffers {

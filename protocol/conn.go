@@ -172,7 +172,7 @@ func (c *conn) looksHeavy(f frame) bool {
 	return !isProduce && (len(f.bytes) > wideBytes || c.frames.w > c.frames.r)
 }
 
-// idle sends the completed responses before the reader blocks.
+// idle runs before the reader blocks. It sends the responses that are complete.
 func (c *conn) idle(r reading, got int) error {
 	if err := c.replies.flush(); err != nil {
 		return err

@@ -229,7 +229,7 @@ func (d *decoder) bytes(flexible bool) []byte {
 	return notNil(d.take(n))
 }
 
-// notNil keeps an empty field apart from a null one.
+// notNil turns a nil slice into an empty one, so that an empty field is not taken for null.
 func notNil(p []byte) []byte {
 	if p == nil {
 		return []byte{}

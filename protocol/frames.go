@@ -40,14 +40,14 @@ type frames struct {
 	busy      func()                   // called after a wait for the socket has ended
 
 	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
-	unseen     int                                       // bytes that may have arrived although the kernel no longer has them
+	unseen     int                                       // bytes that TLS may have taken from the kernel
 
 	buf   *buffer // nil between requests
 	r, w  int     // buf.bytes[r:w] has been received and not yet consumed
 	end   int     // reads stop here: at the end of buf, or of the one frame that it was taken for
 	large bool    // the last request was larger than a chunk
 
-	taken   atomic.Bool // the allowance is in use
+	taken   atomic.Bool // the connection's small allowance buffer is in use
 	attempt struct {
 		dst      []byte // where to read; nil: into buf
 		got      int    // bytes of the frame that have been received
@@ -176,7 +176,8 @@ func (f *frames) replace(n int) error {
 	return nil
 }
 
-// take returns a buffer for n bytes or more without waiting: a chunk, or the allowance, or nil.
+// take returns a buffer for n bytes or more without waiting: a chunk, or else the connection's
+// small allowance buffer. It returns nil if neither is available.
 func (f *frames) take(n int) *buffer {
 	if pool := f.buffers.Small; f.loginSlot == nil && pool.Ample() && pool.Size() >= 2*chunkBytes {
 		if b := f.buffers.try(pool, chunkBytes); b != nil {

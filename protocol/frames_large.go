@@ -57,7 +57,8 @@ func (f *frames) nextLarge(total int) (frame, error) {
 	return frame{b, b.bytes[4:total:total]}, nil
 }
 
-// awaitFirst waits until a frame's first bytes have arrived, so that a size alone takes no memory.
+// awaitFirst waits until a frame's first bytes have arrived, so that announcing a large size alone
+// takes no memory.
 func (f *frames) awaitFirst(total, got int) error {
 	missing := firstBytes - got
 	if total > mediumBytes {

@@ -27,14 +27,15 @@ func newHeavyQueue() *heavyQueue {
 	return &heavyQueue{turns: make(chan struct{}, runtime.GOMAXPROCS(0))}
 }
 
-// pass returns when the heavy connections that came earlier, and all other goroutines, have run.
+// pass returns once the heavy connections that came earlier, and all other runnable goroutines,
+// have had their turn on the CPU.
 func (p *heavyQueue) pass() {
 	p.turns <- struct{}{}
 	runtime.Gosched()
 	<-p.turns
 }
 
-// crowded reports whether pass would wait.
+// crowded reports whether the queue is full, so that pass would wait.
 func (p *heavyQueue) crowded() bool { return len(p.turns) == cap(p.turns) }
 
 // beginWrite precedes a large write, and endWrite follows it. Writers queue only when there are

@@ -36,7 +36,7 @@ type Parts struct {
 	held      int // memory that the ranges hold
 }
 
-// filePart places file before buf[at:].
+// filePart is a file range that is sent just before buf[at:].
 type filePart struct {
 	at   int
 	file FileRange

@@ -88,7 +88,7 @@ func (r *replies) finish(c *Call, p *Parts) {
 	}
 }
 
-// fail asks for the connection to be closed.
+// fail records a reason to close the connection, and asks for it to be closed.
 func (r *replies) fail(reason error) {
 	r.mu.Lock()
 	if r.mu.failed == nil {

@@ -67,7 +67,8 @@ func (s *saslSession) admit(h header, now time.Time) error {
 	return s.conn.loginFailed(s.identity(""), h.clientID, fmt.Errorf("%s request before the SASL login", h.api.name))
 }
 
-// advance does what must happen between two requests.
+// advance does the SASL work between two requests: it runs a login without request headers, closes
+// after a failed login, and switches to the shared buffers after a successful one.
 func (s *saslSession) advance() error {
 	if s.bare {
 		if err := s.exchangeBare(); err != nil {

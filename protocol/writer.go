@@ -18,7 +18,7 @@ const (
 	sendfileBytes = 64 << 10
 	// directBytes is the size from which bytes are written directly instead of being buffered.
 	directBytes = 16 << 10
-	// collectBytes is how much is collected for one write.
+	// collectBytes is how many bytes are collected for one write to the socket.
 	collectBytes = 64 << 10
 	// leanBytes is how much is collected for one write while the budget has no room for write
 	// buffers. Those buffers need a reservation, because a write to a client that does not read
@@ -42,11 +42,11 @@ var (
 	leanPool    = sync.Pool{New: func() any { return &collector{out: make([]byte, 0, leanBytes)} }}
 )
 
-// collector gathers the bytes of a write.
+// collector gathers the bytes of several responses for one write to the socket.
 type collector struct {
 	answerWriter
 	out         []byte       // never grows
-	whole       int          // out[:whole] is whole answers
+	whole       int          // out[:whole] holds only complete responses
 	mappedParts []mappedPart // mapped file ranges that are sent together with out
 	err         error
 }

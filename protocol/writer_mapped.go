@@ -101,7 +101,7 @@ func (o *collector) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed 
 	return rest, cmp.Or(failed, err)
 }
 
-// advance removes the first n bytes, and empty pieces after them.
+// advance removes the first n bytes from the pieces, and any empty pieces that follow them.
 func advance(pieces [][]byte, n int) [][]byte {
 	for len(pieces) > 0 && n >= len(pieces[0]) {
 		pieces, n = pieces[1:], n-len(pieces[0])

@@ -42,7 +42,8 @@ func (m *Model) Record(minute time.Time, v *View) {
 	m.history.last = v
 }
 
-// points returns what a broker records for the minute between two views. before may be nil.
+// points returns the history values that a broker records for the minute between two views. before
+// may be nil.
 func points(self int32, before, v *View) map[history.Key]int64 {
 	values := map[history.Key]int64{Series{Of: Lag, Cluster: true}.key(): int64(v.Lag)}
 	put := func(name string, cluster bool, r Rates) {
@@ -87,7 +88,8 @@ type historyQuery struct {
 	Series         []Series
 }
 
-// serveHistory leaves a series empty if this broker has none of its points.
+// serveHistory answers another broker's request for history. A series is empty if this broker has
+// none of its points.
 func (m *Model) serveHistory(_ context.Context, q historyQuery) ([][]Count, error) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()

@@ -133,7 +133,7 @@ type observation struct {
 	waiting map[int32]stalledOffset
 }
 
-// progress describes a group whose positions are measured.
+// progress fills in the progress of a group whose positions have been measured.
 func (m *Model) progress(s *measurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
 	for i, lag := range g.Topics {

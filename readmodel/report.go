@@ -53,7 +53,8 @@ func (m *Model) serveReport(ctx context.Context, maxAge time.Duration) (*report,
 	return m.report.since(ctx, time.Now().Add(-maxAge))
 }
 
-// window keeps two earlier samples, so that rates do not depend on how often they are asked for.
+// window keeps two earlier samples of a counter, so that rates do not depend on how often they are
+// asked for.
 type window[T any] struct {
 	older, newer     T
 	olderAt, newerAt time.Time

@@ -13,7 +13,7 @@ import (
 // Count is a quantity that may be Unknown.
 type Count int64
 
-// Unknown is a quantity that depends on a broker that did not report.
+// Unknown is the value of a Count that depends on a broker which did not report.
 const Unknown Count = -1
 
 // Known reports whether c has a value.
@@ -242,7 +242,7 @@ type Event struct {
 	Text  string    `json:"text"`
 }
 
-// Quantity is something that has a history.
+// Quantity is a measured value of which the broker keeps a history.
 type Quantity int8
 
 // The quantities that have a history. The first two belong to a topic, the last to a group.

@@ -47,9 +47,10 @@ type Schema interface {
 	// Key is equal for two texts that are the same schema; references, metadata and rules are the
 	// caller's to compare. With normalize, it is the key of the Normalized text.
 	Key(normalize bool) string
-	// Reads returns why this schema cannot read data written with old: nothing if it can, and at
-	// most MaxRefusals. old has the same Type; formats.Reads takes any pair. The error is
-	// ErrTooComplex, or says why the two cannot be compared.
+	// Reads returns the reasons why this schema cannot read data written with old, at most
+	// MaxRefusals of them. It returns none if the schemas are compatible. old has the same Type;
+	// formats.Reads takes any pair. The error is ErrTooComplex, or says why the two cannot be
+	// compared.
 	Reads(old Schema, p Policy) ([]Refusal, error)
 	// RecordName is the name that the record name strategies use: Avro's full name, the full name
 	// of the Protobuf message at the path, or JSON Schema's title. It is "" if there is none.
@@ -63,7 +64,8 @@ type Schema interface {
 	Validate(Payload) error
 }
 
-// Standard is a Schema whose format defines a JSON encoding that Encode reads differently.
+// Standard is a Schema whose format defines its own JSON encoding, which differs from what Encode
+// reads.
 type Standard interface {
 	EncodeStandard(json []byte) (Payload, error)
 }

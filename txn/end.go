@@ -52,7 +52,7 @@ func (q End) repeated(t *metadata.Txn) (Decision, error) {
 	return Decision{Answer: after(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
 }
 
-// after returns the producer id and epoch for the next transaction.
+// after returns the producer id and epoch that the producer uses for its next transaction.
 func after(id int64, epoch int16, next int64) Producer {
 	if next >= 0 {
 		return Producer{next, 0}

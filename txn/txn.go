@@ -35,7 +35,7 @@ var ErrRecordsLost = errors.New("records or offsets of the transaction may have 
 // MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
 const MaxEpoch = 32766
 
-// Rules are the limits that decisions keep to.
+// Rules holds the limits under which transactions are decided.
 type Rules struct {
 	MaxEpoch   int16         // 0: MaxEpoch; smaller in tests
 	MaxTimeout time.Duration // transaction.max.timeout.ms; caps timeouts accepted under a larger value
@@ -125,7 +125,7 @@ func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
 	}, Answer: Producer{q.FreshID, 0}}
 }
 
-// owns reports whether the producer is the current one.
+// owns reports whether p is the current producer of the transactional id.
 func owns(t *metadata.Txn, p Producer) bool { return p.ID == t.ProducerID && p.Epoch == t.Epoch }
 
 // ownedBefore reports whether p is the current producer with its previous epoch. The producer may

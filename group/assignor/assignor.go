@@ -76,7 +76,8 @@ func (p *partition) giveTo(m *member) {
 	m.load++
 }
 
-// problem is the input of an assignor, linked for lookups.
+// problem is the input of an assignor, with pointers between members, topics and partitions for
+// quick lookups.
 type problem struct {
 	topics  []*topic
 	members []*member

@@ -16,7 +16,8 @@ func localize(all []*partition) bool {
 }
 
 func localizeAmong(all []*partition) (improved bool) {
-	// Partitions in the same situation need the same partners, so they share one scan. That keeps a pass linear.
+	// Partitions whose owners and replicas are in the same racks need the same swap partners, so
+	// they share one scan. That keeps a pass linear.
 	type situation struct{ owner, replicas rackSet }
 	scanned := map[situation]int{}
 	for _, p := range all {

@@ -48,7 +48,8 @@ type details struct {
 	connection   string // the connection of the member's last heartbeat
 }
 
-// choices is the part of details that the member asks for, and that is stored.
+// choices holds the settings that a member asks for in its heartbeats. They are stored in its
+// record.
 type choices struct {
 	names    []string // sorted
 	regex    string

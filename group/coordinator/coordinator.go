@@ -162,7 +162,8 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	return shards[i], nil
 }
 
-// missing returns the error for a partition without a shard. A new leader lacks one only briefly.
+// missing returns the error for a partition of __consumer_offsets that has no shard here. A new
+// leader lacks the shard only briefly.
 func (c *Coordinator) missing(partition int) error {
 	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
 		return ErrLoading

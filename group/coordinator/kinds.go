@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/group/share"
 )
 
-// kinds lists the group types that are served besides the classic one.
+// kinds lists the group types that are served besides the classic one, with their loaders.
 func (c *Coordinator) kinds() map[group.Type]group.Loader {
 	return map[group.Type]group.Loader{
 		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,

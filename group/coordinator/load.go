@@ -109,7 +109,7 @@ func (s *shard) activate(groups map[string]*group.Group) {
 // maxRecordBytes bounds what a batch of groups may decompress to.
 const maxRecordBytes = 128 << 20
 
-// loader turns the log of a partition into groups.
+// loader replays the log of a partition of __consumer_offsets into groups.
 type loader struct {
 	conf    *group.Config
 	keep    func(group.Record) bool // nil: all

@@ -80,12 +80,12 @@ func (s *shard) appended(ws []write, a replica.Appended) {
 	s.part.Await(&w.CommitWait)
 }
 
-// pack makes the batch. When even the first of ws does not fit, it alone is refused with a *batch.TooLargeError. A
-// transactional write gets a batch of its own.
+// pack builds a batch from the writes ws. If even the first write does not fit, it alone is refused
+// with a *batch.TooLargeError. A transactional write gets a batch of its own.
 func (s *shard) pack(ws []write) (b batch.Batch, taken, records int, err error) {
 	limit := s.part.Rules().MaxBytes
 	now := s.c.wall().UnixMilli()
-	// Like Kafka's coordinator: no producer, yet sequence 0.
+	// Like Kafka's coordinator, write sequence 0 although the batch has no producer.
 	o := batch.BuilderOptions{
 		Codec: s.c.codec, MaxBytes: limit, HasProducer: true, ProducerID: -1, ProducerEpoch: -1, BaseSequence: 0,
 	}

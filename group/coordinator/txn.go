@@ -24,7 +24,7 @@ type txnWrite struct {
 	mark     *mark              // nil for an offset commit
 }
 
-// mark is a marker in flight.
+// mark is a transaction marker in flight.
 type mark struct {
 	batch   batch.Batch
 	options replica.MarkerOptions

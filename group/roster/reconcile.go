@@ -9,10 +9,11 @@ import (
 	"github.com/karstlog/karst/group/codec"
 )
 
-// Progress is where a member stands on the way to its target. The values are those of a consumer group's records.
+// Progress says how far a member is from having its target assignment. The values are those of a
+// consumer group's records.
 type Progress int8
 
-// The steps of a member.
+// The values of Progress.
 const (
 	Reached    Progress = iota // it has the target of its epoch
 	Unrevoked                  // it must give up partitions
@@ -217,7 +218,7 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 	return nil
 }
 
-// MayFetch accepts an OffsetFetch at the member's epoch.
+// MayFetch returns an error unless an OffsetFetch has the member's current epoch.
 func (r *Roster[K, D]) MayFetch(memberID string, epoch int32) error {
 	m, err := r.Find(memberID, "")
 	if err == nil && epoch != m.Epoch {

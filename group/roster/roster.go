@@ -266,7 +266,7 @@ func (r *Roster[K, D]) erase(s *group.Step, m *Member[K, D]) {
 // Save writes the member's metadata if it changed.
 func (r *Roster[K, D]) Save(s *group.Step, m *Member[K, D]) { r.put(s, m, r.schema.Member) }
 
-// Bump raises the group epoch, which calls for a new target.
+// Bump raises the group epoch, so that a new target assignment will be computed.
 func (r *Roster[K, D]) Bump(s *group.Step) {
 	r.Epoch++
 	r.changed = s.Now.Mono

@@ -15,7 +15,7 @@ import (
 // and not empty. A Set never changes once a Member has it, so answers and jobs may share it.
 type Set[K comparable] map[K][]int32
 
-// Unit is one element of a Set.
+// Unit is one element of a Set: a key and a partition.
 type Unit[K comparable] struct {
 	Key       K
 	Partition int32

@@ -24,8 +24,8 @@ type Acquisition struct {
 // Full reports whether the acquisition takes no more record batches.
 func (a *Acquisition) Full() bool { return a.Left <= 0 || a.isolated }
 
-// Next returns the first offset at or after from that can be acquired, which may be beyond the end of the log. It reports
-// false if the limit of locks is reached.
+// Next returns the first offset at or after from that can be acquired, which may be beyond the end
+// of the log. It reports false if the partition's limit of locked records is reached.
 func (p *Partition) Next(from int64) (int64, bool) {
 	for i := p.find(from); i < len(p.runs); i++ {
 		if r := &p.runs[i]; r.Status == Available {

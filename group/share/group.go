@@ -25,7 +25,7 @@ const (
 	typeLedger      = 15
 )
 
-// Env is what a Group knows of the cluster.
+// Env is a Group's view of the cluster.
 type Env interface {
 	// Version returns a number that changes whenever the result of Topic may have changed.
 	Version() uint64
@@ -227,7 +227,8 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	})
 }
 
-// refresh enters new partitions of the subscribed topics into the ledger, and reports whether the assignor's input changed.
+// refresh adds new partitions of the subscribed topics to the group's list of states, and reports
+// whether the assignor's input changed.
 func (g *Group) refresh(s *group.Step) bool {
 	version := g.env.Version()
 	if g.fresh && version == g.version {

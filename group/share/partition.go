@@ -24,7 +24,7 @@ type Partition struct {
 	events     Events
 }
 
-// run is a range of offsets in one state.
+// run is a range of offsets that have the same delivery state.
 type run struct {
 	Batch
 	member string        // holds the lock of an Acquired run
@@ -187,7 +187,7 @@ func (p *Partition) Trim(logStart int64) {
 	p.settle()
 }
 
-// grow puts the offsets below end in flight.
+// grow extends the range of offsets in flight up to end.
 func (p *Partition) grow(end int64) {
 	if end > p.end {
 		p.runs, p.end = append(p.runs, run{Batch: Batch{First: p.end, Last: end - 1}}), end
@@ -218,7 +218,8 @@ func (p *Partition) each(first, last int64, f func(*run)) {
 	}
 }
 
-// settle moves the start offset past complete records and joins equal neighbours.
+// settle advances the start offset past complete records, and merges neighbouring runs that are
+// equal.
 func (p *Partition) settle() {
 	kept := p.runs[:0]
 	for _, r := range p.runs {

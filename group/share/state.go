@@ -69,7 +69,7 @@ func (b Batch) malformed() bool {
 	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < Available || b.Status > Archived || b.Deliveries < 0
 }
 
-// behind reports whether a record passes through b's state before it reaches that of c.
+// behind reports whether b's delivery state comes before c's in the life of a record.
 func (b Batch) behind(c Batch) bool {
 	stage := [...]int{Available: 0, Acquired: 0, Archiving: 1, Acknowledged: 2, Archived: 2}
 	return cmp.Or(stage[b.Status]-stage[c.Status], int(b.Deliveries-c.Deliveries)) < 0

@@ -23,7 +23,7 @@ type process struct {
 	load    int
 }
 
-// slot is a task that is being assigned.
+// slot is a task while it is being assigned.
 type slot struct {
 	Task
 	owner   *candidate   // the member that ran the task before
@@ -105,7 +105,7 @@ func byLoad(a, b *candidate) int {
 	return cmp.Or(a.load-b.load, a.process.load*len(b.process.members)-b.process.load*len(a.process.members))
 }
 
-// threads lists all members in the processes of the given ones.
+// threads lists all members that run in the same processes as the given members.
 func threads(members []*candidate) (all []*candidate) {
 	for _, m := range members {
 		all = append(all, m.process.members...)
@@ -177,7 +177,7 @@ func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
 	return best
 }
 
-// spread counts the rack tags in which a member differs from every holder.
+// spread counts the rack tags in which a member differs from every member that holds the task.
 func (s *slot) spread(m *candidate) (n int) {
 	for i, rack := range m.racks {
 		if rack != "" && !slices.ContainsFunc(s.holders, func(h *candidate) bool { return h.racks[i] == rack }) {

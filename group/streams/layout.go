@@ -108,7 +108,8 @@ func (l *layout) copartition(t *Topology, count func(string) int32) (conflict st
 	return ""
 }
 
-// align gives topics the count of the fixed ones among them, or else their largest.
+// align gives co-partitioned topics the partition count of the fixed ones among them, or else the
+// largest of their counts.
 func (l *layout) align(topics []string, fixed map[string]bool) (conflict string) {
 	model, n := "", l.largest(topics)
 	if i := slices.IndexFunc(topics, func(name string) bool { return fixed[name] }); i >= 0 {

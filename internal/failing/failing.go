@@ -32,14 +32,15 @@ const (
 	retryInterval = time.Second
 )
 
-// Work is one job of a Part. Reports about equal values are about the same job.
+// Work identifies one job of a kind of background work (a Part). Reports with equal Work values are
+// about the same job.
 type Work struct {
 	Part Part
-	// Topic and Partition say which partition it is for, if Topic is set.
+	// Topic and Partition say which partition the job is for, if Topic is set.
 	Topic     string
 	Partition int32
 	Group     string // the group that it is for, if any
-	Name      string // what else it is for: a file, a listener, a mirror
+	Name      string // anything else that the job is for: a file, a listener, a mirror
 	Owner     Owner  // nil: the work is wanted for as long as the broker runs
 
 	// Grace is how long the work must fail before the failure is reported. It is for errors that a

@@ -21,7 +21,8 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// A header of four bytes becomes a map entry of a hundred, and as much garbage while the map grows.
+// The memory cost of HTTP is high for each byte: a header of four bytes becomes a map entry of a
+// hundred, and as much garbage while the map grows.
 var (
 	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 48}
 	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}

@@ -101,7 +101,8 @@ type Connections struct {
 
 // Requests holds the memory pools for request frames.
 type Requests struct {
-	// Small has one small buffer for each connection, so that no large request is ahead of it.
+	// Small has one small buffer for each connection, so that a small request never waits behind a
+	// large one.
 	Small *Pool
 	// Large is for large requests while they arrive, which takes as long as their clients need to
 	// send them.

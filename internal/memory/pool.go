@@ -205,5 +205,5 @@ func (a *Account) Add(n int) {
 // Charged is the bytes that the pool is charged with.
 func (a *Account) Charged() int { return max(0, a.held-a.Free) }
 
-// Clear gives everything back.
+// Clear releases all that the account has charged to its pool.
 func (a *Account) Clear() { a.Add(-a.held) }

@@ -24,7 +24,8 @@ const (
 	// CatchUp is the value of Burst that keeps the average rate since the start, however long the
 	// work has stalled.
 	CatchUp = time.Duration(math.MaxInt64)
-	// LongestPause bounds a pause, so that a new rate takes effect.
+	// LongestPause is the longest pause that a Pacer asks for at once, so that a new rate takes
+	// effect soon.
 	LongestPause = time.Second
 )
 

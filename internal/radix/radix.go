@@ -27,7 +27,7 @@ func (t Tree[V]) Get(key []byte) (V, bool) {
 // With returns the tree with a key set. It keeps the key's bytes.
 func (t Tree[V]) With(key []byte, v V) Tree[V] { return Tree[V]{t.t.with(key, v)} }
 
-// WithAll is With for n entries, and copies each node only once.
+// WithAll sets n entries like With, but copies each node only once.
 func (t Tree[V]) WithAll(n int, entry func(i int) ([]byte, V)) Tree[V] {
 	return Tree[V]{t.t.withAll(n, func(i int) ([]byte, any) { return entry(i) })}
 }

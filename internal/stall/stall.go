@@ -57,7 +57,7 @@ func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*mem
 	return d
 }
 
-// Moved counts bytes that were read or written.
+// Moved records progress: bytes that were read or written.
 func (d *Watchdog) Moved(bytes int) { d.moved.Add(int64(bytes)) }
 
 // Stop ends the watch. It may be called more than once.

@@ -11,7 +11,8 @@ func Each(workers, n int, do func(i int)) {
 	_ = UntilError(workers, n, func(i int) error { do(i); return nil })
 }
 
-// UntilError is Each that starts no further call once one has failed, and returns the first error.
+// UntilError is like Each, but starts no further call once one has failed, and returns the first
+// error.
 func UntilError(workers, n int, do func(i int) error) error {
 	var running sync.WaitGroup
 	var taken atomic.Int64

@@ -31,7 +31,7 @@ func New(r io.Reader) (UUID, error) {
 	}
 }
 
-// Parse reads the 22-character form.
+// Parse reads an id in its 22-character text form.
 func Parse(s string) (UUID, error) {
 	b, err := base64.RawURLEncoding.DecodeString(s)
 	if err != nil || len(b) != 16 {

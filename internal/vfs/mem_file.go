@@ -280,7 +280,7 @@ func (f *memFile) SyncPrefix(n int64) (bool, error) {
 	return true, nil
 }
 
-// DropCache replaces the pages that a failed sync left in the cache by what the disk holds.
+// DropCache replaces the pages that a failed sync left in the cache with what the disk holds.
 func (f *memFile) DropCache(off int64) { f.Evict(off, math.MaxInt64-off) }
 
 func (f *memFile) Cached(int64) bool { return true }

@@ -19,8 +19,9 @@ func (f *osFile) Sync() error {
 	return f.control("fdatasync", func(fd int) error { return ignoringEINTR(func() error { return unix.Fdatasync(fd) }) })
 }
 
-// SyncPrefix is msync on a mapping that is never touched, which the kernel runs as fdatasync of that range.
-// sync_file_range would neither commit the extents nor flush the disk's cache. Other file systems may ignore the range.
+// SyncPrefix syncs the first n bytes with msync on a mapping that is never touched, which the
+// kernel runs as fdatasync of that range. sync_file_range would neither commit the extents nor
+// flush the disk's cache. Other file systems may ignore the range.
 func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
 	if t := f.fsType(); t != unix.EXT4_SUPER_MAGIC && t != unix.XFS_SUPER_MAGIC || n > math.MaxInt {
 		return false, nil
@@ -85,7 +86,8 @@ func (f *osFile) Evict(off, n int64) {
 	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off, n, unix.FADV_DONTNEED) })
 }
 
-// Cached is mincore on a mapping that is never touched.
+// Cached reports whether a byte is in the page cache, using mincore on a mapping that is never
+// touched.
 func (f *osFile) Cached(off int64) bool {
 	resident := [1]byte{1}
 	_ = f.control("mincore", func(fd int) error {

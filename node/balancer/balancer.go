@@ -28,7 +28,7 @@ const (
 	stepTimeout    = 5 * time.Second
 )
 
-// Options names the parts that a Balancer uses.
+// Options holds the components that a Balancer uses.
 type Options struct {
 	Quorum       *quorum.Quorum
 	Cluster      *cluster.Cluster
@@ -38,7 +38,8 @@ type Options struct {
 	Failures     *failing.Tracker
 }
 
-// Balancer has no goroutine. The controller calls Step while karst.balance is auto.
+// Balancer plans and starts moves of replicas. It has no goroutine: the controller calls Step while
+// karst.balance is auto.
 type Balancer struct {
 	o      Options
 	auto   balance.Auto

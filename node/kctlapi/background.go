@@ -20,7 +20,8 @@ func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (o
 	return out
 }
 
-// publicWork reports whether a failure can name nothing that ACLs hide.
+// publicWork reports whether any user may see a failure's details, because they can name nothing
+// that ACLs hide.
 func publicWork(w failing.Work) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
 
 // seesWork reports whether the caller may see the details of a failure. It requires DescribeConfigs

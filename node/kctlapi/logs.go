@@ -49,7 +49,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	return a
 }
 
-// nameDirectories says where the logs are, for the commands that work on their files.
+// nameDirectories fills in each log's directory, for the commands that work on its files.
 func (h *Handlers) nameDirectories(logs []private.Log) {
 	if len(logs) == 0 {
 		return

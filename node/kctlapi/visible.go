@@ -68,7 +68,8 @@ func hideAwaited(c *private.Cluster, who caller) {
 	}
 }
 
-// hideTopicsOf filters a group as OffsetFetch does.
+// hideTopicsOf removes from a group the topics that the caller may not describe, as OffsetFetch
+// does.
 func hideTopicsOf(g *private.Group, who caller) {
 	all := len(g.Partitions)
 	g.Partitions = slices.DeleteFunc(g.Partitions, func(p private.GroupLag) bool { return !who.Sees(acl.Topic, p.Topic) })
@@ -79,7 +80,8 @@ func hideTopicsOf(g *private.Group, who caller) {
 	}
 }
 
-// hideArchive removes names and error texts. The figures stay, as in hideLogs.
+// hideArchive removes the names and error texts that the caller may not see. The figures stay, as
+// in hideLogs.
 func hideArchive(a *private.Archive, who caller) {
 	for i, t := range a.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
@@ -104,7 +106,8 @@ func hideArchive(a *private.Archive, who caller) {
 
 const hiddenNote = "something about a topic that you may not describe"
 
-// hideNotes returns a copy, since the notes may be those that a service keeps.
+// hideNotes hides the notes about topics that the caller may not see. It returns a copy, since the
+// notes may be those that a service keeps.
 func hideNotes(notes []private.Note, who caller) []private.Note {
 	notes = slices.Clone(notes)
 	for i, n := range notes {

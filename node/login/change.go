@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/security/certs"
 )
 
-// placeholder is a reference to one of Kafka's config providers. Unresolved, it would serve as a password.
+// placeholder matches a reference to one of Kafka's config providers. If it stayed unresolved, its
+// text would serve as a password.
 var placeholder = pattern.Lazy(`\$\{[\w.-]+:[^}]*\}`)
 
 // securitySettings selects the TLS and SASL settings among those that were made for one broker at run time.

@@ -62,7 +62,7 @@ type listener struct {
 	keys    *sasl.KeySet
 }
 
-// state is the immutable result of one version of a listener's settings.
+// state is the immutable security configuration built from one version of a listener's settings.
 type state struct {
 	protocol.Security
 	settings config.Login

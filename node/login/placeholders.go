@@ -56,8 +56,8 @@ func placeholderOptions(mechanisms []config.Mechanism, modules []sasl.Module) (f
 	return found
 }
 
-// isServerOption leaves out username, password and the other options with which Kafka's brokers log
-// in to each other.
+// isServerOption reports whether a JAAS option concerns the server's side. It is false for
+// username, password and the other options with which Kafka's brokers log in to each other.
 func isServerOption(name string) bool {
 	return slices.ContainsFunc([]string{"user_", "ssl.truststore.", "unsecuredValidator"}, func(prefix string) bool {
 		return strings.HasPrefix(name, prefix)

@@ -204,7 +204,8 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 	}, nil
 }
 
-// openKeySet takes the trust store for the issuer's server from the JAAS options, as Kafka does.
+// openKeySet opens the OAuth issuer's key set. It takes the trust store for the issuer's server
+// from the JAAS options, as Kafka does.
 func (ls *Listeners) openKeySet(listener string, o config.OAuth, jaas map[string]string) (*sasl.KeySet, error) {
 	k, err := keySetOptions(o)
 	if err != nil {

@@ -44,7 +44,8 @@ func (p *problems) checkTLS(t *config.TLS) {
 	}
 }
 
-// tlsVersions leaves out older versions even if they are listed, as Java does.
+// tlsVersions returns the enabled TLS versions. Like Java, it leaves out older versions even if
+// they are listed.
 func tlsVersions(t *config.TLS) (versions []uint16) {
 	for name, version := range map[string]uint16{"TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13} {
 		if len(t.Protocols) == 0 || slices.Contains(t.Protocols, name) {

@@ -93,7 +93,7 @@ func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	}
 }
 
-// admit lets brokers in, one after the other, until ctx ends.
+// admit handles the queued join requests, one after the other, until ctx ends.
 func (m *Member) admit(ctx context.Context) error {
 	for {
 		select {
@@ -109,7 +109,8 @@ func (m *Member) admit(ctx context.Context) error {
 	}
 }
 
-// decideJoin fills in the answer: the leader's address, a reason to wait or to give up, or the id.
+// decideJoin fills in the answer to a join request: the leader's address, a reason to wait or to
+// give up, or the broker's id.
 func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoined) {
 	leader, known := m.quorum.Load().Leader()
 	switch {

@@ -52,7 +52,8 @@ func (m *Member) followKeys(ctx context.Context) error {
 	return nil
 }
 
-// recheckPeers and reloadGossipKeys are the only writers after Open, so they read without the lock.
+// recheckPeers and reloadGossipKeys are the only writers of m.keys after Open, so they read it
+// without the lock.
 func (m *Member) recheckPeers() {
 	k := &m.keys
 	if k.source == nil || k.source.Current() == k.mu.material {

@@ -37,7 +37,7 @@ type Options struct {
 	Logger      *slog.Logger
 	Failures    *failing.Tracker
 	Registry    prometheus.Registerer
-	// Start runs a part until the node stops.
+	// Start runs a component until the node stops.
 	Start func(name string, run func(context.Context) error)
 	// Waiting reports what the start is waiting for.
 	Waiting func(reason string)

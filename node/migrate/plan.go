@@ -135,7 +135,8 @@ func (p *Plan) add(c metadata.Command) error {
 	return nil
 }
 
-// digest changes if Kafka runs again, or if other settings lead to another plan.
+// digest returns a hash of the plan. It changes if Kafka runs again, or if other settings lead to
+// another plan.
 func (p *Plan) digest() string {
 	h := sha256.New()
 	fmt.Fprint(h, p.Found, p.commands, p.txns)

@@ -25,13 +25,14 @@ type partitionLog struct {
 	inSync bool  // as far as is known
 }
 
-// topic joins a topic's directories with Kafka's metadata.
+// topic combines a topic's directories with Kafka's metadata about it.
 type topic struct {
 	inspect.ImportedTopic
 	listed bool // Kafka's metadata has this topic, with this id
 }
 
-// planTopics creates each topic with its settings in one command, so it never has another policy.
+// planTopics plans the creation of the topics. Each is created with its settings in one command, so
+// that it never has another cleanup policy.
 func (p *Plan) planTopics() error {
 	topics := p.topics()
 	compacts := slices.ContainsFunc(topics, func(t topic) bool {

@@ -52,7 +52,7 @@ func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinat
 	return errs, nil
 }
 
-// serveMarks writes markers that the coordinator of transactions asks for.
+// serveMarks writes the transaction markers that the transaction coordinator asks for.
 func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
 	if q.GetSync() != nil {
 		s.serveSync(c, q.GetId(), q.GetSync())

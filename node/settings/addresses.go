@@ -225,7 +225,8 @@ func (p *placement) ownHosts() (hosts []string) {
 	return hosts
 }
 
-// clusterCertificate returns nil without TLS, and for files that the start will refuse.
+// clusterCertificate returns the certificate of the cluster port. It returns nil without TLS, and
+// for files that the start will refuse.
 func (p *placement) clusterCertificate() *x509.Certificate {
 	c := p.b.Cluster
 	if c.TLSCert == "" || c.TLS == config.TLSOff {

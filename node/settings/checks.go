@@ -11,10 +11,11 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// directoryOptions decide where data goes. Almost any text is a valid path, so a typo would create a directory.
+// directoryOptions are the options that decide where data is stored. Almost any text is a valid
+// path, so a typo would create a directory.
 var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.log.dir"}
 
-// addressOptions decide where clients and replicas go.
+// addressOptions are the options that decide which addresses clients and replicas connect to.
 var addressOptions = []string{"listeners", "advertised.listeners", "broker.rack", "karst.join", "karst.cluster.advertise", "karst.gossip.advertise"}
 
 var (
@@ -103,7 +104,8 @@ func (l *loader) checkUnserved() {
 	}
 }
 
-// checkKindOfFile refuses a file of variables or of another program: the broker would start with defaults only.
+// checkKindOfFile refuses a configuration file that holds environment variables or belongs to
+// another program. With such a file, the broker would start with defaults only.
 func (l *loader) checkKindOfFile() {
 	for _, name := range l.names() {
 		rest, isVariable := strings.CutPrefix(strings.Replace(name, "KAFKA_CFG_", "KAFKA_", 1), "KAFKA_")

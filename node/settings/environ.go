@@ -133,7 +133,8 @@ func optionOf(rest string) (string, bool) {
 	return "", false
 }
 
-// The images agree on a single underscore for a dot, and disagree on the rest.
+// Kafka's container images all write a dot in a setting's name as one underscore, and differ in the
+// other characters.
 var (
 	apacheSpelling    = strings.NewReplacer("___", "-", "__", "_", "_", ".")
 	confluentSpelling = strings.NewReplacer("___", "_", "__", "-", "_", ".")

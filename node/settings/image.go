@@ -28,7 +28,8 @@ var imageConfigFiles = []string{
 	"/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties", "/opt/bitnami/kafka/config/server.properties",
 }
 
-// detectImage ignores other values of KARST_IMAGE: scripts use that name for an image reference too.
+// detectImage reads KARST_IMAGE to find out which of Karst's container images this is. It ignores
+// unknown values, because scripts use that name for an image reference too.
 func (l *loader) detectImage() {
 	image := l.getenv(imageVariable)
 	if image != imagePlain && image != imageCompat {

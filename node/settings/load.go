@@ -80,7 +80,7 @@ func (l *Loaded) LogWarnings(log *slog.Logger) {
 	}
 }
 
-// Class says how a setting is treated.
+// Class says how a setting is treated: honoured, ignored or refused.
 type Class int8
 
 // The classes.

@@ -130,7 +130,7 @@ func (l *loader) getenv(name string) string {
 	return ""
 }
 
-// derive sets an option unless it is set.
+// derive sets an option to a derived value, unless the option is already set.
 func (l *loader) derive(name, value, source string) {
 	if _, ok := l.raw[name]; !ok {
 		l.raw[name] = setting{name: name, value: value, source: source, derived: true}

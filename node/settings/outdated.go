@@ -51,7 +51,8 @@ func (l *review) noteOutdated(b *config.Broker) {
 	}
 }
 
-// checkAmbiguousUnits rewrites 6M to the six minutes that earlier releases made of it.
+// checkAmbiguousUnits finds durations such as 6M, and rewrites them to the minutes that earlier
+// releases took them for.
 func (l *review) checkAmbiguousUnits() {
 	for _, name := range l.names() {
 		value := l.value(name)

@@ -42,7 +42,7 @@ type Archive struct {
 	Restore *Restore      `json:"restore,omitempty"`
 }
 
-// ArchivedTopic is a topic that is tiered, backed up or both.
+// ArchivedTopic is the status of a topic that is tiered, backed up or both.
 type ArchivedTopic struct {
 	Name           string `json:"name"`
 	Tiered         bool   `json:"tiered"`
@@ -56,7 +56,8 @@ type ArchivedTopic struct {
 	Partitions []ArchivedPartition `json:"partitions,omitempty"`
 }
 
-// Upload is what a leader knows about a partition, or the sum over several. -1 is "unknown".
+// Upload is the state of uploads to the object store, as a leader knows it for one partition or
+// summed over several. -1 means unknown.
 type Upload struct {
 	LocalBytes int64 `json:"local_bytes"` // of the leader's log
 	LagBytes   int64 `json:"lag_bytes"`   // committed, and not archived yet

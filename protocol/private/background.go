@@ -1,11 +1,12 @@
 package private
 
-// Background is what a broker says about its background work.
+// Background is a broker's report on its background work.
 type Background struct {
 	Failing []FailingPart `json:"failing,omitempty"`
 }
 
-// FailingPart sums up the failures of one part, and describes the oldest.
+// FailingPart sums up the failures of one kind of background work, and describes the oldest
+// failure.
 type FailingPart struct {
 	Part  string `json:"part"` // a failing.Part
 	Count int    `json:"count"`

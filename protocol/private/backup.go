@@ -60,7 +60,7 @@ type CreateBackupRequest struct {
 	Keep   bool   `json:"keep,omitempty"` // the point does not expire
 }
 
-// CreatedBackup is the state of a backup that was asked for.
+// CreatedBackup is the state of a backup that a CreateBackupRequest asked for.
 type CreatedBackup struct {
 	Failure
 	Point     *Point `json:"point,omitempty"` // once it is in the store; it may be partial

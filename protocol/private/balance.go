@@ -17,13 +17,13 @@ const (
 // MinThrottle is the lowest rate of a move, in bytes per second.
 const MinThrottle = 1024
 
-// MovesRequest gives partitions other replicas.
+// MovesRequest assigns partitions to new sets of replicas.
 type MovesRequest struct {
 	Throttle int64  `json:"throttle"` // bytes per second that a broker sends, and fetches
 	Moves    []Move `json:"moves"`
 }
 
-// Move is the target of a partition, the preferred leader first.
+// Move is the target list of replicas of a partition, with the preferred leader first.
 type Move struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
@@ -74,7 +74,7 @@ type Plan struct {
 	Estimated  int     `json:"unknown_sizes"` // partitions whose size is taken from others
 }
 
-// Share is a broker's part in a plan.
+// Share is one broker's part in a rebalance plan.
 type Share struct {
 	Broker int32 `json:"broker"`
 	Before Load  `json:"before"`

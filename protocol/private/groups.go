@@ -52,7 +52,8 @@ type Rebalance struct {
 	Late       string `json:"late_member_id,omitempty"` // one of those
 }
 
-// MeasureRequest asks the leader of partitions how far offsets are from the ends.
+// MeasureRequest asks the leader of partitions how far some offsets are from the ends of their
+// logs.
 type MeasureRequest struct {
 	Places []Place `json:"places"`
 }

@@ -59,7 +59,7 @@ type UnknownPolicy struct {
 	Kept bool `json:"kept"`
 }
 
-// Problems of a log directory.
+// The problems that a log directory can have.
 const (
 	DirOffline = "offline" // it had an I/O error and is not used until the broker restarts
 	DirStalled = "stalled" // an operation is overdue
@@ -73,7 +73,7 @@ type Dir struct {
 	Reason string `json:"reason"`
 }
 
-// Problems of a log.
+// The problems that a log can have.
 const (
 	LogDamaged  = "damaged"  // bytes are not those that were written
 	LogUnopened = "unopened" // it cannot be opened, for another reason than damage

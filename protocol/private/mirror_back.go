@@ -6,7 +6,7 @@ var MirrorBack = Method[BackRequest, BackState]{MirrorBackKey}
 // MirrorBackKey is the API key of MirrorBack.
 const MirrorBackKey = 10063
 
-// BackStep is what a BackRequest does.
+// BackStep is the step of `kctl mirror back` that a BackRequest performs.
 type BackStep string
 
 // The values of BackStep.
@@ -19,7 +19,7 @@ const (
 	BackCancel BackStep = "cancel" // opens the topics again, and keeps their marks
 )
 
-// BackRequest names topics of a mirror.
+// BackRequest asks for one step of `kctl mirror back` on some topics of a mirror.
 type BackRequest struct {
 	Name   string   `json:"name"`
 	Step   BackStep `json:"step"`

@@ -2,7 +2,7 @@ package private
 
 import "slices"
 
-// Copies reports whether the mirror reads its source now.
+// Copies reports whether the mirror is currently reading from its source cluster.
 func (m Mirror) Copies() bool {
 	return m.State == Mirroring || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
 		return m.State != Paused && t.State != Paused && !t.Ended()

@@ -138,7 +138,8 @@ type Certificate struct {
 	CRLProblem string `json:"crl_problem,omitempty"`
 }
 
-// Stranger is a broker of another cluster at an address where a member was expected.
+// Stranger is a broker of another cluster, found at an address where a member of this cluster was
+// expected.
 type Stranger struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
@@ -188,14 +189,14 @@ type DecommissionRequest struct {
 	GiveUp []Stranded `json:"give_up,omitempty"`
 }
 
-// Progress of a decommission.
+// Progress describes how far a decommission has come.
 type Progress struct {
 	Left   int `json:"replicas_left"`
 	Moving int `json:"replicas_moving"`
 	// Plan answers a dry run, for the replicas that are not moving yet. Releases up to level 2 send
 	// none.
 	Plan *Plan `json:"plan,omitempty"`
-	// Stuck counts the replicas among Left that are stranded. A dry run lists them.
+	// Stuck counts the replicas among Left that are stranded (see Stranded). A dry run lists them.
 	Stuck    int        `json:"replicas_stranded,omitempty"`
 	Stranded []Stranded `json:"stranded,omitempty"`
 	Failure
@@ -209,7 +210,7 @@ type RemoveRequest struct {
 	DryRun bool `json:"dry_run"`
 }
 
-// Done is the answer to a change.
+// Done is the answer to a request that changes something and returns no data.
 type Done struct {
 	Failure
 	Leaders  int `json:"leaders"`  // leaderships that the broker still has, or would lose

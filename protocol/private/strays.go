@@ -18,7 +18,7 @@ type Pruned struct {
 	Failure
 }
 
-// Stray is a log that is set aside.
+// Stray is a stray log: a log on disk that the broker has set aside and does not serve.
 type Stray struct {
 	Path      string `json:"path"`
 	Topic     string `json:"topic"`

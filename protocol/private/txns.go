@@ -11,8 +11,8 @@ type OpenTxn struct {
 	Coordinator *TxnKnowledge `json:"coordinator,omitempty"`
 }
 
-// TxnKnowledge is the state of a producer's transactional id. It leaves out the id itself, which has
-// ACLs of its own.
+// TxnKnowledge is the coordinator's state of a producer's transactional id. It leaves out the id
+// itself, which has ACLs of its own.
 type TxnKnowledge struct {
 	State    string `json:"state"` // Kafka's name
 	Epoch    int16  `json:"producer_epoch"`

@@ -126,7 +126,7 @@ type scrape struct {
 	pairs    []*dto.LabelPair
 }
 
-// exports reports whether this scrape includes what a broker owns.
+// exports reports whether this scrape includes the topics and groups that the given broker owns.
 func (s *scrape) exports(owner int32) bool { return s.whole || owner == s.ID }
 
 // add takes labels as pairs of name and value. Prometheus treats an empty value as no label.
@@ -145,7 +145,8 @@ func (s *scrape) add(typ dto.MetricType, name string, value float64, labels ...s
 	f.Metric = append(f.Metric, m)
 }
 
-// labelPairs shares its result between consecutive series with the same labels.
+// labelPairs converts labels for Prometheus. Consecutive series with the same labels share the
+// result.
 func (s *scrape) labelPairs(labels []string) []*dto.LabelPair {
 	if !slices.Equal(labels, s.labels) {
 		s.labels, s.pairs = append(s.labels[:0], labels...), make([]*dto.LabelPair, 0, len(labels)/2)

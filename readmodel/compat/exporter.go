@@ -61,7 +61,7 @@ func (s *scrape) exporterTopic(t readmodel.Topic) {
 		series.put(prefix+"replicas", p.Index, count(len(p.Replicas)))
 		series.put(prefix+"in_sync_replica", p.Index, count(len(p.ISR)))
 		series.put(prefix+"under_replicated_partition", p.Index, oneIf(len(p.ISR) < len(p.Replicas)))
-		if s.detailed { // the sums of these would mislead
+		if s.detailed { // sums of these series would be misleading
 			series.put(prefix+"leader", p.Index, count(p.Leader))
 			series.put(prefix+"leader_is_preferred", p.Index, oneIf(p.Leader == p.Replicas[0]))
 		}

@@ -67,7 +67,7 @@ type Subscription struct {
 	Interval time.Duration
 }
 
-// rule is a client-metrics resource.
+// rule is a subscription to client metrics (a client-metrics config resource).
 type rule struct {
 	*config.ClientMetrics
 	patterns map[string]*regexp.Regexp // by selector; nil matches nothing

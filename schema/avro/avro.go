@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// kind is the value of "type".
+// kind is the value of an Avro schema's "type" attribute.
 type kind string
 
 const (
@@ -41,7 +41,7 @@ func (k kind) isPrimitive() bool {
 	return false
 }
 
-// name is a full name.
+// name is the full name of a named Avro type.
 type name struct{ space, short string }
 
 func (n name) String() string {
@@ -51,7 +51,7 @@ func (n name) String() string {
 	return n.space + "." + n.short
 }
 
-// node is a type. All uses of a named type share one node.
+// node is an Avro type. All uses of a named type share one node.
 type node struct {
 	kind  kind             // "" for a name that is used but not yet defined
 	props []jsontree.Value // the members that Avro gives no meaning, logicalType among them

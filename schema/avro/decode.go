@@ -37,7 +37,7 @@ func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
 	return d.out, nil
 }
 
-// Validate does not allocate unless it fails.
+// Validate checks that a payload decodes under the schema. It does not allocate unless it fails.
 func (s *parsed) Validate(p schema.Payload) error {
 	var d decoder
 	return d.run(s.root, p.Bytes)
@@ -131,7 +131,7 @@ func (d *decoder) take(n int64) ([]byte, fault) {
 	return b, nil
 }
 
-// sized reads a length and that many bytes.
+// sized reads a length, and then that many bytes.
 func (d *decoder) sized(isText bool) ([]byte, fault) {
 	n, f := d.long()
 	if f != nil {

@@ -190,7 +190,8 @@ func without(members []jsontree.Value, reserved ...string) (rest []jsontree.Valu
 	return rest
 }
 
-// readLogicalType ignores an invalid logical type, as the specification demands.
+// readLogicalType reads a type's logicalType. It ignores an invalid one, as the specification
+// demands.
 func (n *node) readLogicalType(v *jsontree.Value) {
 	n.logical, _ = v.Str("logicalType")
 	if n.logical != "decimal" || n.kind != kindBytes && n.kind != kindFixed {

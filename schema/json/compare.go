@@ -23,7 +23,7 @@ func (s *parsed) Reads(old schema.Schema, p schema.Policy) ([]schema.Refusal, er
 
 type refusals = compare.Refusals
 
-// comparison asks whether a reader r accepts what a writer w may write.
+// comparison checks whether a reader's schema r accepts everything that a writer's schema w allows.
 type comparison struct {
 	compare.Run[*shape]
 	shapes  shapes

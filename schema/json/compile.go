@@ -300,7 +300,7 @@ func boundKindOf(keyword string) (boundKind, bool) {
 	return kind, ok && exclusive == kind.exclusive
 }
 
-// bound reads k if it is a bound.
+// bound reads the keyword k if it is one that limits a number or a length.
 func (c *compiler) bound(n *node, k, v *jsontree.Value) {
 	kind, ok := boundKindOf(k.Name)
 	if !ok {

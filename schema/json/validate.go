@@ -155,7 +155,7 @@ func hasType(v *jsontree.Value, name string) bool {
 	return name == v.Kind.String() || name == "integer" && v.Kind == jsontree.Number && v.Decimal().IsInteger()
 }
 
-// plain checks the keywords that have no subschemas.
+// plain checks a value against the keywords that have no subschemas.
 func (w *validator) plain(n *node, v *jsontree.Value) fault {
 	if n.types != nil && !slices.ContainsFunc(n.types, func(t string) bool { return hasType(v, t) }) {
 		return jsontree.Faultf("%s is not of type %s", v.Brief(), strings.Join(n.types, " or "))

@@ -14,7 +14,7 @@ import (
 // rules have the names that Confluent's registry gives them.
 type comparison struct {
 	reader, writer map[string]message
-	queue          [][2]message // the reader's and the writer's
+	queue          [][2]message // pairs of the reader's and the writer's message, still to compare
 	queued         map[[2]*messageProto]bool
 	refusals       []schema.Refusal
 }

@@ -130,7 +130,7 @@ func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, erro
 	return (*emptypb.Empty)(nil).ProtoReflect().Type(), nil
 }
 
-// view is what Decode learns about a record before it builds the messages. It may be nil.
+// view holds what Decode learns about a record before it builds the messages. It may be nil.
 type view struct {
 	growth  int
 	hasAny  bool

@@ -58,7 +58,7 @@ type localCopy struct {
 	epoch    metadata.LeaderEpoch
 }
 
-// turn is a mutex whose waiters can give up, and are served in order.
+// turn is a mutex whose waiters can give up, and are served in order of arrival.
 type turn chan struct{}
 
 func newTurn() turn { return make(turn, 1) }

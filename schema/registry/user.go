@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// user is the routes.Backend of one call.
+// user implements routes.Backend for one call of one user.
 type user struct {
 	*Service
 	who      protocol.Identity

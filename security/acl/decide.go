@@ -107,7 +107,8 @@ func (r *rule) applies(q *Request) bool {
 		(r.Host == Wildcard || r.network.Contains(q.Host.Unmap().WithZone("")))
 }
 
-// stronger prefers a Deny to an Allow, and otherwise the first rule. Either may be nil.
+// stronger returns the rule that wins: a Deny wins over an Allow, and otherwise the first rule
+// wins. Either may be nil.
 func stronger(first, second *rule) *rule {
 	if first == nil || second != nil && first.Permission == Allow && second.Permission == Deny {
 		return second

@@ -12,7 +12,7 @@ import (
 // fill the files, and suppresses no line of anybody else. Anybody can cause refusals, so all
 // refusals of one kind also share a budget.
 
-// allowance is the size of a budget.
+// allowance is the size of a budget: its burst and its rate.
 type allowance struct{ burst, perSecond int }
 
 var (
@@ -31,7 +31,8 @@ type class struct {
 
 var changes = class{kind: Change, allowed: true}
 
-// account is whom an event is charged to. Without principal and host it stands for the whole class.
+// account identifies whom an event is charged to. Without principal and host it stands for the
+// whole class.
 type account struct {
 	class
 	principal, host string

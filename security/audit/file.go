@@ -29,7 +29,8 @@ func OpenFile(path string) (*File, error) {
 	return f, nil
 }
 
-// open also terminates a line that a crash or a full disk left incomplete, so that the next one stays readable.
+// open opens the file. It also terminates a line that a crash or a full disk left incomplete, so
+// that the next line stays readable.
 func (f *File) open() (err error) {
 	if f.f, err = os.OpenFile(f.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600); err != nil {
 		return err

@@ -23,7 +23,8 @@ import (
 
 const (
 	sealPrefix = "sealed:1:"
-	// minKeyLength keeps out passwords, which could be guessed from a backup.
+	// minKeyLength is the shortest key for sealing. It keeps out ordinary passwords, which could be
+	// guessed from a backup.
 	minKeyLength = 32
 	makeKey      = "make one with `openssl rand -base64 32`, set it as karst.mirror.key on all brokers " +
 		"and restart them"

@@ -70,8 +70,8 @@ func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, 
 	return a.guesses.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
 }
 
-// matches spends one key derivation on every failure, so that its duration does not reveal whether
-// the user exists.
+// matches checks a password. It spends one key derivation on every failure, so that its duration
+// does not reveal whether the user exists.
 func (a *Accounts) matches(ctx context.Context, static map[string]string, user, password string) bool {
 	want, isStatic := static[user]
 	if isStatic && password != "" && hmac.Equal(scram.SHA256.Sum([]byte(want)), scram.SHA256.Sum([]byte(password))) {

@@ -30,7 +30,7 @@ const (
 	// sharedPause is the cost of a failure in the queue that all users of an address share. It is
 	// shorter, so that the outdated passwords of a few users do not use up the rate.
 	sharedPause = 50 * time.Millisecond
-	// hangUpsLast is the longest that hang-ups count against an address.
+	// hangUpsLast is the longest time for which early disconnects count against an address.
 	hangUpsLast = 5 * time.Minute
 	// maxQueues is the number of login queues from which the empty ones are forgotten.
 	maxQueues = 10_000

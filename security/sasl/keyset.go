@@ -28,7 +28,8 @@ const (
 	fileInterval     = time.Second
 )
 
-// signatureAlgorithms are asymmetric only: with HS256 the public key would serve as the secret.
+// signatureAlgorithms are the accepted algorithms. All are asymmetric, because with HS256 the
+// public key would serve as the secret.
 var signatureAlgorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
@@ -145,7 +146,8 @@ func (k *KeySet) Client() *http.Client {
 	}
 }
 
-// parseKeySet skips keys that cannot verify signatures, as RFC 7517 asks.
+// parseKeySet parses a JSON Web Key Set. It skips keys that cannot verify signatures, as RFC 7517
+// asks.
 func parseKeySet(text string) (keys []jose.JSONWebKey, err error) {
 	var set struct{ Keys []json.RawMessage }
 	if err := json.Unmarshal([]byte(strings.TrimPrefix(text, "\ufeff")), &set); err != nil {

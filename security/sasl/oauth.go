@@ -64,7 +64,8 @@ func challenge(principal, status, cause string) protocol.Step {
 	return step
 }
 
-// parseBearer ignores extensions, as Kafka's validators do.
+// parseBearer parses the client's OAUTHBEARER message. It ignores extensions, as Kafka's validators
+// do.
 func parseBearer(message string) (authorizationID, token string, ok bool) {
 	authorizationID, rest, ok := cutGS2(message)
 	rest, opened := strings.CutPrefix(rest, "\x01")

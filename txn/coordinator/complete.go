@@ -21,7 +21,8 @@ const (
 	retryPause = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
 	// maxRetryPause is short, because a missing marker blocks read_committed consumers.
 	maxRetryPause = 250 * time.Millisecond
-	// attempts is how often the markers are sent before a transaction is parked.
+	// attempts is how many times the markers are sent before a transaction is parked for a later
+	// retry.
 	attempts    = 8
 	parkTime    = 500 * time.Millisecond
 	peerTimeout = 5 * time.Second

@@ -35,7 +35,7 @@ type Offsets interface {
 	Mark(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error))
 }
 
-// marker writes the markers of the partitions that this broker leads.
+// marker writes the transaction markers of the partitions that this broker leads.
 type marker struct {
 	set      *replica.Set
 	offsets  Offsets

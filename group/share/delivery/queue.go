@@ -69,7 +69,7 @@ func (w *save) wait(ctx context.Context) error {
 	}
 }
 
-// signal wakes a fetch. It has one slot.
+// signal wakes a waiting fetch. It is a channel with capacity 1.
 type signal chan struct{}
 
 func (c signal) fire() {
@@ -260,8 +260,8 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 	return share.NewPartition(q.surviving(*r.State), reset, conf), nil
 }
 
-// surviving drops the state of records that the log has lost in a power failure or an unclean election. New records get
-// their offsets, and would otherwise count as done.
+// surviving returns the state without the records that the log has lost in a power failure or an
+// unclean election. New records get their offsets, and would otherwise count as done.
 func (q *queue) surviving(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s

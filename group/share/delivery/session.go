@@ -152,7 +152,8 @@ func (s *Service) release(ss *session) {
 	}
 }
 
-// hold notes that a session is about to acquire records of a partition.
+// hold records that a session is about to acquire records of a partition, so that they are released
+// when the session ends.
 func (s *Service) hold(ss *session, tp share.TopicPartition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

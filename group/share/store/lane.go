@@ -17,8 +17,9 @@ const (
 	maxCallBytes = 1 << 20
 )
 
-// lane batches the operations for one partition of Topic. One call is in flight at a time, made by one of the callers that
-// wait. A partition that cannot commit therefore delays no other.
+// lane is a queue that batches the operations for one partition of Topic. One call is in flight at
+// a time, made by one of the callers that wait. A partition that cannot commit therefore delays no
+// other.
 type lane struct {
 	store     *Store
 	partition int32
@@ -28,7 +29,7 @@ type lane struct {
 	waiting []*pending
 }
 
-// pending is an operation in a lane.
+// pending is an operation that waits in a lane.
 type pending struct {
 	op       share.Op
 	deadline time.Time

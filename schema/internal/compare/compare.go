@@ -54,7 +54,8 @@ func (r *Run[N]) Pair(reader, writer N, check func() Refusals) Refusals {
 	return r.known[pair]
 }
 
-// Spend counts steps, and reports whether the comparison may go on.
+// Spend counts steps against the limit of the comparison, and reports whether the comparison may go
+// on.
 func (r *Run[N]) Spend(steps int) bool {
 	r.steps += steps
 	return r.steps <= schema.MaxSteps

@@ -52,7 +52,7 @@ func (r *request) fail(code int, format string, args ...any) {
 	}
 }
 
-// subject returns the subject of the path, or the context if there is none.
+// subject returns the subject that the request's path names, or the context if it names none.
 func (r *request) subject() string { return r.qualify(r.variables["{subject}"]) }
 
 func (r *request) qualify(subject string) string {
@@ -62,7 +62,7 @@ func (r *request) qualify(subject string) string {
 	return state.Qualify(r.context, subject)
 }
 
-// version returns the version of the path, or 0 if there is none.
+// version returns the version that the request's path names, or 0 if it names none.
 func (r *request) version() int32 {
 	text, ok := r.variables["{version}"]
 	if !ok {

@@ -28,7 +28,7 @@ func (r *request) form(t schema.Type) schema.Form {
 	return schema.Stored
 }
 
-// one runs a query for a version, and prints its schema in the form that was asked for.
+// one runs a query for a single version, and prints its schema in the requested form.
 func (r *request) one(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
 	return read(r, immutable, func(view state.View) (state.Version, error) {
 		v, err := query(view)

@@ -120,7 +120,7 @@ func (s *State) tombstones(k key) []Record {
 	return records
 }
 
-// mark returns the records that delete a version softly, or bring it back.
+// mark returns the records that soft-delete a version, or that undo its soft deletion.
 func (s *State) mark(e *entry, deleted bool) []Record {
 	v := e.answer()
 	v.Deleted = deleted

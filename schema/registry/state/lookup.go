@@ -43,7 +43,8 @@ func (v View) admit(subject string, s Schema) (Schema, error) {
 	return s, nil
 }
 
-// candidate is an admitted schema that is compared with stored ones. It is parsed when needed.
+// candidate is a schema that a user has sent, while it is compared with stored ones. It is parsed
+// when needed.
 type candidate struct {
 	Schema
 	state     *State

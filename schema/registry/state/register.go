@@ -79,8 +79,8 @@ func (s *State) addVersion(c Change) (Decision, error) {
 	return d, nil
 }
 
-// inherit returns s with the metadata and the rules of the latest version, where it has none. Empty
-// ones end the inheritance.
+// inherit returns s with the metadata and the rules of the latest version, if s has none of its
+// own. Explicitly empty metadata or rules are not replaced.
 func (s Schema) inherit(latest *entry) Schema {
 	if latest != nil {
 		s.Metadata, s.RuleSet = cmp.Or(s.Metadata, latest.Metadata), cmp.Or(s.RuleSet, latest.RuleSet)

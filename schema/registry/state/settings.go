@@ -31,7 +31,7 @@ type Foreign struct {
 	OverrideRuleSet    *json.RawMessage `json:"overrideRuleSet,omitempty"`
 }
 
-// or returns c with the fields of other in place of those that it does not set.
+// or returns c with its unset fields filled in from other.
 func (c Config) or(other Config) Config {
 	f, o := c.Foreign, other.Foreign
 	return Config{

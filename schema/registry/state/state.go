@@ -75,7 +75,7 @@ func (e *entry) answer() Version {
 	return Version{e.subject, e.version, e.id, schema.FormatGUID(e.guid), e.Schema, e.deleted.Load()}
 }
 
-// target is the key of the version that a reference of a subject names.
+// target returns the key of the version that a subject's reference points to.
 func target(subject string, r schema.Reference) key {
 	return key{Type: keySchema, Subject: Qualify(contextOf(subject), r.Subject), Version: r.Version}
 }
@@ -230,7 +230,7 @@ func (t *tables) add(e *entry) {
 	}
 	id := e.schemaID()
 	if holders := t.ids[id]; len(holders) > 0 && holders[0].Text == e.Text {
-		e.Text = holders[0].Text // one copy serves all subjects
+		e.Text = holders[0].Text // all subjects share one copy of the text
 	}
 	t.ids[id] = append(t.ids[id], e)
 	t.highest[id.context] = max(t.highest[id.context], e.id)
