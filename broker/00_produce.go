@@ -30,7 +30,7 @@ import (
 // firstBatchVersion is the first version that carries record batches instead of message sets (KIP-98).
 const firstBatchVersion = 3
 
-// produceAPI appends records.
+// produceAPI handles Produce requests.
 type produceAPI struct {
 	set     *replica.Set
 	wall    func() time.Time
@@ -49,7 +49,7 @@ func (h *produceAPI) apis() []protocol.API {
 
 func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	if len(r.Topics) == 0 && (r.Acks == 0 || c.Version() < firstBatchVersion) {
-		c.Fail(errEmptyProduce) // more likely garbage than a client
+		c.Fail(errEmptyProduce) // such a request is more likely garbage than a client's
 		return
 	}
 	p := h.pool.Get().(*produce)
@@ -73,7 +73,8 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	}
 }
 
-// produce is a request in flight. It is reused once it is answered and its timer can no longer fire.
+// produce is a Produce request in flight. It is reused once it is answered and its timer can no
+// longer fire.
 type produce struct {
 	api  *produceAPI
 	call *protocol.Call
@@ -84,14 +85,14 @@ type produce struct {
 	denied error // the caller may not use the transactional id
 
 	rules     batch.Rules
-	rebuilt   memory.Claim // for a recompressed or converted batch, until it is stored
+	rebuilt   memory.Claim // memory for a recompressed or converted batch, until it is stored
 	opts      replica.AppendOptions
 	seen      map[*replica.Partition]struct{} // only in requests for several partitions
 	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
 	firstErr  error                           // with acks=0, the reason to close the connection
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
-	taken   atomic.Int32   // how many of waits have been given to a goroutine
+	taken   atomic.Int32   // how many entries of waits have been given to a goroutine
 	helpers sync.WaitGroup // see produce_helpers.go
 
 	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
@@ -100,14 +101,14 @@ type produce struct {
 	expired atomic.Bool // the timer has fired
 }
 
-// produceWait is a partition's records on their way into the log and below its high watermark.
+// produceWait tracks one partition of a request, from the append until its records are committed.
 type produceWait struct {
 	replica.CommitWait
 	produce   *produce
 	partition *replica.Partition
 	records   []byte // until they are appended
 	result    *protocol.ProducePartitionResult
-	err       error // how it ended
+	err       error // the result of the append or of the wait
 }
 
 func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}} }
@@ -115,10 +116,11 @@ func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}}
 // maxKeptResults bounds the partition results that a pooled request retains.
 const maxKeptResults = 4096
 
-// resultBytes is about what a partition costs while its request waits.
+// resultBytes is about the memory that one partition takes while its request waits.
 const resultBytes = 256
 
-// begin allocates the whole response up front, so that pointers into it stay valid.
+// begin prepares for a request. It allocates the whole response up front, so that pointers into it
+// stay valid.
 func (p *produce) begin(r *protocol.ProduceRequest) {
 	n := 0
 	for i := range r.Topics {
@@ -134,7 +136,8 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	}
 }
 
-// appendAll leaves in p.waits the partitions that the response must wait for.
+// appendAll appends the records of all partitions. It leaves in p.waits the partitions that the
+// response must wait for.
 func (p *produce) appendAll(r *protocol.ProduceRequest) {
 	p.findPartitions(r)
 	p.appendWithHelpers(r)

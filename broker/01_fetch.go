@@ -27,7 +27,7 @@ import (
 // v13 topic ids (KIP-516)
 // v16 leader hints (KIP-951)
 
-// fetchAPI reads records.
+// fetchAPI handles the Fetch requests of clients.
 type fetchAPI struct {
 	set      *replica.Set
 	hint     leaderHint
@@ -59,7 +59,8 @@ func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	f.resume()
 }
 
-// fetch is a request in flight. It is reused once it is answered and its timer can no longer fire.
+// fetch is a Fetch request in flight. It is reused once it is answered and its timer can no longer
+// fire.
 type fetch struct {
 	api       *fetchAPI
 	call      *protocol.Call
@@ -68,7 +69,7 @@ type fetch struct {
 	maxBytes  int
 	deadline  time.Time
 	committed bool // isolation level read_committed
-	follower  bool // claims to be a broker
+	follower  bool // the client says that it is a broker
 	anywhere  bool // the client can fetch from followers
 	throttled bool // over its quota: gets no records
 	rack      string
@@ -76,14 +77,14 @@ type fetch struct {
 	full      bool // all partitions are in the answer, not only those that changed
 
 	mu    sync.Mutex // one attempt at a time
-	over  bool       // answered, or the connection is gone
+	over  bool       // the fetch is answered, or its connection is gone
 	items []fetchItem
 	wait  replica.Waiter
 	timer *time.Timer
 	timed bool // the timer was started for this request
-	holds int  // its share of fetchAPI.parked
+	holds int  // the partitions that it adds to fetchAPI.parked
 	out   fetchAnswer
-	// paused is set once it has waited only because of the limit on replays.
+	// paused is set once the fetch has waited only because of karst.replay.bytes.per.second.
 	paused bool
 
 	converting conversion
@@ -93,7 +94,7 @@ type fetch struct {
 type fetchItem struct {
 	fetchTarget
 	part   *replica.Partition
-	member *sessionPartition // nil without session
+	member *sessionPartition // the partition's entry in the fetch session; nil without a session
 	seen   int64             // part's counter of readable bytes, from before the read
 	res    replica.ReadResult
 	err    error
@@ -105,7 +106,7 @@ func newFetch() any {
 	return f
 }
 
-// connectionCheck is fetchAPI.check outside of tests.
+// connectionCheck is the default of fetchAPI.check. Tests use other intervals.
 const connectionCheck = 5 * time.Second
 
 func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
@@ -140,7 +141,8 @@ func (f *fetch) resume() {
 	}
 }
 
-// attempt reports that f was answered and may be reused.
+// attempt reads the partitions once, and then answers or parks. It reports whether f was answered
+// and may be reused.
 func (f *fetch) attempt() (reuse bool) {
 	f.wait.Unpark()
 	bytes, due, replay := f.readLimited()
@@ -166,7 +168,7 @@ func (f *fetch) attempt() (reuse bool) {
 	return !f.timed || f.timer.Stop()
 }
 
-// readLimited is read under the limit on replays, if there is one.
+// readLimited calls read under the rate limit for replays (reads from the disk), if there is one.
 func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
 	r := f.api.quotas.replayer(f.call)
 	if r == nil {
@@ -184,7 +186,7 @@ func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
 	return bytes, due || replay.served, replay
 }
 
-// answerWithin brings the deadline forward.
+// answerWithin moves the deadline to at most d from now.
 func (f *fetch) answerWithin(d time.Duration) {
 	if at := time.Now().Add(d); at.Before(f.deadline) {
 		f.deadline = at
@@ -198,7 +200,8 @@ func (f *fetch) answerWithin(d time.Duration) {
 func (f *fetch) read(replays *replayer) (bytes int, due bool) {
 	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
-	// Every attempt authorizes again, so that a revoked right also stops a session and a parked fetch.
+	// Every attempt authorizes again, so that a revoked permission also stops a session and a
+	// parked fetch.
 	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
 	for i := range f.items {
 		it := &f.items[i]
@@ -255,7 +258,8 @@ func (it *fetchItem) find(f *fetch) {
 	}
 }
 
-// findByID keeps a session's partition of a deleted topic, whose name reports whether the topic was created again (KIP-516).
+// findByID looks up the partition by its topic id. If the topic was deleted, a session keeps its
+// old partition, whose name shows whether the topic was created again (KIP-516).
 func (it *fetchItem) findByID(set *replica.Set) {
 	old := it.part
 	it.part, it.err = set.ByID(it.id, it.partition)
@@ -273,8 +277,9 @@ const (
 	// that would exceed the bound responds at once.
 	maxParked   = 500_000
 	parkedBytes = 400
-	// narrowFetch is the number of partitions up to which a fetch may use the last quarter of the bound.
-	narrowFetch = 16
+	// smallFetchPartitions is the most partitions that a fetch may have to count as small. The last
+	// quarter of maxParked is reserved for small fetches.
+	smallFetchPartitions = 16
 )
 
 // mayPark reserves a share of maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
@@ -287,7 +292,7 @@ func (f *fetch) mayPark() bool {
 		return false
 	}
 	bound := min(maxParked, f.call.Memory().ParkedBytes/parkedBytes)
-	if n > narrowFetch {
+	if n > smallFetchPartitions {
 		bound -= bound / 4
 	}
 	if f.api.parked.Add(int64(n)) > bound {
@@ -295,7 +300,7 @@ func (f *fetch) mayPark() bool {
 		return false
 	}
 	f.holds = n
-	if cap(f.items) > 2*n+narrowFetch { // left from a wider fetch, and not counted
+	if cap(f.items) > 2*n+smallFetchPartitions { // the capacity is left from a larger fetch, and is not counted
 		f.items, f.out = slices.Clone(f.items), fetchAnswer{}
 	}
 	return true

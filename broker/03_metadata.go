@@ -50,7 +50,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 			resp.Topics = append(resp.Topics, unknownTopic(t.Topic, t.TopicID, codeInvalidRequest))
 		}
 	default:
-		resp.Topics = a.asked(c, im, req)
+		resp.Topics = a.requestedTopics(c, im, req)
 	}
 	a.dismissals.reply(c, resp, withholdLapsed(a.set, a.id, resp.Topics))
 }
@@ -68,8 +68,10 @@ func byIDTooEarly(req *kmsg.MetadataRequest) bool {
 	return false
 }
 
-// asked describes the topics that the request names, each once.
-func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.MetadataResponseTopic {
+// requestedTopics describes the topics that the request names, each once.
+func (a *adminAPI) requestedTopics(
+	c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest,
+) []kmsg.MetadataResponseTopic {
 	out := []kmsg.MetadataResponseTopic{}
 	type wanted struct {
 		name string
@@ -122,7 +124,8 @@ func (a *adminAPI) topicByID(c *protocol.Call, im *metadata.Image, req *kmsg.Met
 	return out
 }
 
-// topicByName refuses a missing topic that the request would create unless the caller may create it.
+// topicByName describes one topic. If the topic is missing and the request would create it, the
+// caller needs the permission to create it.
 func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest, name string) kmsg.MetadataResponseTopic {
 	t, exists := im.Topic(name)
 	code := codeUnknownTopic
@@ -159,15 +162,15 @@ func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.Meta
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
 	out.AuthorizedOperations = operations
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
-	const lookBack = 6 // the orders of three replicas
+	const replicaOrders = 6 // three replicas have six possible orders
 	for i := range t.Partitions {
 		p, rp := &t.Partitions[i], &out.Partitions[i]
 		rp.Partition, rp.Leader, rp.LeaderEpoch = int32(i), int32(p.Leader), int32(p.LeaderEpoch)
 		like := i - 1
-		for like >= max(0, i-lookBack) && !sameLists(p, &t.Partitions[like]) {
+		for like >= max(0, i-replicaOrders) && !sameLists(p, &t.Partitions[like]) {
 			like--
 		}
-		if like >= max(0, i-lookBack) {
+		if like >= max(0, i-replicaOrders) {
 			q := &out.Partitions[like]
 			rp.Replicas, rp.ISR, rp.OfflineReplicas = q.Replicas, q.ISR, q.OfflineReplicas
 		} else {

@@ -47,7 +47,8 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 	done()
 }
 
-// deleteTo calls done once.
+// deleteTo advances the log start offset of one partition, and calls done exactly once with the
+// result.
 func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPartition, timeout time.Duration,
 	done func(lowWatermark int64, err error),
 ) {
@@ -67,10 +68,10 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 			p.AwaitStarts(start, timeout, done)
 		}
 	}
-	if h.afterCut == nil || offset < 0 { // later, the high watermark would cover newer records
+	if h.afterBackup == nil || offset < 0 { // later, the high watermark would cover newer records
 		trim()
 	} else {
-		h.afterCut(p, trim)
+		h.afterBackup(p, trim)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// ACLStore keeps ACLs in the metadata log. cluster.Security is one.
+// ACLStore keeps ACLs in the metadata log. cluster.Security implements it.
 type ACLStore interface {
 	Sync(ctx context.Context) error
 	CreateACLs(ctx context.Context, acls []acl.Binding) error
@@ -31,13 +31,14 @@ func (h aclAPI) apis() []protocol.API {
 // catchUp applies the changes that other brokers have acknowledged. Without a quorum it gives up, and the caller
 // answers from the ACLs that this broker enforces.
 func (h aclAPI) catchUp(c *protocol.Call) {
-	const patienceMillis = 3000
-	ctx, cancel := adminContext(c, patienceMillis)
+	const timeoutMillis = 3000
+	ctx, cancel := adminContext(c, timeoutMillis)
 	defer cancel()
 	_ = h.guard.Store.Sync(ctx)
 }
 
-// admit checks that there is an authorizer and that the caller has a right on the cluster.
+// admit checks that there is an authorizer and that the caller has the given permission on the
+// cluster.
 func (h aclAPI) admit(c *protocol.Call, op acl.Operation, detail string) error {
 	if !h.guard.enforces() {
 		return errNoAuthorizer

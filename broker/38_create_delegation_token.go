@@ -66,7 +66,7 @@ func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int6
 		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
 		return err
 	})
-	// A revocation that was committed just before the token has not seen it.
+	// A revocation that was committed just before the token could not delete it, so check again.
 	refusal := h.checkNotRevoked(c, *t)
 	if refusal != nil && t.IssuedMillis != 0 {
 		h.guard.changed(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)
@@ -91,8 +91,8 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 	return nil
 }
 
-// tokensAllowed is the precondition of all token requests. Kafka checks the login first; a broker with neither tokens nor
-// an authorizer reports that tokens are disabled.
+// tokensAllowed checks the precondition of all delegation token requests. Kafka checks the login
+// first; a broker with neither tokens nor an authorizer reports that tokens are disabled.
 func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
 	who, enabled := c.Identity(), h.tokens.SecretKey != ""
 	switch {

@@ -149,7 +149,7 @@ func offline(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// message is err's text for the answer; nil when there is not an error.
+// message returns err's text for a response, or nil if err is nil.
 func message(err error) *string {
 	if err == nil {
 		return nil
@@ -186,6 +186,6 @@ var (
 	errEndpointType     = errors.New("the given endpoint type is not served here")
 	errDuplicateTopic   = errors.New("the topic is named twice in the request")
 	errElectionType     = errors.New("unknown type of election")
-	errFeatureLevel     = errors.New("level refused")
+	errFeatureLevel     = errors.New("the feature level is refused")
 	errBadRequest       = &controller.RequestError{Reason: "The request contradicts itself."}
 )

@@ -54,16 +54,17 @@ type Options struct {
 	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
-	// AfterCut runs a deletion of records, once no backup under way needs them. It may be nil.
+	// AfterCut runs a deletion of records as soon as no running backup needs those records. A cut
+	// is the moment at which a backup fixes its offsets. AfterCut may be nil.
 	AfterCut func(*replica.Partition, func())
 
 	// Schemas serves the topics that validate schemas.
 	Schemas validation.Registry
 
-	Telemetry *telemetry.Receiver // nil: one without subscriptions
+	Telemetry *telemetry.Receiver // nil: a receiver without subscriptions is used
 }
 
-// Broker is the table of handlers.
+// Broker holds the handlers of all APIs.
 type Broker struct {
 	set    *replica.Set
 	admin  Admin
@@ -73,7 +74,7 @@ type Broker struct {
 	telemetry *telemetry.Receiver
 }
 
-// handlers is a group of APIs that need the same parts.
+// handlers is a group of APIs that need the same components.
 type handlers interface {
 	apis() []protocol.API
 }
@@ -97,7 +98,7 @@ func New(o Options) *Broker {
 			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
 		},
 		fetches,
-		&offsetsAPI{set: o.Set, guard: o.Guard, afterCut: o.AfterCut},
+		&offsetsAPI{set: o.Set, guard: o.Guard, afterBackup: o.AfterCut},
 		newTxnAPI(o, verify),
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},
@@ -146,14 +147,14 @@ func InternalAPIs(o InternalOptions) []protocol.API {
 // SetVerification changes transaction.partition.verification.enable for later requests.
 func (b *Broker) SetVerification(on bool) { b.verify.Store(on) }
 
-// APIs returns the rows of all handlers, for protocol.NewServer.
+// APIs returns the routes of all handlers, for protocol.NewServer.
 func (b *Broker) APIs() []protocol.API {
 	var all []protocol.API
 	for _, g := range b.groups {
 		all = append(all, g.apis()...)
 	}
 	for _, api := range all {
-		mustHaveRights(api.Key)
+		mustHavePermissions(api.Key)
 	}
 	slices.SortFunc(all, func(x, y protocol.API) int { return int(x.Key) - int(y.Key) })
 	return all

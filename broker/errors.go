@@ -37,7 +37,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Kafka's error codes, as far as this broker answers them (org.apache.kafka.common.protocol.Errors).
+// Kafka's error codes that this broker uses (org.apache.kafka.common.protocol.Errors).
 const (
 	codeUnknown              int16 = -1
 	codeNone                 int16 = 0
@@ -162,7 +162,7 @@ var (
 	errTopicRecreated     = errors.New("the topic was deleted and created again")
 	errTxnTimeout         = errors.New("transaction timeout is not between 1 ms and transaction.max.timeout.ms")
 	errCutOff             = errors.New("this broker cannot tell who leads: ask another")
-	errEmptyProduce       = errors.New("nothing to append")
+	errEmptyProduce       = errors.New("the Produce request has nothing to append")
 	errNotInTransaction   = errors.New("partition was not added to the transaction")
 	errNotInTxnAbortable  = errors.New("partition was not added to the transaction, which must be aborted")
 	errTransactionalBatch = errors.New("transactional batch in a request without transactional id")
@@ -187,7 +187,7 @@ func value(target error, code int16) errorRow {
 	return errorRow{code: code, old: code, is: func(err error) bool { return errors.Is(err, target) }}
 }
 
-// orOld gives the code for request versions that predate the row's code.
+// orOld sets the code to use for request versions that predate the row's code.
 func (r errorRow) orOld(code int16) errorRow {
 	r.old = code
 	return r
@@ -209,7 +209,8 @@ var errorTable = []errorRow{
 	value(telemetry.ErrCodec, codeUnsupportedCodec),
 	value(telemetry.ErrMalformed, codeInvalidRecord),
 
-	// Before the errors of storage: they wrap why the partition of a group could not be written, which is not for its members.
+	// These rows come before the storage errors. They wrap the reason why a group's partition could
+	// not be written, and the group's members must not get the code of that reason.
 	value(coordinator.ErrNotCoordinator, codeNotCoordinator),
 	value(coordinator.ErrLoading, codeLoading),
 	value(coordinator.ErrNotAvailable, codeNoCoordinator),
@@ -281,7 +282,7 @@ var errorTable = []errorRow{
 	typed[*replica.NotEnoughReplicasError](codeNotEnoughReplicas),
 	typed[*replica.ShrunkAfterAppendError](codeShrunkAfterAppend),
 	typed[*replica.CopyEndsError](codeNotEnoughReplicas), // every client retries it
-	// Only the source of a copy gets these three.
+	// Only a mirror or a restore that appends copied batches gets these three errors.
 	typed[*replica.CopyBacklogError](codeUnknown),
 	typed[*replica.NotCopyingError](codeUnknown),
 	typed[*commitlog.CopyEpochError](codeUnknown),

@@ -16,44 +16,49 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// karst.replay.bytes.per.second is a fetch quota on the records that must come from the disk; see
-// commitlog.Replay. All connections share it, and take turns: a connection gets one portion when
-// all that was sent up to its last portion is paid for. The portion goes to those of its partitions
-// that have waited longest, and has at least one batch, so every partition makes progress.
+// karst.replay.bytes.per.second is a fetch quota on replays: reads of records that must come from
+// the disk; see commitlog.Replay. All connections share the quota and take turns. A connection gets
+// its next portion of bytes once the rate has covered everything that was sent up to its last
+// portion. The portion goes to those of its partitions that have waited longest, and holds at least
+// one batch, so every partition makes progress.
 //
-// It differs from consumer_byte_rate in that it concerns only some partitions of a fetch. Those are
-// held back, and the others are served as always. So it never mutes a connection, and it reports a
-// throttle time only to one that reads nothing else, because clients pause for that time.
+// Unlike consumer_byte_rate, this quota concerns only some partitions of a fetch. Those are held
+// back, and the others are served as usual. So it never mutes a connection. It reports a throttle
+// time only to a connection that reads nothing else, because clients pause for that time.
 
 const (
 	// replayPause is the longest that a fetch with held partitions waits, and so the longest
 	// throttle time. A portion is what the rate allows in that time.
 	replayPause = 100 * time.Millisecond
-	// brieflyPaused replaces it for a fetch that lacks its connection's other partitions. The Java
-	// client leaves out those of which it has records in its buffer, and has one fetch in flight.
-	brieflyPaused = 10 * time.Millisecond
-	// gainOnEnd times a partition's growth is free for each of its readers, so that all catch up.
-	gainOnEnd = 2
-	// probeEvery is how often a held partition is looked for in the page cache.
+	// shortReplayPause replaces replayPause for a fetch that omits the other partitions which its
+	// connection reads. The Java client omits partitions for which it has buffered records, and has
+	// only one fetch in flight.
+	shortReplayPause = 10 * time.Millisecond
+	// growthCreditFactor times the bytes appended to a partition may be read by each of its readers
+	// outside the quota, so that every reader catches up.
+	growthCreditFactor = 2
+	// probeEvery is how often to check whether a throttled partition's records are now in the page
+	// cache.
 	probeEvery = 250 * time.Millisecond
-	// lately is how long a connection's last fetch counts as what it is doing.
-	lately = time.Second
+	// recentFetchWindow is how long a connection's last fetch is taken to show what the connection
+	// reads.
+	recentFetchWindow = time.Second
 	// forgetAfter is how long a partition keeps its credit without a fetch: the default of
 	// max.poll.interval.ms.
 	forgetAfter = 5 * time.Minute
 )
 
-// replays is the state of the limit on replays.
+// replays holds the broker's state for karst.replay.bytes.per.second.
 type replays struct {
-	pacer     pace.Pacer
-	portion   atomic.Int64 // bytes
-	readers   sync.Map     // *replayer, by the id of its connection
-	throttled prometheus.Counter
+	rateLimiter pace.Pacer
+	portion     atomic.Int64 // bytes
+	readers     sync.Map     // *replayer, by the id of its connection
+	throttled   prometheus.Counter
 }
 
 func newReplays() *replays {
 	return &replays{
-		pacer: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
+		rateLimiter: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
 			Help: "Time for which karst.replay.bytes.per.second has held back records, summed over connections.",
@@ -61,7 +66,8 @@ func newReplays() *replays {
 	}
 }
 
-// SetReplayRate changes karst.replay.bytes.per.second. 0 is no limit.
+// SetReplayRate changes karst.replay.bytes.per.second, the limit on reads from the disk. 0 is no
+// limit.
 func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
 
 func (all *replays) setRate(perSecond int64) {
@@ -69,13 +75,13 @@ func (all *replays) setRate(perSecond int64) {
 		perSecond = pace.Unlimited
 	}
 	all.portion.Store(min(max(1, perSecond/int64(time.Second/replayPause)), 1<<30))
-	all.pacer.SetRate(float64(perSecond))
+	all.rateLimiter.SetRate(float64(perSecond))
 }
 
-// replayer returns the state of the call's connection, or nil if no limit applies. None does to the
-// console and the HTTP API, whose requests share connections and need an answer at once.
+// replayer returns the state of the call's connection, or nil if no limit applies. No limit applies
+// to the console and the HTTP API, whose requests share connections and need an answer at once.
 func (q *Quotas) replayer(c *protocol.Call) *replayer {
-	if q == nil || !q.replays.pacer.Limits() || c.Relayed() {
+	if q == nil || !q.replays.rateLimiter.Limits() || c.Relayed() {
 		return nil
 	}
 	all, id := q.replays, c.Conn().ID
@@ -88,42 +94,45 @@ func (q *Quotas) replayer(c *protocol.Call) *replayer {
 }
 
 func (all *replays) newReplayer(now time.Time) *replayer {
-	return &replayer{all: all, turn: all.pacer.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
+	return &replayer{all: all, turn: all.rateLimiter.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
 }
 
-// replayer is one connection. A fetch calls begin, then allow and got for each partition, and then
-// end. It holds mu meanwhile, since a connection may have several fetches in flight.
+// replayer applies the replay quota to one connection. A fetch calls begin, then allow and got for
+// each partition, and then end. It holds mu meanwhile, since a connection may have several fetches
+// in flight.
 type replayer struct {
 	all *replays
 
 	mu       sync.Mutex
 	turn     pace.Turn
-	parts    map[*replica.Partition]*replayed // that it has replayed
+	parts    map[*replica.Partition]*replayed // the partitions that the connection has replayed
 	sweptAt  time.Time
 	othersAt time.Time // when it last fetched a partition that it does not replay
-	heldAt   time.Time // of its last attempt, if that held a partition back
+	heldAt   time.Time // time of the last attempt, if that held a partition back
 
-	// The rest is about the current attempt.
+	// The remaining fields describe the current attempt of a fetch.
 	now                  time.Time
-	spare                int              // of the portion, for partitions that turn out to be replayed
+	spare                int              // unassigned bytes of the portion, for newly found replays
 	limit                commitlog.Replay // of the current read
 	charged              int64
 	held, served, others bool
 }
 
-// replayed is a partition that a connection replays, or has replayed.
+// replayed is the quota state of a partition that a connection reads from the disk, or has read
+// from it.
 type replayed struct {
 	readable  int64     // the partition's counter of bytes at the last read
-	credit    int64     // bytes that are free because it has grown; negative after a larger batch
-	share     int       // of the current portion
-	wanted    int       // bytes, at the last read; 0: that was no replay
+	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
+	share     int       // its bytes of the current portion
+	wanted    int       // bytes wanted by the last read; 0: that read was no replay
 	from      int64     // offset of that read
-	since     time.Time // of its first replay
+	since     time.Time // time of its first replay
 	probedAt  time.Time // the time of that read
 	offeredAt time.Time // when it last got a share
 }
 
-// begin deals out a portion if it is the connection's turn.
+// begin starts an attempt. If it is the connection's turn, it divides a portion among the
+// partitions.
 func (r *replayer) begin(items []fetchItem, now time.Time) {
 	r.now, r.spare, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
 	if now.Sub(r.sweptAt) > forgetAfter {
@@ -132,7 +141,7 @@ func (r *replayer) begin(items []fetchItem, now time.Time) {
 			return now.Sub(p.probedAt) > forgetAfter
 		})
 	}
-	if r.all.pacer.Until(r.turn, now) > 0 {
+	if r.all.rateLimiter.Until(r.turn, now) > 0 {
 		return
 	}
 	var waiting []*replayed
@@ -151,14 +160,15 @@ func (r *replayer) begin(items []fetchItem, now time.Time) {
 	}
 }
 
-// allow returns the limit for a read of the item, or nil if the item is held back without one.
+// allow returns the limit for a read of the item, or nil if the item is held back and must not be
+// read.
 func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
 	p := r.parts[it.part]
 	if p == nil {
 		r.limit = commitlog.Replay{Allowed: r.spare}
 		return &r.limit
 	}
-	p.credit += gainOnEnd * (it.seen - p.readable)
+	p.credit += growthCreditFactor * (it.seen - p.readable)
 	p.readable = it.seen
 	if p.wanted == 0 {
 		p.share = r.spare
@@ -171,8 +181,8 @@ func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
 	return &r.limit
 }
 
-// got counts the n bytes of the read that allow has limited. It reports whether the limit has been
-// slowing that partition down for a while.
+// got counts the n bytes that a read returned under the limit from allow. It reports whether the
+// limit has been slowing that partition down for a while.
 func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
 	p, wanted := r.parts[it.part], r.limit.Wanted
 	if p == nil && wanted > 0 {
@@ -200,24 +210,24 @@ func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
 	}
 	p.share, p.wanted, p.from, p.probedAt = 0, wanted, it.from, r.now
 	r.held, r.served = r.held || n == 0, r.served || n > 0
-	return n == 0 && r.now.Sub(p.since) >= lately
+	return n == 0 && r.now.Sub(p.since) >= recentFetchWindow
 }
 
-// replayOutcome is what the limit on replays means for the response to a fetch.
+// replayOutcome says how the replay quota affects the response to a fetch.
 type replayOutcome struct {
-	served bool          // it has bytes that were counted, so it must not be read again
+	served bool          // the response has counted bytes, so the fetch must not read again
 	held   bool          // a partition is held back
-	pause  time.Duration // with held: the longest that it may wait
+	pause  time.Duration // if held: the longest that the fetch may wait
 	alone  bool          // the connection reads nothing but replays
 }
 
-// end pays for what the attempt has read.
+// end finishes an attempt and charges the bytes that it has read to the quota.
 func (r *replayer) end() replayOutcome {
 	if r.charged > 0 {
-		r.turn = r.all.pacer.Queue(r.charged, r.now)
+		r.turn = r.all.rateLimiter.Queue(r.charged, r.now)
 	}
 	if !r.heldAt.IsZero() {
-		r.all.throttled.Add(min(max(r.now.Sub(r.heldAt), 0), lately).Seconds())
+		r.all.throttled.Add(min(max(r.now.Sub(r.heldAt), 0), recentFetchWindow).Seconds())
 	}
 	r.heldAt = time.Time{}
 	if r.held {
@@ -226,13 +236,13 @@ func (r *replayer) end() replayOutcome {
 	if r.others {
 		r.othersAt = r.now
 	}
-	o := replayOutcome{served: r.served, held: r.held, alone: r.now.Sub(r.othersAt) >= lately}
+	o := replayOutcome{served: r.served, held: r.held, alone: r.now.Sub(r.othersAt) >= recentFetchWindow}
 	longest := replayPause
 	if !o.alone && !r.others {
-		longest = brieflyPaused
+		longest = shortReplayPause
 	}
 	if o.held {
-		o.pause = min(r.all.pacer.Until(r.turn, r.now), longest)
+		o.pause = min(r.all.rateLimiter.Until(r.turn, r.now), longest)
 	}
 	return o
 }

@@ -25,7 +25,8 @@ type fetchTarget struct {
 	fetchedEpoch int32 // -1 not given
 }
 
-// tooLong reports a name that no topic can have. A session must not keep it: it may have 32 KiB.
+// tooLong reports whether the name is longer than any topic's. A session must not keep such a name,
+// which may have 32 KiB.
 func (t fetchTarget) tooLong() bool { return len(t.name) > 249 }
 
 // sentState is a partition's state as last sent to the session's client. Only changes are sent (KIP-227).
@@ -33,7 +34,8 @@ type sentState struct {
 	highWatermark, stable, logStart int64
 }
 
-// nothingSent makes the first answer of a session complete.
+// nothingSent is the initial sentState. It makes the first response for a partition include all
+// fields.
 var nothingSent = sentState{highWatermark: -2, stable: -2, logStart: -2}
 
 // sessionPartition is a partition of a session. They form a ring in the order in which the next fetch reads them.
@@ -74,7 +76,7 @@ func (s *session) pushLocked(p *sessionPartition) {
 	r.prev.next, r.prev = p, p
 }
 
-func unlink(p *sessionPartition) {
+func (p *sessionPartition) unlink() {
 	p.prev.next, p.next.prev = p.next, p.prev
 	p.prev, p.next = nil, nil
 }
@@ -98,7 +100,7 @@ func (s *session) forgetLocked(k fetchKey) (removed bool) {
 		return false
 	}
 	delete(s.mu.parts, k)
-	unlink(p)
+	p.unlink()
 	return true
 }
 
@@ -107,7 +109,7 @@ func (s *session) rotateLocked(p *sessionPartition) {
 	if p.next == nil { // forgotten meanwhile
 		return
 	}
-	unlink(p)
+	p.unlink()
 	s.pushLocked(p)
 }
 
@@ -218,7 +220,7 @@ func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 		return false
 	}
 	if _, n := victim.use(); c.mu.partitions-n+size > c.maxPartitions {
-		return false // one place is not enough
+		return false // evicting one session would not make enough room
 	}
 	c.removeLocked(victim)
 	c.mu.evictions++
@@ -299,7 +301,8 @@ func ifErr(yes bool, err error) error {
 	return nil
 }
 
-// nextSessionEpoch wraps to 1: 0 and -1 have meanings of their own.
+// nextSessionEpoch returns the epoch after e. It wraps around to 1, because 0 and -1 have special
+// meanings.
 func nextSessionEpoch(e int32) int32 {
 	if e == 1<<31-1 {
 		return 1

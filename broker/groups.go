@@ -128,16 +128,16 @@ func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
 	h.groups.Call(id, r, done)
 }
 
-// view shows a group to a caller who may describe it.
-func (h *groupAPI) view(c *protocol.Call, id string, look func(*group.Group)) error {
+// view calls a function with a group, if the caller may describe that group.
+func (h *groupAPI) view(c *protocol.Call, id string, visit func(*group.Group)) error {
 	if err := h.guard.check(c, acl.Describe, acl.Group, id); err != nil {
 		return err
 	}
-	return h.groups.View(id, look)
+	return h.groups.View(id, visit)
 }
 
-// useGroupType records the first use of a group type before r writes records that an older broker would skip. That is when
-// r creates a group or reaches an imported one.
+// useGroupType records the first use of a group type before r writes records that an older broker
+// would skip. That happens when r creates a group or reaches an imported one.
 func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
 	if h.admin.Image().Security().InUse(f) {
 		return nil

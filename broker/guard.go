@@ -23,7 +23,7 @@ type Guard struct {
 	Audit  *audit.Logger
 }
 
-// The refusals, one per error code.
+// The authorization errors, one for each error code.
 var (
 	errTopicDenied   = errors.New("topic authorization failed")
 	errGroupDenied   = errors.New("group authorization failed")
@@ -40,7 +40,7 @@ var (
 // enforces reports whether there is an authorizer.
 func (g *Guard) enforces() bool { return g != nil && g.Policy != nil }
 
-// Decide answers a request from the current ACLs. It records nothing.
+// Decide answers a request from the current ACLs. It writes nothing to the audit log.
 func (g *Guard) Decide(q acl.Request) acl.Decision {
 	if !g.enforces() {
 		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
@@ -52,28 +52,31 @@ func accessBy(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name
 	return acl.Request{Principal: who.Principal, Host: who.Host, Operation: op, Type: t, Name: name}
 }
 
-// allows is for resources that the client did not name, such as the entries of a list. It records nothing.
+// allows reports whether the caller has a permission, without writing to the audit log. It is for
+// resources that the client did not name, such as the entries of a list.
 func (g *Guard) allows(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) bool {
 	return !g.enforces() || g.Decide(accessBy(c.Identity(), op, t, name)).Allowed
 }
 
-// filter returns allows as a function that may outlive the call. It always uses the current ACLs.
+// filter returns a function that does what allows does, and that may be used after the call has
+// ended. It always uses the current ACLs.
 func (g *Guard) filter(c *protocol.Call, op acl.Operation, t acl.ResourceType) func(name string) bool {
 	who := c.Identity()
 	return func(name string) bool { return g.Decide(accessBy(who, op, t, name)).Allowed }
 }
 
-// check returns an error unless the caller has the right. It audits a refusal, and also an allowed change.
+// check returns an error unless the caller has the permission. It audits a refusal, and also an
+// allowed change.
 func (g *Guard) check(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) error {
 	return g.checkChange(c, op, t, name, "")
 }
 
-// cluster is check for the cluster resource.
+// cluster calls check for the cluster resource.
 func (g *Guard) cluster(c *protocol.Call, op acl.Operation) error {
 	return g.check(c, op, acl.Cluster, acl.ClusterName)
 }
 
-// alterCluster is checkChange for Alter on the cluster.
+// alterCluster requires Alter on the cluster, and describes the change for the audit log.
 func (g *Guard) alterCluster(c *protocol.Call, format string, args ...any) error {
 	if g == nil {
 		return nil
@@ -90,7 +93,7 @@ func (g *Guard) checkChange(c *protocol.Call, op acl.Operation, t acl.ResourceTy
 	return g.enforce(c, q, g.Decide(q), detail)
 }
 
-// createTopic accepts Create on the cluster or on the topic.
+// createTopic authorizes the creation of a topic. It accepts Create on the cluster or on the topic.
 func (g *Guard) createTopic(c *protocol.Call, name, detail string) error {
 	if g == nil {
 		return nil
@@ -103,7 +106,8 @@ func (g *Guard) createTopic(c *protocol.Call, name, detail string) error {
 	return g.enforce(c, q, d, detail)
 }
 
-// idempotentWrite accepts IdempotentWrite on the cluster or Write on any topic (KIP-679).
+// idempotentWrite authorizes an idempotent producer. It accepts IdempotentWrite on the cluster or
+// Write on any topic (KIP-679).
 func (g *Guard) idempotentWrite(c *protocol.Call) error {
 	if g.allows(c, acl.IdempotentWrite, acl.Cluster, acl.ClusterName) ||
 		g.Policy.AllowsAny(g.ACLs(), accessBy(c.Identity(), acl.Write, acl.Topic, "")) {
@@ -129,7 +133,7 @@ func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail 
 	return fmt.Errorf("%w: %.256s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
 }
 
-// changed audits a change that no ACL decides on.
+// changed writes a change to the audit log that is not authorized by an ACL.
 func (g *Guard) changed(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
 	if g != nil {
 		g.Audit.Log(auditEvent(c, t, name, detail, allowed))
@@ -140,13 +144,14 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 	who := c.Identity()
 	return audit.Event{
 		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
-		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: rights[c.Key()].name, ResourceType: t.String(), Resource: name,
+		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: permissions[c.Key()].name,
+		ResourceType: t.String(), Resource: name,
 		Detail: detail, Trial: strings.HasPrefix(detail, validateOnlyMark),
 		Call: audit.CallID{Conn: c.Conn().ID, Received: c.Received().UnixNano()},
 	}
 }
 
-// isChange reports whether a request uses the right for an administrative change.
+// isChange reports whether a request uses the permission for an administrative change.
 func isChange(key int16, q acl.Request) bool {
 	switch q.Operation {
 	case acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs, acl.CreateTokens:

@@ -8,8 +8,8 @@ import (
 )
 
 // A small batch can decompress to gigabytes, and its header does not say so. While the pool for
-// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If it
-// fails there, it joins the line with the large ones and is validated again.
+// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If
+// it fails there, it queues with the large batches and is validated again.
 const (
 	smallBatchBytes        = 64 << 10
 	smallDecompressedBytes = 1 << 20
@@ -19,7 +19,7 @@ const (
 type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
 
 // admit validates records once the budget has room for their decoder. If it makes a new batch,
-// p.rebuilt holds the claim for it.
+// p.rebuilt holds the memory reservation for that batch.
 func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error) {
 	budget := p.call.Memory()
 	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
@@ -29,7 +29,7 @@ func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error)
 	}
 	var ok bool
 	if p.rebuilt, ok = budget.Validation.Try(need); ok {
-		return p.admitClaimed(records, admit)
+		return p.admitReserved(records, admit)
 	}
 	p.wakes.Fire() // the request's earlier batches need not wait
 	limit := p.rules.MaxDecompressedBytes
@@ -51,11 +51,12 @@ func (p *produce) admitWaiting(pool *memory.Pool, records []byte, admit admitFun
 	if p.rebuilt, err = pool.WaitToWork(p.call.Ctx(), batch.AdmitBytes(records, &p.rules), len(records)); err != nil {
 		return a, errTimedOut // the connection or the broker has ended; a client may retry
 	}
-	return p.admitClaimed(records, admit)
+	return p.admitReserved(records, admit)
 }
 
-// admitClaimed gives the decoder's memory back before the append, which may wait.
-func (p *produce) admitClaimed(records []byte, admit admitFunc) (batch.Admitted, error) {
+// admitReserved validates records within reserved memory. It releases the decoder's memory before
+// the append, which may wait.
+func (p *produce) admitReserved(records []byte, admit admitFunc) (batch.Admitted, error) {
 	a, err := admit(records, &p.rules)
 	if a.Rebuilt {
 		p.rebuilt.Shrink(cap(a.Batch))

@@ -49,7 +49,7 @@ type quotaIndex struct {
 	rules  *quota.Rules
 }
 
-// NewQuotas enforces the quotas of the state that the function returns.
+// NewQuotas returns a Quotas that enforces the quotas in the security metadata that state returns.
 func NewQuotas(c config.Quotas, state func() *metadata.Security, r prometheus.Registerer) *Quotas {
 	q := &Quotas{state: state, limiter: quota.NewLimiter(c), throttled: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_quota_throttle_seconds_total", Help: "Throttle time imposed on clients, by quota.",
@@ -194,7 +194,8 @@ func (q *Quotas) mutations(c *protocol.Call, strictFrom int16, validateOnly bool
 	return &mutations{quotas: q, call: c, strict: c.Version() >= strictFrom, reserved: map[string]float64{}}
 }
 
-// reserve admits a change of any size while some budget is left.
+// reserve charges the partitions of one topic's change. It admits a change of any size while some
+// budget is left.
 func (m *mutations) reserve(topic string, partitions int) error {
 	delay, applies := m.quotas.charge(m.call, quota.Mutation, 0)
 	switch {
@@ -209,14 +210,15 @@ func (m *mutations) reserve(topic string, partitions int) error {
 	return nil
 }
 
-// settle keeps the reservation of a change that succeeded.
+// settle records the outcome of a topic's change. If it succeeded, its partitions stay charged.
 func (m *mutations) settle(topic string, err error) {
 	if err == nil {
 		delete(m.reserved, topic)
 	}
 }
 
-// finish refunds the other reservations and sets the throttle time. It must precede the reply.
+// finish refunds the partitions of the changes that did not succeed, and sets the throttle time.
+// Call it before the reply.
 func (m *mutations) finish() {
 	var refund float64
 	for _, partitions := range m.reserved {

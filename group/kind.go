@@ -10,14 +10,15 @@ type kind struct {
 	g       *Group
 	typ     Type
 	members Membership  // nil: Classic
-	ahead   keptRecords // the stored records with those in flight applied
+	ahead   keptRecords // the stored records, with the writes in flight applied
 	last    Write       // the newest write that changed them
 	jobs    []*Job
 	dropped uint64 // see Step.Dropped
 }
 
-// load sets the members to what records say. The newest record decides the type: a release that served classic groups only
-// may have written one over an imported consumer group.
+// load builds the group's members from its stored records. The newest record decides the group's
+// type, because a release that served only classic groups may have written a classic record over an
+// imported consumer group.
 func (k *kind) load(now Now, st *stored) {
 	g := k.g
 	g.class = newClassic()
@@ -30,7 +31,8 @@ func (k *kind) load(now Now, st *stored) {
 	}
 }
 
-// decide reports false for requests that are left to the classic protocol or concern offsets.
+// decide handles a request for a consumer, share or streams group. It returns false for requests
+// that are left to the classic protocol or concern offsets.
 func (k *kind) decide(s *step, r Request) bool {
 	var body any = r
 	var err error
@@ -82,7 +84,8 @@ func (k *kind) run(s *step, decide func(*Step) error) {
 	k.finish(s, st)
 }
 
-// finish turns a Step into the decision. Answers wait for the newest write, because they may depend on it.
+// finish turns what a Membership decided in a Step into the group's Decision. Answers wait for the
+// newest write, because they may depend on it.
 func (k *kind) finish(s *step, st *Step) {
 	g := k.g
 	if m := st.downgrade; m != nil {
@@ -124,7 +127,8 @@ func (k *kind) reset() (tombstones []Record) {
 	return tombstones
 }
 
-// create decides on the first request of a new Membership. It returns mismatch if a classic group is in the way.
+// create handles the first request of a new Membership. It returns the error mismatch if a classic
+// group already has the id.
 func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 	g := k.g
 	if err := g.checkID(); err != nil {
@@ -212,7 +216,8 @@ func (k *kind) rollBack(s *step, refused Write, err error) {
 	k.load(s.now, &st)
 }
 
-// mayCommit leaves members to the Membership. Tools may commit while the group is empty.
+// mayCommit checks an offset commit. The Membership decides about commits of members. Tools may
+// commit while the group is empty.
 func (k *kind) mayCommit(r *Commit) error {
 	c, ok := k.members.(Committer)
 	switch {

@@ -21,8 +21,8 @@ type Offset struct {
 	// UnseenEpoch stands in for a LeaderEpoch that the client did not send: the group has read no record
 	// of this leader epoch or a later one. 0: not known. Kafka has no such field.
 	UnseenEpoch int32
-	// Copied says that a mirror wrote the offset, and no client of this cluster. It needs a TopicID.
-	// Kafka has no such field.
+	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
+	// TopicID. Kafka has no such field.
 	Copied bool
 }
 
@@ -59,7 +59,7 @@ func inOrder(a, b TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
-// commitOffsets decides on OffsetCommit.
+// commitOffsets handles an OffsetCommit request.
 func (g *Group) commitOffsets(s *step, r *Commit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
@@ -148,7 +148,7 @@ func utf16Length(s string) (n int) {
 	return n
 }
 
-// deleteOffsets decides on OffsetDelete, and removes what was committed for topics that are gone.
+// deleteOffsets handles an OffsetDelete request. It also removes the offsets of deleted topics.
 func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	if err := g.mayDeleteOffsets(r); err != nil {
 		return err
@@ -226,7 +226,7 @@ func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 	g.kind.write(s, f, append(rs, g.kind.reset()...))
 }
 
-// partitions lists those with an offset that is stored or in flight, in order.
+// partitions lists, in order, the partitions with an offset that is stored or in flight.
 func (g *Group) partitions() []TopicPartition {
 	tps := g.writes.touched()
 	for tp := range g.commit.all() {

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// archiveParts are a broker's parts for tiering and backup. Without karst.store, all are nil.
+// archiveParts holds a broker's components for tiering and backup. Without karst.store, all are
+// nil.
 type archiveParts struct {
 	store    *nodeStore
 	owner    *upload.Owner
@@ -24,11 +25,11 @@ type archiveParts struct {
 	backups  *backup.Service
 }
 
-// openArchive builds what the logs need. It needs the metadata log, and makes no request to the
-// store.
-func openArchive(n *Node, parts *stages) (err error) {
+// openArchive builds the archive components that the logs depend on. The metadata log must be open.
+// It makes no request to the object store.
+func (n *Node) openArchive(parts *stages) (err error) {
 	a := &n.archive
-	if a.store, err = openStore(n); err != nil || a.store == nil {
+	if a.store, err = n.openStore(); err != nil || a.store == nil {
 		return err
 	}
 	parts.onStop("store", func() error { a.store.Close(); return nil })
@@ -47,19 +48,20 @@ func openArchive(n *Node, parts *stages) (err error) {
 			return metadata.ArchivesOf(n.quorum.Image()).Pointer(id.Topic, id.Partition)
 		},
 	})
-	parts.start("reads from the store", a.reader.Run, nil) // it outlives the partitions
+	parts.start("reads from the store", a.reader.Run, nil) // the reader outlives the partitions
 	return nil
 }
 
-// configure tells the partitions about the store.
+// configure adds the object store's components to the options of the partitions.
 func (a *archiveParts) configure(o *replica.Options) {
 	if a.store != nil {
 		o.Remote, o.Owned = a.reader, func() bool { return a.owner.Halted() == nil }
 	}
 }
 
-// buildArchive builds what needs the partitions, and returns what answers kctl.
-func buildArchive(n *Node) *kctlapi.Archive {
+// buildArchive builds the archive components that depend on the partitions, and returns the
+// handlers for kctl.
+func (n *Node) buildArchive() *kctlapi.Archive {
 	a := &n.archive
 	if a.store == nil {
 		return nil
@@ -70,15 +72,16 @@ func buildArchive(n *Node) *kctlapi.Archive {
 		Image:   n.quorum.Image, Memory: n.budget, Now: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 		Failures: n.failures,
 	})
-	a.backups = newBackups(n)
+	a.backups = n.newBackups()
 	return &kctlapi.Archive{
 		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
-		Uploads: func(q private.ArchiveRequest) private.Archive { return uploadStatus(n, q) },
+		Uploads: n.uploadStatus,
 	}
 }
 
-// uploadStatus blames the cluster's level where that keeps the store from being claimed.
-func uploadStatus(n *Node, q private.ArchiveRequest) private.Archive {
+// uploadStatus reports the state of uploads. If the cluster's level is too low for taking ownership
+// of the object store, it gives that as the reason why uploads are halted.
+func (n *Node) uploadStatus(q private.ArchiveRequest) private.Archive {
 	const need = metadata.ArchiveLevel
 	status, support := n.archive.uploader.Status(q), n.cluster.Support()
 	if have := support.InForce(n.quorum.Image()); have < need && status.Halted != "" {
@@ -88,7 +91,7 @@ func uploadStatus(n *Node, q private.ArchiveRequest) private.Archive {
 	return status
 }
 
-// start runs the parts. They stop before the partitions do.
+// start runs the archive components. They stop before the partitions do.
 func (a *archiveParts) start(parts *stages) {
 	if a.store == nil {
 		return
@@ -98,7 +101,7 @@ func (a *archiveParts) start(parts *stages) {
 	parts.start("backups", a.backups.Run, nil)
 }
 
-// applySettings applies those that can change at run time.
+// applySettings applies the archive settings that can change at run time.
 func (a *archiveParts) applySettings(c config.Archive) {
 	if a.store != nil {
 		a.uploader.SetRate(c.CopyBytesPerSecond)

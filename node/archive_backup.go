@@ -11,8 +11,9 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// newBackups needs the store, the partitions and the uploader.
-func newBackups(n *Node) *backup.Service {
+// newBackups builds the backup service. The object store, the partitions and the uploader must
+// exist first.
+func (n *Node) newBackups() *backup.Service {
 	peers := &peerapi.Pool{Level: metadata.ArchiveLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()
@@ -24,15 +25,17 @@ func newBackups(n *Node) *backup.Service {
 	})
 }
 
-// afterCut is broker.Options.AfterCut.
-func (a *archiveParts) afterCut(p *replica.Partition, deletion func()) {
+// afterBackup runs a deletion of records once no running backup needs them; see
+// broker.Options.AfterCut.
+func (a *archiveParts) afterBackup(p *replica.Partition, deletion func()) {
 	if a.backups == nil || !a.backups.Postpone(p, deletion) {
 		deletion()
 	}
 }
 
-// txnQuorum is the metadata log for the transaction coordinator. With a store, cuts can hold it.
-func txnQuorum(n *Node) txncoordinator.Quorum {
+// txnQuorum returns the metadata log for the transaction coordinator. With an object store it is
+// wrapped, so that a backup can delay the ends of transactions while it fixes its offsets.
+func (n *Node) txnQuorum() txncoordinator.Quorum {
 	if n.archive.store == nil {
 		return n.quorum
 	}

@@ -42,11 +42,11 @@ func (n *Node) followSettings(ctx context.Context) error {
 
 // applySettings applies the settings that can change at run time.
 func (n *Node) applySettings(im *metadata.Image) {
-	if b, err := loginSettings(n, im); err == nil { // an error recurs below
+	if b, err := n.loginSettings(im); err == nil { // an error is met again, and reported, below
 		n.logins.Apply(b)
 	}
 	b, err := n.effectiveSettings(im)
-	if err != nil { // each was checked when it was set
+	if err != nil { // unexpected, since each setting was checked when it was set
 		n.log.Error("the new settings conflict; keeping the previous ones", "err", err)
 		return
 	}
@@ -64,7 +64,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 // settingsAtStart returns the settings for opening the logs, including dynamic ones.
 func (n *Node) settingsAtStart() *config.Broker {
 	b, err := n.effectiveSettings(n.quorum.Image())
-	if err != nil { // applySettings tells of it
+	if err != nil { // applySettings reports the error
 		return n.o.Config
 	}
 	return b

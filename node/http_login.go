@@ -39,12 +39,12 @@ type httpLogins struct {
 	audited map[audit.Event]time.Time
 }
 
-// attempt is a login whose credentials have been checked.
+// attempt is an HTTP login whose credentials have been checked.
 type attempt struct {
-	sasl.Holder // without a token, it has only the principal
+	sasl.Holder // only the principal is set, unless the login used a token
 
 	mechanism string
-	session   bool                      // it starts one; otherwise every request logs in again
+	session   bool                      // the login starts a session; otherwise every request logs in again
 	valid     func(*http.Request) error // checks the credentials again; nil: they stay valid
 }
 
@@ -78,8 +78,8 @@ func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (
 	return h.decide(r, attempt{Holder: who, mechanism: "OIDC", session: true}, err)
 }
 
-// password keeps the password and checks it at every request, so that a changed password or a
-// deleted user ends the session.
+// password logs a user in by password. It keeps the password and checks it at every request, so
+// that a changed password or a deleted user ends the session.
 func (h *httpLogins) password(r *http.Request, user, password string, session bool) (console.Login, error) {
 	a := attempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
 	a.valid = func(r *http.Request) error {
@@ -112,7 +112,8 @@ func (h *httpLogins) certificate(r *http.Request) (console.Login, error) {
 	return result, err
 }
 
-// decide subjects an attempt to revocations, audits it, and delays it if it has failed.
+// decide completes a login attempt: it checks for a revocation, writes the audit log, and delays a
+// failure.
 func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.Login, error) {
 	var ended func() error
 	if failure == nil {

@@ -15,15 +15,18 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// The limit bounds requests and buffers. Groups, producers and partitions take what they need, and
-// once they fill the limit, Go collects garbage all the time and a container is close to its kill.
+// The memory limit bounds only requests and buffers. Groups, producers and partitions take what
+// they need. Once they fill the limit, Go collects garbage all the time and a container is close to
+// being killed.
 
 const (
 	memoryInterval = 2 * time.Second
-	// memoryLooks is how many looks in a row must find the heap too large. A burst passes sooner.
-	memoryLooks = 3
-	// ownerLooks is after how many further looks the largest owner is estimated again.
-	ownerLooks = 30
+	// memoryChecks is how many checks in a row must find the heap too large before that is
+	// reported. A short burst ends sooner.
+	memoryChecks = 3
+	// ownerChecks is the number of further checks after which the largest user of memory is
+	// estimated again.
+	ownerChecks = 30
 )
 
 // watchMemory reports a live heap that stays above the limit of Go's runtime, if that has one.
@@ -42,16 +45,16 @@ func (n *Node) watchMemory(ctx context.Context) error {
 			continue
 		}
 		above++
-		if above < memoryLooks {
+		if above < memoryChecks {
 			continue
 		}
-		if (above-memoryLooks)%ownerLooks == 0 {
+		if (above-memoryChecks)%ownerChecks == 0 {
 			owner = n.largestMemoryOwner()
 		}
 		err := fmt.Errorf("%s are in use with a limit of %s; the largest owner is %s, with about %s",
 			humanize.Size(live), limit, owner.name, humanize.Size(owner.bytes))
 		n.failures.Report(work, err)
-		if above == memoryLooks {
+		if above == memoryChecks {
 			n.log.Warn("the broker needs more memory than its limit allows", "err", err)
 		}
 	}
@@ -63,13 +66,14 @@ type memoryOwner struct {
 	bytes int64
 }
 
-// largestMemoryOwner estimates from counts, since a heap profile would be too costly to keep. The
-// sizes are rough; the owner that has outgrown the limit is ahead by far.
+// largestMemoryOwner estimates which component uses the most memory. It works from counts, since a
+// heap profile would be too costly to keep. The sizes are rough, but a component that has outgrown
+// the limit is far ahead of the rest.
 func (n *Node) largestMemoryOwner() memoryOwner {
 	const perGroup, perMember, perOffset = 2 << 10, 1 << 10, 100
 	const perProducer, perTxn, perReplica, perConnection = 250, 400, 5 << 10, 30 << 10
 	var groups, replicas, producers, connections int
-	_ = n.groups.Each(func(g *group.Group) { // those that are still loading are left out
+	_ = n.groups.Each(func(g *group.Group) { // groups that are still loading are left out
 		groups += perGroup + perMember*g.Members()
 		for _, o := range g.Offsets() {
 			groups += perOffset + len(o.Metadata)

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/schema/registry"
 )
 
-// newSchemas builds the schema registry. It needs the partitions and the groups.
-func newSchemas(n *Node) *registry.Service {
+// newSchemas builds the schema registry. The partitions and the groups must exist first.
+func (n *Node) newSchemas() *registry.Service {
 	peers := &peerapi.Pool{Level: metadata.SchemaLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()

@@ -22,10 +22,10 @@ import (
 
 const restOption, registryOption = "karst.rest.addr", "karst.registry.addr"
 
-// httpAPI is what serves programs over HTTP.
+// httpAPI holds the components that serve the REST APIs.
 type httpAPI struct {
 	records *rest.Service
-	addrs   map[string]net.Addr // of the ports of their own, by option
+	addrs   map[string]net.Addr // addresses of the APIs' separate ports, by option name
 }
 
 // APIAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not open.
@@ -33,8 +33,9 @@ func (n *Node) APIAddrs() (rest, registry net.Addr) {
 	return n.api.addrs[restOption], n.api.addrs[registryOption]
 }
 
-// openAPIPorts answers 503 until the broker is ready.
-func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
+// openAPIPorts opens the separate ports of the REST APIs. They answer 503 until the broker is
+// ready.
+func (n *Node) openAPIPorts(ctx context.Context, parts *stages) error {
 	if n.api.addrs != nil {
 		return nil
 	}
@@ -48,19 +49,19 @@ func openAPIPorts(ctx context.Context, n *Node, parts *stages) error {
 		n.api.addrs[p.option] = l.Addr()
 		switch {
 		case !exposed(p.Addr):
-		case !httpNeedsLogin(n):
+		case !n.httpNeedsLogin():
 			n.log.Warn(p.option+" accepts clients from other machines without authentication; see docs/security.md",
 				"addr", l.Addr().String())
 		case !p.TLS:
 			n.log.Warn("passwords cross the network in clear text; set "+p.option+"=https://"+p.Addr,
 				"addr", l.Addr().String())
 		}
-		server := newHTTPServer(n, p.handler(n, newAPIGate(logins, p.Addr, "")))
+		server := n.newHTTPServer(p.handler(n, newAPIGate(logins, p.Addr, "")))
 		l = n.lobby.Guard(server, l, p.TLS)
 		if p.TLS {
 			l = n.https.Listen(l)
 		}
-		serveHTTP(parts, p.option, server, l)
+		parts.serveHTTP(p.option, server, l)
 	}
 	return nil
 }
@@ -71,20 +72,23 @@ type apiPort struct {
 	handler func(*Node, console.Gate) http.Handler
 }
 
-// apiPorts lists those that are to be opened.
+// apiPorts lists the separate API ports that the configuration asks for.
 func apiPorts(c *config.Broker) []apiPort {
-	all := []apiPort{{c.RESTPort, restOption, recordsHandler}, {c.RegistryPort, registryOption, registryHandler}}
+	all := []apiPort{
+		{c.RESTPort, restOption, (*Node).recordsHandler},
+		{c.RegistryPort, registryOption, (*Node).registryHandler},
+	}
 	return slices.DeleteFunc(all, func(p apiPort) bool { return p.Addr == "" })
 }
 
 // withAPIs adds /v1 and /registry to the HTTP port. They come before its ServeMux, which would
 // redirect paths with such names as "..".
-func withAPIs(n *Node, logins *httpLogins, next http.Handler) http.Handler {
+func (n *Node) withAPIs(logins *httpLogins, next http.Handler) http.Handler {
 	c := n.o.Config
-	records := recordsHandler(n, newAPIGate(logins, c.HTTPAddr, restOption))
+	records := n.recordsHandler(newAPIGate(logins, c.HTTPAddr, restOption))
 	gate := newAPIGate(logins, c.HTTPAddr, registryOption)
-	gate.Forwarded = !c.Console // whoever forwards a port without security is told to turn the console off
-	registry := http.StripPrefix("/registry", registryHandler(n, gate))
+	gate.Forwarded = !c.Console // users who forward an unsecured port are told to turn the console off
+	registry := http.StripPrefix("/registry", n.registryHandler(gate))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case c.Console && rest.IsV1(r):
@@ -117,13 +121,13 @@ func newAPIGate(logins *httpLogins, addr, ownPort string) console.Gate {
 		}
 		return names
 	}
-	if httpNeedsLogin(n) {
+	if n.httpNeedsLogin() {
 		g.Logins = logins
 	}
 	return g
 }
 
-func recordsHandler(n *Node, gate console.Gate) http.Handler {
+func (n *Node) recordsHandler(gate console.Gate) http.Handler {
 	gate.Refuse = rest.Refuse
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if login, ok := gate.Admit(w, r); ok {
@@ -132,7 +136,7 @@ func recordsHandler(n *Node, gate console.Gate) http.Handler {
 	})
 }
 
-func registryHandler(n *Node, gate console.Gate) http.Handler {
+func (n *Node) registryHandler(gate console.Gate) http.Handler {
 	gate.Refuse = func(w http.ResponseWriter, r *http.Request, status int, message string) {
 		code := status*100 + 1
 		if status == http.StatusServiceUnavailable {
@@ -151,8 +155,9 @@ func httpIdentity(principal string, host netip.Addr) protocol.Identity {
 	return protocol.Identity{Principal: principal, Host: host, Listener: config.HTTPListener}
 }
 
-// startRecordsAPI follows the relay, so that its requests end while they can still be answered.
-func startRecordsAPI(n *Node, parts *stages) {
+// startRecordsAPI starts the REST API for records. Call it after startRelay, so that it stops first
+// and its last requests can still be answered.
+func (n *Node) startRecordsAPI(parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
 		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),

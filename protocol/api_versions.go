@@ -21,7 +21,7 @@ const (
 	codeRebootstrap        = 129
 )
 
-// privateClient is the client software that the private APIs are listed to.
+// privateClient is the only client software name whose ApiVersions response lists the private APIs.
 const privateClient = "kctl"
 
 // apiVersions serves ApiVersions, key 18, versions 0-5, from the table.
@@ -130,17 +130,18 @@ func (s *Server) listAPIs(resp *kmsg.ApiVersionsResponse, req *kmsg.ApiVersionsR
 		if e.Key >= firstPrivateKey && !private || !features.offers(e.Key) {
 			continue
 		}
-		resp.ApiKeys = append(resp.ApiKeys, listed(e))
+		resp.ApiKeys = append(resp.ApiKeys, e.listed())
 	}
 }
 
-func listed(e *entry) kmsg.ApiVersionsResponseApiKey {
+func (e *entry) listed() kmsg.ApiVersionsResponseApiKey {
 	k := kmsg.NewApiVersionsResponseApiKey()
 	k.ApiKey, k.MinVersion, k.MaxVersion = e.Key, e.Min, e.Max
 	return k
 }
 
-// listFeatures leaves out what a v3 client would misread: features that may be off (KIP-584 as amended by KIP-1022).
+// listFeatures adds the features to a response. It leaves out those that a version 3 client would
+// misread: features that may be off (KIP-584 as amended by KIP-1022).
 func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
 	if version < 3 {
 		return
@@ -166,7 +167,7 @@ func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
 // range of ApiVersions, so that the client retries with one of those (KIP-511).
 func (s *Server) newVersionFallback() *entry {
 	e := *s.table.find(keyAPIVersions)
-	own := listed(&e)
+	own := e.listed()
 	e.Serve = func(c *Call) {
 		c.ReleaseBody()
 		resp := kmsg.NewPtrApiVersionsResponse()

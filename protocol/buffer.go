@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// smallBytes is what each connection may always have, outside the budget: enough for small requests such as heartbeats.
+	// smallBytes is the size of the buffer that each connection may always use outside the memory
+	// budget (its allowance). It is enough for small requests such as heartbeats.
 	smallBytes = 4 << 10
 	// chunkBytes is how much a connection reads at once. Requests up to this size share a chunk.
 	chunkBytes = 64 << 10
@@ -37,21 +38,21 @@ type buffers struct {
 
 // buffer holds one large frame or several small ones. The reader and each call whose body lies here hold a reference.
 type buffer struct {
-	owner *buffers
-	bytes []byte
-	refs  atomic.Int32
-	claim memory.Claim
-	small *atomic.Bool // set if this buffer is the connection's allowance
+	owner       *buffers
+	bytes       []byte
+	refs        atomic.Int32
+	reservation memory.Claim
+	small       *atomic.Bool // set if this is the connection's small buffer outside the budget
 }
 
 func newBuffers(r memory.Requests, poison bool) *buffers {
 	return &buffers{Requests: r, poison: poison}
 }
 
-// class is the power of two that holds n bytes.
+// class returns the exponent of the smallest buffer size that holds n bytes.
 func class(n int) int { return max(minClass, bits.Len(uint(n-1))) }
 
-// size is how many bytes a buffer for n has.
+// size returns the capacity of the buffer that is allocated for n bytes.
 func size(n int) int {
 	if c := class(n); c <= maxClass {
 		return 1 << c
@@ -62,11 +63,11 @@ func size(n int) int {
 
 // try returns a buffer of n bytes or more, or nil when the pool has no room.
 func (p *buffers) try(from *memory.Pool, n int) *buffer {
-	claim, ok := from.Try(size(n))
+	reservation, ok := from.Try(size(n))
 	if !ok {
 		return nil
 	}
-	return p.make(n, claim)
+	return p.make(n, reservation)
 }
 
 // allowance returns the small buffer that a connection may have outside the budget, nil while it is in use.
@@ -79,15 +80,15 @@ func (p *buffers) allowance(taken *atomic.Bool) *buffer {
 	return b
 }
 
-// make returns a buffer of size(n) bytes, which takes over the claim.
-func (p *buffers) make(n int, claim memory.Claim) *buffer {
+// make returns a buffer of size(n) bytes, which takes over the memory reservation.
+func (p *buffers) make(n int, reservation memory.Claim) *buffer {
 	var b *buffer
 	if c := class(n); c > maxClass {
 		b = p.huge(size(n))
 	} else if b, _ = p.pools[c].Get().(*buffer); b == nil {
 		b = &buffer{owner: p, bytes: make([]byte, 1<<c)}
 	}
-	b.claim = claim
+	b.reservation = reservation
 	b.refs.Store(1)
 	return b
 }
@@ -124,8 +125,8 @@ func (b *buffer) release() {
 	case n < 0:
 		panic("protocol: frame released twice")
 	}
-	p, claim, small := b.owner, b.claim, b.small
-	b.claim, b.small = memory.Claim{}, nil
+	p, reservation, small := b.owner, b.reservation, b.small
+	b.reservation, b.small = memory.Claim{}, nil
 	if p.poison {
 		for i := range b.bytes {
 			b.bytes[i] = poison
@@ -139,5 +140,5 @@ func (b *buffer) release() {
 	if small != nil {
 		small.Store(false)
 	}
-	claim.Release()
+	reservation.Release()
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// A connection yields after turnRequests or turnBytes. It sends its responses then, and after each flushBytes, so that
-// the client can refill its window. A yield costs more than a flush: it wakes another thread.
+// A connection yields the CPU after turnRequests requests or turnBytes bytes. It sends its
+// responses then, and also after each flushBytes bytes, so that the client can send more requests.
+// A yield costs more than a flush, because it wakes another thread.
 const (
 	turnRequests = 64
 	turnBytes    = 2 << 20
@@ -42,14 +43,14 @@ type conn struct {
 	loginBy atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
 
 	identity   atomic.Pointer[Identity]
-	ended      atomic.Pointer[Ended] // of the login
+	ended      atomic.Pointer[Ended] // reports whether the login has been revoked
 	lastCall   atomic.Bool           // see Call.Last
 	mutedUntil atomic.Int64          // in the time of Server.now; 0: not throttled
 
-	late    sync.WaitGroup // the second goroutine
+	late    sync.WaitGroup // tracks the goroutine that writes late responses
 	hasLate bool
 
-	stopped func() bool // the server is
+	stopped func() bool // reports whether the server is shutting down
 	relayed bool        // see Server.ServeAs
 
 	ending sync.Once
@@ -71,7 +72,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 func (r *replies) open(c *conn) {
 	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
-	r.pacer = c.srv.pacer
+	r.heavyQueue = c.srv.heavyQueue
 	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.shed, newBacklog(c.srv.memory)
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
@@ -88,16 +89,16 @@ func addrPort(a net.Addr) netip.AddrPort {
 func (c *conn) run() {
 	c.activity.framed(c.srv.now())
 	reason := c.serve()
-	c.explain(reason)
+	c.logTLSOnPlainListener(reason)
 	_ = c.replies.flush() // best effort; the first error remains the reason
 	c.end(reason)
 	c.late.Wait()
 	c.frames.drop()
 	c.names.forget()
-	c.seat().Leave()
+	c.loginSlot().Leave()
 }
 
-// serve handles requests until one cannot be read or served; it says why.
+// serve handles requests until a request cannot be read or served, and returns the reason.
 func (c *conn) serve() (reason error) {
 	if q := c.srv.opts.Quotas; q != nil && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
@@ -114,16 +115,17 @@ func (c *conn) serve() (reason error) {
 		}
 		if heavy {
 			c.frames.shrink()
-			c.srv.pacer.pass()
+			c.srv.heavyQueue.pass()
 		} else {
 			runtime.Gosched()
 		}
 	}
 }
 
-// serveTurn reports whether the turn was heavy: its requests or responses were large, or more requests are buffered.
-// paced says that the connection has just passed the pacer.
-func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
+// serveTurn handles requests until the connection should yield the CPU. It reports whether the turn
+// was heavy: its requests or responses were large, or more requests are buffered. queued says that
+// the connection has just waited in the heavyQueue.
+func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
 	var crowdedAt time.Duration
 	sent := c.replies.sent.Load()
@@ -140,9 +142,9 @@ func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
 			return false, err
 		}
 		bytes += len(f.bytes)
-		if crowdedAt == 0 && c.srv.pacer.crowded() {
-			if !paced && c.looksHeavy(f) {
-				c.srv.pacer.pass()
+		if crowdedAt == 0 && c.srv.heavyQueue.crowded() {
+			if !queued && c.looksHeavy(f) {
+				c.srv.heavyQueue.pass()
 			}
 			crowdedAt = c.srv.now()
 		}
@@ -162,14 +164,15 @@ func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
 	return moved() > requests*chunkBytes || c.frames.w > c.frames.r, c.replies.flush()
 }
 
-// looksHeavy reports, before a request is handled, whether it names many things or more requests follow it. Without this,
-// the first requests of many connections would all run ahead of a small one. The size of a Produce request is its records.
+// looksHeavy reports, before a request is handled, whether it names many topics or partitions or
+// more requests follow it. Without this check, the first requests of many connections would all run
+// ahead of a small request. A Produce request's size does not count, since that is mostly records.
 func (c *conn) looksHeavy(f frame) bool {
 	isProduce := len(f.bytes) >= 2 && binary.BigEndian.Uint16(f.bytes) == keyProduce
 	return !isProduce && (len(f.bytes) > wideBytes || c.frames.w > c.frames.r)
 }
 
-// idle sends the completed responses before the reader blocks.
+// idle runs before the reader blocks. It sends the responses that are complete.
 func (c *conn) idle(r reading, got int) error {
 	if err := c.replies.flush(); err != nil {
 		return err
@@ -228,10 +231,11 @@ func (c *conn) dispatch(f frame) error {
 	return c.sasl.advance()
 }
 
-// served starts the second goroutine when there is something for it.
+// served runs after a handler has returned. It starts the connection's second goroutine if that has
+// a response to wait for or a callback to run.
 func (c *conn) served(call *Call) error {
 	late, failed := c.replies.served(call)
-	c.endTurn(call)
+	c.releaseBigBodySlot(call)
 	c.shed()
 	if failed != nil {
 		return failed
@@ -246,23 +250,23 @@ func (c *conn) served(call *Call) error {
 	return nil
 }
 
-// takeTurn waits until no other request with a big body is being handled.
-func (c *conn) takeTurn(call *Call) error {
+// acquireBigBodySlot waits until no other request with a big body is being handled.
+func (c *conn) acquireBigBodySlot(call *Call) error {
 	if err := c.idle(readingNothing, 0); err != nil {
 		return err
 	}
 	select {
 	case c.srv.bigBodies <- struct{}{}:
-		call.hasTurn = true
+		call.hasBigBodySlot = true
 		return nil
 	case <-c.ctx.Done():
 		return c.ctx.Err()
 	}
 }
 
-func (c *conn) endTurn(call *Call) {
-	if call.hasTurn {
-		call.hasTurn = false
+func (c *conn) releaseBigBodySlot(call *Call) {
+	if call.hasBigBodySlot {
+		call.hasBigBodySlot = false
 		<-c.srv.bigBodies
 	}
 }

@@ -18,19 +18,19 @@ type replies struct {
 	now         func() time.Duration
 	maxInFlight int
 	metrics     *metrics
-	pacer       *pacer
+	heavyQueue  *heavyQueue
 	shed        func()       // see conn.shed
 	sent        atomic.Int64 // bytes of all responses so far
 
-	wake chan struct{} // something for the second goroutine to do
-	room chan struct{} // an answer has left
+	wake chan struct{} // signals that the second goroutine has work
+	room chan struct{} // signals that a response has been sent
 
 	mu struct {
 		sync.Mutex
 		head, tail *Call // queue of calls whose response is not being written yet
 		count      int
-		bytes      int   // finished, not written
-		serving    *Call // whose Serve is running: the reader writes its answer
+		bytes      int   // size of the responses that are complete but not yet written
+		serving    *Call // the call whose Serve is running; the reader writes its response
 		backlog    backlog
 		laters     []func()
 		writing    bool
@@ -88,7 +88,7 @@ func (r *replies) finish(c *Call, p *Parts) {
 	}
 }
 
-// fail asks for the connection to be closed.
+// fail records a reason to close the connection, and asks for it to be closed.
 func (r *replies) fail(reason error) {
 	r.mu.Lock()
 	if r.mu.failed == nil {
@@ -164,13 +164,14 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 	return batch, bytes
 }
 
-// write returns what the calls were charged, and when it ended.
+// write sends a list of finished calls. It returns the bytes that they were charged to the backlog,
+// and the time at which the write ended.
 func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration, err error) {
 	signal(r.room)
 	r.sent.Add(int64(bytes))
 	if bytes > chunkBytes {
-		r.pacer.beginWrite()
-		defer r.pacer.endWrite()
+		r.heavyQueue.beginWrite()
+		defer r.heavyQueue.endWrite()
 	}
 	if bytes > 0 {
 		r.activity.write(r.now(), bytes)

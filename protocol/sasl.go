@@ -47,7 +47,7 @@ type saslSession struct {
 	bare        bool        // handshake v0: messages come without request headers
 	failure     *LoginError // reported; the client learns of it with its next message
 
-	closing bool // after the response that is due
+	closing bool // close the connection after the next response
 }
 
 // admit returns an error if the request must close the connection.
@@ -67,7 +67,8 @@ func (s *saslSession) admit(h header, now time.Time) error {
 	return s.conn.loginFailed(s.identity(""), h.clientID, fmt.Errorf("%s request before the SASL login", h.api.name))
 }
 
-// advance does what must happen between two requests.
+// advance does the SASL work between two requests: it runs a login without request headers, closes
+// after a failed login, and switches to the shared buffers after a successful one.
 func (s *saslSession) advance() error {
 	if s.bare {
 		if err := s.exchangeBare(); err != nil {
@@ -83,7 +84,7 @@ func (s *saslSession) advance() error {
 	if s.loggedIn {
 		s.conn.frames.buffers = s.conn.srv.buffers
 	}
-	s.conn.seat().Answered()
+	s.conn.loginSlot().Answered()
 	return nil
 }
 
@@ -126,7 +127,7 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 	case s.exchange == nil:
 		return nil, 0, ErrSASLState
 	default:
-		c.conn.endTurn(c) // a login may wait
+		c.conn.releaseBigBodySlot(c) // a login may wait
 		return s.step(message)
 	}
 }
@@ -135,13 +136,13 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 	c := s.conn
 	if s.failure == nil {
 		c.activity.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
-		c.seat().Work()
+		c.loginSlot().Work()
 		step := s.exchange(c.ctx, message)
-		c.seat().Wait()
+		c.loginSlot().Wait()
 		c.activity.work()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
-			if !c.stopped() { // or guesses that do not wait for the response would leave no trace
+			if !c.stopped() { // otherwise password guesses that hang up early would leave no trace
 				s.fail(step.Principal, &LoginError{Message: "the connection ended during the login"})
 			}
 			return nil, 0, c.ctx.Err()
@@ -185,7 +186,7 @@ func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
 	if lifetime > 0 {
 		s.expires = now.Add(lifetime)
 	}
-	c.leaveLobby()
+	c.releaseLoginSlot()
 	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
 	who := s.identity(step.Principal)
 	who.ViaToken = step.ViaToken
@@ -211,7 +212,7 @@ func (s *saslSession) exchangeBare() error {
 		if err != nil {
 			return errLogin
 		}
-		c.seat().Answered()
+		c.loginSlot().Answered()
 		if _, err := c.replies.writer.nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(reply))), reply...)); err != nil {
 			return err
 		}

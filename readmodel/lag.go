@@ -23,17 +23,19 @@ const (
 	stepTimeout = 2 * time.Second
 	// probeBatch is small because probes read from disk, and share a connection with heartbeats.
 	probeBatch = 256
-	// fewTopics is the number up to which a question for ends gets a reading of its own.
+	// fewTopics is the most topics for which a request for log ends reads the logs by itself.
+	// Larger requests share one reading.
 	fewTopics = 20
-	// endsPause lets the questions of the other coordinators arrive before a shared reading.
+	// endsPause is how long a shared reading of log ends waits for the requests of the other
+	// coordinators.
 	endsPause = 60 * time.Millisecond
 )
 
-// ends holds the logs of leaders, by topic and index.
+// ends holds the statistics of the leaders' logs, by topic and partition.
 type ends map[uuid.UUID][]replica.LogStats
 
-// serveEnds reads the logs after the question has arrived. For a view of a large cluster, all
-// coordinators ask for most topics at about the same time, and share one reading.
+// serveEnds reads the log ends at some time after the request has arrived. For a view of a large
+// cluster, all coordinators ask for most topics at about the same time, and share one reading.
 func (m *Model) serveEnds(ctx context.Context, topics []uuid.UUID) (ends, error) {
 	led, im := make(ends, len(topics)), m.o.Set.Image()
 	if len(topics) > fewTopics && im.PartitionCount() >= manyPartitions {
@@ -66,7 +68,8 @@ func (m *Model) allEnds(ctx context.Context, _ time.Time) (*ends, time.Time) {
 	return &led, at
 }
 
-// ledBy yields those of a broker's logs of which both it and the metadata say that it leads them.
+// ledBy yields those logs of a broker that it leads according to both its own report and the
+// metadata.
 func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) iter.Seq[*replica.LogStats] {
 	return func(yield func(*replica.LogStats) bool) {
 		for i := range logs {
@@ -78,7 +81,7 @@ func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) ite
 	}
 }
 
-// leaderLogs returns a topic's logs by partition. Leads is false where the leader has not told.
+// leaderLogs returns a topic's logs by partition. Leads is false where the leader has not reported.
 func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	logs := s.logs[t]
 	if logs == nil {
@@ -93,27 +96,29 @@ func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	return logs
 }
 
-// place identifies a record. Below the high watermark, a record does not change within a leader epoch.
-type place struct {
+// recordID identifies a record. Below the high watermark, a record does not change within a leader
+// epoch.
+type recordID struct {
 	topic     uuid.UUID
 	partition int32
 	epoch     metadata.LeaderEpoch
 	offset    Count
 }
 
-// head is what its batch's header says of a record.
-type head struct {
+// recordHeader is what a record's batch header says about the record.
+type recordHeader struct {
 	written  int64 // in milliseconds since 1970
 	producer int64 // -1: none, or not known
 	marker   bool
 }
 
-// timestamps holds the heads of records.
-type timestamps map[place]head
+// timestamps caches the recordHeader of records.
+type timestamps map[recordID]recordHeader
 
-// probe is a question for a partition's leader, and the positions that wait for the answer.
+// probe is a request to a partition's leader about one record, with the positions that wait for the
+// answer.
 type probe struct {
-	place
+	recordID
 	coordinator.Distance
 	positions []*Position
 }
@@ -123,17 +128,18 @@ type measurement struct {
 	im          *metadata.Image
 	now         int64
 	ends        map[metadata.BrokerID]ends
-	logs        map[*metadata.Topic][]*replica.LogStats // as they are needed
+	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
 	failed      failures
 	known, used timestamps
-	probes      map[place]*probe
+	probes      map[recordID]*probe
 	anyOpen     bool                        // a partition has an open transaction
-	limits      map[string]config.Retention // by a topic's own settings, as they are needed
-	busy        map[int64]*metadata.Txn     // by producer id, once it is needed
+	limits      map[string]config.Retention // by a topic's own settings; filled on demand
+	busy        map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
 }
 
-// measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never too small. It returns the
-// timestamps that it used: a group that stands still then costs no further disk read.
+// measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never
+// too small. It returns the timestamps that it used, so that a group whose offsets do not move
+// costs no further disk read.
 func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
 	m.readShareOffsets(ctx, groups)
 	topics := map[uuid.UUID]bool{}
@@ -144,7 +150,7 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 	}
 	s := measurement{
 		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)),
-		probes: map[place]*probe{}, limits: map[string]config.Retention{},
+		probes: map[recordID]*probe{}, limits: map[string]config.Retention{},
 		logs: make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
 	}
 	if len(topics) > 0 {
@@ -191,33 +197,33 @@ func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 	}
 	for i, log := range s.leaderLogs(t) {
 		p, meta := &lag.Positions[i], &t.Partitions[i]
-		next := place{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
+		next := recordID{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
 		if !log.Leads {
 			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // it reports its end in the answer to a probe
 				s.ask(next, p)
 			}
 			continue
 		}
-		p.reach(Count(log.Start), Count(log.HighWatermark))
+		p.setLag(Count(log.Start), Count(log.HighWatermark))
 		p.Lag = max(0, p.Lag-g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}])
 		next.offset = max(next.offset, Count(log.Start))
 		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else {
-			s.look(next, p)
+			s.lookUpTime(next, p)
 		}
 		if log.Stable < log.HighWatermark {
 			s.anyOpen = true
 			if int64(next.offset) == log.Stable-1 { // perhaps only a marker lies between
 				next.offset++
-				s.look(next, &Position{End: p.End, Lag: 1})
+				s.lookUpTime(next, &Position{End: p.End, Lag: 1})
 			}
 		}
 	}
 }
 
-// look finds the head of a record, and from it a position's time lag.
-func (s *measurement) look(at place, p *Position) {
+// lookUpTime finds a record's timestamp, and from it a position's time lag.
+func (s *measurement) lookUpTime(at recordID, p *Position) {
 	if h, ok := s.known[at]; ok {
 		s.age(p, at, h)
 	} else {
@@ -225,8 +231,9 @@ func (s *measurement) look(at place, p *Position) {
 	}
 }
 
-// reach sets the end and the lag. An offset beyond the end is left over from a truncated or recreated log.
-func (p *Position) reach(start, end Count) {
+// setLag sets a position's end and its lag. An offset beyond the end is left over from a truncated
+// or recreated log.
+func (p *Position) setLag(start, end Count) {
 	if p.Committed.Known() {
 		start = p.Committed
 	}
@@ -236,13 +243,13 @@ func (p *Position) reach(start, end Count) {
 	}
 }
 
-func (s *measurement) age(p *Position, of place, h head) {
+func (s *measurement) age(p *Position, of recordID, h recordHeader) {
 	s.used[of], p.TimeLagMs = h, Count(max(0, s.now-h.written)) // a producer's clock may be ahead
 }
 
-func (s *measurement) ask(at place, p *Position) {
+func (s *measurement) ask(at recordID, p *Position) {
 	if s.probes[at] == nil {
-		s.probes[at] = &probe{place: at}
+		s.probes[at] = &probe{recordID: at}
 	}
 	s.probes[at].positions = append(s.probes[at].positions, p)
 }
@@ -253,18 +260,18 @@ func (s *measurement) answer(a *probe) {
 	}
 	for _, p := range a.positions {
 		if !p.End.Known() {
-			p.reach(Count(*cmp.Or(a.Start, new(int64(Unknown)))), Count(a.End))
+			p.setLag(Count(*cmp.Or(a.Start, new(int64(Unknown)))), Count(a.End))
 		}
 		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else if p.Lag.Known() && a.Timestamp >= 0 {
-			s.age(p, a.place, head{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
+			s.age(p, a.recordID, recordHeader{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
 		}
 	}
 }
 
 // sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.
-func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[place]*probe) {
+func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[recordID]*probe) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	byLeader := map[metadata.BrokerID][]*probe{}

@@ -15,14 +15,17 @@ import (
 )
 
 // A group's progress comes from comparing measurements. It adds no timer: the history measures all
-// groups once a minute, and each question measures again. A new coordinator starts without samples.
+// groups once a minute, and each request measures again. A new coordinator starts without samples.
 
 const (
-	// progressWindow is a little below the history's minute, so that each of its samples counts.
+	// progressWindow is the span over which progress is measured. It is a little below the
+	// history's interval of a minute, so that each of the history's samples counts.
 	progressWindow = 55 * time.Second
-	// minSpan keeps rates from depending much on when a client commits, by default every 5 seconds.
+	// minSpan is the shortest span for computing a rate. It keeps rates from depending much on when
+	// a client commits, by default every 5 seconds.
 	minSpan = 30 * time.Second
-	// recentRebalances spans several times the default max.poll.interval.ms.
+	// recentRebalances is how long a rebalance counts as recent. It spans several times the default
+	// max.poll.interval.ms.
 	recentRebalances = time.Hour
 )
 
@@ -39,20 +42,21 @@ type trackKey struct {
 
 type track struct {
 	samples window[sample]
-	stills  map[int32]still // the partitions with unread records, while a member subscribes
-	since   int64           // its first measurement, ms
-	used    bool            // since the last sweep
+	stalled map[int32]stalledOffset // the partitions with unread records, while a member subscribes
+	since   int64                   // time of the first measurement, in ms
+	used    bool                    // measured since the last sweep
 }
 
-// sample is a group's place in a topic.
+// sample is one measurement of a group's offsets in a topic.
 type sample struct {
 	partitions    int
 	end, lag      int64
 	byAge, bySize float64 // see private.Retention
 }
 
-// still is since when an offset has been seen with records after it.
-type still struct {
+// stalledOffset is a committed offset that has unread records after it, and when it was first seen
+// so.
+type stalledOffset struct {
 	offset Count
 	since  int64
 }
@@ -80,15 +84,15 @@ func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
 	t.used, o.WatchedMs = true, nowMs-t.since
 	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
 		now := o.waiting[partition]
-		if before, ok := t.stills[partition]; ok && before.offset == now.offset {
+		if before, ok := t.stalled[partition]; ok && before.offset == now.offset {
 			now.since = min(now.since, before.since)
 		}
 		o.waiting[partition] = now
 		if nowMs-now.since >= private.StuckAfterMs {
-			stand(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
+			addStalled(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
 		}
 	}
-	t.stills = o.waiting
+	t.stalled = o.waiting
 	if o.Unmeasured == 0 {
 		t.compare(o, time.UnixMilli(nowMs))
 	}
@@ -112,8 +116,9 @@ func (t *track) compare(o *observation, now time.Time) {
 	}
 }
 
-// stand counts a partition, and keeps the one that has stood for longest.
-func stand(all *private.Standing, one private.Standing) {
+// addStalled counts a stalled partition, and keeps the details of the one that has been stalled for
+// longest.
+func addStalled(all *private.Standing, one private.Standing) {
 	one.Partitions = all.Partitions + 1
 	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
 		*all = one
@@ -125,10 +130,10 @@ func stand(all *private.Standing, one private.Standing) {
 type observation struct {
 	private.TopicProgress
 	sample  sample
-	waiting map[int32]still
+	waiting map[int32]stalledOffset
 }
 
-// progress describes a group whose positions are measured.
+// progress fills in the progress of a group whose positions have been measured.
 func (m *Model) progress(s *measurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
 	for i, lag := range g.Topics {
@@ -147,7 +152,8 @@ func (m *Model) progress(s *measurement, g *groupState) {
 	}
 }
 
-// observe leaves the most unread bytes of a partition in BySize.Used.
+// observe fills in an observation from a topic's positions. It leaves the largest number of unread
+// bytes of any partition in BySize.Used.
 func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Position) {
 	o.sample.partitions = len(positions)
 	readsUncommitted, logs := false, s.leaderLogs(t)
@@ -157,7 +163,8 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 			continue
 		}
 		o.sample.end, o.sample.lag = o.sample.end+int64(p.End), o.sample.lag+int64(p.Lag)
-		// The ends were read after the offsets. A copy may get its offsets before its records.
+		// The ends were read after the offsets. A mirrored or restored partition may get its
+		// offsets before its records.
 		if logs[i].Leads && int64(p.Committed) > logs[i].End && t.Partitions[i].Copying == nil {
 			o.Beyond = append(o.Beyond, int32(i))
 		}
@@ -165,11 +172,11 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 			continue
 		}
 		log := logs[i] // zero from an earlier release
-		next := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
+		next := recordID{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
 		open := log.Stable < log.HighWatermark
 		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable
 		// Most clients commit the offset after the last record, which is that of its transaction's
-		// marker. So one offset is no record, also once it is deleted.
+		// marker. So a gap of one offset is not a lost record, even after it is deleted.
 		if lost := int64(next.offset - p.Committed); p.Committed.Known() && lost > 1 {
 			o.Lost += lost
 		}
@@ -186,7 +193,7 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		}
 		held := open && int64(next.offset) == log.Stable
 		if first, ok := s.used[next]; held && ok {
-			stand(&o.Held, s.holder(next, first))
+			addStalled(&o.Held, s.holder(next, first))
 		}
 		if !p.Committed.Known() {
 			o.Uncommitted += int64(lag)
@@ -196,9 +203,9 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(lag)/float64(max(1, log.End-log.Start)))
 		if o.Subscribed && !held {
 			if o.waiting == nil {
-				o.waiting = map[int32]still{}
+				o.waiting = map[int32]stalledOffset{}
 			}
-			o.waiting[int32(i)] = still{p.Committed, s.now}
+			o.waiting[int32(i)] = stalledOffset{p.Committed, s.now}
 		}
 	}
 	if readsUncommitted {
@@ -228,9 +235,10 @@ func (o *observation) findSlowest(positions []Position) {
 	}
 }
 
-// holder describes the open transaction that begins at a place. Its record may have any timestamp,
-// and it may have begun in another partition, so the later of both times counts.
-func (s *measurement) holder(at place, first head) private.Standing {
+// holder describes the open transaction that begins at a record. That record may have any
+// timestamp, and the transaction may have begun in another partition, so the later of the two times
+// counts.
+func (s *measurement) holder(at recordID, first recordHeader) private.Standing {
 	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
 	if s.busy == nil {
 		s.busy = map[int64]*metadata.Txn{}
@@ -263,7 +271,8 @@ func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
 	return r
 }
 
-// retention takes the group to stand still, until a second measurement shows that it reads.
+// retention computes how close the unread records are to the retention limits. It assumes that the
+// group is not reading, until a second measurement shows that it is.
 func (o *observation) retention(limit config.Retention) {
 	if seconds := limit.Age.Seconds(); seconds > 0 {
 		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}

@@ -4,7 +4,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// End is EndTxn.
+// End is an EndTxn request.
 type End struct {
 	Producer  Producer
 	Commit    bool
@@ -19,14 +19,14 @@ type End struct {
 // Errors: ErrUnknownProducer, ErrFenced, ErrState.
 func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	if q.Bump {
-		if d, _ := current(t, q.Producer); d.Wait { // it is about the next transaction
+		if d, _ := current(t, q.Producer); d.Wait { // the request is about the next transaction
 			return d, nil
 		}
 	}
 	switch {
 	case t == nil:
 		return Decision{}, ErrUnknownProducer
-	case q.Bump && owned(t, q.Producer) && t.State != metadata.TxnOngoing:
+	case q.Bump && ownedBefore(t, q.Producer) && t.State != metadata.TxnOngoing:
 		return q.repeated(t)
 	case q.Producer.ID != t.ProducerID:
 		return Decision{}, ErrUnknownProducer
@@ -52,7 +52,7 @@ func (q End) repeated(t *metadata.Txn) (Decision, error) {
 	return Decision{Answer: after(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
 }
 
-// after returns the producer id and epoch for the next transaction.
+// after returns the producer id and epoch that the producer uses for its next transaction.
 func after(id int64, epoch int16, next int64) Producer {
 	if next >= 0 {
 		return Producer{next, 0}

@@ -28,13 +28,14 @@ var (
 	ErrNotFound        = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
 )
 
-// ErrRecordsLost refuses a commit that would not be whole; see MustSync. The producer must abort.
-var ErrRecordsLost = errors.New("a power cut may have taken records or offsets of the transaction")
+// ErrRecordsLost refuses a commit whose records may have been lost in a power failure; see
+// MustSync. The producer must abort.
+var ErrRecordsLost = errors.New("records or offsets of the transaction may have been lost in a power failure")
 
 // MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
 const MaxEpoch = 32766
 
-// Rules are the limits that decisions keep to.
+// Rules holds the limits under which transactions are decided.
 type Rules struct {
 	MaxEpoch   int16         // 0: MaxEpoch; smaller in tests
 	MaxTimeout time.Duration // transaction.max.timeout.ms; caps timeouts accepted under a larger value
@@ -56,7 +57,7 @@ type Producer struct {
 
 // Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is, Answer is final.
 type Decision struct {
-	Command metadata.Command // propose it; once applied, Answer is final unless Again is set. After a conflict, decide again
+	Command metadata.Command // propose it, then Answer is final unless Again; on a conflict, decide again
 	NeedID  bool             // decide again with an unused producer id
 	Wait    bool             // a transaction is being completed: decide again when it is over
 	Again   bool             // once the command is applied, decide again
@@ -66,7 +67,8 @@ type Decision struct {
 // Done reports whether there is nothing to propose or wait for. Answer is then final, provided that the image was current.
 func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
-// Init is InitProducerId with a transactional id. The owner so far is fenced, and its transaction aborted.
+// Init is an InitProducerId request with a transactional id. The previous producer with that id is
+// fenced, and its transaction aborted.
 type Init struct {
 	ID            string
 	TimeoutMillis int32
@@ -106,7 +108,7 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 // mayInit accepts a new producer, or one with the current or the previous epoch (KIP-360). Once a transaction has begun in the
 // current epoch, the previous epoch can only be a zombie's.
 func (q Init) mayInit(t *metadata.Txn) error {
-	if q.Producer.ID < 0 || owns(t, q.Producer) || owned(t, q.Producer) && t.State != metadata.TxnOngoing {
+	if q.Producer.ID < 0 || owns(t, q.Producer) || ownedBefore(t, q.Producer) && t.State != metadata.TxnOngoing {
 		return nil
 	}
 	return ErrFenced
@@ -123,11 +125,12 @@ func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
 	}, Answer: Producer{q.FreshID, 0}}
 }
 
-// owns reports whether the producer is the current one.
+// owns reports whether p is the current producer of the transactional id.
 func owns(t *metadata.Txn, p Producer) bool { return p.ID == t.ProducerID && p.Epoch == t.Epoch }
 
-// owned reports whether p is the current producer before its last epoch bump, which it may not know of.
-func owned(t *metadata.Txn, p Producer) bool {
+// ownedBefore reports whether p is the current producer with its previous epoch. The producer may
+// not know of the last epoch bump.
+func ownedBefore(t *metadata.Txn, p Producer) bool {
 	id := t.ProducerID
 	if t.PreviousProducerID >= 0 {
 		id = t.PreviousProducerID
@@ -142,7 +145,8 @@ func fence(t *metadata.Txn, last int16, nowMillis int64) metadata.Command {
 	}
 }
 
-// Add is AddPartitionsToTxn, AddOffsetsToTxn, and with Version 2 the first write to a partition.
+// Add is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first write to a
+// partition.
 type Add struct {
 	Producer   Producer
 	Partitions []metadata.TxnPartition
@@ -150,7 +154,8 @@ type Add struct {
 	NowMillis  int64
 }
 
-// Add decides on adding partitions to the transaction of a producer, which begins with the first. The answer is empty.
+// Add decides on adding partitions to the transaction of a producer, which begins with its first
+// partition. The answer is empty.
 //
 // Errors: ErrUnknownProducer, ErrFenced.
 func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {

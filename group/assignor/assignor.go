@@ -49,7 +49,7 @@ type member struct {
 	target roster.Partitions
 }
 
-// class is the members that share a subscription.
+// class is a set of members that share a subscription.
 type class struct {
 	id      int
 	members []*member
@@ -76,7 +76,8 @@ func (p *partition) giveTo(m *member) {
 	m.load++
 }
 
-// problem is the input of an assignor, linked for lookups.
+// problem is the input of an assignor, with pointers between members, topics and partitions for
+// quick lookups.
 type problem struct {
 	topics  []*topic
 	members []*member

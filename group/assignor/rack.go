@@ -2,8 +2,9 @@ package assignor
 
 func (p *partition) localTo(m *member) bool { return p.racks&m.rack != 0 }
 
-// localize moves and swaps partitions so that more are read in a rack that has a replica, and reports whether it found any.
-// It prefers to swap with partitions that change their owner anyway.
+// localize moves and swaps partitions so that more are read in a rack that has a replica, and
+// reports whether it changed anything. It prefers to swap with partitions that change their owner
+// anyway.
 func localize(all []*partition) bool {
 	var moving []*partition
 	for _, p := range all {
@@ -15,7 +16,8 @@ func localize(all []*partition) bool {
 }
 
 func localizeAmong(all []*partition) (improved bool) {
-	// Partitions in the same situation need the same partners, so they share one scan. That keeps a pass linear.
+	// Partitions whose owners and replicas are in the same racks need the same swap partners, so
+	// they share one scan. That keeps a pass linear.
 	type situation struct{ owner, replicas rackSet }
 	scanned := map[situation]int{}
 	for _, p := range all {
@@ -30,7 +32,7 @@ func localizeAmong(all []*partition) (improved bool) {
 		}
 		key := situation{from.rack, p.racks}
 		i := scanned[key]
-		for i < len(all) && !worthSwapping(p, all[i]) {
+		for i < len(all) && !p.worthSwapping(all[i]) {
 			i++
 		}
 		scanned[key] = i
@@ -42,7 +44,7 @@ func localizeAmong(all []*partition) (improved bool) {
 }
 
 // worthSwapping reports whether p becomes local by a swap in which q loses nothing.
-func worthSwapping(p, q *partition) bool {
+func (p *partition) worthSwapping(q *partition) bool {
 	return p.localTo(q.owner) && (q.localTo(p.owner) || !q.localTo(q.owner)) &&
 		q.owner.Subscription.Has(p.topic.Name) && p.owner.Subscription.Has(q.topic.Name)
 }

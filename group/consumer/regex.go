@@ -12,9 +12,10 @@ import (
 	bounded "github.com/karstlog/karst/internal/pattern"
 )
 
-// Rights says which topics a member's regular expression may match.
+// Rights holds a member's permissions, which decide the topics that its regular expression may
+// match.
 type Rights struct {
-	Holder      string                  // equal for members with equal rights
+	Holder      string                  // equal for members with equal permissions
 	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat
 }
 
@@ -23,13 +24,14 @@ type pattern struct {
 	users  int
 	stored []string // the topics in its record
 
-	// The image that it was last resolved against for all its users, and when.
+	// The metadata image against which the pattern was last resolved for all its members, and when.
 	index      uint64
 	topicCount int
 	resolved   time.Duration
 }
 
-// stale limits how often a pattern is matched against all topics. Most new images change neither topics nor rights.
+// stale reports whether the pattern must be matched against all topics again. It limits how often
+// that happens, since most new images change neither topics nor permissions.
 func (p *pattern) stale(now group.Now, im *metadata.Image) bool {
 	pause := 10 * time.Second
 	if im.TopicCount() != p.topicCount {
@@ -65,30 +67,32 @@ func filter(names []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
 }
 
-// resolve brings the matches of m's regular expression up to date, outside the lock, and continues with then. Each member
-// gets the matches that it may describe itself.
+// resolve brings the matches of m's regular expression up to date, outside the lock, and then calls
+// the callback then. Each member gets the matches that it may describe itself.
 func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) error {
 	regex, im := m.Data.regex, g.cluster.Image()
 	p := g.patterns[regex]
 	if p == nil || m.Data.resolved && !p.stale(s.Now, im) {
 		return then(s)
 	}
-	rights := map[string]Rights{m.Data.rights.Holder: m.Data.rights}
+	permissions := map[string]Rights{m.Data.permissions.Holder: m.Data.permissions}
 	users := func() []*member {
-		return slices.DeleteFunc(g.Members(), func(u *member) bool { return u.Data.regex != regex || u.Data.rights.MayDescribe == nil })
+		return slices.DeleteFunc(g.Members(), func(u *member) bool {
+			return u.Data.regex != regex || u.Data.permissions.MayDescribe == nil
+		})
 	}
 	everyone := p.stale(s.Now, im)
 	if everyone {
 		p.index, p.topicCount, p.resolved = im.Index(), im.TopicCount(), s.Now.Mono
 		for _, u := range users() {
-			rights[u.Data.rights.Holder] = u.Data.rights
+			permissions[u.Data.permissions.Holder] = u.Data.permissions
 		}
 	}
 	var all []string
 	visible, resume := map[string][]string{}, g.Resume(m, then)
 	s.Offload(func() {
 		all = match(regex, im)
-		for holder, r := range rights {
+		for holder, r := range permissions {
 			visible[holder] = filter(all, r.MayDescribe)
 		}
 	}, func(s *group.Step) error {
@@ -97,7 +101,7 @@ func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) 
 		}
 		changed := false
 		for _, u := range users() {
-			if names, ok := visible[u.Data.rights.Holder]; ok && (everyone || u == m) {
+			if names, ok := visible[u.Data.permissions.Holder]; ok && (everyone || u == m) {
 				same := slices.Equal(u.Data.matched, names)
 				u.Data.matched, u.Data.resolved = names, true
 				changed = !same && g.topics.subscribe(u) || changed

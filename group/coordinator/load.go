@@ -15,14 +15,14 @@ import (
 // loadRetryDelay is how long after a failed load the next one starts.
 const loadRetryDelay = time.Second
 
-var errSlowLoad = errors.New("it is still being read, or its last records are not on enough replicas yet")
+var errSlowLoad = errors.New("the partition is still being read, or its last records are not on enough replicas yet")
 
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
 	work := failing.Work{Part: failing.Groups, Topic: Topic, Partition: s.part.Index()}
 	work.Owner = failing.While(func() bool { return !s.replaced() })
 	defer s.c.failures.Report(work, nil)
-	firstAttempt := work // its groups wait also while nothing has failed
+	firstAttempt := work // groups also wait during the first attempt, before any failure
 	firstAttempt.Grace = failing.Failover
 	s.c.failures.Report(firstAttempt, errSlowLoad)
 	for {
@@ -109,7 +109,7 @@ func (s *shard) activate(groups map[string]*group.Group) {
 // maxRecordBytes bounds what a batch of groups may decompress to.
 const maxRecordBytes = 128 << 20
 
-// loader turns the log of a partition into groups.
+// loader replays the log of a partition of __consumer_offsets into groups.
 type loader struct {
 	conf    *group.Config
 	keep    func(group.Record) bool // nil: all

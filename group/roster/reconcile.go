@@ -9,10 +9,11 @@ import (
 	"github.com/karstlog/karst/group/codec"
 )
 
-// Progress is where a member stands on the way to its target. The values are those of a consumer group's records.
+// Progress says how far a member is from having its target assignment. The values are those of a
+// consumer group's records.
 type Progress int8
 
-// The steps of a member.
+// The values of Progress.
 const (
 	Reached    Progress = iota // it has the target of its epoch
 	Unrevoked                  // it must give up partitions
@@ -23,8 +24,9 @@ const (
 // targets in the order of the members.
 type Plan[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
 
-// Retarget computes a new target if the group epoch calls for one, none is being computed, and the last one is at least
-// interval old. Either way it continues m's request with then.
+// Retarget computes a new target if the group epoch calls for one, none is being computed, and the
+// last one is at least interval old. Either way it continues m's request by calling the callback
+// then.
 func (r *Roster[K, D]) Retarget(
 	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
 ) error {
@@ -46,7 +48,8 @@ func (r *Roster[K, D]) Retarget(
 	return nil
 }
 
-// Resume guards the rest of a request that waits for a job: meanwhile the member may leave or send a newer request.
+// Resume wraps the continuation of a request that waits for a job. The wrapper checks whether the
+// member has left or sent a newer request meanwhile.
 func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
 	requests := m.requests
 	return func(s *group.Step) error {
@@ -147,7 +150,7 @@ func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned
 	r.maybeEndRebalance(s)
 }
 
-// hold sets what a member holds.
+// hold sets the partitions that a member has assigned and those that it has yet to revoke.
 func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
 	if len(assigned) > 0 && assigned.Equal(m.Target) {
 		assigned = m.Target // one copy is enough
@@ -192,8 +195,9 @@ func (r *Roster[K, D]) track(m *Member[K, D]) {
 	}
 }
 
-// CheckCommit accepts a commit at the member's epoch. It accepts an older epoch for partitions that the member has held
-// since then, because a commit can cross the heartbeat that raises the epoch (KIP-1251). key finds the key of an offset.
+// CheckCommit accepts a commit at the member's epoch. It accepts an older epoch for partitions that
+// the member has held since then, because a commit can be in flight together with the heartbeat
+// that raises the epoch (KIP-1251). key finds the key of an offset.
 func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset) K) error {
 	m, err := r.Find(c.MemberID, "")
 	switch {
@@ -214,7 +218,7 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 	return nil
 }
 
-// MayFetch accepts an OffsetFetch at the member's epoch.
+// MayFetch returns an error unless an OffsetFetch has the member's current epoch.
 func (r *Roster[K, D]) MayFetch(memberID string, epoch int32) error {
 	m, err := r.Find(memberID, "")
 	if err == nil && epoch != m.Epoch {

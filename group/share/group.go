@@ -25,9 +25,9 @@ const (
 	typeLedger      = 15
 )
 
-// Env is what a Group knows of the cluster.
+// Env is a Group's view of the cluster.
 type Env interface {
-	// Version changes whenever the result of Topic may.
+	// Version returns a number that changes whenever the result of Topic may have changed.
 	Version() uint64
 	// Topic returns zero values for a topic that does not exist.
 	Topic(name string) (id uuid.UUID, partitions int32)
@@ -46,7 +46,7 @@ type Group struct {
 	ledger      ledger
 	subscribers map[string]int // by topic
 	hash        int64          // of the partitions that can be assigned
-	version     uint64         // of env at the last refresh
+	version     uint64         // Env.Version at the last refresh
 	fresh       bool           // neither the subscriptions nor the ledger changed since then
 	urgent      bool           // new partitions are assigned without waiting for the assignment interval
 	verifyAt    time.Duration
@@ -227,7 +227,8 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	})
 }
 
-// refresh enters new partitions of the subscribed topics into the ledger, and reports whether the assignor's input changed.
+// refresh adds new partitions of the subscribed topics to the group's list of states, and reports
+// whether the assignor's input changed.
 func (g *Group) refresh(s *group.Step) bool {
 	version := g.env.Version()
 	if g.fresh && version == g.version {

@@ -17,14 +17,14 @@ type Partition struct {
 	// Config may be replaced between calls.
 	Config *config.ShareGroup
 
-	claimed    State // the epochs of the claim, without batches
+	owner      State // the epochs from OpClaim, without batches
 	start, end int64
 	runs       []run // cover [start, end) in order
 	dirty      bool
 	events     Events
 }
 
-// run is a range of offsets in one state.
+// run is a range of offsets that have the same delivery state.
 type run struct {
 	Batch
 	member string        // holds the lock of an Acquired run
@@ -40,8 +40,8 @@ type Events struct {
 
 // NewPartition resumes from the result of an OpClaim. It begins at reset if the state has no start offset.
 func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
-	p := &Partition{Config: conf, claimed: s, start: s.Start}
-	p.claimed.Batches = nil
+	p := &Partition{Config: conf, owner: s, start: s.Start}
+	p.owner.Batches = nil
 	if s.Start <= NoStart {
 		p.start, p.dirty = reset, true
 	}
@@ -61,12 +61,13 @@ func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
 // Dirty reports whether there are changes since the last Snapshot.
 func (p *Partition) Dirty() bool { return p.dirty }
 
-// Touch makes the partition dirty: after a failed save, or to find out whether the claim still holds.
+// Touch makes the partition dirty: after a failed save, or to find out whether this leader still
+// owns the stored state.
 func (p *Partition) Touch() { p.dirty = true }
 
 // Snapshot returns the arguments of an OpSave and clears Dirty.
 func (p *Partition) Snapshot() State {
-	s := p.claimed
+	s := p.owner
 	s.Start, p.dirty = p.start, false
 	for _, r := range p.runs {
 		if r.Status == Acquired {
@@ -186,7 +187,7 @@ func (p *Partition) Trim(logStart int64) {
 	p.settle()
 }
 
-// grow puts the offsets below end in flight.
+// grow extends the range of offsets in flight up to end.
 func (p *Partition) grow(end int64) {
 	if end > p.end {
 		p.runs, p.end = append(p.runs, run{Batch: Batch{First: p.end, Last: end - 1}}), end
@@ -198,7 +199,7 @@ func (p *Partition) find(offset int64) int {
 	return sort.Search(len(p.runs), func(i int) bool { return p.runs[i].Last >= offset })
 }
 
-// split makes a run begin at an offset in flight, and returns find of that offset.
+// split makes a run begin at an offset that is in flight, and returns the index of that run.
 func (p *Partition) split(offset int64) int {
 	i := p.find(offset)
 	if i == len(p.runs) || p.runs[i].First >= offset {
@@ -217,7 +218,8 @@ func (p *Partition) each(first, last int64, f func(*run)) {
 	}
 }
 
-// settle moves the start offset past complete records and joins equal neighbours.
+// settle advances the start offset past complete records, and merges neighbouring runs that are
+// equal.
 func (p *Partition) settle() {
 	kept := p.runs[:0]
 	for _, r := range p.runs {

@@ -11,7 +11,7 @@ const Assignor = "sticky"
 // candidate is a member as the assignor sees it.
 type candidate struct {
 	Client
-	previous claims // its last target
+	previous taskRoles // its last target
 
 	process *process
 	racks   []string // its values of the rack tags
@@ -23,12 +23,12 @@ type process struct {
 	load    int
 }
 
-// slot is a task that is being assigned.
+// slot is a task while it is being assigned.
 type slot struct {
 	Task
-	owner   *candidate   // ran it before
-	warm    []*candidate // held its state before
-	onDisk  []*candidate // reported state of it
+	owner   *candidate   // the member that ran the task before
+	warm    []*candidate // members that held the task's state before
+	onDisk  []*candidate // members that reported local state of the task
 	holders []*candidate // the result: the active one, then the standbys
 }
 
@@ -43,7 +43,7 @@ type assignor struct {
 }
 
 // assign returns the targets of the members, in their order. counts is the number of tasks by subtopology.
-func assign(t *Topology, counts map[string]int32, members []*candidate, standbys int, rackTags []string) []claims {
+func assign(t *Topology, counts map[string]int32, members []*candidate, standbys int, rackTags []string) []taskRoles {
 	processes := map[string]*process{}
 	for _, m := range members {
 		m.process = cmp.Or(processes[m.ProcessID], &process{})
@@ -105,7 +105,7 @@ func byLoad(a, b *candidate) int {
 	return cmp.Or(a.load-b.load, a.process.load*len(b.process.members)-b.process.load*len(a.process.members))
 }
 
-// threads lists all members in the processes of the given ones.
+// threads lists all members that run in the same processes as the given members.
 func threads(members []*candidate) (all []*candidate) {
 	for _, m := range members {
 		all = append(all, m.process.members...)
@@ -115,7 +115,7 @@ func threads(members []*candidate) (all []*candidate) {
 
 func (a *assignor) placeActive(slots []*slot) {
 	total := a.placed + len(slots)
-	quota, extras := total/len(a.members), total%len(a.members) // extras members may have one task more
+	quota, extras := total/len(a.members), total%len(a.members) // the remainder: so many members may have one task more
 	for _, m := range a.members {
 		extras -= max(m.load-quota, 0)
 	}
@@ -146,14 +146,15 @@ func (a *assignor) placeActive(slots []*slot) {
 	}
 }
 
-// placeStandbys first keeps standbys where their state is, so that new ones do not crowd them out.
+// placeStandbys first keeps standbys where their state is, so that new standbys do not take their
+// members.
 func (a *assignor) placeStandbys(slots []*slot, copies int) {
 	quota := (a.placed + copies*len(slots) + len(a.members) - 1) / len(a.members)
 	for _, onlyWarm := range []bool{true, false} {
 		for _, s := range slots {
 			for len(s.holders) <= copies {
 				m := a.bestStandby(s, quota)
-				if onlyWarm && s.warmth(m, quota) == 0 {
+				if onlyWarm && s.stateAffinity(m, quota) == 0 {
 					break
 				}
 				a.place(s, m)
@@ -168,15 +169,15 @@ func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
 		if slices.ContainsFunc(s.holders, m.sameProcess) {
 			continue
 		}
-		spread, warmth := s.spread(m), s.warmth(m, quota)
-		if best == nil || cmp.Or(spread-bestSpread, warmth-bestWarmth, byLoad(best, m)) > 0 {
-			best, bestSpread, bestWarmth = m, spread, warmth
+		spread, stateAffinity := s.spread(m), s.stateAffinity(m, quota)
+		if best == nil || cmp.Or(spread-bestSpread, stateAffinity-bestWarmth, byLoad(best, m)) > 0 {
+			best, bestSpread, bestWarmth = m, spread, stateAffinity
 		}
 	}
 	return best
 }
 
-// spread counts the rack tags in which a member differs from every holder.
+// spread counts the rack tags in which a member differs from every member that holds the task.
 func (s *slot) spread(m *candidate) (n int) {
 	for i, rack := range m.racks {
 		if rack != "" && !slices.ContainsFunc(s.holders, func(h *candidate) bool { return h.racks[i] == rack }) {
@@ -186,8 +187,9 @@ func (s *slot) spread(m *candidate) (n int) {
 	return n
 }
 
-// warmth ranks how close a member below its quota is to the task's state.
-func (s *slot) warmth(m *candidate, quota int) int {
+// stateAffinity ranks a member by how close it is to the task's state: 2 if it held the state, 1 if
+// its process has the state, and otherwise 0. A member that has reached its quota gets 0.
+func (s *slot) stateAffinity(m *candidate, quota int) int {
 	switch {
 	case m.load >= quota:
 		return 0
@@ -199,10 +201,10 @@ func (s *slot) warmth(m *candidate, quota int) int {
 	return 0
 }
 
-func (a *assignor) targets(slots []*slot) []claims {
-	targets, of := make([]claims, len(a.members)), map[*candidate]claims{}
+func (a *assignor) targets(slots []*slot) []taskRoles {
+	targets, of := make([]taskRoles, len(a.members)), map[*candidate]taskRoles{}
 	for i, m := range a.members {
-		targets[i] = claims{}
+		targets[i] = taskRoles{}
 		of[m] = targets[i]
 	}
 	for _, s := range slots {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// HTTP logs in with each request. So its connections sit in the lobby all their life, except while
-// a request that has logged in is served.
+// HTTP authenticates each request separately. So an HTTP connection counts as unauthenticated all
+// its life, except while an authenticated request is served.
 
 const (
 	httpPort       = "http"
@@ -21,14 +21,15 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// A header of four bytes becomes a map entry of a hundred, and as much garbage while the map grows.
+// The memory cost of HTTP is high for each byte: a header of four bytes becomes a map entry of a
+// hundred, and as much garbage while the map grows.
 var (
 	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 48}
 	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}
 )
 
 // Guard sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
-// listener to serve, or with secure to put TLS on.
+// listener to serve. If secure is set, the caller must wrap that listener in TLS.
 func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Listener {
 	server.MaxHeaderBytes = maxHeaderBytes
 	server.ReadHeaderTimeout, server.ReadTimeout, server.IdleTimeout = headerTimeout, requestTimeout, idleTimeout
@@ -68,21 +69,22 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 	return &listener{tcp, cancel, func(nc net.Conn) (*Seat, error) { return l.Enter(ctx, httpPort, nc, cost) }}
 }
 
-// Admit says that the HTTP request of ctx has logged in, or needs no login and may take long. It
-// is then not closed to make room, unless such requests alone would fill a lobby.
+// Admit marks the HTTP request of ctx as authenticated, or as one that needs no login and may take
+// long. Its connection is then not closed to make room, unless such requests alone would exceed the
+// Lobby's limits.
 func Admit(ctx context.Context) {
 	s := From(ctx)
 	s.update(func() {
 		size, all := s.lobby.size, &s.lobby.mu.admitted
 		if all.seats < size.seats && all.bytes+s.bytes <= size.bytes {
-			s.leaveLocked()
+			s.releaseLocked()
 			s.admitted, all.seats, all.bytes = true, all.seats+1, all.bytes+s.bytes
 		}
 	})
 }
 
-// Exempt follows Admit for a request that the caller counts against a limit of its own, such as a
-// stream. Unless its header is large, it then takes no room from other requests.
+// Exempt is called after Admit for a request, such as a stream, that the caller counts against a
+// limit of its own. Unless its header is large, the request then takes no room from other requests.
 func Exempt(ctx context.Context) {
 	s := From(ctx)
 	if s == nil {
@@ -94,23 +96,25 @@ func Exempt(ctx context.Context) {
 	switch {
 	case s.bytes > smallSeat:
 	case s.admitted:
-		s.dismissLocked()
+		s.releaseAdmittedLocked()
 		s.exempt = true
-	case s.seated.Load():
-		s.leaveLocked()
+	case s.acquired.Load():
+		s.releaseLocked()
 		s.exempt = true
 	}
 }
 
-func (s *Seat) dismissLocked() {
+func (s *Seat) releaseAdmittedLocked() {
 	all := &s.lobby.mu.admitted
 	s.admitted, all.seats, all.bytes = false, all.seats-1, all.bytes-s.bytes
 }
 
-// Charge counts what answering the HTTP request of ctx takes, unless it has logged in. It may wait.
+// Charge charges the memory needed to answer the HTTP request of ctx, unless the request is
+// authenticated. It may wait for room.
 func Charge(ctx context.Context, bytes int) error { return From(ctx).Receive(bytes / costHTTP.PerByte) }
 
-// endRequest forgets what the last request was charged. Only a login earns the seat a new clock.
+// endRequest resets the charge of the last HTTP request. The connection's timeout restarts only if
+// that request had logged in.
 func (s *Seat) endRequest(stays bool) {
 	m := &s.lobby.mu
 	m.Lock()
@@ -119,20 +123,21 @@ func (s *Seat) endRequest(stays bool) {
 	case s.exempt:
 		s.exempt = false
 		if stays {
-			s.sitLocked()
+			s.acquireLocked()
 		}
 	case s.admitted:
-		s.dismissLocked()
+		s.releaseAdmittedLocked()
 		if stays {
-			s.sitLocked()
+			s.acquireLocked()
 		}
-	case s.seated.Load():
+	case s.acquired.Load():
 		s.received = 0
 		s.chargeLocked(s.cost.Base)
 	}
 }
 
-// form is a body. From its end on, the peer waits for the broker: for the check of a password, say.
+// form wraps a request body. Once it is read to the end, the peer counts as waiting for the broker,
+// for example for a password check.
 type form struct {
 	io.ReadCloser
 	conn *Conn

@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// ErrEvicted reports that the lobby has closed a connection to make room.
-var ErrEvicted = errors.New("closed before its login, to make room for others")
+// ErrEvicted reports that an unauthenticated connection was closed to make room for others.
+var ErrEvicted = errors.New("the connection was closed before its login, to make room for others")
 
-// maxAnswers is how often an answer restarts a seat's clock. No login takes more round trips.
+// maxAnswers is how many responses may restart an unauthenticated connection's timeout. No login
+// takes more round trips.
 const maxAnswers = 8
 
-// Cost estimates the memory of a connection. It need not know what is kept of the peer's bytes,
-// because all of them count until the login.
+// Cost estimates the memory of an unauthenticated connection. It need not know which of the peer's
+// bytes are kept, because all of them are charged until the login.
 type Cost struct {
 	Base    int // the goroutine, the buffers, and what the first Free bytes become
 	Free    int
@@ -28,14 +29,14 @@ var (
 	TLS   = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
 )
 
-// Seat is one connection's place in the lobby. It begins as working. The methods of a nil Seat,
-// and of one that has left, do nothing.
+// Seat is the slot that one unauthenticated connection holds in the Lobby. It starts in the state
+// that Work sets. The methods of a nil Seat, and of a released one, do nothing.
 type Seat struct {
-	lobby   *Lobby
-	origin  origin
-	cost    Cost
-	evicted chan struct{}
-	seated  atomic.Bool // changes under the lobby's lock
+	lobby    *Lobby
+	origin   origin
+	cost     Cost
+	evicted  chan struct{}
+	acquired atomic.Bool // the slot is held; changes under the Lobby's lock
 
 	// Guarded by the lobby's lock.
 	close    func()
@@ -47,26 +48,26 @@ type Seat struct {
 	received int
 	answers  int
 	entered  time.Time
-	since    time.Time     // of the current wait; zero: the broker works
-	waited   time.Duration // before that, since the last answer
+	since    time.Time     // start of the current wait for the peer; zero while the broker works
+	waited   time.Duration // earlier waits for the peer since the last response
 }
 
-// update runs change under the lock, while the seat is taken.
+// update runs change under the Lobby's lock, unless the seat has been released.
 func (s *Seat) update(change func()) {
-	if s == nil || !s.seated.Load() {
+	if s == nil || !s.acquired.Load() {
 		return
 	}
 	s.lobby.mu.Lock()
 	defer s.lobby.mu.Unlock()
-	if s.seated.Load() {
+	if s.acquired.Load() {
 		change()
 	}
 }
 
-// CloseWith replaces how the lobby closes the connection.
+// CloseWith sets the function that closes the connection when it is evicted.
 func (s *Seat) CloseWith(f func()) { s.update(func() { s.close = f }) }
 
-// Wait says that the connection waits for its peer, or through its peer's fault.
+// Wait records that the connection is waiting for its peer, or because of its peer.
 func (s *Seat) Wait() { s.update(s.waitLocked) }
 
 func (s *Seat) waitLocked() {
@@ -75,7 +76,8 @@ func (s *Seat) waitLocked() {
 	}
 }
 
-// Work says that the peer waits for the broker. That time is not held against it.
+// Work records that the peer is waiting for the broker. That time does not count toward its
+// eviction.
 func (s *Seat) Work() {
 	s.update(func() {
 		if !s.since.IsZero() {
@@ -84,7 +86,8 @@ func (s *Seat) Work() {
 	})
 }
 
-// Answered is Wait after a whole message was answered. Bytes that trickle in are no progress.
+// Answered is like Wait, but also restarts the timeout, because a whole message was answered. Bytes
+// that trickle in do not count as progress.
 func (s *Seat) Answered() {
 	s.update(func() {
 		if s.answers < maxAnswers {
@@ -94,23 +97,24 @@ func (s *Seat) Answered() {
 	s.Wait()
 }
 
-// allowed is how long the peer may be silent. One that has spoken gets longer.
-func (s *Seat) allowed(patience time.Duration) time.Duration {
+// allowed returns how long the peer may be silent. A peer that has been answered gets longer.
+func (s *Seat) allowed(silenceLimit time.Duration) time.Duration {
 	if s.answers > 0 {
-		return max(minRoundTrip, 2*patience)
+		return max(minRoundTrip, 2*silenceLimit)
 	}
-	return patience
+	return silenceLimit
 }
 
 // Receive charges n bytes that the peer has sent or announced. It waits for room, and may be
-// evicted meanwhile. No seat counts for more than a quarter of the lobby, so any login fits.
+// evicted meanwhile. No connection is charged more than a quarter of the memory limit, so any login
+// fits.
 func (s *Seat) Receive(n int) error {
-	if s == nil || !s.seated.Load() {
+	if s == nil || !s.acquired.Load() {
 		return nil
 	}
 	l := s.lobby
 	grow := func() bool {
-		if !s.seated.Load() {
+		if !s.acquired.Load() {
 			return true
 		}
 		paid := min(max(0, s.received+n-s.cost.Free), l.size.bytes)
@@ -136,9 +140,9 @@ func (s *Seat) Receive(n int) error {
 	}
 }
 
-// growInTurn makes room for a claim. Each port has its own line, and each address one place in it,
-// so that nobody stands behind a whole crowd from elsewhere.
-func (s *Seat) growInTurn(claim func() bool) {
+// growInTurn evicts other connections until reserve succeeds. Each port has its own queue for that,
+// with one entry for each address, so that nobody waits behind a whole flood from another address.
+func (s *Seat) growInTurn(reserve func() bool) {
 	var turns []chan struct{}
 	s.update(func() { turns = append(turns, s.share.growing, s.lobby.mu.growing[s.origin.port]) })
 	for _, turn := range turns {
@@ -149,19 +153,19 @@ func (s *Seat) growInTurn(claim func() bool) {
 			return
 		}
 	}
-	s.lobby.makeRoom(s.evicted, claim, s)
+	s.lobby.makeRoom(s.evicted, reserve, s)
 }
 
-// LoggedIn is Leave after a login.
+// LoggedIn releases the seat after a successful login.
 func (s *Seat) LoggedIn() {
 	s.update(func() {
-		s.lobby.mu.patience = min(maxPatience, s.lobby.mu.patience+wonPatience)
-		s.leaveLocked()
+		s.lobby.mu.silenceLimit = min(maxSilenceLimit, s.lobby.mu.silenceLimit+silenceLimitIncrease)
+		s.releaseLocked()
 	})
 }
 
-// Leave gives the seat up.
-func (s *Seat) Leave() { s.update(s.leaveLocked) }
+// Leave releases the seat.
+func (s *Seat) Leave() { s.update(s.releaseLocked) }
 
 // Network is the peer's address, or its /64 with IPv6. It stays valid after the login.
 func (s *Seat) Network() netip.Addr {
@@ -171,7 +175,7 @@ func (s *Seat) Network() netip.Addr {
 	return s.origin.network
 }
 
-func (s *Seat) sitLocked() {
+func (s *Seat) acquireLocked() {
 	m := &s.lobby.mu
 	if s.share = m.shares[s.origin]; s.share == nil {
 		s.share = &share{growing: make(chan struct{}, 1)}
@@ -186,7 +190,7 @@ func (s *Seat) sitLocked() {
 	s.entered, s.since, s.waited = time.Now(), time.Time{}, 0
 	s.bytes, s.received, s.answers = 0, 0, 0
 	s.chargeLocked(s.cost.Base)
-	s.seated.Store(true)
+	s.acquired.Store(true)
 }
 
 func (s *Seat) chargeLocked(bytes int) {
@@ -195,10 +199,11 @@ func (s *Seat) chargeLocked(bytes int) {
 	s.bytes = bytes
 }
 
-// leaveLocked keeps s.bytes, for a seat that is admitted.
-func (s *Seat) leaveLocked() {
+// releaseLocked releases the seat. It keeps s.bytes, which Admit needs for an authenticated HTTP
+// request.
+func (s *Seat) releaseLocked() {
 	m := &s.lobby.mu
-	s.seated.Store(false)
+	s.acquired.Store(false)
 	s.share.bytes -= s.bytes
 	m.bytes -= s.bytes
 	if s.share.seats--; s.share.seats == 0 {
@@ -216,7 +221,7 @@ func (s *Seat) leaveLocked() {
 
 type seatKey struct{}
 
-// With returns a context that carries the seat to whoever checks a password.
+// With returns a context that carries the connection's Seat to the code that checks a password.
 func With(ctx context.Context, s *Seat) context.Context { return context.WithValue(ctx, seatKey{}, s) }
 
 // From returns the seat of a connection's context, or nil.

@@ -7,31 +7,31 @@ import (
 	"sync/atomic"
 )
 
-// Pool is one part of the budget. A claim that is larger than the whole pool is granted while
-// nothing else is claimed, so the largest legal request can always run alone.
+// Pool is one part of the budget. A reservation that is larger than the whole pool is granted while
+// nothing else is reserved, so the largest legal request can always run alone.
 //
-// Waiting claims are served by fair queueing: a claim's place is the bytes that each waiting claim
-// has been served on average so far, plus its own size. Small claims therefore pass large ones,
-// and a large one still reaches the front.
+// Waiting reservations are served by fair queueing: a reservation's rank is the bytes that each
+// waiter has been served on average so far, plus its own size. Small reservations therefore pass
+// large ones, and a large one still reaches the front.
 type Pool struct {
 	name  string
 	size  int64
-	least int64 // what any claim counts for; it bounds how many are granted at a time
+	least int64 // the smallest charge of a reservation, which limits their number
 
 	used    atomic.Int64
-	waiting atomic.Int64 // length of the line
+	waiting atomic.Int64 // length of the queue
 
 	mu struct {
 		sync.Mutex
-		line   []*Ticket // by place
-		served int64
+		waiters []*Ticket // the waiting reservations, by rank
+		served  int64
 	}
 }
 
 // NewPool makes a pool of size bytes. The name labels its metrics.
 func NewPool(name string, size int64) *Pool { return &Pool{name: name, size: size} }
 
-// Claim is memory taken from a pool. The zero Claim holds nothing.
+// Claim is a reservation of memory in a pool. The zero Claim holds nothing.
 type Claim struct {
 	pool  *Pool
 	bytes int64
@@ -56,39 +56,40 @@ func (c *Claim) Shrink(n int) {
 // Size is the bytes that the pool has.
 func (p *Pool) Size() int64 { return p.size }
 
-// Used is the bytes that are claimed.
+// Used returns the bytes that are reserved.
 func (p *Pool) Used() int64 { return p.used.Load() }
 
-// Waiting is the number of claims that wait.
+// Waiting returns the number of reservations that wait for memory.
 func (p *Pool) Waiting() int { return int(p.waiting.Load()) }
 
-// Ample reports whether less than half is claimed.
+// Ample reports whether less than half of the pool is reserved.
 func (p *Pool) Ample() bool { return p.used.Load() < p.size/2 }
 
-// Full reports whether all of the pool, or more, is claimed.
+// Full reports whether all of the pool, or more, is reserved.
 func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 
-// Try claims n bytes if they are free and nobody waits.
+// Try reserves n bytes if they are free and nobody waits.
 func (p *Pool) Try(n int) (Claim, bool) {
-	c := p.claim(n)
+	c := p.reservation(n)
 	if p.waiting.Load() > 0 || !p.take(c.bytes) {
 		return Claim{}, false
 	}
 	return c, true
 }
 
-// Force claims n bytes even if they are not free. It is for a buffer that replaces another.
+// Force reserves n bytes even if they are not free. It is for a buffer that replaces another.
 func (p *Pool) Force(n int) Claim {
-	c := p.claim(n)
+	c := p.reservation(n)
 	p.add(c.bytes)
 	return c
 }
 
-// Wait claims n bytes as soon as they are free. The caller must hold no claim of this pool.
+// Wait reserves n bytes as soon as they are free. The caller must hold no other reservation in this
+// pool.
 func (p *Pool) Wait(ctx context.Context, n int) (Claim, error) { return p.WaitToWork(ctx, n, n) }
 
-// WaitToWork is Wait for a claim whose place in the line follows the bytes that it works on. A
-// decoder needs the same window for a small batch as for a large one.
+// WaitToWork is like Wait, but the rank in the queue depends on work, the bytes to be processed,
+// instead of n. A decoder needs the same window for a small batch as for a large one.
 func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
 	if c, ok := p.Try(n); ok {
 		return c, nil
@@ -103,7 +104,7 @@ func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
 	}
 }
 
-func (p *Pool) claim(n int) Claim { return Claim{p, max(int64(n), p.least)} }
+func (p *Pool) reservation(n int) Claim { return Claim{p, max(int64(n), p.least)} }
 
 func (p *Pool) take(n int64) bool {
 	for {
@@ -126,65 +127,66 @@ func (p *Pool) add(n int64) {
 	}
 }
 
-// Ticket is a place in a pool's line. Its holder either takes the Claim or calls Cancel.
+// Ticket is a reservation that waits in a pool's queue. Its holder either takes the Claim or calls
+// Cancel.
 type Ticket struct {
-	claim   Claim
-	asked   int64
-	place   int64
-	granted chan struct{}
+	reservation Claim
+	asked       int64
+	rank        int64
+	granted     chan struct{}
 }
 
 // Queue is Wait for a caller that also waits for something else.
 func (p *Pool) Queue(n int) *Ticket { return p.queue(n, n) }
 
 func (p *Pool) queue(n, work int) *Ticket {
-	t := &Ticket{claim: p.claim(n), asked: int64(work), granted: make(chan struct{})}
+	t := &Ticket{reservation: p.reservation(n), asked: int64(work), granted: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t.place = p.mu.served + t.asked
-	i := len(p.mu.line)
-	for i > 0 && p.mu.line[i-1].place > t.place {
+	t.rank = p.mu.served + t.asked
+	i := len(p.mu.waiters)
+	for i > 0 && p.mu.waiters[i-1].rank > t.rank {
 		i--
 	}
-	p.mu.line = slices.Insert(p.mu.line, i, t)
+	p.mu.waiters = slices.Insert(p.mu.waiters, i, t)
 	p.waiting.Add(1)
 	p.grantLocked()
 	return t
 }
 
 func (p *Pool) grantLocked() {
-	for len(p.mu.line) > 0 && p.take(p.mu.line[0].claim.bytes) {
-		t := p.mu.line[0]
-		p.mu.served += 1 + t.asked/int64(len(p.mu.line))
-		p.mu.line = slices.Delete(p.mu.line, 0, 1)
+	for len(p.mu.waiters) > 0 && p.take(p.mu.waiters[0].reservation.bytes) {
+		t := p.mu.waiters[0]
+		p.mu.served += 1 + t.asked/int64(len(p.mu.waiters))
+		p.mu.waiters = slices.Delete(p.mu.waiters, 0, 1)
 		p.waiting.Add(-1)
 		close(t.granted)
 	}
 }
 
-// Granted is closed when the memory is claimed.
+// Granted is closed once the memory is reserved.
 func (t *Ticket) Granted() <-chan struct{} { return t.granted }
 
 // Claim is valid once Granted is closed.
-func (t *Ticket) Claim() Claim { return t.claim }
+func (t *Ticket) Claim() Claim { return t.reservation }
 
-// Cancel leaves the line, or gives the memory back if it was granted meanwhile.
+// Cancel leaves the queue, or gives the memory back if it was granted meanwhile.
 func (t *Ticket) Cancel() {
-	p := t.claim.pool
+	p := t.reservation.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.Index(p.mu.line, t); i >= 0 {
-		p.mu.line = slices.Delete(p.mu.line, i, i+1)
+	if i := slices.Index(p.mu.waiters, t); i >= 0 {
+		p.mu.waiters = slices.Delete(p.mu.waiters, i, i+1)
 		p.waiting.Add(-1)
 	} else {
-		p.used.Add(-t.claim.bytes)
+		p.used.Add(-t.reservation.bytes)
 	}
 	p.grantLocked()
 }
 
-// Account counts memory that one owner has already allocated. The first Free bytes are part of
-// what the owner costs anyway. The rest is charged to the pool, even beyond its size, so ordinary
-// use touches nothing shared. An Account is not safe for concurrent use.
+// Account counts memory that one owner has already allocated. The first Free bytes are not charged,
+// so ordinary use touches no shared state. The rest is charged to the pool, even beyond the pool's
+// size. An Account is not safe for concurrent use.
 type Account struct {
 	Pool *Pool
 	Free int
@@ -203,5 +205,5 @@ func (a *Account) Add(n int) {
 // Charged is the bytes that the pool is charged with.
 func (a *Account) Charged() int { return max(0, a.held-a.Free) }
 
-// Clear gives everything back.
+// Clear releases all that the account has charged to its pool.
 func (a *Account) Clear() { a.Add(-a.held) }

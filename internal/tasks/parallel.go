@@ -5,12 +5,14 @@ import (
 	"sync/atomic"
 )
 
-// Each calls do for 0 to n-1 on at most that many goroutines, and returns when all calls have.
+// Each calls do for 0 to n-1 on at most workers goroutines, and returns when all calls have
+// returned.
 func Each(workers, n int, do func(i int)) {
 	_ = UntilError(workers, n, func(i int) error { do(i); return nil })
 }
 
-// UntilError is Each that starts no further call once one has failed, and returns the first error.
+// UntilError is like Each, but starts no further call once one has failed, and returns the first
+// error.
 func UntilError(workers, n int, do func(i int) error) error {
 	var running sync.WaitGroup
 	var taken atomic.Int64

@@ -14,23 +14,23 @@ func (m *Mem) KillProcess() {
 	m.nextLifeLocked()
 }
 
-// PowerCut keeps or loses each unsynced page and directory change, according to the seed. Open files and locks are gone.
-// Everything that was kept counts as synced.
+// PowerCut simulates a power failure. It keeps or loses each unsynced page and directory change,
+// according to the seed. Open files and locks are gone. Everything that was kept counts as synced.
 func (m *Mem) PowerCut() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.cutLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
+	m.failPowerLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
-// LoseUnsynced is the power cut that keeps nothing that was not synced.
+// LoseUnsynced simulates a power failure that loses everything that was not synced.
 func (m *Mem) LoseUnsynced() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.cutLocked(keeper{m.mu.rng, 0})
+	m.failPowerLocked(keeper{m.mu.rng, 0})
 }
 
-// BootID identifies the boot of the machine that a Mem simulates: it changes with each power cut. It is empty for other
-// filesystems.
+// BootID identifies the boot of the machine that a Mem simulates: it changes with each power
+// failure. It is empty for other filesystems.
 func BootID(fsys FS) string {
 	switch f := fsys.(type) {
 	case *Mem:
@@ -41,7 +41,7 @@ func BootID(fsys FS) string {
 	return ""
 }
 
-// keeper decides what a power cut keeps: each item with probability p.
+// keeper decides which unsynced data survives a power failure: each item with probability p.
 type keeper struct {
 	rng *rand.Rand
 	p   float64
@@ -54,11 +54,11 @@ func (m *Mem) nextLifeLocked() {
 	clear(m.mu.locks)
 }
 
-func (m *Mem) cutLocked(k keeper) {
+func (m *Mem) failPowerLocked(k keeper) {
 	m.boots.Add(1)
 	m.nextLifeLocked()
 	var changes []*dirChange
-	collectChanges(m.mu.root, map[*memDir]bool{}, &changes)
+	m.mu.root.collectChanges(map[*memDir]bool{}, &changes)
 	slices.SortFunc(changes, func(a, b *dirChange) int { return a.seq - b.seq })
 	for _, c := range changes {
 		if !c.done && k.keeps() {
@@ -66,7 +66,7 @@ func (m *Mem) cutLocked(k keeper) {
 		}
 	}
 	inodes := map[*inode]*inode{}
-	m.mu.root = reborn(m.mu.root, k, inodes)
+	m.mu.root = m.mu.root.survivingTree(k, inodes)
 	used := int64(0)
 	for _, i := range inodes {
 		used += int64(len(i.data))
@@ -74,7 +74,7 @@ func (m *Mem) cutLocked(k keeper) {
 	m.used.Store(used)
 }
 
-func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
+func (d *memDir) collectChanges(seen map[*memDir]bool, out *[]*dirChange) {
 	if seen[d] {
 		return
 	}
@@ -83,29 +83,30 @@ func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
 	for _, entries := range []map[string]memNode{d.entries, d.durable} {
 		for _, n := range entries {
 			if sub, ok := n.(*memDir); ok {
-				collectChanges(sub, seen, out)
+				sub.collectChanges(seen, out)
 			}
 		}
 	}
 	for _, c := range d.pending { // a directory that was made and removed again, or moved
 		for _, p := range c.parts {
 			if sub, ok := p.node.(*memDir); ok {
-				collectChanges(sub, seen, out)
+				sub.collectChanges(seen, out)
 			}
 		}
 	}
 }
 
-// reborn copies the durable tree, so that files opened before the power cut cannot change it.
-func reborn(d *memDir, k keeper, inodes map[*inode]*inode) *memDir {
+// survivingTree copies the durable tree, so that files opened before the power failure cannot
+// change it.
+func (d *memDir) survivingTree(k keeper, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
 		switch node := d.durable[name].(type) {
 		case *memDir:
-			n.entries[name] = reborn(node, k, inodes)
+			n.entries[name] = node.survivingTree(k, inodes)
 		case *inode:
 			if inodes[node] == nil {
-				inodes[node] = node.afterCut(k)
+				inodes[node] = node.afterPowerFailure(k)
 			}
 			n.entries[name] = inodes[node]
 		}

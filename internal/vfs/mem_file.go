@@ -143,8 +143,8 @@ func (i *inode) freedLocked() int64 {
 	return int64(len(i.data))
 }
 
-// afterCut is the file as a power cut leaves it.
-func (i *inode) afterCut(k keeper) *inode {
+// afterPowerFailure returns the file as a power failure leaves it.
+func (i *inode) afterPowerFailure(k keeper) *inode {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	size := i.synced
@@ -280,7 +280,7 @@ func (f *memFile) SyncPrefix(n int64) (bool, error) {
 	return true, nil
 }
 
-// DropCache replaces the pages that a failed sync left in the cache by what the disk holds.
+// DropCache replaces the pages that a failed sync left in the cache with what the disk holds.
 func (f *memFile) DropCache(off int64) { f.Evict(off, math.MaxInt64-off) }
 
 func (f *memFile) Cached(int64) bool { return true }

@@ -19,8 +19,9 @@ func (f *osFile) Sync() error {
 	return f.control("fdatasync", func(fd int) error { return ignoringEINTR(func() error { return unix.Fdatasync(fd) }) })
 }
 
-// SyncPrefix is msync on a mapping that is never touched, which the kernel runs as fdatasync of that range.
-// sync_file_range would neither commit the extents nor flush the disk's cache. Other file systems may ignore the range.
+// SyncPrefix syncs the first n bytes with msync on a mapping that is never touched, which the
+// kernel runs as fdatasync of that range. sync_file_range would neither commit the extents nor
+// flush the disk's cache. Other file systems may ignore the range.
 func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
 	if t := f.fsType(); t != unix.EXT4_SUPER_MAGIC && t != unix.XFS_SUPER_MAGIC || n > math.MaxInt {
 		return false, nil
@@ -54,7 +55,8 @@ func (f *osFile) Reserve(off, n int64) error {
 	})
 }
 
-// GainsFromReserve is true where that was measured: on ext4 and XFS.
+// GainsFromReserve reports whether preallocation makes appends faster. That was measured on ext4
+// and XFS.
 func (f *osFile) GainsFromReserve() bool {
 	t := f.fsType()
 	return t == unix.EXT4_SUPER_MAGIC || t == unix.XFS_SUPER_MAGIC
@@ -63,7 +65,8 @@ func (f *osFile) GainsFromReserve() bool {
 // noAccessTime keeps a read from updating the inode, for which it may have to wait for the journal.
 const noAccessTime = unix.O_NOATIME
 
-// CacheBlock knows the file systems whose buffered writes use large folios. Blocks above 128 KiB gain nothing more.
+// CacheBlock returns the size of the page cache's blocks on file systems whose buffered writes use
+// large folios. Blocks above 128 KiB gain nothing more.
 func (f *osFile) CacheBlock() int64 {
 	if t := f.fsType(); t == unix.XFS_SUPER_MAGIC && kernelAtLeast(6, 6) || t == unix.EXT4_SUPER_MAGIC && kernelAtLeast(6, 16) {
 		return 128 << 10
@@ -71,7 +74,8 @@ func (f *osFile) CacheBlock() int64 {
 	return 0
 }
 
-// largestFolio is the largest unit of the page cache. The kernel keeps a unit that the advice covers only in part.
+// largestFolio is the largest unit of the page cache. The kernel keeps a unit that an eviction
+// request covers only in part.
 const largestFolio = 2 << 20
 
 func (f *osFile) DropCache(off int64) {
@@ -82,7 +86,8 @@ func (f *osFile) Evict(off, n int64) {
 	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off, n, unix.FADV_DONTNEED) })
 }
 
-// Cached is mincore on a mapping that is never touched.
+// Cached reports whether a byte is in the page cache, using mincore on a mapping that is never
+// touched.
 func (f *osFile) Cached(off int64) bool {
 	resident := [1]byte{1}
 	_ = f.control("mincore", func(fd int) error {

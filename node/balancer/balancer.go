@@ -28,7 +28,7 @@ const (
 	stepTimeout    = 5 * time.Second
 )
 
-// Options names the parts that a Balancer uses.
+// Options holds the components that a Balancer uses.
 type Options struct {
 	Quorum       *quorum.Quorum
 	Cluster      *cluster.Cluster
@@ -38,14 +38,15 @@ type Options struct {
 	Failures     *failing.Tracker
 }
 
-// Balancer has no goroutine. The controller calls Step while karst.balance is auto.
+// Balancer plans and starts moves of replicas. It has no goroutine: the controller calls Step while
+// karst.balance is auto.
 type Balancer struct {
 	o      Options
 	auto   balance.Auto
 	status atomic.Pointer[balance.Status]
 }
 
-// New starts nothing.
+// New returns a Balancer. It starts no goroutine.
 func New(o Options) *Balancer { return &Balancer{o: o} }
 
 // Step implements cluster.Balancer.
@@ -114,7 +115,7 @@ func measureBy(ctx context.Context, read func(context.Context) (*readmodel.View,
 			trouble = fmt.Sprintf("broker %d does not report its sizes", broker.ID)
 		default:
 			m.Disks[metadata.BrokerID(broker.ID)] = diskOf(broker.Node.Dirs)
-			// A full disk is what moves relieve.
+			// A full disk is no reason to stop balancing, since moves relieve it.
 			if slices.ContainsFunc(broker.Node.DirProblems, func(d private.Dir) bool { return d.Kind != private.DirFull }) {
 				trouble = fmt.Sprintf("a log directory of broker %d is offline or stalled", broker.ID)
 			}

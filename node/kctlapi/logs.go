@@ -49,7 +49,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	return a
 }
 
-// nameDirectories says where the logs are, for the commands that work on their files.
+// nameDirectories fills in each log's directory, for the commands that work on its files.
 func (h *Handlers) nameDirectories(logs []private.Log) {
 	if len(logs) == 0 {
 		return
@@ -96,7 +96,8 @@ func describeProblem(t replica.Problem) private.Log {
 	return out
 }
 
-// heldBy describes a blockage. A kctl of level 1 matches the words "timestamps", "replicas" and "transaction" in the text.
+// heldBy describes what blocks a log's cleanup. A kctl of level 1 matches the words "timestamps",
+// "replicas" and "transaction" in the text.
 func heldBy(h *commitlog.Blockage) string {
 	switch h.Reason {
 	case commitlog.BlockedByTimestamps:

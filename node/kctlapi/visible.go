@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// caller is a broker.Caller.
+// caller is the part of broker.Caller that decides what a response may show.
 type caller interface {
 	May(acl.Operation, acl.ResourceType, string) bool
 	Sees(acl.ResourceType, string) bool
@@ -35,8 +35,8 @@ func hideLogs(a *private.Logs, who caller) {
 			a.UnknownPolicy[i].Topic = private.Hidden
 		}
 	}
-	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the right
-	// to read records, so here only a Deny of it counts.
+	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the
+	// permission to read records, so here only an explicit Deny of Read hides one.
 	for i, t := range a.Hanging {
 		if !who.Sees(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
 			a.Hanging[i] = private.OpenTxn{Topic: private.Hidden}
@@ -59,7 +59,8 @@ func hideLogs(a *private.Logs, who caller) {
 	}
 }
 
-// hideAwaited leaves the count of the partitions that wait for a broker.
+// hideAwaited removes the hidden topics from those that wait for a fenced broker. The count of
+// waiting partitions stays.
 func hideAwaited(c *private.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]
@@ -67,7 +68,8 @@ func hideAwaited(c *private.Cluster, who caller) {
 	}
 }
 
-// hideTopicsOf filters a group as OffsetFetch does.
+// hideTopicsOf removes from a group the topics that the caller may not describe, as OffsetFetch
+// does.
 func hideTopicsOf(g *private.Group, who caller) {
 	all := len(g.Partitions)
 	g.Partitions = slices.DeleteFunc(g.Partitions, func(p private.GroupLag) bool { return !who.Sees(acl.Topic, p.Topic) })
@@ -78,7 +80,8 @@ func hideTopicsOf(g *private.Group, who caller) {
 	}
 }
 
-// hideArchive removes names and error texts. The figures stay, as in hideLogs.
+// hideArchive removes the names and error texts that the caller may not see. The figures stay, as
+// in hideLogs.
 func hideArchive(a *private.Archive, who caller) {
 	for i, t := range a.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
@@ -103,7 +106,8 @@ func hideArchive(a *private.Archive, who caller) {
 
 const hiddenNote = "something about a topic that you may not describe"
 
-// hideNotes returns a copy, since the notes may be those that a service keeps.
+// hideNotes hides the notes about topics that the caller may not see. It returns a copy, since the
+// notes may be those that a service keeps.
 func hideNotes(notes []private.Note, who caller) []private.Note {
 	notes = slices.Clone(notes)
 	for i, n := range notes {

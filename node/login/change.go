@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/security/certs"
 )
 
-// placeholder is a reference to one of Kafka's config providers. Unresolved, it would serve as a password.
+// placeholder matches a reference to one of Kafka's config providers. If it stayed unresolved, its
+// text would serve as a password.
 var placeholder = pattern.Lazy(`\$\{[\w.-]+:[^}]*\}`)
 
 // securitySettings selects the TLS and SASL settings among those that were made for one broker at run time.
@@ -56,7 +57,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	quiet := slog.New(slog.DiscardHandler)
 	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}}
 	trial.ctx, trial.cancel = context.WithCancel(context.Background())
-	trial.cancel() // a trial fetches no key set
+	trial.cancel() // this trial load must not fetch a key set
 	defer func() { _ = trial.Close() }()
 	for name, l := range ls.byName {
 		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {

@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/security/sasl"
 )
 
-// Port is the TLS of the HTTP ports. It exists before the other listeners, because health checks
-// must answer while the broker waits for its cluster. Until Open takes it over, it has only the
-// static settings.
+// Port holds the TLS settings of the HTTP ports. It exists before the other listeners, because
+// health checks must answer while the broker waits for its cluster. Until Open takes it over, it
+// has only the static settings.
 type Port struct{ l *listener }
 
 // OpenPort returns nil if no HTTP port has TLS. It uses only the Certs and the Logger of o.
@@ -68,7 +68,7 @@ func (ls *Listeners) CheckCertificate(state *tls.ConnectionState) (string, error
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	if s.settings.TLS.ClientAuth == "none" {
-		return "", errors.New("certificates no longer log in")
+		return "", errors.New("logins by client certificate are no longer accepted")
 	}
 	for _, issuer := range state.PeerCertificates[1:] {
 		o.Intermediates.AddCert(issuer)

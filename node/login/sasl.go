@@ -190,7 +190,7 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 			Scopes:       strings.Fields(jaas["unsecuredValidatorRequiredScope"]),
 		}, nil
 	}
-	if l.keys == nil { // its settings cannot change at run time
+	if l.keys == nil { // the key set's settings cannot change at run time
 		keys, err := ls.openKeySet(l.name, o, jaas)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", keySetOption, err)
@@ -204,7 +204,8 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 	}, nil
 }
 
-// openKeySet takes the trust store for the issuer's server from the JAAS options, as Kafka does.
+// openKeySet opens the OAuth issuer's key set. It takes the trust store for the issuer's server
+// from the JAAS options, as Kafka does.
 func (ls *Listeners) openKeySet(listener string, o config.OAuth, jaas map[string]string) (*sasl.KeySet, error) {
 	k, err := keySetOptions(o)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxAdmissions    = 64 // that wait
+	maxAdmissions    = 64 // join requests that may wait in the queue
 	admissionTimeout = 1500 * time.Millisecond
 )
 
@@ -27,7 +27,7 @@ type admission struct {
 	q    *wire.PbJoin
 }
 
-// addresses of brokers that were let in and have not registered yet.
+// addresses holds the addresses of brokers that were admitted and have not registered yet.
 type addresses struct {
 	mu struct {
 		sync.Mutex
@@ -72,20 +72,20 @@ func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 // serveJoin responds at once if it can, and queues requests that need the metadata log.
 func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	if q.Probe || m.cluster.Load() == nil {
-		wire.Join.Reply(c, m.aboutMe())
+		wire.Join.Reply(c, m.publicJoinAnswer())
 		return
 	}
 	select {
 	case m.admissions <- admission{c, q}:
 	default:
-		a := m.aboutMe()
+		a := m.publicJoinAnswer()
 		a.Wait = "many brokers join at once"
 		wire.Join.Reply(c, a)
 	}
 }
 
-// aboutMe returns the part of a join response that any non-member may see.
-func (m *Member) aboutMe() *wire.PbJoined {
+// publicJoinAnswer returns the part of a join response that any non-member may see.
+func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	a := m.forming.Answer()
 	return &wire.PbJoined{
 		Directory: fromID(a.Directory), ClusterId: fromID(a.ClusterID), Promise: fromID(a.Promise),
@@ -93,12 +93,12 @@ func (m *Member) aboutMe() *wire.PbJoined {
 	}
 }
 
-// admit lets brokers in, one after the other, until ctx ends.
+// admit handles the queued join requests, one after the other, until ctx ends.
 func (m *Member) admit(ctx context.Context) error {
 	for {
 		select {
 		case a := <-m.admissions:
-			answer := m.aboutMe()
+			answer := m.publicJoinAnswer()
 			limited, cancel := context.WithTimeout(ctx, admissionTimeout)
 			m.decideJoin(limited, a.q, answer)
 			cancel()
@@ -109,7 +109,8 @@ func (m *Member) admit(ctx context.Context) error {
 	}
 }
 
-// decideJoin fills in the answer: the leader's address, a reason to wait or to give up, or the id.
+// decideJoin fills in the answer to a join request: the leader's address, a reason to wait or to
+// give up, or the broker's id.
 func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoined) {
 	leader, known := m.quorum.Load().Leader()
 	switch {
@@ -123,7 +124,7 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 		return
 	}
 	a.Wait = ""
-	id, err := m.takeIn(ctx, q)
+	id, err := m.admitBroker(ctx, q)
 	var refused *forming.RefusedError
 	switch {
 	case errors.As(err, &refused):
@@ -134,8 +135,9 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 	a.Node = int32(id)
 }
 
-// takeIn gives a broker its id and, when it is ready, the metadata log. Errors: *forming.RefusedError is final.
-func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
+// admitBroker gives a joining broker its id and, once that broker is ready, starts replicating the
+// metadata log to it. A *forming.RefusedError is final; other errors may be retried.
+func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
 	if err := m.quorum.Load().Barrier(ctx); err != nil {
 		return metadata.NoBroker, err
 	}
@@ -154,8 +156,8 @@ func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID,
 	return id, m.addServer(ctx, id, quorum.ServerID(id, directory))
 }
 
-// mayReplace handles a new data directory that claims the id of an unfenced broker. It refuses if that broker responds, and
-// otherwise returns a retriable error.
+// mayReplace handles a new data directory that asks for the id of an unfenced broker. It refuses if
+// that broker responds, and otherwise returns a retriable error.
 func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
@@ -168,7 +170,8 @@ func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
 }
 
-// addServer adds a nonvoter. A server of the same broker with other data is taken out first: it may not vote again.
+// addServer adds a broker to the Raft quorum as a nonvoter. If the quorum has a server of the same
+// broker with another data directory, that server is removed first, because it must not vote again.
 func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server string) error {
 	servers, index := m.quorum.Load().Servers()
 	for _, s := range servers {
@@ -218,7 +221,7 @@ func (p peers) Join(ctx context.Context, addr string, q forming.JoinRequest) (fo
 	}, nil
 }
 
-// toID reads an id of 16 bytes; others are none.
+// toID converts 16 bytes to an id. Any other length gives the zero id.
 func toID(b []byte) uuid.UUID {
 	if len(b) != len(uuid.UUID{}) {
 		return uuid.UUID{}

@@ -39,12 +39,12 @@ type Server struct {
 	txns   *txncoordinator.Coordinator
 }
 
-// NewServer starts nothing; the caller runs its workers.
+// NewServer returns a Server. It starts no goroutine: the caller runs its workers.
 func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoordinator.Coordinator) *Server {
 	return &Server{Workers: private.NewWorkers(), set: set, groups: groups, txns: txns}
 }
 
-// APIs returns the rows for the cluster port.
+// APIs returns the routes for the cluster port.
 func (s *Server) APIs() []protocol.API {
 	busy := private.ChecksumAnswer{Failure: broker.PrivateFailure(private.ErrBusy)}
 	return []protocol.API{

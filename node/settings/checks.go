@@ -11,10 +11,11 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// directoryOptions decide where data goes. Almost any text is a valid path, so a typo would create a directory.
+// directoryOptions are the options that decide where data is stored. Almost any text is a valid
+// path, so a typo would create a directory.
 var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.log.dir"}
 
-// addressOptions decide where clients and replicas go.
+// addressOptions are the options that decide which addresses clients and replicas connect to.
 var addressOptions = []string{"listeners", "advertised.listeners", "broker.rack", "karst.join", "karst.cluster.advertise", "karst.gossip.advertise"}
 
 var (
@@ -24,8 +25,9 @@ var (
 	placeholder     = pattern.Lazy(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
 )
 
-// correction recognizes syntax of other formats in a value, and returns the end of a message with the line to write.
-func correction(s setting) string {
+// correction recognizes the syntax of other file formats in a value. It returns a hint with the
+// correct line, to append to an error message.
+func (s setting) correction() string {
 	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Hides(s.value) || s.secret {
 		return ""
 	}
@@ -51,7 +53,8 @@ func (l *loader) checkLocations() {
 				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
 		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
 			l.refuseNew(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
-		case strings.Contains(value, ";/") || strings.Contains(strings.Join(config.SplitList(value), ","), " /") && correction(s) == "":
+		case strings.Contains(value, ";/") ||
+			strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.correction() == "":
 			l.refuseNew(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
 		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)
@@ -69,7 +72,7 @@ func (l *loader) checkLiteral(name string) {
 		return
 	}
 	value := l.value(name)
-	if fix := correction(l.raw[name]); fix != "" {
+	if fix := l.raw[name].correction(); fix != "" {
 		l.refuseNew(strings.TrimPrefix(fix, "; "), name)
 	} else if !utf8.ValidString(value) && l.raw[name].written != "" {
 		l.refuseNew(textfile.ErrNotUTF8.Error(), name)
@@ -78,7 +81,8 @@ func (l *loader) checkLiteral(name string) {
 	}
 }
 
-// checkUnserved refuses settings that promise a place or a lifetime for data which the broker would not provide.
+// checkUnserved refuses settings that promise a storage location or a retention for data which
+// Karst would not provide.
 func (l *loader) checkUnserved() {
 	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
 		l.refuseNew("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)
@@ -100,7 +104,8 @@ func (l *loader) checkUnserved() {
 	}
 }
 
-// checkKindOfFile refuses a file of variables or of another program: the broker would start with defaults only.
+// checkKindOfFile refuses a configuration file that holds environment variables or belongs to
+// another program. With such a file, the broker would start with defaults only.
 func (l *loader) checkKindOfFile() {
 	for _, name := range l.names() {
 		rest, isVariable := strings.CutPrefix(strings.Replace(name, "KAFKA_CFG_", "KAFKA_", 1), "KAFKA_")
@@ -130,7 +135,7 @@ func (l *loader) checkInitialTopics() {
 		l.rewrite(option, strings.ReplaceAll(l.value(option), separator, " "))
 	}
 	if _, err := config.ParseInitialTopics(l.value(option)); err != nil {
-		l.refuseNew(err.Error()+correction(l.raw[option]), option)
+		l.refuseNew(err.Error()+l.raw[option].correction(), option)
 		l.rewrite(option, "")
 	}
 }

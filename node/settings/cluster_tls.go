@@ -9,15 +9,16 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// secureCluster settles how other brokers reach this one, and who else may.
+// secureCluster decides how the cluster port is protected: how other brokers connect to it, and who
+// else may.
 func (l *loader) secureCluster(b *config.Broker) {
-	guardClusterPort(l, b)
-	placeBroker(l, b)
+	l.guardClusterPort(b)
+	l.placeBroker(b)
 }
 
-// guardClusterPort decides about a cluster port without certificates on a broker whose clients log
-// in.
-func guardClusterPort(l *loader, b *config.Broker) {
+// guardClusterPort decides what to do if clients must log in but the cluster port has no
+// certificates.
+func (l *loader) guardClusterPort(b *config.Broker) {
 	c := &b.Cluster
 	if CheckClusterPort(b) == nil {
 		return

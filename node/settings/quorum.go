@@ -29,7 +29,7 @@ type voter struct {
 
 // kafkaQuorum is Kafka's controller quorum as one broker's settings describe it.
 type kafkaQuorum struct {
-	option   string // that lists the voters
+	option   string // the option that lists the voters
 	voters   []voter
 	self     *voter           // nil: this broker is no voter
 	listener *config.Listener // the controller listener; nil: none
@@ -103,7 +103,8 @@ func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	for _, entry := range config.SplitList(l.value(q.option)) {
 		v, ok := parseVoter(entry)
 		if !ok {
-			l.refuseNew(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s", entry, correction(l.raw[q.option])), q.option)
+			l.refuseNew(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
+				entry, l.raw[q.option].correction()), q.option)
 			return q, false
 		}
 		if slices.ContainsFunc(q.voters, func(o voter) bool { return o.Addr() == v.Addr() || o.id != "" && o.id == v.id }) {
@@ -199,8 +200,8 @@ func (l *loader) deriveCluster(q kafkaQuorum) {
 	if q.self == nil || len(join) > 1 {
 		l.derive("karst.join", strings.Join(join, ","), source)
 	}
-	// Without ids a controller may fail to recognize its own address. It still counts: all candidates meet at the same
-	// addresses, and the surplus joins later.
+	// Without voter ids, a controller may fail to recognize its own address. It still counts as a
+	// founder: all candidates meet at the same addresses, and any extra ones join later.
 	if q.self != nil || len(join) > 1 && q.voters[0].id == "" && q.listener != nil {
 		l.derive("karst.bootstrap.expect", strconv.Itoa(len(join)), source)
 	}

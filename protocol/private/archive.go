@@ -1,7 +1,7 @@
 package private
 
-// The requests about the store. Each broker answers for itself, so a client asks all of them.
-// Releases up to level 2 lack them.
+// The requests about the object store. Each broker answers for itself, so a client asks all of
+// them. Releases up to level 2 lack them.
 var (
 	DescribeArchive = Method[ArchiveRequest, Archive]{DescribeArchiveKey}
 	// CheckStore tries each operation on the store.
@@ -17,7 +17,8 @@ const (
 	ArchiveLevel = 3
 )
 
-// ArchiveRequest asks a broker about its store. It causes no request to the store.
+// ArchiveRequest asks a broker for the status of tiering and backups. The broker answers without
+// contacting the object store.
 type ArchiveRequest struct {
 	// Topic limits the answer to one topic, and adds its partitions.
 	Topic string `json:"topic,omitempty"`
@@ -29,9 +30,10 @@ type Archive struct {
 	Broker int32  `json:"broker"`
 	Store  string `json:"store"` // its URL; "": this broker has none
 	// Halted says why the broker neither uploads nor deletes local segments: the cluster's level is
-	// too low, the store is not claimed, or another cluster owns it.
+	// too low, no cluster owns the store yet, or another cluster owns it.
 	Halted string `json:"halted,omitempty"`
-	// BackupDefault is the broker's karst.backup. Its file may have another one than the others.
+	// BackupDefault is this broker's value of karst.backup, which may differ between the brokers'
+	// configuration files.
 	BackupDefault bool `json:"backup_default,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
@@ -40,7 +42,7 @@ type Archive struct {
 	Restore *Restore      `json:"restore,omitempty"`
 }
 
-// ArchivedTopic is a topic that is tiered, backed up or both.
+// ArchivedTopic is the status of a topic that is tiered, backed up or both.
 type ArchivedTopic struct {
 	Name           string `json:"name"`
 	Tiered         bool   `json:"tiered"`
@@ -54,7 +56,8 @@ type ArchivedTopic struct {
 	Partitions []ArchivedPartition `json:"partitions,omitempty"`
 }
 
-// Upload is what a leader knows about a partition, or the sum over several. -1 is "unknown".
+// Upload is the state of uploads to the object store, as a leader knows it for one partition or
+// summed over several. -1 means unknown.
 type Upload struct {
 	LocalBytes int64 `json:"local_bytes"` // of the leader's log
 	LagBytes   int64 `json:"lag_bytes"`   // committed, and not archived yet
@@ -75,7 +78,7 @@ type ArchivedPartition struct {
 	Upload
 }
 
-// StoreCheck is what one broker could do with its store.
+// StoreCheck reports which operations on the object store succeeded for one broker.
 type StoreCheck struct {
 	Failure
 	Broker int32       `json:"broker"`
@@ -98,7 +101,7 @@ type ClaimRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// Claimed says what a claim did, or would do.
+// Claimed reports the result of a ClaimRequest, or what the result would be in a dry run.
 type Claimed struct {
 	Failure
 	Store string `json:"store"`

@@ -33,7 +33,7 @@ var (
 
 const (
 	defaultInterval = 5 * time.Minute
-	// maxStored bounds the memory for all pushes. Further ones are accepted and dropped.
+	// maxStored bounds the memory for all pushes. Further pushes are accepted and dropped.
 	maxStored = 8 << 20
 	// maxPerSender is the part of maxStored that one principal on one host may use.
 	maxPerSender = maxStored / 4
@@ -67,7 +67,7 @@ type Subscription struct {
 	Interval time.Duration
 }
 
-// rule is a client-metrics resource.
+// rule is a subscription to client metrics (a client-metrics config resource).
 type rule struct {
 	*config.ClientMetrics
 	patterns map[string]*regexp.Regexp // by selector; nil matches nothing

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// Nulls and records take no bytes, so ten bytes can claim an array of 2^60 values, and field names
-// can make the JSON far larger than the record. These bounds tie the work to the record's size.
+// Nulls and records take no bytes, so ten bytes can declare an array of 2^60 values, and field
+// names can make the JSON far larger than the record. These bounds tie the work to the record's
+// size.
 const (
 	freeValues    = 4096
 	valuesPerByte = 32
@@ -36,18 +37,18 @@ func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
 	return d.out, nil
 }
 
-// Validate does not allocate unless it fails.
+// Validate checks that a payload decodes under the schema. It does not allocate unless it fails.
 func (s *parsed) Validate(p schema.Payload) error {
 	var d decoder
 	return d.run(s.root, p.Bytes)
 }
 
 type decoder struct {
-	in     []byte // what is left
-	print  bool   // without it, out stays empty
+	in     []byte // the bytes that are left to decode
+	print  bool   // write JSON to out; false only validates
 	out    []byte
 	maxOut int
-	values int // how many more are allowed
+	values int // how many more values are allowed
 	depth  int
 }
 
@@ -130,7 +131,7 @@ func (d *decoder) take(n int64) ([]byte, fault) {
 	return b, nil
 }
 
-// sized reads a length and that many bytes.
+// sized reads a length, and then that many bytes.
 func (d *decoder) sized(isText bool) ([]byte, fault) {
 	n, f := d.long()
 	if f != nil {

@@ -23,7 +23,7 @@ func (s *parsed) Reads(old schema.Schema, p schema.Policy) ([]schema.Refusal, er
 
 type refusals = compare.Refusals
 
-// comparison asks whether a reader r accepts what a writer w may write.
+// comparison checks whether a reader's schema r accepts everything that a writer's schema w allows.
 type comparison struct {
 	compare.Run[*shape]
 	shapes  shapes
@@ -62,8 +62,9 @@ func (c *comparison) otherType(r, w *shape) refusals {
 	return c.Refuse("TYPE_CHANGED", "the reader has %s where the writer has %s", r, w)
 }
 
-// anyPair passes if one of the readers reads one of the writers. If not, it prefers the refusals
-// of two shapes of one family, which say more than those of unlike.
+// anyPair passes if any of the readers can read any of the writers. Otherwise it prefers the
+// refusals of a pair from the same family, which are more informative than those that the function
+// unlike returns.
 func (c *comparison) anyPair(readers, writers []*shape, unlike func() refusals) refusals {
 	var nearest refusals
 	for _, r := range readers {
@@ -100,14 +101,14 @@ func (c *comparison) combined(r, w *shape) refusals {
 		return len(reads(short[i], long[j])) == 0
 	}}
 	for i, branch := range short {
-		if !c.Spend(len(long)/64) || m.place(i, make([]bool, len(long))) {
+		if !c.Spend(len(long)/64) || m.findPartner(i, make([]bool, len(long))) {
 			continue
 		}
 		found := c.Refuse("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
 			"the branches of the reader's %s do not each read one of the writer's %s", r, w)
 		for j, other := range long {
 			if m.partner[j] == 0 && other.family() == branch.family() {
-				return reads(branch, other) // what changed within a branch says more
+				return reads(branch, other) // a change within a branch is more informative
 			}
 		}
 		return found
@@ -118,18 +119,19 @@ func (c *comparison) combined(r, w *shape) refusals {
 // matching gives each branch of one list its own partner in another, by augmenting paths.
 type matching struct {
 	fits    func(i, j int) bool
-	partner []int // for each j, 1 + its i; 0 while it is free
+	partner []int // for each branch j, its partner's index i plus 1; 0 while it has none
 }
 
-// place finds a partner for i. It begins at i's own position, where an unchanged branch is.
-func (m *matching) place(i int, tried []bool) bool {
+// findPartner finds a partner for the branch i. It first tries the same position in the other list,
+// where an unchanged branch would be.
+func (m *matching) findPartner(i int, tried []bool) bool {
 	for k := range m.partner {
 		j := (i + k) % len(m.partner)
 		if tried[j] || !m.fits(i, j) {
 			continue
 		}
 		tried[j] = true
-		if m.partner[j] == 0 || m.place(m.partner[j]-1, tried) {
+		if m.partner[j] == 0 || m.findPartner(m.partner[j]-1, tried) {
 			m.partner[j] = i + 1
 			return true
 		}

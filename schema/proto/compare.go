@@ -14,7 +14,7 @@ import (
 // rules have the names that Confluent's registry gives them.
 type comparison struct {
 	reader, writer map[string]message
-	queue          [][2]message // the reader's and the writer's
+	queue          [][2]message // pairs of the reader's and the writer's message, still to compare
 	queued         map[[2]*messageProto]bool
 	refusals       []schema.Refusal
 }
@@ -48,7 +48,7 @@ func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, er
 	return c.refusals, nil
 }
 
-// match has two messages compared, once.
+// match queues two messages for comparison, unless they have been queued before.
 func (c *comparison) match(r, w message) {
 	if pair := [2]*messageProto{r.messageProto, w.messageProto}; !c.queued[pair] {
 		c.queued[pair], c.queue = true, append(c.queue, [2]message{r, w})
@@ -77,7 +77,7 @@ func (c *comparison) nested(r, w message) {
 }
 
 func (c *comparison) fields(r, w message) {
-	readers, writers := byNumber(r), byNumber(w)
+	readers, writers := r.byNumber(), w.byNumber()
 	oneofs := map[string]bool{}
 	for _, f := range r.Field {
 		rf := field{f, r}
@@ -153,7 +153,7 @@ func (c *comparison) field(r, w field) {
 type fieldType struct {
 	name    string  // for people
 	kind    string  // scalar, message, group or map
-	class   string  // types of one class read each other
+	class   string  // types of the same class can read each other's data
 	message message // of a message, a group or a map's value
 }
 
@@ -213,7 +213,7 @@ func (f field) path() string { return f.in.name + "." + f.GetName() }
 
 func (f field) String() string { return fmt.Sprintf("field %s = %d", f.GetName(), f.GetNumber()) }
 
-func byNumber(m message) map[int32]field {
+func (m message) byNumber() map[int32]field {
 	fields := make(map[int32]field, len(m.Field))
 	for _, f := range m.Field {
 		fields[f.GetNumber()] = field{f, m}

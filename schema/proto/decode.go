@@ -17,8 +17,8 @@ import (
 
 const (
 	anyName = "google.protobuf.Any"
-	// unknownKey lists in the JSON what the record has and the schema lacks. Encode refuses the
-	// key, so nobody loses those parts by editing the JSON and sending it again.
+	// unknownKey is the JSON key that lists what the record has and the schema lacks. Encode
+	// refuses the key, so nobody loses those parts by editing the JSON and sending it again.
 	unknownKey = "@unknown"
 	maxNotes   = 20
 	// maxGrowth bounds the memory that showing a record takes beyond its own bytes. Two bytes can
@@ -30,7 +30,7 @@ const (
 // Decode writes Protobuf's own JSON mapping, with the field names of the schema. It also shows
 // fields that have their zero value, so that a search finds them.
 func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
-	defer contain(&err)
+	defer recoverPanic(&err)
 	if p.Pathless != nil && s.RecordName(p.Message) == "" {
 		// Only a full match counts, or any bytes would be shown as unknown fields.
 		if first := (schema.Payload{Bytes: p.Pathless}); s.Validate(first) == nil {
@@ -70,11 +70,11 @@ func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, dep
 	if !w.view.hasAny {
 		return m, nil
 	}
-	return m, w.anys(m, depth)
+	return m, w.checkAnys(m, depth)
 }
 
-// anys checks the content of each Any in m, which protojson would unpack without any limit.
-func (w *walker) anys(m protoreflect.Message, depth int) error {
+// checkAnys checks the content of each Any in m, which protojson would unpack without any limit.
+func (w *walker) checkAnys(m protoreflect.Message, depth int) error {
 	fields := m.Descriptor().Fields()
 	if m.Descriptor().FullName() == anyName {
 		url, content := m.Get(fields.ByNumber(1)).String(), m.Get(fields.ByNumber(2)).Bytes()
@@ -93,7 +93,7 @@ func (w *walker) anys(m protoreflect.Message, depth int) error {
 	}
 	for f, v := range m.Range {
 		for _, child := range children(f, v) {
-			if err := w.anys(child, depth+1); err != nil {
+			if err := w.checkAnys(child, depth+1); err != nil {
 				return err
 			}
 		}
@@ -119,7 +119,8 @@ func children(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []prot
 	return list
 }
 
-// anyOrEmpty shows an Any of a type that the schema does not import by its type alone.
+// anyOrEmpty resolves the type of an Any. If the schema does not import that type, the Any is shown
+// with only its type name.
 type anyOrEmpty struct{ *dynamicpb.Types }
 
 func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, error) {
@@ -129,7 +130,7 @@ func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, erro
 	return (*emptypb.Empty)(nil).ProtoReflect().Type(), nil
 }
 
-// view is what Decode learns about a record before it builds the messages. It may be nil.
+// view holds what Decode learns about a record before it builds the messages. It may be nil.
 type view struct {
 	growth  int
 	hasAny  bool
@@ -166,7 +167,7 @@ func (v *view) note(format string, args ...any) {
 	}
 }
 
-// annotate adds unknownKey to a record's JSON if that leaves something out.
+// annotate adds unknownKey to a record's JSON if the JSON leaves out parts of the record.
 func (v *view) annotate(object []byte) ([]byte, error) {
 	if len(v.unknown) == 0 {
 		return object, nil

@@ -48,7 +48,7 @@ var descriptorFile = sync.OnceValues(func() (linker.File, *fileProto) {
 type loader struct {
 	texts   map[string]string
 	linked  map[string]linker.File // nil while a file's imports are loaded
-	visible map[string]int         // the files that importing a file shows, once for each way to them
+	visible map[string]int         // how many files an import makes visible, counted once for each path
 	symbols linker.Symbols
 	files   []*fileProto // each after its imports
 	bytes   int          // of all texts so far
@@ -140,7 +140,7 @@ func (l *loader) link(name, text string, symbols *linker.Symbols) (linker.Result
 	if err := l.charge(file, text); err != nil {
 		return nil, err
 	}
-	result, err := linker.Link(unlinked, imports, symbols, excusing("unknown extension ", "invalid extension: "))
+	result, err := linker.Link(unlinked, imports, symbols, ignoringErrors("unknown extension ", "invalid extension: "))
 	if err = failure(err); err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func parse(name, text string) (parser.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	tree, err := parser.Parse(name, strings.NewReader(text), excusing())
+	tree, err := parser.Parse(name, strings.NewReader(text), ignoringErrors())
 	if err != nil {
 		return nil, failure(err)
 	}
@@ -166,7 +166,7 @@ func parse(name, text string) (parser.Result, error) {
 	if newer {
 		tree.Edition.Edition = edition2023{tree.Edition.Edition}
 	}
-	result, err := parser.ResultFromAST(tree, true, excusing(
+	result, err := parser.ResultFromAST(tree, true, ignoringErrors(
 		"map_entry option should not be set explicitly", // Java prints every map so
 		"first value of enum have numeric value zero",
 		"allow_alias is true but no values are aliases",
@@ -243,8 +243,8 @@ func (l *loader) resolve(name string) (linker.File, error) {
 	return l.linked[name], err
 }
 
-// importError names the imported file that has a fault. It does not unwrap: a reference that is
-// too large does not make the schema too large.
+// importError names the imported file that has a fault. It has no Unwrap method, so that a
+// reference that is too large is not reported as the schema being too large.
 type importError struct {
 	name string
 	err  error
@@ -252,9 +252,9 @@ type importError struct {
 
 func (e importError) Error() string { return fmt.Sprintf("in %q: %v", e.name, e.err) }
 
-// charge bounds the linker's work before it starts. It looks for each name under each prefix of
-// the package in each visible file, and follows public imports along every way to a file.
-// For each oneof and map, it searches the whole message.
+// charge estimates the linker's work before it starts, and refuses too much. The linker looks for
+// each name under each prefix of the package in each visible file, and follows public imports along
+// every way to a file. For each oneof and map, it searches the whole message.
 func (l *loader) charge(file *fileProto, text string) error {
 	files, public := 1, 1
 	for _, name := range file.Dependency {
@@ -275,9 +275,9 @@ func (l *loader) charge(file *fileProto, text string) error {
 	return nil
 }
 
-// excusing returns a handler that stops at the first error that has none of the phrases. The
-// library's errors have no types; a test holds each phrase.
-func excusing(phrases ...string) *reporter.Handler {
+// ignoringErrors returns an error handler that ignores errors containing one of the phrases, and
+// stops at the first other error. The library's errors have no types, so a test checks each phrase.
+func ignoringErrors(phrases ...string) *reporter.Handler {
 	return reporter.NewHandler(reporter.NewReporter(func(err reporter.ErrorWithPos) error {
 		text := err.Unwrap().Error()
 		if slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, phrase) }) {
@@ -287,7 +287,7 @@ func excusing(phrases ...string) *reporter.Handler {
 	}, nil))
 }
 
-// failure words an error of the compiler. It returns nil if all errors were excused.
+// failure rewords an error of the compiler for the user. It returns nil if all errors were ignored.
 func failure(err error) error {
 	if errors.Is(err, reporter.ErrInvalidSource) {
 		return nil
@@ -298,7 +298,8 @@ func failure(err error) error {
 	return err
 }
 
-// plain removes the prefix from an error of the Protobuf runtime, whose space varies on purpose.
+// plain removes the prefix from an error of the Protobuf runtime, which varies the prefix's
+// whitespace on purpose.
 func plain(err error) error {
 	return errors.New(strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: "))
 }

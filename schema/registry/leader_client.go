@@ -19,7 +19,8 @@ type leaderClient struct {
 	local *leader
 }
 
-// topic returns nil if the cluster had no such topic at the time of the call.
+// topic returns the registry's topic, or nil if the cluster had no such topic at the time of the
+// call.
 func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 	t, ok := c.o.Replicas.Image().Topic(c.o.Topic)
 	if !ok { // another broker may have just created it
@@ -31,12 +32,12 @@ func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 		}
 	}
 	if copying := metadata.CopyOf(t); copying != nil && copying.Hold {
-		return nil, errors.New("its topic is being restored")
+		return nil, errors.New("the schemas topic is being restored")
 	}
 	return t, nil
 }
 
-// read may append the page's batches to buf.
+// read fetches a page of records from the leader. It may append the page's batches to buf.
 func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaRead, buf []byte,
 ) (page *wire.PbSchemaPage, err error) {
 	if t.Partitions[0].Leader == c.o.Self {
@@ -53,7 +54,7 @@ func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSc
 	return page, err
 }
 
-// write reports every failure in its answer.
+// write sends a change to the leader. Every failure is reported in the answer.
 func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaWrite) (a *wire.PbSchemaWritten) {
 	if t.Partitions[0].Leader == c.o.Self {
 		return c.local.write(ctx, q)
@@ -69,12 +70,13 @@ func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbS
 	return a
 }
 
-// call gives up as soon as the topic has another leader: a paused one never answers.
+// call runs f against the topic's leader. It gives up as soon as the topic has another leader,
+// because a paused leader never answers.
 func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(context.Context, metadata.BrokerID) error,
 ) error {
 	to := t.Partitions[0].Leader
 	if to == metadata.NoBroker {
-		return fmt.Errorf("its topic %s has no leader", t.Name)
+		return fmt.Errorf("the schemas topic %s has no leader", t.Name)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -88,7 +90,7 @@ func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(conte
 	}
 	defer time.AfterFunc(watchInterval, watch).Stop()
 	if err := f(ctx, to); err != nil {
-		return fmt.Errorf("broker %d, which leads its topic, does not answer: %w", to, err)
+		return fmt.Errorf("broker %d, which leads the schemas topic, does not answer: %w", to, err)
 	}
 	return nil
 }

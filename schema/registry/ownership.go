@@ -21,9 +21,9 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// rivalProtocol is the protocol type of the group in which Confluent's registry and Karapace elect
-// their writer.
-const rivalProtocol = "sr"
+// otherRegistryProtocol is the protocol type of the group in which Confluent's registry and
+// Karapace elect their writer.
+const otherRegistryProtocol = "sr"
 
 // topicCall serves private.RegistryTopicPath.
 func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTopic, err error) {
@@ -49,14 +49,15 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	if err := u.checkLevel(); err != nil {
 		return t, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	now, err := u.catchUp(ctx, true)
 	if err != nil {
 		return t, err
 	}
 	owned := u.method == http.MethodPost
-	// Without a topic there is nothing to adopt yet, and one of Karst's own would keep a mirror's out.
+	// Without a topic there is nothing to adopt yet. If Karst created one, a mirror could no longer
+	// copy the source's topic.
 	if op == state.Alter && now.topic.IsZero() {
 		return t, state.Errorf(http.StatusNotFound, "There is no topic %s. The first registration creates it.", u.o.Topic)
 	}
@@ -76,11 +77,12 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	}, nil
 }
 
-// mark returns once the topic's leader obeys the change.
+// mark records whether Karst owns the topic, and returns once the topic's leader has applied the
+// change.
 func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, err error) {
 	if err := retry(ctx, func() error {
 		if owned {
-			if err := s.checkNoRival(ctx); err != nil {
+			if err := s.checkNoOtherRegistry(ctx); err != nil {
 				return err
 			}
 		}
@@ -94,7 +96,7 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 	}
 	err = retry(ctx, func() (err error) {
 		if now, err = s.copy.catchUp(ctx, false); err == nil && !dryRun && now.owned != owned {
-			return errors.New("the leader of its topic has not applied the change yet")
+			return errors.New("the leader of the schemas topic has not applied the change yet")
 		}
 		return err
 	})
@@ -104,8 +106,9 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 	return now, err
 }
 
-// checkNoRival asks every coordinator of groups. One that does not answer may have the rival.
-func (s *Service) checkNoRival(ctx context.Context) error {
+// checkNoOtherRegistry returns an error if another schema registry is running on this cluster. It
+// asks every group coordinator, since one that does not answer may hold that registry's group.
+func (s *Service) checkNoOtherRegistry(ctx context.Context) error {
 	if err := s.o.Barrier(ctx); err != nil {
 		return err
 	}
@@ -120,7 +123,7 @@ func (s *Service) checkNoRival(ctx context.Context) error {
 			continue
 		}
 		asked[id] = true
-		groups, err := s.rivalsAt(ctx, id)
+		groups, err := s.registryGroupsAt(ctx, id)
 		if err != nil {
 			return fmt.Errorf("cannot tell whether another registry runs: the groups of %s-%d: %w", offsets.Name, i, err)
 		}
@@ -132,13 +135,13 @@ func (s *Service) checkNoRival(ctx context.Context) error {
 	return nil
 }
 
-func (s *Service) rivalsAt(ctx context.Context, id metadata.BrokerID) (groups []string, err error) {
+func (s *Service) registryGroupsAt(ctx context.Context, id metadata.BrokerID) (groups []string, err error) {
 	var a *wire.PbSchemaGroups
 	switch id {
 	case metadata.NoBroker:
 		return nil, errors.New("it has no leader")
 	case s.o.Self:
-		a = s.localRivals()
+		a = s.localRegistryGroups()
 	default:
 		a, err = wire.SchemaGroups.Call(ctx, s.o.Peers, id, &emptypb.Empty{})
 	}
@@ -148,10 +151,10 @@ func (s *Service) rivalsAt(ctx context.Context, id metadata.BrokerID) (groups []
 	return a.GetGroups(), err
 }
 
-func (s *Service) localRivals() *wire.PbSchemaGroups {
+func (s *Service) localRegistryGroups() *wire.PbSchemaGroups {
 	a := &wire.PbSchemaGroups{}
 	if err := s.o.Groups(func(g *group.Group) {
-		if g.ProtocolType() == rivalProtocol && g.State() != group.Empty && g.State() != group.Dead {
+		if g.ProtocolType() == otherRegistryProtocol && g.State() != group.Empty && g.State() != group.Dead {
 			a.Groups = append(a.Groups, g.ID())
 		}
 	}); err != nil {

@@ -11,15 +11,16 @@ import (
 const (
 	// refreshInterval is how long validation goes on accepting a schema that was deleted.
 	refreshInterval = 5 * time.Second
-	// refreshPatience is how long a batch waits for such a periodic refresh.
-	refreshPatience = 100 * time.Millisecond
+	// refreshTimeout is how long a produced batch waits for a periodic refresh.
+	refreshTimeout = 100 * time.Millisecond
 )
 
-// refresh paces the catch-ups of validation. Produce requests do not ask the leader each time.
+// refresh limits how often validation catches up with the leader, so that Produce requests do not
+// ask the leader each time.
 type refresh struct {
 	sync.Mutex
 	due     time.Time
-	failure error // of the last catch-up for a miss
+	failure error // error of the last catch-up that an unknown schema caused
 	failed  time.Time
 }
 
@@ -42,21 +43,21 @@ func (s *Service) Current() (_ *state.State, due bool) {
 // request with many partitions does not wait for each.
 func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
 	if !miss {
-		ctx, cancel := context.WithTimeout(ctx, refreshPatience)
+		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 		defer cancel()
 		_, err = s.copy.catchUp(ctx, false)
 		return err
 	}
 	r := &s.refresh
 	r.Lock()
-	if time.Since(r.failed) < shortPatience {
+	if time.Since(r.failed) < shortLeaderTimeout {
 		err = r.failure
 	}
 	r.Unlock()
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, shortPatience)
+	limited, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
 	defer cancel()
 	if _, err = s.catchUp(limited, true); err != nil && ctx.Err() == nil {
 		r.Lock()

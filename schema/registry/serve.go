@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// smallBodyBytes and smallCallBytes need no claim, so that large calls never hold up the ordinary
-	// ones. A connection has one call at a time.
+	// Calls up to smallBodyBytes and smallCallBytes need no memory reservation, so that large calls
+	// never hold up ordinary ones. A connection has one call at a time.
 	smallBodyBytes = 4 << 10
 	smallCallBytes = 128 << 10
 	// parseRatio is about what parsing and comparing allocate for each byte of a schema.
@@ -27,11 +27,12 @@ const (
 	httpTimeout = 30 * time.Second
 )
 
-// API returns the row for the client listeners. The handler waits, as those for topics do.
+// API returns the route for the client listeners. Its handler blocks the connection, like the
+// handlers that change topics.
 func (s *Service) API() protocol.API {
 	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaCall) {
 		u := s.newUser(*c.Identity(), q.Method, q.URI, len(q.Body))
-		defer u.claim.Release()
+		defer u.reservation.Release()
 		u.clientID = c.ClientID()
 		c.ReleaseBody()
 		c.Hold(len(q.Body))
@@ -42,7 +43,7 @@ func (s *Service) API() protocol.API {
 // Serve answers a call for a user who has logged in elsewhere.
 func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaCall) private.SchemaAnswer {
 	u := s.newUser(who, q.Method, q.URI, len(q.Body))
-	defer u.claim.Release()
+	defer u.reservation.Release()
 	return u.serve(ctx, q)
 }
 
@@ -53,14 +54,15 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 		size = routes.MaxBodyBytes
 	}
 	u := s.newUser(who, r.Method, r.URL.EscapedPath(), size)
-	defer u.claim.Release()
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*patience + httpTimeout)) // if it can
+	defer u.reservation.Release()
+	// The error is dropped, because not every ResponseWriter supports deadlines.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*leaderTimeout + httpTimeout))
 	if u.path == private.RegistryTopicPath {
 		routes.Answer(u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery})).Send(w, r)
 		return
 	}
 	if size > smallBodyBytes {
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		ctx, cancel := context.WithTimeout(r.Context(), leaderTimeout)
 		body, err := s.o.Memory.HTTP.Bodies.Wait(ctx, size)
 		cancel()
 		if err != nil {
@@ -72,7 +74,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 		defer dog.Stop()
 		r.Body, u.bodyBytes = countedBody{r.Body, u, &body, dog}, 0
 	}
-	routes.ServeHTTP(pacedAnswer{w, r, s.o.Memory}, r, u)
+	routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u)
 }
 
 func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *user {
@@ -92,8 +94,9 @@ func (u *user) serve(ctx context.Context, q private.SchemaCall) private.SchemaAn
 	return private.SchemaAnswer{Status: http.StatusOK, Body: state.JSON(t)}
 }
 
-// claimMemory makes a large call wait for its share of the budget, once.
-func (u *user) claimMemory(ctx context.Context, s *state.State) (err error) {
+// reserveMemory makes a large call wait for its share of the memory budget. It reserves only once
+// for each call.
+func (u *user) reserveMemory(ctx context.Context, s *state.State) (err error) {
 	need := parseRatio * u.bodyBytes
 	switch path.Base(u.path) {
 	case "schemas":
@@ -101,13 +104,13 @@ func (u *user) claimMemory(ctx context.Context, s *state.State) (err error) {
 	case "subjects", "contexts":
 		need += 128 * s.Counts().Subjects
 	}
-	if u.claimed || need <= smallCallBytes {
+	if u.reserved || need <= smallCallBytes {
 		return nil
 	}
-	if u.claim, err = u.o.Memory.Schemas.Calls.Wait(ctx, need); err != nil {
+	if u.reservation, err = u.o.Memory.Schemas.Calls.Wait(ctx, need); err != nil {
 		return errNoMemory()
 	}
-	u.claimed = true
+	u.reserved = true
 	return nil
 }
 
@@ -122,12 +125,13 @@ func errNoMemory() error {
 	return state.Errorf(state.CodeNoLeader, "The registry is busy with other large requests: try again")
 }
 
-// countedBody is a body that holds memory. One that came without a length tells it at its end.
+// countedBody is a request body that holds reserved memory. If the request had no Content-Length,
+// the size is known only at the body's end.
 type countedBody struct {
 	io.ReadCloser
-	user  *user
-	claim *memory.Claim
-	dog   *stall.Watchdog
+	user        *user
+	reservation *memory.Claim
+	dog         *stall.Watchdog
 }
 
 func (b countedBody) Read(p []byte) (int, error) {
@@ -136,18 +140,19 @@ func (b countedBody) Read(p []byte) (int, error) {
 	b.dog.Moved(n)
 	if err != nil {
 		b.dog.Stop()
-		b.claim.Shrink(b.user.bodyBytes)
+		b.reservation.Shrink(b.user.bodyBytes)
 	}
 	return n, err
 }
 
-// pacedAnswer makes a client that does not read give way to the calls that wait for its memory.
-type pacedAnswer struct {
+// watchedAnswer is a response writer that disconnects a client which does not read while other
+// calls wait for its memory.
+type watchedAnswer struct {
 	http.ResponseWriter
 	request *http.Request
 	memory  *memory.Budget
 }
 
-func (a pacedAnswer) Write(p []byte) (int, error) {
+func (a watchedAnswer) Write(p []byte) (int, error) {
 	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }

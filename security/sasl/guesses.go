@@ -12,63 +12,66 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// Guessing is slowed in three places, and none delays another address.
+// Password guessing is throttled in three ways, and none of them delays another address.
 //
-// An address learns of its failures at a fixed pace. That parks whoever waits for the answer, and a
-// right password from the same address passes them. But a guesser can take silence for a no. So
-// guesses at one user are also checked at that pace, unless the user has logged in from that
-// address before: there, clients with an outdated password must not hold up those with the new one.
+// First, an address is told of its failed logins at a fixed rate. That blocks a client that waits
+// for the answer, while a correct password from the same address is answered at once. But a guesser
+// can take silence for a failure. So, second, the guesses at one user are also checked at that
+// rate, unless the user has logged in from that address before: there, clients with an outdated
+// password must not hold up those with the new one.
 //
-// That leaves the guesser who hangs up and tries many users. Once an address has often left before
-// the answer, the first logins of all its users share one pace. Each user has one place in that
-// line, and whoever hangs up loses it.
+// That leaves the guesser who disconnects early and tries many users. So, third, once an address
+// has often disconnected before the answer, the first logins of all its users share one rate limit.
+// Each user has one position in that queue, and loses it by disconnecting.
 
 const (
 	freeFailures = 50
 	failurePause = 200 * time.Millisecond
-	// sharedPause is shorter, so that the outdated passwords of a few users do not use it up.
+	// sharedPause is the cost of a failure in the queue that all users of an address share. It is
+	// shorter, so that the outdated passwords of a few users do not use up the rate.
 	sharedPause = 50 * time.Millisecond
-	// hangUpsLast is the longest that hang-ups count against an address.
+	// hangUpsLast is the longest time for which early disconnects count against an address.
 	hangUpsLast = 5 * time.Minute
-	// maxLines is from how many lines those that nobody stands in are forgotten.
-	maxLines = 10_000
+	// maxQueues is the number of login queues from which the empty ones are forgotten.
+	maxQueues = 10_000
 )
 
-// guesses holds the lines that logins stand in. The zero value is ready.
+// guesses throttles password guessing. It holds the queues in which logins wait. The zero value is
+// ready to use.
 type guesses struct {
 	mu struct {
 		sync.Mutex
-		lines    map[lineKey]*line
-		familiar map[lineKey]bool
-		hungUp   map[netip.Addr]time.Time // when its hang-ups are forgiven
+		queues   map[queueKey]*loginQueue
+		familiar map[queueKey]bool
+		hungUp   map[netip.Addr]time.Time // by address: when its early disconnects stop counting
 	}
 }
 
-type lineKey struct {
+type queueKey struct {
 	from     netip.Addr
 	user     [sha256.Size]byte // zero: all users
 	deriving bool
-	shared   bool // the checks of an address that hangs up
+	shared   bool // the queue shared by all users of an address that disconnects early
 }
 
-// line lets one login pass at a time.
-type line struct {
+// loginQueue lets one login pass at a time.
+type loginQueue struct {
 	turn    chan struct{}
-	pause   time.Duration // that each failure costs
+	pause   time.Duration // the delay that each failure causes
 	members int           // guarded by guesses.mu
-	paidAt  time.Time     // when its failures are forgiven; guarded by the turn
+	paidAt  time.Time     // when the delay for past failures ends; guarded by turn
 }
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
 func (g *guesses) attempt(ctx context.Context, user string, check func() bool) bool {
-	if lobby.From(ctx) == nil { // not from a port
+	if lobby.From(ctx) == nil { // the login did not come from a network connection
 		return check()
 	}
 	from := lobby.From(ctx).Network()
-	if g.checkInTurn(ctx, lineKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
+	if g.checkInTurn(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
 		return true
 	}
-	if l, leave := g.enter(ctx, lineKey{from: from}); l != nil {
+	if l, leave := g.enter(ctx, queueKey{from: from}); l != nil {
 		defer leave()
 		if l.await(ctx) {
 			l.fail()
@@ -83,14 +86,15 @@ func (g *guesses) attempt(ctx context.Context, user string, check func() bool) b
 func (g *guesses) noteHangUp(from netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxLines {
+	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxQueues {
 		g.mu.hungUp = map[netip.Addr]time.Time{}
 	}
 	owed := max(0, time.Until(g.mu.hungUp[from])) + failurePause
 	g.mu.hungUp[from] = time.Now().Add(min(owed, hangUpsLast))
 }
 
-// checkShared runs check, at the shared pace if the address often hangs up.
+// checkShared runs check. If the address often disconnects before the answer, the check waits in
+// the queue that all its users share.
 func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func() bool) bool {
 	g.mu.Lock()
 	hangsUp := time.Until(g.mu.hungUp[from]) > freeFailures*failurePause
@@ -98,10 +102,10 @@ func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func()
 	if !hangsUp {
 		return check()
 	}
-	return g.checkInLine(ctx, lineKey{from: from, shared: true}, check)
+	return g.checkInQueue(ctx, queueKey{from: from, shared: true}, check)
 }
 
-func (g *guesses) checkInLine(ctx context.Context, key lineKey, check func() bool) bool {
+func (g *guesses) checkInQueue(ctx context.Context, key queueKey, check func() bool) bool {
 	l, leave := g.enter(ctx, key)
 	if l == nil {
 		return false
@@ -117,34 +121,34 @@ func (g *guesses) checkInLine(ctx context.Context, key lineKey, check func() boo
 	return true
 }
 
-func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() bool) bool {
+func (g *guesses) checkInTurn(ctx context.Context, key queueKey, check func() bool) bool {
 	g.mu.Lock()
 	familiar := g.mu.familiar[key]
 	g.mu.Unlock()
 	if familiar {
 		return check()
 	}
-	if !g.checkInLine(ctx, key, func() bool { return g.checkShared(ctx, key.from, check) }) {
+	if !g.checkInQueue(ctx, key, func() bool { return g.checkShared(ctx, key.from, check) }) {
 		return false
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.familiar == nil || len(g.mu.familiar) >= maxCached {
-		g.mu.familiar = map[lineKey]bool{}
+		g.mu.familiar = map[queueKey]bool{}
 	}
 	g.mu.familiar[key] = true
 	return true
 }
 
-// queueToDerive gives each address one place in the queue for key derivations, and its users take
-// turns for that. The salt tells users apart.
+// queueToDerive waits for a key derivation. Each address has one position in the queue for
+// derivations, and its users take turns for that position. The salt tells users apart.
 func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(), ok bool) {
 	from := lobby.From(ctx).Network()
-	user, leaveUser := g.enter(ctx, lineKey{from: from, user: sha256.Sum256(salt), deriving: true})
+	user, leaveUser := g.enter(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
 	}
-	address, leaveAddress := g.enter(ctx, lineKey{from: from, deriving: true})
+	address, leaveAddress := g.enter(ctx, queueKey{from: from, deriving: true})
 	if address == nil {
 		leaveUser()
 		return nil, false
@@ -152,12 +156,12 @@ func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(),
 	return func() { leaveAddress(); leaveUser() }, true
 }
 
-// enter waits for the turn in a line. It returns nil if ctx ends first.
-func (g *guesses) enter(ctx context.Context, key lineKey) (l *line, leave func()) {
+// enter waits for the turn in a login queue. It returns nil if ctx ends first.
+func (g *guesses) enter(ctx context.Context, key queueKey) (l *loginQueue, leave func()) {
 	l = g.join(key)
-	seat := lobby.From(ctx)
-	seat.Wait() // or guessers would keep the lobby full
-	defer seat.Work()
+	loginSlot := lobby.From(ctx)
+	loginSlot.Wait() // otherwise waiting guessers could not be evicted
+	defer loginSlot.Work()
 	select {
 	case l.turn <- struct{}{}:
 		return l, func() {
@@ -170,47 +174,48 @@ func (g *guesses) enter(ctx context.Context, key lineKey) (l *line, leave func()
 	}
 }
 
-func (g *guesses) join(key lineKey) *line {
+func (g *guesses) join(key queueKey) *loginQueue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := g.mu.lines[key]
+	l := g.mu.queues[key]
 	if l == nil {
-		if g.mu.lines == nil {
-			g.mu.lines = map[lineKey]*line{}
+		if g.mu.queues == nil {
+			g.mu.queues = map[queueKey]*loginQueue{}
 		}
-		if len(g.mu.lines) >= maxLines {
-			maps.DeleteFunc(g.mu.lines, func(_ lineKey, l *line) bool { return l.members == 0 })
+		if len(g.mu.queues) >= maxQueues {
+			maps.DeleteFunc(g.mu.queues, func(_ queueKey, l *loginQueue) bool { return l.members == 0 })
 		}
-		l = &line{turn: make(chan struct{}, 1), pause: failurePause}
+		l = &loginQueue{turn: make(chan struct{}, 1), pause: failurePause}
 		if key.shared {
 			l.pause = sharedPause
 		}
-		g.mu.lines[key] = l
+		g.mu.queues[key] = l
 	}
 	l.members++
 	return l
 }
 
-func (g *guesses) part(key lineKey, l *line) {
+func (g *guesses) part(key queueKey, l *loginQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if l.members--; l.members == 0 && !l.paidAt.After(time.Now()) {
-		delete(g.mu.lines, key)
+		delete(g.mu.queues, key)
 	}
 }
 
-// await waits until the line may fail once more. It reports false if ctx ends first.
-func (l *line) await(ctx context.Context) bool {
+// await waits until the queue's rate limit allows another failure. It reports false if ctx ends
+// first.
+func (l *loginQueue) await(ctx context.Context) bool {
 	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * l.pause)); wait > 0 {
-		seat := lobby.From(ctx)
-		seat.Wait()
-		defer seat.Work()
+		loginSlot := lobby.From(ctx)
+		loginSlot.Wait()
+		defer loginSlot.Work()
 		tick.Sleep(ctx.Done(), wait)
 	}
 	return ctx.Err() == nil
 }
 
-func (l *line) fail() {
+func (l *loginQueue) fail() {
 	if now := time.Now(); l.paidAt.Before(now) {
 		l.paidAt = now
 	}

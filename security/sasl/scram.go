@@ -46,7 +46,7 @@ func (s *scramLogin) step(ctx context.Context, message []byte) protocol.Step {
 	case s.transcript == "":
 		return s.first(ctx, string(message))
 	}
-	return s.accounts.paced(ctx, s.name, func() protocol.Step { return s.final(string(message)) })
+	return s.accounts.throttled(ctx, s.name, func() protocol.Step { return s.final(string(message)) })
 }
 
 func (s *scramLogin) fail(cause string) protocol.Step {
@@ -80,8 +80,8 @@ func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
 		return failed(userPrefix+s.name, otherAuthorizationID, "")
 	}
 	a := s.accounts
-	// A token's salt differs from that of a user of its name, or the two would be equal only for
-	// unknown users.
+	// An unknown token's decoy salt must differ from that of a user with the same name. Otherwise
+	// equal salts would reveal that the user does not exist.
 	s.credential = a.decoy("\x00"+s.name, s.mechanism)
 	if !s.viaToken {
 		s.credential = a.decoy(s.name, s.mechanism)

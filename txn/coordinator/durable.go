@@ -16,8 +16,8 @@ import (
 )
 
 // Before it decides a commit, the coordinator has the leaders sync the partitions that txn.MustSync
-// names. A sync does not bring back what a power cut took while the transaction was open, and no
-// log shows that its end is missing. But acknowledged records are lost only if every in-sync
+// names. A sync does not bring back what a power failure lost while the transaction was open, and
+// no log shows that its end is missing. But acknowledged records are lost only if every in-sync
 // replica restarts without proof that its logs are complete. So a leader that has started that way
 // since the transaction began refuses the commit, and the producer aborts and repeats its work.
 //
@@ -105,7 +105,8 @@ func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {
 	case !registered:
 		return ErrNotAvailable
 	case s.Begun <= since:
-		c.o.Logger.Warn("commit is refused, because a power cut may have taken records of the transaction", "txn", s.ID)
+		c.o.Logger.Warn("commit is refused, because records of the transaction may have been lost in a power failure",
+			"txn", s.ID)
 		return txn.ErrRecordsLost
 	}
 	ctx, cancel := context.WithTimeout(ctx, syncWait)

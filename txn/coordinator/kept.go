@@ -14,15 +14,18 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Every broker looks after the kept decisions (metadata.Ledger) of the partitions that it leads. It
-// writes the markers that a log has lost, and releases a decision once the log is synced on the
-// in-sync replicas. It requests no sync for that, and no producer waits for one. The coordinator
-// takes no part, so its changes do not matter here. txn.Log and txn.Keeper have the rules.
+// The outcome of a completed transaction stays in the metadata (metadata.Ledger) as a kept
+// decision, until its markers are synced to disk. Every broker maintains the kept decisions of the
+// partitions that it leads. It writes the markers that a log has lost, and releases a decision once
+// the log is synced on the in-sync replicas. It requests no sync for that, and no producer waits
+// for one. The coordinator takes no part, so a change of coordinator does not matter here. txn.Log
+// and txn.Keeper have the rules.
 
 const (
 	keptInterval = 200 * time.Millisecond
-	// keptShare limits the work to that part of the time, when many decisions cannot be released.
-	keptShare = 20
+	// keptPauseFactor is how many times as long as a round the pause after it lasts. That limits
+	// the work while many decisions cannot be released.
+	keptPauseFactor = 20
 	// maxKeptPause bounds the pause after a round that was slow because it had to load logs.
 	maxKeptPause = 2 * time.Second
 )
@@ -39,7 +42,7 @@ func (c *Coordinator) Continues(id string, p txn.Producer, at metadata.TxnPartit
 // Errors: txn.ErrBusy, ErrNotAvailable.
 func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
 	for tries := 0; tries < markTries; tries++ {
-		l, part, err := c.marker.look(id, at, p.ID)
+		l, part, err := c.marker.producerState(id, at, p.ID)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 		}
@@ -91,15 +94,16 @@ func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn
 	}
 }
 
-// tendKept runs rounds while there are kept decisions, and sleeps otherwise.
-func (c *Coordinator) tendKept(ctx context.Context) {
+// maintainKept rewrites lost markers and releases kept decisions, in rounds. It sleeps while there
+// are no kept decisions.
+func (c *Coordinator) maintainKept(ctx context.Context) {
 	var keeper txn.Keeper
 	for {
 		applied := c.nextApplied()
 		began, ledger := time.Now(), metadata.LedgerOf(c.o.Set.Image())
 		c.metrics.kept.Set(float64(ledger.Len()))
 		lost, releases := keeper.Round(ledger, &c.marker)
-		pause := max(min(keptShare*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
+		pause := max(min(keptPauseFactor*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
 		if len(lost) > 0 && c.catchUp(ctx) == nil {
 			c.marker.rewriteAll(lost)
 		}
@@ -119,7 +123,7 @@ func (c *Coordinator) tendKept(ctx context.Context) {
 // rewriteAll starts to write the markers that logs still lack. The next round sees the result.
 func (m *marker) rewriteAll(lost []txn.Log) {
 	for _, was := range lost {
-		if l, p, err := m.look(was.ID, was.At, was.ProducerID); err == nil {
+		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {
 			if d, ok := l.Lost(); ok {
 				m.rewrite(p, l, d, func(error) {})
 			}
@@ -129,7 +133,7 @@ func (m *marker) rewriteAll(lost []txn.Log) {
 
 // Look implements txn.Leaderships.
 func (m *marker) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
-	l, _, err := m.look(id, at, producerID)
+	l, _, err := m.producerState(id, at, producerID)
 	return l, err == nil
 }
 

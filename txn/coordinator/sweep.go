@@ -14,21 +14,21 @@ import (
 const (
 	// sweepInterval is how often sweep looks for prepared transactions that are not being completed.
 	sweepInterval = 200 * time.Millisecond
-	// expireAtATime is the number of commands in one proposal of background work. Clients' commands
-	// pass between two proposals.
+	// expireAtATime is the most commands in one proposal of background work. Clients' commands can
+	// run between two proposals.
 	expireAtATime = 256
 )
 
 // sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
 func (c *Coordinator) sweep(ctx context.Context) {
-	look, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
-	defer look.Stop()
+	sweepTimer, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
+	defer sweepTimer.Stop()
 	defer abort.Stop()
 	var clock txn.Clock
 	for {
 		select {
-		case <-look.C:
-			look.Reset(tick.Until(time.Now(), sweepInterval))
+		case <-sweepTimer.C:
+			sweepTimer.Reset(tick.Until(time.Now(), sweepInterval))
 			c.pruneParked()
 			if !c.o.Quorum.IsLeader() {
 				clock = txn.Clock{} // timeouts restart in the next term
@@ -54,7 +54,8 @@ func (c *Coordinator) enqueuePrepared() {
 	}
 }
 
-// pruneParked forgets the parked transactions that are over, or another coordinator's.
+// pruneParked forgets the parked transactions that are complete, or that another coordinator has
+// taken over.
 func (c *Coordinator) pruneParked() {
 	im, leads := c.o.Quorum.Image(), c.o.Quorum.IsLeader()
 	c.mu.Lock()

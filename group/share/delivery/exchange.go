@@ -33,7 +33,7 @@ type Fetch struct {
 	Deadline              time.Time
 	MinBytes, MaxBytes    int
 	MaxRecords, BatchSize int64
-	Exact                 bool         // MaxRecords is a hard limit
+	Exact                 bool         // MaxRecords is a hard limit (KIP-1206)
 	Memory                *memory.Pool // for reading more than one chunk
 	Forget                []share.TopicPartition
 }
@@ -52,20 +52,20 @@ type Result struct {
 	Bytes       int                  // of Records
 	Acquired    []share.Batch
 
-	acked *queue // took the acknowledgements
-	saved *save  // covers them
+	acked *queue // the queue that took the acknowledgements
+	saved *save  // the write that stores the acknowledgements
 }
 
-// exchange is one request in progress.
+// exchange is one ShareFetch or ShareAcknowledge request in progress.
 type exchange struct {
 	Request
-	s       *Service
-	session *session
-	waiting context.Context        // ends when the fetch must acquire no more
-	sources []share.TopicPartition // to fetch from
-	added   []share.TopicPartition // new in the session
-	results []*Result
-	index   map[share.TopicPartition]*Result
+	s         *Service
+	session   *session
+	waiting   context.Context        // ends when the fetch must acquire no more
+	fetchable []share.TopicPartition // to fetch from
+	added     []share.TopicPartition // new in the session
+	results   []*Result
+	index     map[share.TopicPartition]*Result
 }
 
 // Serve advances the session and applies the acknowledgements. Unless it returns an error, it calls reply from another
@@ -80,7 +80,7 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 			res.AckErr = x.acknowledge(res, p.Acks)
 		}
 	}
-	x.Partitions = nil // a fetch may wait long
+	x.Partitions = nil // free the memory, since a fetch may wait long
 	if !s.tasks.Go(func(ctx context.Context) { reply(x.finish(ctx)) }) {
 		return ErrNoSession
 	}

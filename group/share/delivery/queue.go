@@ -24,7 +24,8 @@ const (
 // errClosed makes a client refresh its metadata and fetch again.
 var errClosed = &replica.NotLeaderError{Leader: metadata.NoBroker, Epoch: -1}
 
-// queue is a share partition under one claim of its stored state.
+// queue is a share partition in memory. It lives for as long as this broker owns the stored state
+// (see share.OpClaim).
 type queue struct {
 	s     *Service
 	key   share.Key
@@ -35,14 +36,14 @@ type queue struct {
 	closed  atomic.Bool
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 
-	mu           sync.Mutex
-	machine      *share.Partition // nil until loaded
-	failure      error            // of the last load or save; nothing is acquired meanwhile
-	working      bool             // a goroutine loads or saves
-	forwarding   bool             // a goroutine writes dead letters
-	saving, next *save            // in flight, and to follow it
-	saved        time.Duration
-	waiters      map[signal]struct{}
+	mu             sync.Mutex
+	sharePartition *share.Partition // nil until loaded
+	failure        error            // of the last load or save; nothing is acquired meanwhile
+	working        bool             // a goroutine loads or saves
+	forwarding     bool             // a goroutine writes dead letters
+	saving, next   *save            // the save in flight, and the one that will follow it
+	saved          time.Duration
+	waiters        map[signal]struct{}
 }
 
 // save is one write of the state. All changes made while another is in flight share the next one.
@@ -68,7 +69,7 @@ func (w *save) wait(ctx context.Context) error {
 	}
 }
 
-// signal wakes a fetch. It has one slot.
+// signal wakes a waiting fetch. It is a channel with capacity 1.
 type signal chan struct{}
 
 func (c signal) fire() {
@@ -78,7 +79,8 @@ func (c signal) fire() {
 	}
 }
 
-// watch has c fired when records become available again, and starts the load. It reports whether records can be acquired.
+// watch registers c to be signalled when records become available again, and starts loading the
+// state. It reports whether records can be acquired.
 func (q *queue) watch(c signal) (ready bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -90,10 +92,10 @@ func (q *queue) watch(c signal) (ready bool, failure error) {
 		q.waiters = map[signal]struct{}{}
 	}
 	q.waiters[c] = struct{}{}
-	if q.machine == nil && q.failure == nil {
+	if q.sharePartition == nil && q.failure == nil {
 		q.workLocked()
 	}
-	return q.machine != nil && q.failure == nil, q.failure
+	return q.sharePartition != nil && q.failure == nil, q.failure
 }
 
 func (q *queue) unwatch(c signal) {
@@ -108,12 +110,12 @@ func (q *queue) wakeLocked() {
 	}
 }
 
-// update lets f change the machine, if that is loaded. Changes are saved by the next flush.
+// update lets f change the share partition, if it is loaded. Changes are saved by the next flush.
 func (q *queue) update(f func(*share.Partition)) {
 	conf := q.s.o.Settings(q.key.Group)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p := q.machine
+	p := q.sharePartition
 	if p == nil {
 		return
 	}
@@ -133,7 +135,7 @@ func (q *queue) flush() *save {
 	switch {
 	case q.closed.Load():
 		return finished(errClosed)
-	case q.machine != nil && q.machine.Dirty():
+	case q.sharePartition != nil && q.sharePartition.Dirty():
 		if q.next == nil {
 			q.next = &save{done: make(chan struct{})}
 		}
@@ -155,16 +157,16 @@ func (q *queue) workLocked() {
 func (q *queue) work(ctx context.Context) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.machine == nil {
+	if q.sharePartition == nil {
 		q.mu.Unlock()
 		p, err := q.load(ctx)
 		q.mu.Lock()
-		q.machine = p
+		q.sharePartition = p
 		q.outcomeLocked(err)
 		q.wakeLocked()
 	}
 	for q.next != nil {
-		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.machine.Snapshot()}
+		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.sharePartition.Snapshot()}
 		q.saving, q.next = w, nil
 		q.mu.Unlock()
 		began := time.Now()
@@ -172,8 +174,8 @@ func (q *queue) work(ctx context.Context) {
 		q.s.metrics.saveSeconds.Observe(time.Since(began).Seconds())
 		q.mu.Lock()
 		if w.err != nil {
-			q.machine.Touch()
-			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was claimed, reset or deleted
+			q.sharePartition.Touch()
+			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was taken over, reset or deleted
 				w.err = errClosed
 				q.closeLocked()
 			}
@@ -193,7 +195,7 @@ func (q *queue) outcomeLocked(err error) {
 		if q.failure != nil {
 			q.wakeLocked()
 		}
-		if !q.forwarding && q.machine.Count(share.Archiving) > 0 {
+		if !q.forwarding && q.sharePartition.Count(share.Archiving) > 0 {
 			q.forwarding = q.s.tasks.Go(q.forward)
 		}
 	case errors.Is(err, store.ErrNotAvailable):
@@ -204,7 +206,7 @@ func (q *queue) outcomeLocked(err error) {
 	}
 	q.failure = err
 	if !errors.Is(err, store.ErrNotAvailable) {
-		err = nil // other errors are answers about the group, and no failure of the coordinator
+		err = nil // other errors concern the group, and are no failure of the coordinator
 	}
 	work := q.failingWork(failing.ShareGroups)
 	work.Expiry = failing.Recent // it is tried again only while members fetch
@@ -258,8 +260,8 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 	return share.NewPartition(q.surviving(*r.State), reset, conf), nil
 }
 
-// surviving drops the state of records that the log has lost in a power failure or an unclean election. New records get
-// their offsets, and would otherwise count as done.
+// surviving returns the state without the records that the log has lost in a power failure or an
+// unclean election. New records get their offsets, and would otherwise count as done.
 func (q *queue) surviving(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s
@@ -270,7 +272,8 @@ func (q *queue) surviving(s share.State) share.State {
 	return s
 }
 
-// sweep lets time pass.
+// sweep does the queue's periodic work: it expires locks, saves changes, and closes the queue if it
+// is idle, could not be loaded or has lost its leadership.
 func (q *queue) sweep() {
 	if _, err := q.part.Ends(q.epoch); err != nil {
 		q.close()
@@ -279,7 +282,7 @@ func (q *queue) sweep() {
 	now := q.s.now()
 	q.update(func(p *share.Partition) { p.Expire(now) })
 	q.mu.Lock()
-	p, watched := q.machine, len(q.waiters) > 0
+	p, watched := q.sharePartition, len(q.waiters) > 0
 	switch {
 	case q.working:
 	case p == nil: // the next fetch loads anew

@@ -45,7 +45,7 @@ type session struct {
 	interrupt  context.CancelFunc // ends the wait of the last fetch
 }
 
-// enter checks and advances the session of an exchange.
+// enter checks the session epoch of a request, and advances the session.
 func (s *Service) enter(x *exchange) error {
 	key := sessionKey{x.Group, x.Member}
 	s.mu.Lock()
@@ -110,7 +110,7 @@ func (s *Service) beginFetchLocked(ss *session, x *exchange) error {
 	ss.interrupt()
 	x.waiting, ss.interrupt = context.WithCancel(x.Conn)
 	first := ss.fetches % max(1, len(partitions)) // each partition takes its turn at the front
-	x.sources = slices.Concat(partitions[first:], partitions[:first])
+	x.fetchable = slices.Concat(partitions[first:], partitions[:first])
 	ss.partitions = partitions
 	ss.fetches++
 	return nil
@@ -141,7 +141,7 @@ func (s *Service) release(ss *session) {
 	successor := s.sessions[ss.key]
 	for tp := range ss.holds {
 		if successor != nil {
-			if _, ok := successor.holds[tp]; ok { // locks are by member: the old ones must time out
+			if _, ok := successor.holds[tp]; ok { // locks belong to the member id, so the old ones must time out
 				continue
 			}
 		}
@@ -152,7 +152,8 @@ func (s *Service) release(ss *session) {
 	}
 }
 
-// hold notes that a session is about to acquire records of a partition.
+// hold records that a session is about to acquire records of a partition, so that they are released
+// when the session ends.
 func (s *Service) hold(ss *session, tp share.TopicPartition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,8 +17,9 @@ const (
 	maxCallBytes = 1 << 20
 )
 
-// lane batches the operations for one partition of Topic. One call is in flight at a time, made by one of the callers that
-// wait. A partition that cannot commit therefore delays no other.
+// lane is a queue that batches the operations for one partition of Topic. One call is in flight at
+// a time, made by one of the callers that wait. A partition that cannot commit therefore delays no
+// other.
 type lane struct {
 	store     *Store
 	partition int32
@@ -28,7 +29,7 @@ type lane struct {
 	waiting []*pending
 }
 
-// pending is an operation in a lane.
+// pending is an operation that waits in a lane.
 type pending struct {
 	op       share.Op
 	deadline time.Time
@@ -68,7 +69,8 @@ func (l *lane) do(ops []share.Op) []Result {
 	return results
 }
 
-// flush makes one call for the operations that wait, of which there must be one. Those to be retried keep their places.
+// flush sends the waiting operations in one call. At least one must be waiting. Operations that
+// must be retried keep their position in the queue.
 func (l *lane) flush() {
 	var ops []share.Op
 	l.mu.Lock()
@@ -85,7 +87,7 @@ func (l *lane) flush() {
 			retry = append(retry, taken[i])
 			continue
 		}
-		if errors.Is(r.Err, ErrNotCoordinator) { // the caller did not choose the broker
+		if errors.Is(r.Err, ErrNotCoordinator) { // the caller did not choose the broker, so this error would mislead it
 			r.Err = ErrNotAvailable
 		}
 		taken[i].result <- r

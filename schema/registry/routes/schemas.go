@@ -28,7 +28,7 @@ func (r *request) form(t schema.Type) schema.Form {
 	return schema.Stored
 }
 
-// one runs a query for a version, and prints its schema in the form that was asked for.
+// one runs a query for a single version, and prints its schema in the requested form.
 func (r *request) one(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
 	return read(r, immutable, func(view state.View) (state.Version, error) {
 		v, err := query(view)
@@ -146,7 +146,8 @@ func check(r *request) ([]byte, error) {
 	return answer(c, err)
 }
 
-// register answers a schema that the subject has from this broker's copy, and writes any other.
+// register handles a registration. If the subject already has the schema, it answers from this
+// broker's copy. Otherwise it writes the schema.
 func register(r *request) ([]byte, error) {
 	body := decode[state.Version](r)
 	c := state.Change{
