@@ -25,11 +25,11 @@ import (
 // The subject "" stands for the whole registry in settings, and ":.name:" for a context.
 type Client struct {
 	send   Transport
-	parsed cache
+	parsed schema.Cache[cacheKey, *Parsed]
 }
 
 // Over returns a client with its own way to the registry.
-func Over(send Transport) *Client { return &Client{send: send} }
+func Over(send Transport) *Client { return (&Client{send: send}).LimitCache(schema.MaxCacheBytes) }
 
 // Code returns the API's error code in err, such as state.CodeNoSubject, or 0.
 func Code(err error) int {

@@ -1,12 +1,10 @@
 package schemaops
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
@@ -21,14 +19,7 @@ type Parsed struct {
 	Bytes int
 }
 
-// cache keeps what never changes: the schemas of ids and GUIDs. When it is full, it starts anew.
-type cache struct {
-	sync.Mutex
-	entries  map[cacheKey]*Parsed
-	bytes    int
-	maxBytes int // 0: schema.MaxCacheBytes
-}
-
+// cacheKey names a schema by its id or its GUID. The schema of either never changes.
 type cacheKey struct {
 	id   int32
 	guid [16]byte
@@ -37,9 +28,7 @@ type cacheKey struct {
 
 // LimitCache bounds the parsed schemas that the client keeps. It always keeps the last one.
 func (c *Client) LimitCache(bytes int) *Client {
-	c.parsed.Lock()
-	defer c.parsed.Unlock()
-	c.parsed.maxBytes = bytes
+	c.parsed.SetLimit(bytes)
 	return c
 }
 
@@ -50,10 +39,8 @@ func (c *Client) ParsedFrame(ctx context.Context, f schema.Frame, hint string) (
 	if f.ByGUID {
 		key = cacheKey{guid: f.GUID}
 	}
-	c.parsed.Lock()
-	p := c.parsed.entries[key]
-	c.parsed.Unlock()
-	if p != nil {
+	p, ok := c.parsed.Get(key)
+	if ok {
 		return p, nil
 	}
 	var v state.Version
@@ -67,18 +54,9 @@ func (c *Client) ParsedFrame(ctx context.Context, f schema.Frame, hint string) (
 		return nil, err
 	}
 	if p, err = c.Parse(ctx, v); err == nil {
-		c.parsed.keep(key, p)
+		c.parsed.Put(key, p, p.Bytes)
 	}
 	return p, err
-}
-
-func (c *cache) keep(key cacheKey, p *Parsed) {
-	c.Lock()
-	defer c.Unlock()
-	if c.bytes += p.Bytes; c.entries == nil || c.bytes > cmp.Or(c.maxBytes, schema.MaxCacheBytes) {
-		c.entries, c.bytes = map[cacheKey]*Parsed{}, p.Bytes
-	}
-	c.entries[key] = p
 }
 
 // ParsedVersion returns a live version of a subject. It asks the registry each time.
@@ -99,12 +77,9 @@ func (c *Client) Parse(ctx context.Context, v state.Version) (*Parsed, error) {
 	if err != nil {
 		return nil, err
 	}
-	const perSchema, perByte = 2048, 16
-	p := &Parsed{Version: v, Bytes: perSchema + perByte*len(v.Text)}
-	for _, i := range imports {
-		p.Bytes += perByte * len(i.Text)
-	}
-	if p.Schema, err = formats.Parse(schema.Source{Type: v.Type, Text: v.Text, Imports: imports}); err != nil {
+	source := schema.Source{Type: v.Type, Text: v.Text, Imports: imports}
+	p := &Parsed{Version: v, Bytes: source.ParsedBytes()}
+	if p.Schema, err = formats.Parse(source); err != nil {
 		return nil, fmt.Errorf("schema %d cannot be parsed: %w", v.ID, err)
 	}
 	return p, nil

@@ -3,7 +3,6 @@ package state
 import (
 	"crypto/sha256"
 	"errors"
-	"sync"
 
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
@@ -14,33 +13,6 @@ type parsed struct {
 	schema schema.Schema
 	err    error
 	bytes  int
-}
-
-// cache limits the memory of parsed schemas, which stand in their entries. The oldest go first.
-type cache struct {
-	maxBytes int
-	mu       struct {
-		sync.Mutex
-		entries []*entry
-		bytes   int
-	}
-}
-
-// A parsed schema takes about this much memory, and this much more for each byte of its source.
-const parsedBytes, parsedBytesPerByte = 2048, 16
-
-func (c *cache) keep(e *entry, p *parsed) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !e.parsed.CompareAndSwap(nil, p) {
-		return
-	}
-	c.mu.entries = append(c.mu.entries, e)
-	c.mu.bytes += p.bytes
-	for c.mu.bytes > c.maxBytes && len(c.mu.entries) > 1 {
-		c.mu.bytes -= c.mu.entries[0].parsed.Swap(nil).bytes
-		c.mu.entries[0], c.mu.entries = nil, c.mu.entries[1:]
-	}
 }
 
 // Parse returns the schema of a stored version with its references, from the cache if it can, and
@@ -74,7 +46,7 @@ func (s *State) parse(e *entry) (schema.Schema, error) {
 }
 
 func (s *State) load(e *entry) *parsed {
-	if p := e.parsed.Load(); p != nil {
+	if p, ok := s.cache.Get(e); ok {
 		return p
 	}
 	unusable := func(err error) error {
@@ -84,14 +56,11 @@ func (s *State) load(e *entry) *parsed {
 	if err != nil {
 		return &parsed{err: unusable(err)} // not cached: the reference may yet arrive
 	}
-	p := &parsed{bytes: parsedBytes + parsedBytesPerByte*len(source.Text)}
-	for _, i := range source.Imports {
-		p.bytes += parsedBytesPerByte * len(i.Text)
-	}
+	p := &parsed{bytes: source.ParsedBytes()}
 	if p.schema, err = formats.Parse(source); err != nil {
 		p.err = unusable(err)
 	}
-	s.cache.keep(e, p)
+	s.cache.Put(e, p, p.bytes)
 	return p
 }
 

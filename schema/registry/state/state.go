@@ -24,7 +24,7 @@ type State struct {
 		sync.RWMutex
 		tables
 	}
-	cache cache
+	cache schema.Cache[*entry, *parsed]
 }
 
 type tables struct {
@@ -52,14 +52,13 @@ type schemaID struct {
 	id      int32
 }
 
-// entry is a stored version. Only deleted changes; parsed and keys are computed when needed.
+// entry is a stored version. Only deleted changes; keys are computed when needed.
 type entry struct {
 	Schema
 	subject     string
 	version, id int32
 	guid        [16]byte
 	deleted     atomic.Bool
-	parsed      atomic.Pointer[parsed]
 	keys        [keyForms]atomic.Pointer[[sha256.Size]byte]
 }
 
@@ -80,7 +79,8 @@ func target(subject string, r schema.Reference) key {
 
 // New returns an empty registry that keeps about cacheBytes of parsed schemas.
 func New(cacheBytes int) *State {
-	s := &State{cache: cache{maxBytes: cacheBytes}}
+	s := &State{}
+	s.cache.SetLimit(cacheBytes)
 	s.mu.tables = tables{
 		subjects: map[string][]*entry{}, ids: map[schemaID][]*entry{}, guids: map[[16]byte][]*entry{},
 		referrers: map[key][]*entry{}, settings: map[key]subjectValue{}, contexts: map[string]bool{},

@@ -16,7 +16,7 @@ func version(subject string, n, id int32) Record {
 }
 
 func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
-	s := New(10 * parsedBytes)
+	s := New(10 * schema.Source{}.ParsedBytes())
 	for i := range int32(50) {
 		s.Apply(version("s", i+1, i+1))
 		first, _, err := s.Parse("s", i+1)
@@ -24,7 +24,7 @@ func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
 			t.Fatalf("version %d was parsed twice: %v", i+1, err)
 		}
 	}
-	kept := filter(s.versions("s", true), func(e *entry) bool { return e.parsed.Load() != nil })
+	kept := filter(s.versions("s", true), func(e *entry) bool { _, ok := s.cache.Get(e); return ok })
 	if len(kept) > 10 || len(kept) < 2 {
 		t.Errorf("%d schemas are cached", len(kept))
 	}
