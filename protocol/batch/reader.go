@@ -146,6 +146,24 @@ func (r *Reader) parse(body []byte) error {
 	return nil
 }
 
+// EveryKey reports whether test accepts every record of an uncompressed payload. It hands test the
+// key, and the headers as they are stored, and is faster than a Reader because it decodes nothing
+// else. It returns false at a malformed record; a Reader then says what is wrong.
+func EveryKey(payload []byte, test func(key, headers []byte) bool) bool {
+	for records := (cursor{p: payload}); len(records.p) > 0; {
+		c := cursor{p: records.field()}
+		c.byte()     // attributes
+		c.varint64() // timestamp
+		c.varint32() // offset
+		key := c.field()
+		c.field() // value
+		if len(c.p) == 0 || !test(key, c.p) {
+			return false
+		}
+	}
+	return true
+}
+
 // Record returns the current record. It and everything it points to is valid until the next call of Next, Reset or Close;
 // Clone makes a copy that stays.
 func (r *Reader) Record() *Record { return &r.rec }
