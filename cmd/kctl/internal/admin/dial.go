@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol/rawconn"
 )
 
 const (
@@ -110,15 +111,13 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 
 // ask sends ApiVersions and discards the response.
 func ask(conn net.Conn) error {
-	req := kmsg.NewPtrApiVersionsRequest()
-	f := kmsg.NewRequestFormatter(kmsg.FormatterClientID("kctl"))
-	if _, err := conn.Write(f.AppendRequest(nil, req, 1)); err != nil {
+	c := rawconn.Conn{Conn: conn, ClientID: "kctl"}
+	if _, err := c.Write(c.AppendRequest(nil, kmsg.NewPtrApiVersionsRequest())); err != nil {
 		return err
 	}
-	var size [4]byte
-	if _, err := io.ReadFull(conn, size[:]); err != nil {
-		return err
+	size, err := c.ReadSize()
+	if err == nil {
+		_, err = io.CopyN(io.Discard, conn, int64(min(size, maxProbeAnswer)))
 	}
-	_, err := io.CopyN(io.Discard, conn, int64(min(binary.BigEndian.Uint32(size[:]), maxProbeAnswer)))
 	return err
 }

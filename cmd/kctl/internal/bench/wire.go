@@ -2,10 +2,7 @@ package bench
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -18,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/protocol/rawconn"
 )
 
 // leader is a broker and the spans of one topic that it leads.
@@ -53,11 +51,9 @@ func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (lea
 // wire is a connection of --raw. A client library would encode each request anew, and allocate
 // each response. One goroutine may send while another receives.
 type wire struct {
-	conn      net.Conn
-	timeout   time.Duration
-	formatter *kmsg.RequestFormatter
-	versions  []kmsg.ApiVersionsResponseApiKey
-	in        []byte
+	conn     rawconn.Conn
+	timeout  time.Duration
+	versions []kmsg.ApiVersionsResponseApiKey
 }
 
 // withWire connects and logs in as l does, and calls use. The end of ctx closes the connection.
@@ -72,7 +68,9 @@ func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire)
 	hangUp := func() { _ = conn.Close() } // what counts has been answered
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
-	w := &wire{conn: conn, timeout: l.Timeout, formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID(id))}
+	w := &wire{
+		conn: rawconn.Conn{Conn: conn, ClientID: id, MaxResponseBytes: recordio.MaxRecordsBytes}, timeout: l.Timeout,
+	}
 	var offered kmsg.ApiVersionsResponse
 	err = w.ask(&kmsg.ApiVersionsRequest{}, &offered)
 	w.versions = offered.ApiKeys
@@ -113,15 +111,14 @@ func (w *wire) logIn(ctx context.Context, addr string, how sasl.Mechanism) error
 	return err
 }
 
-// encode gives q the newest version that both sides know. Answers come in order, so all requests
-// have the same correlation id.
+// encode gives q the newest version that both sides know, and returns its frame.
 func (w *wire) encode(q kmsg.Request) []byte {
 	for _, v := range w.versions {
 		if v.ApiKey == q.Key() {
 			q.SetVersion(min(v.MaxVersion, q.MaxVersion()))
 		}
 	}
-	return w.formatter.AppendRequest(nil, q, 0)
+	return w.conn.AppendRequest(nil, q)
 }
 
 func (w *wire) send(request []byte) error {
@@ -137,25 +134,7 @@ func (w *wire) receive(a kmsg.Response) error {
 	if err := w.conn.SetReadDeadline(time.Now().Add(w.timeout)); err != nil {
 		return err
 	}
-	var head [8]byte // size and correlation id
-	if _, err := io.ReadFull(w.conn, head[:]); err != nil {
-		return err
-	}
-	size := int64(binary.BigEndian.Uint32(head[:])) - 4
-	if size < 1 || size > recordio.MaxRecordsBytes {
-		return fmt.Errorf("an answer claims to have %d bytes", size)
-	}
-	w.in = slices.Grow(w.in[:0], int(size))[:size]
-	if _, err := io.ReadFull(w.conn, w.in); err != nil {
-		return err
-	}
-	if !a.IsFlexible() {
-		return a.ReadFrom(w.in)
-	}
-	if w.in[0] != 0 {
-		return errors.New("the head of an answer has tagged fields")
-	}
-	return a.ReadFrom(w.in[1:])
+	return w.conn.Receive(a)
 }
 
 func (w *wire) ask(q kmsg.Request, a kmsg.Response) error {
