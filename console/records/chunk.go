@@ -2,13 +2,12 @@ package records
 
 import (
 	"cmp"
-	"encoding/binary"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -42,181 +41,95 @@ const (
 	recordBytes = 256      // about what a record or a header costs beside its bytes
 )
 
-// sieve copies the wanted records out of a response. It allocates nothing for the others, which
-// makes a search several times faster than a client's decoding.
-type sieve struct {
+// collector copies the wanted records of a response into a chunk. It allocates nothing for the
+// others, which makes a search several times faster than a client's decoding.
+type collector struct {
 	Topic
 	Chunk
-	to       int64
-	work     int
-	reader   *batch.Reader
-	scratch  kgo.Record
-	unpacked []byte
+	to           int64 // the end of the range
+	lastStable   int64
+	work         int // bytes that were decoded
+	decoder      *logread.Decoder
+	decompressed []byte
 }
 
-func (t Topic) sift(f *fetched, r Range) (Chunk, error) {
+// chunkOf returns the wanted records that a response has in a range.
+func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 	t.MaxBatchBytes = min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)
-	s := sieve{
-		Topic: t, Chunk: Chunk{Next: r.From}, to: r.To, scratch: kgo.Record{Topic: t.Name, Partition: f.Partition},
-		reader: batch.NewReader(t.MaxBatchBytes),
+	c := collector{
+		Topic: t, Chunk: Chunk{Next: r.From}, to: r.To, lastStable: f.LastStableOffset,
+		decoder: logread.NewDecoder(ops.TopicPartition{Topic: t.Name, Partition: f.Partition}, t.MaxBatchBytes),
 	}
-	defer s.reader.Close()
-	txns := newTransactions(f)
-	b, rest, err := batch.Next(f.RecordBatches)
-	for ; err == nil && s.Next < s.to && s.Bytes < chunkBytes && s.work < chunkWork; b, rest, err = batch.Next(rest) {
-		if err = b.Check(); err == nil {
-			err = s.take(b, txns.stateOf(b))
+	failure := batch.ErrShort // if the response has no whole batch that moves the offset
+	for b, err := range logread.Batches(f) {
+		if err == nil {
+			err = c.add(b)
 		}
-		if err != nil {
+		if err != nil || c.Next >= c.to || c.Bytes >= chunkBytes || c.work >= chunkWork {
+			failure = err
 			break
 		}
 	}
-	if s.Next > r.From || len(f.RecordBatches) == 0 { // the next fetch meets an error again
-		return s.Chunk, nil
+	if c.Next > r.From || len(f.RecordBatches) == 0 { // the next fetch meets an error again
+		return c.Chunk, nil
 	}
-	return Chunk{Next: r.From}, err
+	return Chunk{Next: r.From}, failure
 }
 
-func (s *sieve) take(b batch.Batch, state State) error {
-	if b.Control() || state == Aborted && s.Committed || s.excludesAll(b) {
-		s.Next = max(s.Next, b.NextOffset())
-		return nil
-	}
-	for _ = s.reader.Reset(b); s.reader.Next(); {
-		r := s.reader.Record()
-		s.work += len(r.Key) + len(r.Value) + 8
-		if r.Offset < s.Next {
-			continue
+// add copies the wanted records of a batch, until the range ends or the chunk is full.
+func (c *collector) add(b logread.Batch) error {
+	if !b.Control() && !(b.Aborted && c.Committed) && !c.excludesAll(b) {
+		for r := range c.decoder.Records(b, c.Next) {
+			if r.Offset >= c.to || c.Bytes >= chunkBytes {
+				c.Next = r.Offset
+				return nil
+			}
+			c.Next, c.work = r.Offset+1, c.work+len(r.Key)+len(r.Value)+8
+			if c.Wants == nil || c.Wants(r) {
+				c.keep(b, r)
+			}
 		}
-		if r.Offset >= s.to || s.Bytes >= chunkBytes {
-			s.Next = r.Offset
-			return nil
-		}
-		s.Next = r.Offset + 1
-		if s.wants(r) {
-			s.keep(b, r, state)
+		if err := c.decoder.Err(); err != nil {
+			return err
 		}
 	}
-	if s.reader.Err() == nil {
-		s.Next = max(s.Next, b.NextOffset())
-	}
-	return s.reader.Err()
-}
-
-// excludesAll steps from key to key, which is faster than reading the records. After a
-// batch that it cannot exclude, the rest of the response is not tried: its keys may have a schema.
-func (s *sieve) excludesAll(b batch.Batch) bool {
-	excludes, p := s.Excludes, b.Payload()
-	s.Excludes = nil
-	if excludes == nil {
-		return false
-	}
-	if b.Codec() != batch.None {
-		var err error
-		s.unpacked, err = batch.Decompress(s.unpacked[:0], b.Codec(), p, min(s.MaxBatchBytes, chunkBytes))
-		if err != nil {
-			return false
-		}
-		p = s.unpacked
-	}
-	for s.work += len(p); len(p) > 0; {
-		var record []byte
-		if record, p = cutField(p); len(record) == 0 {
-			return false
-		}
-		key, rest := cutField(skipVarint(skipVarint(record[1:]))) // attributes, timestamp, offset
-		if _, headers := cutField(rest); len(headers) == 0 || !excludes(key, headers) {
-			return false
-		}
-	}
-	s.Excludes = excludes
-	return true
-}
-
-// cutField takes a length and its bytes off p. A malformed one leaves nothing.
-func cutField(p []byte) (field, rest []byte) {
-	if len(p) > 1 && p[0]&1 == 0 { // most lengths are not negative and take one or two bytes
-		size, n := int(p[0]>>1), 1
-		if p[0] >= 0x80 {
-			size, n = size&0x3f|int(p[1])<<6, 2
-		}
-		if p[n-1] < 0x80 && n+size <= len(p) {
-			return p[n : n+size], p[n+size:]
-		}
-	}
-	size, n := binary.Varint(p)
-	if size = max(size, 0); n <= 0 || size > int64(len(p)-n) {
-		return nil, nil
-	}
-	return p[n:][:size], p[n:][size:]
-}
-
-func skipVarint(p []byte) []byte {
-	for i, c := range p {
-		if c < 0x80 {
-			return p[i+1:]
-		}
-	}
+	c.Next = max(c.Next, b.NextOffset())
 	return nil
 }
 
-func (s *sieve) wants(r *batch.Record) bool {
-	k := &s.scratch
-	k.Key, k.Value, k.Headers = r.Key, r.Value, slices.Grow(k.Headers[:0], len(r.Headers))[:len(r.Headers)]
-	for i, h := range r.Headers {
-		k.Headers[i].Value = h.Value
-		if k.Headers[i].Key != string(h.Key) { // most records repeat the names
-			k.Headers[i].Key = string(h.Key)
-		}
+// excludesAll reports whether Excludes rules out every record of a batch, which is faster than
+// decoding them. After a batch that it cannot exclude, it does not try the rest of the response:
+// those keys may have a schema too.
+func (c *collector) excludesAll(b logread.Batch) bool {
+	if c.Excludes == nil {
+		return false
 	}
-	return s.Wants == nil || s.Wants(k)
+	payload := b.Payload()
+	var err error
+	if b.Codec() != batch.None {
+		c.decompressed, err = batch.Decompress(c.decompressed[:0], b.Codec(), payload, min(c.MaxBatchBytes, chunkBytes))
+		payload = c.decompressed
+	}
+	c.work += len(payload)
+	if err != nil || !batch.EveryKey(payload, c.Excludes) {
+		c.Excludes = nil
+	}
+	return c.Excludes != nil
 }
 
-func (s *sieve) keep(b batch.Batch, r *batch.Record, state State) {
-	k := &Record{s.scratch, state}
+// keep adds a copy of a record of b to the chunk.
+func (c *collector) keep(b logread.Batch, r *kgo.Record) {
+	k := &Record{Record: *r}
+	if b.Aborted {
+		k.State = Aborted
+	} else if b.Transactional() && b.BaseOffset() >= c.lastStable {
+		k.State = Pending
+	}
 	k.Key, k.Value, k.Headers = slices.Clone(k.Key), slices.Clone(k.Value), slices.Clone(k.Headers)
-	s.Bytes += recordBytes + len(k.Key) + len(k.Value)
+	c.Bytes += recordBytes + len(k.Key) + len(k.Value)
 	for i, h := range k.Headers {
 		k.Headers[i].Value = slices.Clone(h.Value)
-		s.Bytes += recordBytes + len(h.Key) + len(h.Value)
+		c.Bytes += recordBytes + len(h.Key) + len(h.Value)
 	}
-	k.Offset, k.Timestamp, k.LeaderEpoch = r.Offset, time.UnixMilli(r.Timestamp), b.LeaderEpoch()
-	k.ProducerID, k.ProducerEpoch = b.ProducerID(), b.ProducerEpoch()
-	k.Attrs = kgo.NewRecordAttrs(kgo.RecordAttrsOpts{
-		Codec: kgo.CompressionCodecType(b.Codec()), Transactional: b.Transactional(),
-	})
-	s.Records = append(s.Records, k)
-}
-
-// transactions follows the aborted transactions of one response, as a consumer does (KIP-98).
-type transactions struct {
-	stable   int64
-	coming   []kmsg.FetchResponseTopicPartitionAbortedTransaction // by their first offsets
-	aborting map[int64]bool                                       // by producer id
-}
-
-func newTransactions(f *fetched) *transactions {
-	slices.SortFunc(f.AbortedTransactions, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
-		return cmp.Compare(a.FirstOffset, b.FirstOffset)
-	})
-	return &transactions{f.LastStableOffset, f.AbortedTransactions, map[int64]bool{}}
-}
-
-// stateOf must see each batch, in order.
-func (t *transactions) stateOf(b batch.Batch) State {
-	for ; len(t.coming) > 0 && t.coming[0].FirstOffset <= b.LastOffset(); t.coming = t.coming[1:] {
-		t.aborting[t.coming[0].ProducerID] = true
-	}
-	switch {
-	case b.Control():
-		if kind, _, err := batch.ParseControl(b); err == nil && kind == batch.ControlAbort {
-			delete(t.aborting, b.ProducerID())
-		}
-	case !b.Transactional():
-	case t.aborting[b.ProducerID()]:
-		return Aborted
-	case b.BaseOffset() >= t.stable:
-		return Pending
-	}
-	return ""
+	c.Records = append(c.Records, k)
 }

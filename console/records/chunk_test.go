@@ -2,7 +2,6 @@ package records
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -34,7 +34,7 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 	end := func(producer int64, commit bool) batch.Batch {
 		return batch.EndTxnMarker(batch.Marker{ProducerID: producer, Commit: commit})
 	}
-	f := &fetched{LastStableOffset: 10, AbortedTransactions: []kmsg.FetchResponseTopicPartitionAbortedTransaction{
+	f := &logread.Fetched{LastStableOffset: 10, AbortedTransactions: []kmsg.FetchResponseTopicPartitionAbortedTransaction{
 		{ProducerID: 1, FirstOffset: 8}, {ProducerID: 1, FirstOffset: 0},
 	}}
 	plain := func() batch.Batch { return build(t, batch.BuilderOptions{}, 1, nil) }
@@ -53,7 +53,7 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 		{false, Range{3, 6}, "[3aborted 5]"},
 		{true, Range{0, 10}, "[1 2 5]"},
 	} {
-		chunk, err := Topic{Topic: &metadata.Topic{}, Committed: x.committed}.sift(f, x.r)
+		chunk, err := Topic{Topic: &metadata.Topic{}, Committed: x.committed}.chunkOf(f, x.r)
 		var got []string
 		for _, r := range chunk.Records {
 			got = append(got, fmt.Sprint(r.Offset, r.State))
@@ -68,9 +68,9 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
 	const count = 40_000
 	topic := Topic{Topic: &metadata.Topic{}}
-	f := &fetched{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
+	f := &logread.Fetched{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
 	for next := int64(0); next < count; {
-		chunk, err := topic.sift(f, Range{next, count})
+		chunk, err := topic.chunkOf(f, Range{next, count})
 		if n := len(chunk.Records); err != nil || n == 0 || n > chunkBytes/recordBytes || chunk.Records[0].Offset != next {
 			t.Fatalf("from %d: %d records, %v", next, n, err)
 		}
@@ -79,7 +79,7 @@ func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
 		}
 	}
 	topic.Wants = func(*kgo.Record) bool { return false }
-	if allocs := testing.AllocsPerRun(1, func() { _, _ = topic.sift(f, Range{0, count}) }); allocs > count/100 {
+	if allocs := testing.AllocsPerRun(1, func() { _, _ = topic.chunkOf(f, Range{0, count}) }); allocs > count/100 {
 		t.Errorf("%v allocations for records that are passed", allocs)
 	}
 }
@@ -92,11 +92,11 @@ func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
 		bad.SetBaseOffset(1)
 		topic := Topic{Topic: &metadata.Topic{}, MaxBatchBytes: 1 << 20}
 		good := build(t, batch.BuilderOptions{}, 1, nil)
-		chunk, err := topic.sift(&fetched{RecordBatches: slices.Concat(good, bad)}, Range{0, 2})
+		chunk, err := topic.chunkOf(&logread.Fetched{RecordBatches: slices.Concat(good, bad)}, Range{0, 2})
 		if err != nil || chunk.Next != 1 {
 			t.Errorf("case %d: the record before it: %+v, %v", i, chunk, err)
 		}
-		if _, err := topic.sift(&fetched{RecordBatches: bad}, Range{1, 2}); err == nil {
+		if _, err := topic.chunkOf(&logread.Fetched{RecordBatches: bad}, Range{1, 2}); err == nil {
 			t.Errorf("case %d is read", i)
 		}
 	}
@@ -105,7 +105,7 @@ func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
 func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		data := rapid.SampledFrom([][]byte{nil, {}, []byte("wanted"), []byte("other"), make([]byte, 9000)})
-		f, offset, want := &fetched{}, int64(0), 0
+		f, offset, want := &logread.Fetched{}, int64(0), 0
 		for range rapid.IntRange(1, 5).Draw(t, "batches") {
 			codec := rapid.SampledFrom([]batch.Codec{batch.None, batch.Snappy}).Draw(t, "codec")
 			w := batch.NewBuilder(batch.BuilderOptions{Codec: codec})
@@ -137,22 +137,10 @@ func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
 			Excludes: func(key, headers []byte) bool {
 				return string(key) != "wanted" && !bytes.Contains(headers, []byte("wanted"))
 			},
-		}.sift(f, Range{0, offset})
+		}.chunkOf(f, Range{0, offset})
 		if err != nil || len(chunk.Records) != want || chunk.Next != offset || want == 0 && asked > 0 {
 			t.Fatalf("%d records of %d, up to %d of %d, %d were read; %v",
 				len(chunk.Records), want, chunk.Next, offset, asked, err)
 		}
 	})
-}
-
-func TestFieldsOfEveryLengthAreCut(t *testing.T) {
-	for size := -1; size < 9000; size++ {
-		p := append(binary.AppendVarint(nil, int64(size)), make([]byte, max(size, 0)+1)...)
-		if field, rest := cutField(p); len(field) != max(size, 0) || len(rest) != 1 {
-			t.Fatalf("length %d: %d bytes and %d more", size, len(field), len(rest))
-		}
-		if field, rest := cutField(p[:len(p)-2]); field != nil || rest != nil {
-			t.Fatalf("length %d: a field that ends early is accepted", size)
-		}
-	}
 }

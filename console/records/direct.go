@@ -1,21 +1,16 @@
 package records
 
 import (
+	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
-	"io"
 	"net"
-	"slices"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/rawconn"
 )
-
-// fetchVersion names topics by id, and every broker with a relay speaks it.
-const fetchVersion = 13
 
 // Direct fetches over connections of its own, into one buffer. A client allocates each response,
 // and in a long search that costs as much as all the rest. It is for one goroutine.
@@ -24,7 +19,7 @@ type Direct struct {
 	ClientID string
 
 	conns  map[metadata.BrokerID]net.Conn
-	buffer []byte
+	framer rawconn.Conn // takes each connection in turn, so that they share its buffer
 }
 
 // Close closes the connections.
@@ -34,53 +29,29 @@ func (d *Direct) Close() {
 	}
 }
 
-// fetch returns a response whose batches are valid until the next call.
-func (d *Direct) fetch(ctx context.Context, from metadata.BrokerID, req *kmsg.FetchRequest) (kmsg.Response, error) {
-	conn := d.conns[from]
-	if conn == nil {
+// send returns a response whose batches are valid until the next call.
+func (d *Direct) send(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	conn, open := d.conns[to]
+	if !open {
 		var err error
-		if conn, err = d.Dial(ctx, from); err != nil {
+		if conn, err = d.Dial(ctx, to); err != nil {
 			return nil, err
 		}
 	}
-	delete(d.conns, from)
+	delete(d.conns, to)
 	drop := func() { _ = conn.Close() } // nothing waits to be written
 	unhook := context.AfterFunc(ctx, drop)
-	resp, err := d.exchange(conn, req)
-	if open := unhook(); open && err == nil {
+	d.framer.Conn, d.framer.ClientID, d.framer.MaxResponseBytes = conn, d.ClientID, maxBatchBytes+fetchBytes
+	resp := req.ResponseKind()
+	err := d.framer.Call(req, resp)
+	open = unhook()
+	if open && err == nil {
 		if d.conns == nil {
 			d.conns = map[metadata.BrokerID]net.Conn{}
 		}
-		d.conns[from] = conn
+		d.conns[to] = conn
 		return resp, nil
 	}
 	drop()
-	if ctx.Err() != nil {
-		err = ctx.Err()
-	}
-	return nil, fmt.Errorf("broker %d does not answer: %w", from, err)
-}
-
-func (d *Direct) exchange(conn net.Conn, req *kmsg.FetchRequest) (kmsg.Response, error) {
-	req.Version = fetchVersion
-	format := kmsg.NewRequestFormatter(kmsg.FormatterClientID(d.ClientID))
-	if _, err := conn.Write(format.AppendRequest(nil, req, 0)); err != nil {
-		return nil, err
-	}
-	var size uint32
-	if err := binary.Read(conn, binary.BigEndian, &size); err != nil {
-		return nil, err
-	}
-	if size > maxBatchBytes+fetchBytes {
-		return nil, fmt.Errorf("a response of %d bytes is too large", size)
-	}
-	d.buffer = slices.Grow(d.buffer[:0], int(size))[:size]
-	if _, err := io.ReadFull(conn, d.buffer); err != nil {
-		return nil, err
-	}
-	frame := kbin.Reader{Src: d.buffer}
-	frame.Int32() // the correlation id
-	kmsg.SkipTags(&frame)
-	resp := req.ResponseKind()
-	return resp, resp.ReadFrom(frame.Src)
+	return nil, fmt.Errorf("broker %d does not answer: %w", to, cmp.Or(ctx.Err(), err))
 }

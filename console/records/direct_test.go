@@ -11,14 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
 func TestDirectKeepsItsConnectionAndRecordsOutliveItsBuffer(t *testing.T) {
 	var frames [][]byte
 	for _, value := range []string{"one", "two"} {
-		resp := kmsg.FetchResponse{Version: fetchVersion, Topics: []kmsg.FetchResponseTopic{{
-			Partitions: []fetched{{RecordBatches: build(t, batch.BuilderOptions{}, 1, []byte(value))}},
+		resp := kmsg.FetchResponse{Version: logread.FetchVersion, Topics: []kmsg.FetchResponseTopic{{
+			Partitions: []logread.Fetched{{RecordBatches: build(t, batch.BuilderOptions{}, 1, []byte(value))}},
 		}}}
 		body := resp.AppendTo(make([]byte, 5)) // after the correlation id and no tags
 		frames = append(frames, append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))

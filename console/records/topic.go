@@ -4,23 +4,18 @@ package records
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/logread"
 )
 
-// The special timestamps of Topic.Offsets.
-const (
-	End   = -1
-	Start = -2
-
-	localStart = -4
-)
+// End is the timestamp for which Topic.Offsets returns the ends of the partitions.
+const End = logread.End
 
 const (
 	fetchBytes    = 1 << 20
@@ -44,56 +39,30 @@ type Topic struct {
 	Excludes func(key, headers []byte) bool
 }
 
-func (t Topic) ask(ctx context.Context, leader metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	if leader == metadata.NoBroker {
-		return nil, kerr.LeaderNotAvailable
-	}
+func (t Topic) send(ctx context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
-	if fetch, ok := req.(*kmsg.FetchRequest); ok && t.Direct != nil {
-		return t.Direct.fetch(ctx, leader, fetch)
+	if req.Key() == kmsg.Fetch.Int16() && t.Direct != nil {
+		return t.Direct.send(ctx, metadata.BrokerID(leader), req)
 	}
 	return t.Client.Broker(int(leader)).Request(ctx, req)
 }
 
-// Offsets returns each partition's first offset at or after a timestamp, or -1. With an error, some partitions are missing.
-func (t Topic) Offsets(ctx context.Context, timestamp int64) (offsets map[int32]int64, failure error) {
-	byLeader := map[metadata.BrokerID][]kmsg.ListOffsetsRequestTopicPartition{}
-	for i, p := range t.Partitions {
-		if t.Only < 0 || t.Only == int32(i) {
-			q := kmsg.NewListOffsetsRequestTopicPartition()
-			q.Partition, q.Timestamp = int32(i), timestamp
-			byLeader[p.Leader] = append(byLeader[p.Leader], q)
+// Offsets returns each partition's first offset at or after a timestamp, or -1. With an error, some
+// partitions are missing.
+func (t Topic) Offsets(ctx context.Context, timestamp int64) (map[int32]int64, error) {
+	var logs []ops.PartitionLog
+	for p := range int32(len(t.Partitions)) {
+		if t.Only < 0 || t.Only == p {
+			logs = append(logs, logread.FromImage(t.Topic, p))
 		}
 	}
-	offsets = map[int32]int64{}
-	for leader, partitions := range byLeader {
-		req := kmsg.NewPtrListOffsetsRequest()
-		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: t.Name, Partitions: partitions}}
-		if t.Committed {
-			req.IsolationLevel = 1
-		}
-		resp, err := t.ask(ctx, leader, req)
-		if err != nil {
-			failure = fmt.Errorf("partition %d: %w", partitions[0].Partition, err)
-			continue
-		}
-		for _, topic := range resp.(*kmsg.ListOffsetsResponse).Topics {
-			for _, p := range topic.Partitions {
-				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-					failure = fmt.Errorf("partition %d: %w", p.Partition, err)
-				} else {
-					offsets[p.Partition] = p.Offset
-				}
-			}
-		}
-	}
-	return offsets, failure
+	return logread.Reader{Send: t.send, Committed: t.Committed}.Offsets(ctx, logs, timestamp)
 }
 
 // Bounds returns the offsets that each partition holds. With an error, some partitions are missing.
 func (t Topic) Bounds(ctx context.Context) (Cursor, error) {
-	starts, failure := t.Offsets(ctx, Start)
+	starts, failure := t.Offsets(ctx, logread.Start)
 	ends, err := t.Offsets(ctx, End)
 	if err != nil {
 		failure = err
@@ -109,63 +78,38 @@ func (t Topic) Bounds(ctx context.Context) (Cursor, error) {
 
 // Fetch reads from the start of a range. It waits only for archived records.
 func (t Topic) Fetch(ctx context.Context, partition int32, r Range) (Chunk, error) {
+	log := logread.FromImage(t.Topic, partition)
 	// Only an answer to read_committed lists the aborted transactions.
-	from := t
-	from.Committed = true
-	raw, err := from.fetch(ctx, partition, r.From, 0)
-	if err == nil && isEmpty(raw) && r.From >= raw.LastStableOffset && !t.Committed {
-		stable := raw.LastStableOffset
-		from.Committed = false
-		if raw, err = from.fetch(ctx, partition, r.From, 0); err == nil {
-			raw.LastStableOffset = stable // a transaction that ended meanwhile may have been aborted
+	reader := logread.Reader{Send: t.send, Committed: true, MaxBytes: fetchBytes}
+	f, err := reader.Fetch(ctx, log, r.From)
+	if err == nil && len(f.RecordBatches) == 0 && r.From >= f.LastStableOffset && !t.Committed {
+		stable := f.LastStableOffset
+		reader.Committed = false
+		if f, err = reader.Fetch(ctx, log, r.From); err == nil {
+			f.LastStableOffset = stable // a transaction that ended meanwhile may have been aborted
 		}
 	}
-	if err == nil && isEmpty(raw) && r.From < raw.HighWatermark {
-		raw, err = from.fetchArchived(ctx, raw, r.From)
-	}
-	if err == nil {
-		err = kerr.ErrorForCode(raw.ErrorCode)
+	if err == nil && len(f.RecordBatches) == 0 && r.From < f.HighWatermark {
+		f, err = fetchArchived(ctx, reader, logread.At(log, r.From), f)
 	}
 	if err != nil {
 		return Chunk{Next: r.From}, err
 	}
-	return t.sift(raw, r)
+	return t.chunkOf(f, r)
 }
 
-type fetched = kmsg.FetchResponseTopicPartition
-
-func isEmpty(f *fetched) bool { return f.ErrorCode == 0 && len(f.RecordBatches) == 0 }
-
-// fetchArchived follows an empty answer. That means the end, unless the offset is in the archive.
-func (t Topic) fetchArchived(ctx context.Context, empty *fetched, offset int64) (*fetched, error) {
-	t.Only = empty.Partition
-	local, err := t.Offsets(ctx, localStart)
-	if err != nil || offset >= local[t.Only] {
+// fetchArchived follows an empty answer. If the offset is archived, it fetches again and waits for
+// the records. Otherwise the empty answer stands: there are no more records.
+func fetchArchived(ctx context.Context, reader logread.Reader, at logread.Position, empty *logread.Fetched,
+) (*logread.Fetched, error) {
+	local, err := reader.Offset(ctx, at.PartitionLog, logread.LocalStart)
+	if err != nil || at.Offset >= local {
 		return empty, err
 	}
-	raw, err := t.fetch(ctx, t.Only, offset, archiveWait)
-	if err == nil && isEmpty(raw) {
+	reader.Wait = archiveWait
+	f, err := reader.Fetch(ctx, at.PartitionLog, at.Offset)
+	if err == nil && len(f.RecordBatches) == 0 {
 		err = errors.New("the records are still being loaded from the store: try again")
 	}
-	return raw, err
-}
-
-func (t Topic) fetch(ctx context.Context, partition int32, offset int64, wait time.Duration) (*fetched, error) {
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, fetchBytes
-	req := kmsg.NewPtrFetchRequest()
-	req.MinBytes, req.MaxWaitMillis = 1, int32(wait.Milliseconds())
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.Name, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-	if t.Committed {
-		req.IsolationLevel = 1
-	}
-	answer, err := t.ask(ctx, t.Partitions[partition].Leader, req)
-	if err != nil {
-		return nil, err
-	}
-	resp := answer.(*kmsg.FetchResponse)
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return nil, errors.Join(errors.New("the broker sent no records; a quota may be exceeded"), kerr.ErrorForCode(resp.ErrorCode))
-	}
-	return &resp.Topics[0].Partitions[0], nil
+	return f, err
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/logread"
 )
 
 const (
-	fetchVersion  = 13
 	maxFetchBytes = 1 << 20
 	// usualRecordBytes sizes the fetch for a few records. Quotas count all that is fetched.
 	usualRecordBytes = 512
@@ -53,7 +53,7 @@ type polls struct {
 // poll is a fetch from one leader.
 type poll struct {
 	leader     metadata.BrokerID
-	partitions []kmsg.FetchRequestTopicPartition
+	partitions []logread.Position
 	cancel     context.CancelFunc
 	link       *link
 	err        error
@@ -105,7 +105,7 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 	}
 	f.topic, complete = now, true
 	if added := slices.DeleteFunc(partitionsOf(f.topic), f.placed); !f.at.only && len(added) > 0 {
-		starts, err := listOffsets(f.c, f.topic, added, logStart, false)
+		starts, err := listOffsets(f.c, f.topic, added, logread.Start, false)
 		if err != nil && !passing(err) {
 			return nil, false, err
 		}
@@ -130,10 +130,8 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 		if n < 0 {
 			n, all = len(all), append(all, &poll{leader: state.Leader})
 		}
-		all[n].partitions = append(all[n].partitions, kmsg.FetchRequestTopicPartition{
-			Partition: p, CurrentLeaderEpoch: int32(state.LeaderEpoch), FetchOffset: at.offset,
-			LastFetchedEpoch: at.epoch, LogStartOffset: -1, PartitionMaxBytes: maxFetchBytes,
-		})
+		all[n].partitions = append(all[n].partitions,
+			logread.Position{PartitionLog: logread.FromImage(f.topic, p), Offset: at.offset, LastEpoch: at.epoch})
 	}
 	return all, complete, nil
 }
@@ -145,11 +143,9 @@ func (f *fetcher) miss(partition int32, err error) {
 }
 
 func (f *fetcher) request(p *poll, wait time.Duration) *kmsg.FetchRequest {
-	req := kmsg.NewPtrFetchRequest()
-	req.Version, req.IsolationLevel = fetchVersion, isolationLevel(f.committed)
-	req.MaxWaitMillis, req.MinBytes = int32(wait.Milliseconds()), 1
+	reader := logread.Reader{Committed: f.committed, CheckEpoch: true, MaxBytes: maxFetchBytes, Wait: wait}
+	req := reader.FetchRequest(p.partitions)
 	req.MaxBytes = int32(min(f.out.room(), min(f.out.left, maxFetchBytes/usualRecordBytes)*usualRecordBytes))
-	req.Topics = []kmsg.FetchRequestTopic{{TopicID: f.topic.ID, Partitions: p.partitions}}
 	return req
 }
 
@@ -252,14 +248,14 @@ func (f *fetcher) startPolls(wait time.Duration) error {
 func (p *poll) epochs() map[int32]int32 {
 	all := make(map[int32]int32, len(p.partitions))
 	for _, q := range p.partitions {
-		all[q.Partition] = q.CurrentLeaderEpoch
+		all[q.Partition] = q.Epoch
 	}
 	return all
 }
 
 // take reads the response of a poll into out. It returns only failures that last.
 func (f *fetcher) take(p *poll) (moved bool, _ error) {
-	resp := &kmsg.FetchResponse{Version: fetchVersion}
+	resp := &kmsg.FetchResponse{Version: logread.FetchVersion}
 	if p.err == nil {
 		work, err := f.out.admit(f.c.ctx, p.link.size)
 		if err != nil {
@@ -296,7 +292,7 @@ func (f *fetcher) take(p *poll) (moved bool, _ error) {
 	return moved, nil
 }
 
-func (f *fetcher) advance(got *kmsg.FetchResponseTopicPartition) error {
+func (f *fetcher) advance(got *logread.Fetched) error {
 	at := f.at.places[got.Partition]
 	defer func() { f.at.places[got.Partition] = at }()
 	gone := func(format string, args ...any) error {

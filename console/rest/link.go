@@ -2,19 +2,17 @@ package rest
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/rawconn"
 )
 
 const (
@@ -32,7 +30,7 @@ type linkKey struct {
 // link is a user's connection to a broker. It has one request in flight at most, in a version that
 // every broker with a relay speaks.
 type link struct {
-	conn   net.Conn
+	conn   rawconn.Conn
 	key    linkKey
 	unhook func() bool // stops the request's context from closing the connection
 	size   int         // of the response, once its length is read
@@ -64,12 +62,11 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		if err != nil {
 			return nil, unreachable{fmt.Errorf("broker %d cannot be reached: %w", to, err)}
 		}
-		l = &link{conn: conn, key: key}
+		l = &link{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
 	}
 	l.unhook = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
-	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(frameFor(req), req, 0)
-	_, err := l.conn.Write(frame)
+	_, err := l.conn.Write(l.conn.AppendRequest(frameFor(req), req))
 	return l, c.broken(l, err)
 }
 
@@ -86,10 +83,8 @@ func frameFor(req kmsg.Request) []byte {
 }
 
 // await reads only the length of the response, so that the caller can claim memory for the rest.
-func (c *call) await(l *link) error {
-	var size [4]byte
-	_, err := io.ReadFull(l.conn, size[:])
-	l.size = int(binary.BigEndian.Uint32(size[:]))
+func (c *call) await(l *link) (err error) {
+	l.size, err = l.conn.ReadSize()
 	return c.broken(l, err)
 }
 
@@ -97,14 +92,7 @@ func (c *call) await(l *link) error {
 // point into buffer.
 func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 	_ = l.conn.SetDeadline(time.Now().Add(brokerTimeout)) // the read reports a closed connection
-	frame := kbin.Reader{Src: slices.Grow(buffer[:0], l.size)[:l.size]}
-	_, err := io.ReadFull(l.conn, frame.Src)
-	if err == nil {
-		frame.Int32() // the correlation id
-		kmsg.SkipTags(&frame)
-		err = resp.ReadFrom(frame.Src)
-	}
-	if err != nil {
+	if err := l.conn.ReadBody(resp, slices.Grow(buffer[:0], l.size)[:l.size]); err != nil {
 		return c.broken(l, err)
 	}
 	ms, _ := resp.(kmsg.ThrottleResponse).Throttle()

@@ -1,20 +1,17 @@
 package rest
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/ops/recordops"
-	"github.com/karstlog/karst/protocol/batch"
 )
 
 const (
@@ -88,29 +85,25 @@ func (o *output) charge() {
 
 // render adds the records of a fetched partition while there is room. It moves at past them, and
 // past markers and aborted records.
-func (o *output) render(ctx context.Context, topic string, got *kmsg.FetchResponseTopicPartition, at *place) error {
-	aborts := got.AbortedTransactions // only with read_committed
-	slices.SortFunc(aborts, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
-		return cmp.Compare(a.FirstOffset, b.FirstOffset)
-	})
-	aborted := map[int64]bool{}                   // by producer, until its marker
+func (o *output) render(ctx context.Context, topic string, got *logread.Fetched, at *place) error {
 	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
 		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))
 	}
-	record := &kgo.Record{Topic: topic, Partition: got.Partition}
-	for b, rest, err := batch.Next(got.RecordBatches); !o.full && !errors.Is(err, batch.ErrShort); {
-		if err == nil {
-			err = b.Check()
+	decoder := logread.NewDecoder(ops.TopicPartition{Topic: topic, Partition: got.Partition}, o.memory.RecordBytes)
+	for b, err := range logread.Batches(got) {
+		if o.full {
+			break
 		}
-		for ; err == nil && len(aborts) > 0 && aborts[0].FirstOffset <= b.LastOffset(); aborts = aborts[1:] {
-			aborted[aborts[0].ProducerID] = true
-		}
-		switch {
-		case err != nil:
-		case b.Control():
-			delete(aborted, b.ProducerID())
-		case !b.Transactional() || !aborted[b.ProducerID()]:
-			err = o.renderBatch(ctx, b, record, at)
+		if err == nil && !b.Control() && !b.Aborted {
+			for r := range decoder.Records(b, at.offset) {
+				if o.add(ctx, r) {
+					*at = place{r.Offset + 1, b.LeaderEpoch()}
+				}
+				if o.full {
+					break
+				}
+			}
+			err = decoder.Err()
 		}
 		if err != nil {
 			return fmt.Errorf("partition %d cannot be read at offset %d: %w", got.Partition, at.offset, err)
@@ -118,32 +111,8 @@ func (o *output) render(ctx context.Context, topic string, got *kmsg.FetchRespon
 		if !o.full && b.NextOffset() > at.offset {
 			*at = place{b.NextOffset(), b.LeaderEpoch()}
 		}
-		b, rest, err = batch.Next(rest)
 	}
 	return nil
-}
-
-func (o *output) renderBatch(ctx context.Context, b batch.Batch, r *kgo.Record, at *place) error {
-	records := batch.NewReader(o.memory.RecordBytes)
-	defer records.Close()
-	if err := records.Reset(b); err != nil {
-		return err
-	}
-	for !o.full && records.Next() {
-		next := records.Record()
-		if next.Offset < at.offset {
-			continue
-		}
-		r.Offset, r.LeaderEpoch, r.Timestamp = next.Offset, b.LeaderEpoch(), time.UnixMilli(next.Timestamp)
-		r.Key, r.Value, r.Headers = next.Key, next.Value, r.Headers[:0]
-		for _, h := range next.Headers {
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
-		}
-		if o.add(ctx, r) {
-			*at = place{next.Offset + 1, b.LeaderEpoch()}
-		}
-	}
-	return records.Err()
 }
 
 // add reports whether the record fits. The first one always does.

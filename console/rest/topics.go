@@ -1,6 +1,8 @@
 package rest
 
 import (
+	"context"
+	"errors"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -9,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -98,15 +101,12 @@ func partitionsOf(t *metadata.Topic) []int32 {
 	return all
 }
 
-// The special timestamps of ListOffsets.
-const logEnd, logStart = -1, -2
-
 // logsOf returns the starts and ends of partitions. It waits for a change of leaders.
 func logsOf(c *call, t *metadata.Topic, partitions []int32, committed bool) (logs []ops.PartitionLog, err error) {
 	var starts, ends map[int32]int64
 	err = c.retry(func() (err error) {
-		if starts, err = listOffsets(c, t, partitions, logStart, committed); err == nil {
-			ends, err = listOffsets(c, t, partitions, logEnd, committed)
+		if starts, err = listOffsets(c, t, partitions, logread.Start, committed); err == nil {
+			ends, err = listOffsets(c, t, partitions, logread.End, committed)
 		}
 		return err
 	})
@@ -120,41 +120,25 @@ func logsOf(c *call, t *metadata.Topic, partitions []int32, committed bool) (log
 
 // listOffsets asks each leader once. With an error, some partitions are missing.
 func listOffsets(c *call, t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
-) (offsets map[int32]int64, failure error) {
-	if t, failure = c.current(t); failure != nil {
-		return nil, failure
+) (map[int32]int64, error) {
+	t, err := c.current(t)
+	if err != nil {
+		return nil, err
 	}
-	byLeader := map[metadata.BrokerID][]kmsg.ListOffsetsRequestTopicPartition{}
+	var logs []ops.PartitionLog
 	for _, p := range partitions {
-		if state := &t.Partitions[p]; state.Leader == metadata.NoBroker {
-			failure = noLeader(p)
-		} else {
-			byLeader[state.Leader] = append(byLeader[state.Leader], kmsg.ListOffsetsRequestTopicPartition{
-				Partition: p, CurrentLeaderEpoch: int32(state.LeaderEpoch), Timestamp: timestamp,
-			})
-		}
+		logs = append(logs, logread.FromImage(t, p))
 	}
-	offsets = map[int32]int64{}
-	for leader, asked := range byLeader {
-		resp, err := ask[*kmsg.ListOffsetsResponse](c, leader, &kmsg.ListOffsetsRequest{
-			Version: 7, ReplicaID: -1, IsolationLevel: isolationLevel(committed),
-			Topics: []kmsg.ListOffsetsRequestTopic{{Topic: t.Name, Partitions: asked}},
-		})
-		if err != nil {
-			failure = err
-			continue
-		}
-		for _, topic := range resp.Topics {
-			for _, p := range topic.Partitions {
-				if err := partitionError(p.Partition, p.ErrorCode, nil); err != nil {
-					failure = err
-				} else {
-					offsets[p.Partition] = p.Offset
-				}
-			}
-		}
+	send := func(_ context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
+		return ask[kmsg.Response](c, metadata.BrokerID(leader), req)
 	}
-	return offsets, failure
+	offsets, err := logread.Reader{Send: send, Committed: committed, CheckEpoch: true}.Offsets(c.ctx, logs, timestamp)
+	failed, ok := errors.AsType[*logread.PartitionError](err)
+	// The partition exists, so a broker that does not know it is behind.
+	if ok && (errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.UnknownTopicOrPartition)) {
+		return offsets, noLeader(failed.Partition)
+	}
+	return offsets, errors.Unwrap(err)
 }
 
 // partitionError is for a partition that exists, so a broker that does not know it is behind.
@@ -163,11 +147,4 @@ func partitionError(partition int32, code int16, message *string) error {
 		return noLeader(partition)
 	}
 	return fault.Kafka(code, message)
-}
-
-func isolationLevel(committed bool) int8 {
-	if committed {
-		return 1
-	}
-	return 0
 }

@@ -8,11 +8,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/logread"
 )
 
 // GroupPartition is a partition of a topic in which a group has an offset or an assignment.
@@ -191,10 +190,9 @@ func reachableLogs(ctx context.Context, c ops.Client,
 			continue
 		}
 		names, counts[*t.Topic] = append(names, *t.Topic), int32(len(t.Partitions))
-		for _, p := range t.Partitions {
-			if p.Leader >= 0 {
-				tp := ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}
-				out[tp] = ops.PartitionLog{TopicPartition: tp, Leader: p.Leader, Epoch: p.LeaderEpoch, ID: t.TopicID}
+		for _, g := range logread.FromMetadata(t) {
+			if g.Leader >= 0 {
+				out[g.TopicPartition] = g
 			}
 		}
 	}
@@ -229,74 +227,52 @@ type nextRecord struct {
 func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	wanted map[nextRecord]time.Time,
 ) {
-	byLeader := map[int32][]nextRecord{}
+	// A fetch can name a partition only once, so groups at different offsets of it need several rounds.
+	byLeader, seen := map[int32][][]nextRecord{}, map[ops.TopicPartition]int{}
 	for w := range wanted {
 		if g, ok := logs[w.TopicPartition]; ok {
-			byLeader[g.Leader] = append(byLeader[g.Leader], w)
+			round := seen[w.TopicPartition]
+			seen[w.TopicPartition]++
+			if round == len(byLeader[g.Leader]) {
+				byLeader[g.Leader] = append(byLeader[g.Leader], nil)
+			}
+			byLeader[g.Leader][round] = append(byLeader[g.Leader][round], w)
 		}
 	}
-	for leader, records := range byLeader {
-		slices.SortFunc(records, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
-		for chunk := range slices.Chunk(records, 64) {
-			timestampsOf(ctx, c, leader, logs, chunk, wanted)
+	for _, rounds := range byLeader {
+		for _, records := range rounds {
+			if !fetchTimestamps(ctx, c, logs, records, wanted) {
+				break
+			}
 		}
 	}
 }
 
-func timestampsOf(ctx context.Context, c ops.Client, leader int32, logs map[ops.TopicPartition]ops.PartitionLog,
+// fetchTimestamps reads records of different partitions from their common leader, and puts their
+// timestamps into found. It reports whether the leader has answered.
+func fetchTimestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	records []nextRecord, found map[nextRecord]time.Time,
-) {
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.MinBytes, req.MaxWaitMillis = 32<<20, 1, 100
-	asked := map[ops.TopicPartition][]nextRecord{}
-	for _, r := range records {
-		if asked[r.TopicPartition] = append(asked[r.TopicPartition], r); len(asked[r.TopicPartition]) > 1 {
-			continue // another group's place in the same partition; a later round reads it
+) bool {
+	reader := logread.Reader{Send: logread.Retrying(c.Kafka), MaxBytes: 512 << 10, Wait: 100 * time.Millisecond}
+	slices.SortFunc(records, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
+	for chunk := range slices.Chunk(records, 64) {
+		var positions []logread.Position
+		for _, r := range chunk {
+			g := logs[r.TopicPartition]
+			positions = append(positions, logread.At(g, max(r.offset, g.Start)))
 		}
-		g := logs[r.TopicPartition]
-		t, p := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
-		t.Topic, t.TopicID = r.Topic, g.ID
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.Partition, max(r.offset, g.Start), 512<<10
-		if n := len(req.Topics); n > 0 && req.Topics[n-1].Topic == r.Topic {
-			req.Topics[n-1].Partitions = append(req.Topics[n-1].Partitions, p)
-			continue
+		answers, err := reader.FetchAll(ctx, positions)
+		if err != nil {
+			return false
 		}
-		t.Partitions = append(t.Partitions, p)
-		req.Topics = append(req.Topics, t)
-	}
-	resp, err := c.Kafka.Broker(int(leader)).RetriableRequest(ctx, req)
-	if err != nil {
-		return
-	}
-	for _, t := range resp.(*kmsg.FetchResponse).Topics {
-		for _, p := range t.Partitions {
-			tp := ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}
-			for _, g := range logs {
-				if t.Topic == "" && g.ID == t.TopicID {
-					tp.Topic = g.Topic
-				}
+		for i, f := range answers {
+			if f == nil || f.ErrorCode != 0 {
+				continue
 			}
-			if rs := asked[tp]; len(rs) > 0 && p.ErrorCode == 0 {
-				found[rs[0]] = firstTimestamp(tp, max(rs[0].offset, logs[tp].Start), &p)
+			if first, _ := reader.FirstRecord(f, positions[i].Offset); first != nil {
+				found[chunk[i]] = first.Timestamp
 			}
 		}
 	}
-	var again []nextRecord
-	for _, rs := range asked {
-		again = append(again, rs[1:]...)
-	}
-	if len(again) > 0 {
-		slices.SortFunc(again, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
-		timestampsOf(ctx, c, leader, logs, again, found)
-	}
-}
-
-// firstTimestamp is when the first record at or after an offset was written; zero when the answer holds none.
-func firstTimestamp(tp ops.TopicPartition, from int64, p *kmsg.FetchResponseTopicPartition) time.Time {
-	fp, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, Topic: tp.Topic, Partition: tp.Partition}, p,
-		kgo.DefaultDecompressor(), nil)
-	if len(fp.Records) == 0 {
-		return time.Time{}
-	}
-	return fp.Records[0].Timestamp
+	return true
 }

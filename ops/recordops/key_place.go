@@ -1,6 +1,7 @@
 package recordops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,13 +10,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/ops/logread"
 )
 
 // Place is where a topic's producers put a key, as far as a sample of its records shows. A reader
@@ -37,15 +37,15 @@ func (k *Key) Place(ctx context.Context, c ops.Client, codec *Codec, logs []ops.
 	if len(logs) < 2 {
 		return Place{}
 	}
-	topics, err := c.Topics(ctx, []string{logs[0].Topic}, true)
+	all, err := logread.Leaders(ctx, c, logs[0].Topic)
 	var sample []*kgo.Record
 	if err == nil {
-		sample, err = sampleKeys(ctx, c.Kafka, topics[0].TopicID, logs)
+		sample, err = sampleKeys(ctx, c.Kafka, all[0].ID, logs)
 	}
 	if err != nil {
 		return Place{Why: fmt.Sprintf("all partitions, because no sample of their keys could be read (%s)", err)}
 	}
-	return k.placeAmong(ctx, codec, sample, len(topics[0].Partitions))
+	return k.placeAmong(ctx, codec, sample, len(all))
 }
 
 func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) Place {
@@ -121,34 +121,22 @@ func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.Par
 
 // keysFrom returns records with only their keys and the headers that name the keys' schemas.
 func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int64) (keys []*kgo.Record, _ error) {
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = g.Partition, from, sampleBytes
-	req := kmsg.NewPtrFetchRequest()
-	req.MinBytes, req.MaxWaitMillis = 1, 1000 // for archived records
-	req.Topics = []kmsg.FetchRequestTopic{
-		{Topic: g.Topic, TopicID: g.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+	reader := logread.Reader{Send: logread.Once(cl), MaxBytes: sampleBytes, Wait: time.Second} // for archived records
+	f, err := reader.Fetch(ctx, g, from)
+	if err != nil || len(f.RecordBatches) == 0 {
+		return nil, cmp.Or(err, errNoSample)
 	}
-	resp, err := req.RequestWith(ctx, cl.Broker(int(g.Leader)))
-	if err != nil {
-		return nil, err
-	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return nil, errNoSample
-	}
-	part := resp.Topics[0].Partitions[0]
-	if part.ErrorCode != 0 {
-		return nil, kerr.ErrorForCode(part.ErrorCode)
-	}
-	if len(part.RecordBatches) == 0 {
-		return nil, errNoSample
-	}
-	reader := batch.NewReader(maxSampledBatch)
-	defer reader.Close()
-	for b, rest, err := batch.Next(part.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
-		for _ = reader.Reset(b); !b.Control() && len(keys) < sampledKeys && reader.Next(); {
-			// Partitioners disagree on empty keys.
-			if r := reader.Record(); r.Offset >= from && len(r.Key) > 0 && len(r.Key) < sampleBytes {
-				keys = append(keys, keyOnly(g, r))
+	decoder := logread.NewDecoder(g.TopicPartition, maxSampledBatch)
+	for b, err := range logread.Batches(f) {
+		if err != nil || b.Control() { // the sample goes without a damaged batch
+			continue
+		}
+		for r := range decoder.Records(b, from) {
+			if len(r.Key) > 0 && len(r.Key) < sampleBytes { // partitioners disagree on empty keys
+				keys = append(keys, keyOnly(r))
+			}
+			if len(keys) == sampledKeys {
+				return keys, nil
 			}
 		}
 	}
@@ -160,10 +148,10 @@ const maxSampledBatch = 4 << 20
 
 var errNoSample = errors.New("the broker sent no records")
 
-func keyOnly(g ops.PartitionLog, r *batch.Record) *kgo.Record {
-	key := &kgo.Record{Topic: g.Topic, Partition: g.Partition, Key: slices.Clone(r.Key)}
+func keyOnly(r *kgo.Record) *kgo.Record {
+	key := &kgo.Record{Topic: r.Topic, Partition: r.Partition, Key: slices.Clone(r.Key)}
 	for _, h := range r.Headers {
-		if string(h.Key) == keyPart.header {
+		if h.Key == keyPart.header {
 			key.Headers = []kgo.RecordHeader{{Key: keyPart.header, Value: slices.Clone(h.Value)}}
 		}
 	}

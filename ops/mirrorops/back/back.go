@@ -133,7 +133,7 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 			Kind: fault.Precondition, Advice: "add the partitions at the source",
 			Text: fmt.Sprintf("it has %d partitions here and %d at the source", len(t.Local), len(t.Source)),
 		}
-	case t.SourceID != "" && t.SourceID != ops.TopicID(t.Source[0].TopicID):
+	case t.SourceID != "" && t.SourceID != ops.TopicID(t.Source[0].ID):
 		return &fault.Error{Kind: fault.Conflict, Text: "the source has deleted it and created it again"}
 	case strings.HasPrefix(format, "0.") && !strings.HasPrefix(format, "0.11"):
 		warn("topic %s has message.format.version=%s at the source; before Kafka 3.0, raise it to send records",

@@ -33,7 +33,7 @@ type Bounds struct{ Start, Stable, End int64 }
 type Page struct {
 	Start   int64 // of the log
 	Batches []byte
-	Aborted map[int64][]int64 // by producer id: the first offsets of its aborted transactions, sorted
+	Filter  batch.AbortFilter // knows the aborted transactions among Batches
 }
 
 // Record is a record with what its batch says about it.
@@ -131,6 +131,7 @@ func (c *Cursor) take(raw []byte) error {
 	if decoded.Err != nil {
 		return decoded.Err
 	}
+	aborted := raw[magicAt] >= 2 && c.page.Filter.Aborted(raw) // older formats have no transactions
 	c.next, c.records = next, make([]Record, 0, len(decoded.Records))
 	for _, k := range decoded.Records {
 		if k.Offset >= c.end {
@@ -139,16 +140,10 @@ func (c *Cursor) take(raw []byte) error {
 		r := Record{
 			Record: batch.Record{Offset: k.Offset, Timestamp: timestamp(raw, k), Key: k.Key, Value: k.Value},
 			Codec:  batch.Codec(k.Attrs.CompressionType()), Control: k.Attrs.IsControl(),
-			ProducerID: k.ProducerID, ProducerEpoch: k.ProducerEpoch,
+			ProducerID: k.ProducerID, ProducerEpoch: k.ProducerEpoch, Aborted: aborted,
 		}
 		for _, h := range k.Headers {
 			r.Headers = append(r.Headers, batch.Header{Key: []byte(h.Key), Value: h.Value})
-		}
-		if firsts := c.page.Aborted[k.ProducerID]; k.Attrs.IsTransactional() && len(firsts) > 0 && firsts[0] <= k.Offset {
-			r.Aborted = true
-			if r.Control && slices.Equal(k.Key[min(2, len(k.Key)):], []byte{0, byte(batch.ControlAbort)}) {
-				c.page.Aborted[k.ProducerID] = firsts[1:]
-			}
 		}
 		c.records = append(c.records, r)
 	}

@@ -8,12 +8,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/ops/recordops"
 )
 
@@ -185,66 +186,35 @@ func (r *reader) lookAhead(ctx context.Context) error {
 	return nil
 }
 
-// SkipEmpty returns the first offset from sp.From on that holds a record, or the end.
+// SkipEmpty returns the first offset from sp.From on that holds a record, or the end. If the leader
+// is gone or refuses the fetch, it returns the offset that it has reached, and no error.
 func SkipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
+	committed := isolation == kgo.ReadCommitted()
+	reader := logread.Reader{Send: logread.Retrying(l.Kafka), Committed: committed, MaxBytes: 4 << 20}
 	next := sp.From
 	for next < sp.End {
-		part, err := fetch(ctx, l, sp.Log, next, isolation)
-		if err != nil || part == nil {
+		logs, err := logread.Leaders(ctx, l.Client, sp.Log.Topic)
+		if errors.Is(err, kerr.LeaderNotAvailable) {
+			break
+		} else if err != nil || int(sp.Log.Partition) >= len(logs) {
 			return next, err
 		}
-		fp, after := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
-			Offset: next, IsolationLevel: isolation, Topic: sp.Log.Topic, Partition: sp.Log.Partition,
-		}, part, kgo.DefaultDecompressor(), nil)
-		if len(fp.Records) > 0 {
-			return min(fp.Records[0].Offset, sp.End), nil
+		f, err := reader.Fetch(ctx, logs[sp.Log.Partition], next)
+		if ops.LostBroker(err) || errors.Is(err, logread.ErrLeftOut) || errors.As(err, new(*kerr.Error)) {
+			break
+		} else if err != nil {
+			return next, err
+		}
+		first, after := reader.FirstRecord(f, next)
+		if first != nil {
+			return min(first.Offset, sp.End), nil
 		}
 		if after <= next {
-			return next, nil
+			break
 		}
 		next = after
 	}
 	return next, nil
-}
-
-// fetch sends one Fetch to the leader. It returns nil if leadership has moved.
-func fetch(ctx context.Context, l *admin.Client, g ops.PartitionLog, from int64,
-	isolation kgo.IsolationLevel,
-) (*kmsg.FetchResponseTopicPartition, error) {
-	topics, err := l.Topics(ctx, []string{g.Topic}, true)
-	if err != nil {
-		return nil, err
-	}
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes = 4 << 20
-	if isolation == kgo.ReadCommitted() {
-		req.IsolationLevel = 1
-	}
-	t, p := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
-	t.Topic, t.TopicID = g.Topic, topics[0].TopicID
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = g.Partition, from, 4<<20
-	t.Partitions = append(t.Partitions, p)
-	req.Topics = append(req.Topics, t)
-	for _, m := range topics[0].Partitions {
-		if m.Partition != g.Partition || m.Leader < 0 {
-			continue
-		}
-		resp, err := l.Kafka.Broker(int(m.Leader)).RetriableRequest(ctx, req)
-		if ops.LostBroker(err) {
-			return nil, nil
-		}
-		if err != nil {
-			return nil, err
-		}
-		for _, rt := range resp.(*kmsg.FetchResponse).Topics {
-			for _, rp := range rt.Partitions {
-				if rp.ErrorCode == 0 {
-					return &rp, nil
-				}
-			}
-		}
-	}
-	return nil, nil
 }
 
 // giveHint explains why no records arrive. Silence does not prove that the spans are at their ends:

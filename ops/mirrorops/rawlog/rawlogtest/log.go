@@ -103,7 +103,7 @@ func (l *Log) Fetch(_ context.Context, offset int64) (rawlog.Page, error) {
 			return rawlog.Page{}, err
 		}
 	}
-	page, n := rawlog.Page{Start: l.Start, Aborted: map[int64][]int64{}}, 0
+	page, n := rawlog.Page{Start: l.Start}, 0
 	for _, b := range l.Batches {
 		if offset >= l.Start && b.LastOffset() >= offset && n < 2 {
 			page.Batches, n = append(page.Batches, b...), n+1
@@ -111,7 +111,7 @@ func (l *Log) Fetch(_ context.Context, offset int64) (rawlog.Page, error) {
 	}
 	for _, a := range l.aborted {
 		if a[1] >= offset {
-			page.Aborted[txnProducer] = append(page.Aborted[txnProducer], a[0])
+			page.Filter.Add(txnProducer, a[0])
 		}
 	}
 	return page, nil
