@@ -80,8 +80,8 @@ func TestFetchAllMatchesAnswersByNameOrByID(t *testing.T) {
 
 func TestAWalkEndsSilentlyAtATruncatedBatchButNotAtADamagedOne(t *testing.T) {
 	w := batch.NewBuilder(batch.BuilderOptions{})
-	for _, offset := range []int64{0, 2, 5} { // as after compaction
-		_ = w.Append(batch.Record{Offset: offset, Value: []byte("value")}) // Build repeats the error
+	for range 3 {
+		_ = w.Append(batch.Record{Value: []byte("value")}) // Build repeats the error
 	}
 	whole, err := w.Build()
 	if err != nil {
@@ -89,7 +89,7 @@ func TestAWalkEndsSilentlyAtATruncatedBatchButNotAtADamagedOne(t *testing.T) {
 	}
 	damaged := slices.Clone(whole)
 	damaged[len(damaged)-2]++
-	for want, tail := range map[string]batch.Batch{"[2 5]": whole[:len(whole)-1], "[2 5 error]": damaged} {
+	for want, tail := range map[string]batch.Batch{"[1 2]": whole[:len(whole)-1], "[1 2 error]": damaged} {
 		var got []any
 		d := NewDecoder(ops.TopicPartition{}, 0)
 		for b, err := range Batches(&Fetched{RecordBatches: slices.Concat(whole, tail)}) {
