@@ -105,7 +105,7 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 	}
 	f.topic, complete = now, true
 	if added := slices.DeleteFunc(partitionsOf(f.topic), f.placed); !f.at.only && len(added) > 0 {
-		starts, err := listOffsets(f.c, f.topic, added, logread.Start, false)
+		starts, err := f.c.listOffsets(f.topic, added, logread.Start, false)
 		if err != nil && !passing(err) {
 			return nil, false, err
 		}

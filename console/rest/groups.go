@@ -37,7 +37,7 @@ func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, ch
 }
 
 // committedPlaces adds a group's offsets to a cursor. They are those of finished transactions.
-func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]place) error {
+func (c *call) committedPlaces(group string, t *metadata.Topic, places map[int32]place) error {
 	req := &kmsg.OffsetFetchRequest{
 		Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Name, Partitions: partitionsOf(t)}},
 	}
@@ -56,7 +56,7 @@ func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]
 }
 
 // commit stores a cursor as the offsets of a group. A coordinator allows that while it is empty.
-func commit(c *call) error {
+func (c *call) commit() error {
 	if err := c.checkQuota(anyRequest); err != nil {
 		return err
 	}

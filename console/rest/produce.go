@@ -57,7 +57,7 @@ func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.
 }
 
 // writableTopic makes the checks that precede the body.
-func writableTopic(c *call) (*metadata.Topic, error) {
+func (c *call) writableTopic() (*metadata.Topic, error) {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Write)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func writableTopic(c *call) (*metadata.Topic, error) {
 }
 
 // writeBody reads the body, lets parse add its records, sends them, and lets answer report.
-func writeBody(c *call, t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
+func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
 	return c.withBody(func(text []byte) error {
 		w, err := newWrite(c, t)
 		if err != nil {
@@ -84,12 +84,12 @@ func writeBody(c *call, t *metadata.Topic, parse func(*write, []byte) error, ans
 }
 
 // produce writes the body as one value, or its lines as records.
-func produce(c *call) error {
-	t, err := writableTopic(c)
+func (c *call) produce() error {
+	t, err := c.writableTopic()
 	if err != nil {
 		return err
 	}
-	given, err := recordOfQuery(c)
+	given, err := c.recordOfQuery()
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func produce(c *call) error {
 		return err
 	}
 	lines := slices.Contains([]string{"application/x-ndjson", "application/ndjson", "application/jsonl"}, mediaType(c.r))
-	return writeBody(c, t, func(w *write, text []byte) error {
+	return c.writeBody(t, func(w *write, text []byte) error {
 		if !lines {
 			given.Value = text
 		}
@@ -108,13 +108,13 @@ func produce(c *call) error {
 			return err
 		}
 		if lines {
-			return addLines(w, text, encoder, given)
+			return w.addLines(text, encoder, given)
 		}
 		return w.add(given)
-	}, answerOffsets)
+	}, (*write).answerOffsets)
 }
 
-func recordOfQuery(c *call) (*kgo.Record, error) {
+func (c *call) recordOfQuery() (*kgo.Record, error) {
 	r := &kgo.Record{Partition: -1}
 	if c.query.Has("key") {
 		r.Key = append([]byte{}, c.query.Get("key")...)
@@ -138,7 +138,7 @@ func recordOfQuery(c *call) (*kgo.Record, error) {
 
 // addLines reads records as kctl does. The query's key and partition are for lines without one,
 // and its headers for all.
-func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
+func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
 	add := func(r *kgo.Record) error {
 		if r.Key == nil {
 			r.Key = given.Key
@@ -180,7 +180,7 @@ func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Reco
 	return nil
 }
 
-func answerOffsets(w *write) error {
+func (w *write) answerOffsets() error {
 	status, head := http.StatusOK, []byte(`{"offsets":[`)
 	for _, s := range w.records {
 		if _, e := s.outcome(); e != nil {

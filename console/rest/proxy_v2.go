@@ -31,8 +31,8 @@ func unprocessable(code int, err error) error {
 	return &refusal{status: http.StatusUnprocessableEntity, code: code, text: err.Error()}
 }
 
-func listTopicsV2(c *call) error {
-	names, err := topicNames(c)
+func (c *call) listTopicsV2() error {
+	names, err := c.topicNames()
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ type requestV2 struct {
 	partition int32 // of the path, or -1
 }
 
-func produceV2(c *call) error {
+func (c *call) produceV2() error {
 	name, prefixed := strings.CutPrefix(mediaType(c.r), "application/vnd.kafka.")
 	name, suffixed := strings.CutSuffix(name, ".v2+json")
 	q := requestV2{format: format(strings.Replace(name, "text", string(formatString), 1)), partition: -1}
@@ -58,7 +58,7 @@ func produceV2(c *call) error {
 		return refuse(http.StatusUnsupportedMediaType, "the Content-Type must be application/vnd.kafka.FORMAT.v2+json, "+
 			"with the format json, binary, text, avro, jsonschema or protobuf")
 	}
-	t, err := writableTopic(c)
+	t, err := c.writableTopic()
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func produceV2(c *call) error {
 		}
 		q.partition = int32(n)
 	}
-	return writeBody(c, t, q.add, q.answer)
+	return c.writeBody(t, q.add, q.answer)
 }
 
 // read checks the whole text, so the records are valid JSON.
@@ -122,10 +122,10 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 		return nil, nil
 	}
 	if q.keySchemaID == 0 && q.keySchema != "" {
-		q.keySchemaID, err = register(w.c, registry, w.topic.Name+"-key", kind, q.keySchema)
+		q.keySchemaID, err = w.c.register(registry, w.topic.Name+"-key", kind, q.keySchema)
 	}
 	if err == nil && q.valueSchemaID == 0 && q.valueSchema != "" {
-		q.valueSchemaID, err = register(w.c, registry, w.topic.Name+"-value", kind, q.valueSchema)
+		q.valueSchemaID, err = w.c.register(registry, w.topic.Name+"-value", kind, q.valueSchema)
 	}
 	if err == nil {
 		choice := recordops.Choice{Key: byID(q.keySchemaID), Value: byID(q.valueSchemaID), Standard: true}
@@ -137,7 +137,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 	return e, nil
 }
 
-func register(c *call, registry *schemaops.Client, subject string, kind schema.Type, text string) (int32, error) {
+func (c *call) register(registry *schemaops.Client, subject string, kind schema.Type, text string) (int32, error) {
 	v := state.Version{Subject: subject, Schema: state.Schema{Type: kind, Text: text}}
 	v, err := registry.Register(c.ctx, v, false)
 	return v.ID, fault.About("subject "+subject, err)

@@ -28,8 +28,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func listClusters(c *call) error {
-	resp, err := askMetadata(c, []kmsg.MetadataRequestTopic{})
+func (c *call) listClusters() error {
+	resp, err := c.askMetadata([]kmsg.MetadataRequestTopic{})
 	if err != nil {
 		return err
 	}
@@ -90,12 +90,12 @@ type streamV3 struct {
 
 // produceV3 answers each record while the request is still open. It writes those together that
 // have arrived together, and never waits for more.
-func produceV3(c *call) (err error) {
+func (c *call) produceV3() (err error) {
 	s := streamV3{c: c, cluster: c.s.o.Image().ClusterID().String(), registry: c.registry()}
 	if asked := c.r.PathValue("cluster"); asked != s.cluster {
 		return refuse(http.StatusNotFound, "this cluster is %s, not %s", s.cluster, asked)
 	}
-	if s.topic, err = writableTopic(c); err != nil {
+	if s.topic, err = c.writableTopic(); err != nil {
 		return err
 	}
 	if s.body, err = c.openBody(); err != nil {
@@ -287,7 +287,7 @@ func (s *streamV3) schemaOf(d *dataV3, subject string, kind schema.Type) (v stat
 	case d.Strategy != "" && d.Strategy != "TOPIC_NAME":
 		return v, invalid("subject_name_strategy can only be TOPIC_NAME; give subject instead")
 	case d.Schema != "":
-		if id, err = register(s.c, s.registry, subject, cmp.Or(kind, schema.Avro), d.Schema); err != nil {
+		if id, err = s.c.register(s.registry, subject, cmp.Or(kind, schema.Avro), d.Schema); err != nil {
 			return v, unprocessable(codeBadSchema, err)
 		}
 	case id == 0:

@@ -40,7 +40,7 @@ func wantsEvents(r *http.Request) bool {
 }
 
 // read answers with a page of records, or with a stream of them.
-func read(c *call) error {
+func (c *call) read() error {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Read)
 	if err != nil {
 		return err
@@ -58,23 +58,23 @@ func read(c *call) error {
 	f := newFetcher(c, t)
 	defer f.close()
 	defer cancel()
-	wait, err := readOptions(f)
+	wait, err := f.readOptions()
 	if err == nil {
 		err = c.checkQuota(kmsg.Fetch)
 	}
 	if err == nil {
-		err = locate(f)
+		err = f.locate()
 	}
 	switch {
 	case err != nil:
 		return err
 	case f.out.events:
-		return stream(f)
+		return f.stream()
 	}
-	return page(f, wait)
+	return f.page(wait)
 }
 
-func readOptions(f *fetcher) (wait time.Duration, err error) {
+func (f *fetcher) readOptions() (wait time.Duration, err error) {
 	q, out := f.c.query, &f.out
 	out.events, out.left = wantsEvents(f.c.r), defaultMax
 	if out.events {
@@ -100,14 +100,14 @@ func readOptions(f *fetcher) (wait time.Duration, err error) {
 	default:
 		return 0, invalid("decode must be true or false, not %q", q.Get("decode"))
 	}
-	f.committed, err = isCommitted(f.c)
+	f.committed, err = f.c.isCommitted()
 	return wait, err
 }
 
 // locate finds where the read begins: at the cursor, else at the group's offsets, else at start.
-func locate(f *fetcher) error {
+func (f *fetcher) locate() error {
 	c, t := f.c, f.topic
-	wanted, err := wantedPartitions(f)
+	wanted, err := f.wantedPartitions()
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func locate(f *fetcher) error {
 		start = "start"
 	case group != "":
 		// As with a cursor, the group has read nothing of a partition that was added after its commit.
-		err = committedPlaces(c, group, t, f.at.places)
+		err = c.committedPlaces(group, t, f.at.places)
 		if len(f.at.places) > 0 {
 			start = cmp.Or(c.query.Get("start"), "start")
 		}
@@ -137,11 +137,11 @@ func locate(f *fetcher) error {
 	if err != nil {
 		return err
 	}
-	return resolve(f, start, wanted)
+	return f.resolve(start, wanted)
 }
 
 // wantedPartitions returns nil for all.
-func wantedPartitions(f *fetcher) (wanted []int32, _ error) {
+func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 	list := f.c.query.Get("partitions")
 	if list == "" {
 		return nil, nil
@@ -161,7 +161,7 @@ func wantedPartitions(f *fetcher) (wanted []int32, _ error) {
 }
 
 // resolve gives the partitions that have no place yet the one that start names.
-func resolve(f *fetcher, start string, wanted []int32) error {
+func (f *fetcher) resolve(start string, wanted []int32) error {
 	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
 		start = "+" + after
 	} else if strings.HasPrefix(start, "@") && strings.Contains(start, "T") {
@@ -176,13 +176,13 @@ func resolve(f *fetcher, start string, wanted []int32) error {
 	} else {
 		wanted = slices.DeleteFunc(wanted, f.placed)
 	}
-	logs, err := logsOf(f.c, f.topic, wanted, f.committed)
+	logs, err := f.c.logsOf(f.topic, wanted, f.committed)
 	if err != nil || len(logs) == 0 {
 		return err
 	}
 	offsets := map[ops.TopicPartition]int64{}
 	if text, isTime := strings.CutPrefix(start, "@"); isTime {
-		err = offsetsAt(f, text, logs, offsets)
+		err = f.offsetsAt(text, logs, offsets)
 	} else {
 		offsets, err = ops.Client{}.Resolve(f.c.ctx, position, logs) // only a time needs a client
 	}
@@ -195,7 +195,7 @@ func resolve(f *fetcher, start string, wanted []int32) error {
 }
 
 // offsetsAt finds the first record at or after a time in each log, or else its end.
-func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
+func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
 	at, err := timetext.Time(text, time.Now())
 	if err != nil {
 		return invalid("start: %v", err)
@@ -205,7 +205,7 @@ func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.To
 		partitions = append(partitions, g.Partition)
 	}
 	return f.c.retry(func() error {
-		found, err := listOffsets(f.c, f.topic, partitions, max(0, at.UnixMilli()), f.committed)
+		found, err := f.c.listOffsets(f.topic, partitions, max(0, at.UnixMilli()), f.committed)
 		for _, g := range logs {
 			into[g.TopicPartition] = g.End
 			if found[g.Partition] >= 0 {
@@ -218,7 +218,7 @@ func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.To
 
 // page first takes what is there, from one leader after the other. Only if that is nothing does it
 // wait, for all leaders at once.
-func page(f *fetcher, wait time.Duration) error {
+func (f *fetcher) page(wait time.Duration) error {
 	begun, out := time.Now(), &f.out
 	if err := f.gather(); err != nil {
 		return err
@@ -250,7 +250,7 @@ func page(f *fetcher, wait time.Duration) error {
 
 // stream sends events until the client leaves or a failure lasts. It fetches nothing while it
 // writes, so a slow client is never ahead of its memory and misses nothing.
-func stream(f *fetcher) error {
+func (f *fetcher) stream() error {
 	c := f.c
 	c.w.Header().Set("Content-Type", eventStream)
 	c.w.Header().Set("X-Accel-Buffering", "no")

@@ -114,18 +114,18 @@ type route struct {
 
 func routes() []route {
 	return []route{
-		{"POST", "/v1/topics/{topic}/records", "key partition header key_schema value_schema message", produce},
-		{"GET", "/v1/topics/{topic}/records", "start cursor group partitions max wait isolation decode", read},
-		{"PUT", "/v1/groups/{group}/offsets", "", commit},
-		{"GET", "/v1/topics", "", listTopics},
-		{"GET", "/v1/topics/{topic}", "isolation", describeTopic},
+		{"POST", "/v1/topics/{topic}/records", "key partition header key_schema value_schema message", (*call).produce},
+		{"GET", "/v1/topics/{topic}/records", "start cursor group partitions max wait isolation decode", (*call).read},
+		{"PUT", "/v1/groups/{group}/offsets", "", (*call).commit},
+		{"GET", "/v1/topics", "", (*call).listTopics},
+		{"GET", "/v1/topics/{topic}", "isolation", (*call).describeTopic},
 		{"GET", "/v1/openapi.json", "", func(c *call) error { return c.reply(http.StatusOK, []byte(openAPI)) }},
 
-		{"POST", "/topics/{topic}", "", produceV2},
-		{"POST", "/topics/{topic}/partitions/{partition}", "", produceV2},
-		{"GET", "/topics", "", listTopicsV2},
-		{"POST", "/v3/clusters/{cluster}/topics/{topic}/records", "", produceV3},
-		{"GET", "/v3/clusters", "", listClusters},
+		{"POST", "/topics/{topic}", "", (*call).produceV2},
+		{"POST", "/topics/{topic}/partitions/{partition}", "", (*call).produceV2},
+		{"GET", "/topics", "", (*call).listTopicsV2},
+		{"POST", "/v3/clusters/{cluster}/topics/{topic}/records", "", (*call).produceV3},
+		{"GET", "/v3/clusters", "", (*call).listClusters},
 	}
 }
 
@@ -146,7 +146,7 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	defer cancel()
 	defer context.AfterFunc(s.stopping, func() { time.AfterFunc(stopGrace, cancel) })()
 	c := &call{s: s, w: w, r: r, ctx: ctx, user: who, checked: time.Now()}
-	if err := dispatch(c); err != nil && !c.answered {
+	if err := c.dispatch(); err != nil && !c.answered {
 		fail(w, r, err)
 	}
 }
@@ -162,7 +162,7 @@ func (s *Service) enter() bool {
 }
 
 // dispatch routes on the escaped path. http.ServeMux would redirect a group that is called "..".
-func dispatch(c *call) error {
+func (c *call) dispatch() error {
 	path := strings.TrimSuffix(c.r.URL.EscapedPath(), "/")
 	if strings.HasPrefix(path, "/kafka/v3/") {
 		path = strings.TrimPrefix(path, "/kafka")
@@ -177,7 +177,7 @@ func dispatch(c *call) error {
 			allowed = append(allowed, rt.method)
 			continue
 		}
-		if err := parseQuery(c, rt.params); err != nil {
+		if err := c.parseQuery(rt.params); err != nil {
 			return err
 		}
 		return rt.serve(c)
@@ -211,7 +211,7 @@ func match(r *http.Request, pattern string, segments []string) bool {
 }
 
 // parseQuery refuses what it does not know: with a mistyped value_schema, JSON would be stored.
-func parseQuery(c *call, known string) (err error) {
+func (c *call) parseQuery(known string) (err error) {
 	if !IsV1(c.r) {
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func listTopics(c *call) error {
-	names, err := topicNames(c)
+func (c *call) listTopics() error {
+	names, err := c.topicNames()
 	if err != nil {
 		return err
 	}
@@ -24,8 +24,8 @@ func listTopics(c *call) error {
 }
 
 // topicNames lists those that the user may describe, without the internal ones.
-func topicNames(c *call) ([]string, error) {
-	resp, err := askMetadata(c, nil)
+func (c *call) topicNames() ([]string, error) {
+	resp, err := c.askMetadata(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func topicNames(c *call) ([]string, error) {
 	return names, nil
 }
 
-func askMetadata(c *call, topics []kmsg.MetadataRequestTopic) (resp *kmsg.MetadataResponse, err error) {
+func (c *call) askMetadata(topics []kmsg.MetadataRequestTopic) (resp *kmsg.MetadataResponse, err error) {
 	if err := c.checkQuota(anyRequest); err != nil {
 		return nil, err
 	}
@@ -50,19 +50,19 @@ func askMetadata(c *call, topics []kmsg.MetadataRequestTopic) (resp *kmsg.Metada
 	return resp, err
 }
 
-func describeTopic(c *call) error {
+func (c *call) describeTopic() error {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Describe)
 	if err != nil {
 		return err
 	}
-	committed, err := isCommitted(c)
+	committed, err := c.isCommitted()
 	if err != nil {
 		return err
 	}
 	if err := c.checkQuota(anyRequest); err != nil {
 		return err
 	}
-	logs, err := logsOf(c, t, partitionsOf(t), committed)
+	logs, err := c.logsOf(t, partitionsOf(t), committed)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func describeTopic(c *call) error {
 	return c.replyJSON(answer)
 }
 
-func isCommitted(c *call) (bool, error) {
+func (c *call) isCommitted() (bool, error) {
 	switch level := c.query.Get("isolation"); level {
 	case "", "read_committed":
 		return true, nil
@@ -102,11 +102,11 @@ func partitionsOf(t *metadata.Topic) []int32 {
 }
 
 // logsOf returns the starts and ends of partitions. It waits for a change of leaders.
-func logsOf(c *call, t *metadata.Topic, partitions []int32, committed bool) (logs []ops.PartitionLog, err error) {
+func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (logs []ops.PartitionLog, err error) {
 	var starts, ends map[int32]int64
 	err = c.retry(func() (err error) {
-		if starts, err = listOffsets(c, t, partitions, logread.Start, committed); err == nil {
-			ends, err = listOffsets(c, t, partitions, logread.End, committed)
+		if starts, err = c.listOffsets(t, partitions, logread.Start, committed); err == nil {
+			ends, err = c.listOffsets(t, partitions, logread.End, committed)
 		}
 		return err
 	})
@@ -119,7 +119,7 @@ func logsOf(c *call, t *metadata.Topic, partitions []int32, committed bool) (log
 }
 
 // listOffsets asks each leader once. With an error, some partitions are missing.
-func listOffsets(c *call, t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
+func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
 ) (map[int32]int64, error) {
 	t, err := c.current(t)
 	if err != nil {

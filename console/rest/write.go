@@ -43,7 +43,7 @@ type sequenceKey struct {
 	partition int32
 }
 
-func takeProducer(c *call) (p *producer, err error) {
+func (c *call) takeProducer() (p *producer, err error) {
 	if p, ok := c.s.producers.take(struct{}{}); ok {
 		return p, nil
 	}
@@ -102,7 +102,7 @@ func newWrite(c *call, t *metadata.Topic) (*write, error) {
 		}
 		c.batchImage, c.batchBytes = im, int(min(maxChunkBytes, settings.Records.MaxBatchBytes, settings.Segment.Bytes))
 	}
-	p, err := takeProducer(c)
+	p, err := c.takeProducer()
 	if err != nil {
 		return nil, err
 	}

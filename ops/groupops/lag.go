@@ -90,7 +90,7 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 		g := &groups[i]
 		f := fetched[g.ID]
 		if g.Kind != Share {
-			g.Partitions, err = partitionsOf(g, f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
+			g.Partitions, err = g.partitionsOf(f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
 		} else {
 			g.Partitions, err = sharePartitions(ctx, c, g)
 		}
@@ -102,7 +102,7 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 }
 
 // partitionsOf joins offsets and assignments. A partition of a share group has no single member, and so shows none.
-func partitionsOf(g *ConsumerGroup, fetched kadm.OffsetResponses) []GroupPartition {
+func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartition {
 	rows := map[ops.TopicPartition]*GroupPartition{}
 	fetched.Each(func(o kadm.OffsetResponse) {
 		if o.Err == nil && o.At >= 0 {

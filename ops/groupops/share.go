@@ -54,7 +54,7 @@ func shareOffsets(ctx context.Context, c ops.Client,
 // sharePartitions keeps the broker's lag, which leaves out records that were acknowledged out of order.
 func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]GroupPartition, error) {
 	starts, fetched, err := shareOffsets(ctx, c, g.ID)
-	partitions := partitionsOf(g, fetched)
+	partitions := g.partitionsOf(fetched)
 	for i, p := range partitions {
 		if lag := starts[p.Topic][p.Partition].Lag; p.Committed != nil && lag >= 0 {
 			partitions[i].Lag = &lag

@@ -103,7 +103,7 @@ func backupDiffers(s *Snapshot) (out []Finding) {
 }
 
 func uploadsFailing(s *Snapshot) []Finding {
-	return perBroker(s, func(t private.ArchivedTopic) string {
+	return s.perBroker(func(t private.ArchivedTopic) string {
 		if t.Error == "" {
 			return ""
 		}
@@ -113,7 +113,7 @@ func uploadsFailing(s *Snapshot) []Finding {
 
 // uploadsBehind leaves uploads that fail to their own check.
 func uploadsBehind(s *Snapshot) []Finding {
-	return perBroker(s, func(t private.ArchivedTopic) string {
+	return s.perBroker(func(t private.ArchivedTopic) string {
 		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
 			return ""
 		}
@@ -123,7 +123,7 @@ func uploadsBehind(s *Snapshot) []Finding {
 
 // perBroker reports the first topic of each broker for which problem has a text. An outage of the
 // store concerns all topics, and a finding for each would bury the others.
-func perBroker(s *Snapshot, problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
+func (s *Snapshot) perBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
 		if len(topics) > 0 && r.Halted == "" {

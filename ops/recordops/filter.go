@@ -64,16 +64,16 @@ func (f *Filter) Doubt() string {
 }
 
 func (f *Filter) match(r *View) bool {
-	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !anywhere(r, f.Text.in) {
+	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anywhere(f.Text.in) {
 		return false
 	}
-	if re := f.Regex; re != nil && !anywhere(r, re.Match) && !inEncoded(r.Key(), re) && !inEncoded(r.Value(), re) {
+	if re := f.Regex; re != nil && !r.anywhere(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
 		return false
 	}
 	return !slices.ContainsFunc(f.Where, func(c Condition) bool { return !c.holds(r) })
 }
 
-func anywhere(r *View, in func([]byte) bool) bool {
+func (r *View) anywhere(in func([]byte) bool) bool {
 	if in(r.Value().Shown()) || in(r.Key().Shown()) {
 		return true
 	}
@@ -85,7 +85,7 @@ func anywhere(r *View, in func([]byte) bool) bool {
 	return false
 }
 
-func inEncoded(f *Field, re *regexp.Regexp) bool {
+func (f *Field) inEncoded(re *regexp.Regexp) bool {
 	return !bytes.Equal(f.Shown(), f.Raw) && re.Match(f.Raw)
 }
 
