@@ -40,11 +40,11 @@ func (d *Direct) send(ctx context.Context, to metadata.BrokerID, req kmsg.Reques
 	}
 	delete(d.conns, to)
 	drop := func() { _ = conn.Close() } // nothing waits to be written
-	unhook := context.AfterFunc(ctx, drop)
+	stopWatching := context.AfterFunc(ctx, drop)
 	d.framer.Conn, d.framer.ClientID, d.framer.MaxResponseBytes = conn, d.ClientID, maxBatchBytes+fetchBytes
 	resp := req.ResponseKind()
 	err := d.framer.Call(req, resp)
-	open = unhook()
+	open = stopWatching()
 	if open && err == nil {
 		if d.conns == nil {
 			d.conns = map[metadata.BrokerID]net.Conn{}

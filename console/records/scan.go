@@ -75,18 +75,18 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	for _, p := range slices.Sorted(maps.Keys(c)) {
 		all = append(all, &partition{index: p, unread: c[p], window: firstWindow})
 	}
-	for spent := false; len(found) < s.Limit; {
+	for overBudget := false; len(found) < s.Limit; {
 		var next *partition
 		loaded := false
 		for _, p := range all {
-			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !spent {
+			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !overBudget {
 				if err := s.load(ctx, p); err != nil {
 					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
 				}
 				if len(p.found) > 0 && !s.Enough.IsZero() {
 					s.Until = s.Enough
 				}
-				loaded, spent = true, s.spent()
+				loaded, overBudget = true, s.overBudget()
 			}
 			if len(p.found) > 0 && (next == nil || p.found[0].Timestamp.Before(next.found[0].Timestamp) != s.Backward) {
 				next = p
@@ -110,7 +110,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	return found, rest, failure
 }
 
-func (s *Scan) spent() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
+func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
 
 // keep returns all but n of the found records to the unread range.
 func (s *Scan) keep(p *partition, n int) {
@@ -135,7 +135,7 @@ func (s *Scan) load(ctx context.Context, p *partition) (err error) {
 	from, fetches := max(p.unread.From, p.unread.To-p.window), 0
 	var found, more []*Record
 	for at := from; at < p.unread.To; fetches++ {
-		if p.window > firstWindow && s.spent() {
+		if p.window > firstWindow && s.overBudget() {
 			return nil
 		}
 		if more, at, err = s.read(ctx, p, at); err != nil {

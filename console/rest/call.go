@@ -89,7 +89,7 @@ func (c *call) current(t *metadata.Topic) (*metadata.Topic, error) {
 
 // retry repeats a step during a change of leaders.
 func (c *call) retry(step func() error) error {
-	return ops.Retry{Retriable: passing, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
+	return ops.Retry{Retriable: retriable, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
 }
 
 // begin sends the status. The content type is JSON unless the handler has set another.

@@ -20,13 +20,13 @@ import (
 // varints partition, offset and epoch of each place, and a CRC-32 of all that. Without the CRC, a
 // cursor that was cut short would send partitions back to their start.
 type cursor struct {
-	topic  uuid.UUID
-	only   bool  // partitions without a place are not read; otherwise they are, from their start
-	turn   int32 // counts pages, to choose the partition that goes first
-	places map[int32]place
+	topic     uuid.UUID
+	only      bool  // partitions without a place are not read; otherwise they are, from their start
+	turn      int32 // counts pages, to choose the partition that goes first
+	positions map[int32]readPosition
 }
 
-type place struct {
+type readPosition struct {
 	offset int64 // the next to read
 	// epoch is the leader epoch of the batch before it, or -1. With it, the leader notices that an
 	// unclean election has replaced records that the client has read (KIP-595).
@@ -41,8 +41,8 @@ func (c cursor) String() string {
 		only = 1
 	}
 	b = binary.AppendVarint(binary.AppendVarint(b, only), int64(c.turn))
-	for _, p := range slices.Sorted(maps.Keys(c.places)) {
-		for _, n := range [...]int64{int64(p), c.places[p].offset, int64(c.places[p].epoch)} {
+	for _, p := range slices.Sorted(maps.Keys(c.positions)) {
+		for _, n := range [...]int64{int64(p), c.positions[p].offset, int64(c.positions[p].epoch)} {
 			b = binary.AppendVarint(b, n)
 		}
 	}
@@ -62,7 +62,7 @@ func parseCursor(text string) (cursor, error) {
 		crc32.ChecksumIEEE(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
 		return cursor{}, bad
 	}
-	c, ok := cursor{topic: uuid.UUID(b[1:head]), places: map[int32]place{}}, true
+	c, ok := cursor{topic: uuid.UUID(b[1:head]), positions: map[int32]readPosition{}}, true
 	b = b[head:end]
 	next := func(least, most int64) int64 {
 		n, size := binary.Varint(b)
@@ -73,7 +73,7 @@ func parseCursor(text string) (cursor, error) {
 	c.only, c.turn = next(0, 1) == 1, int32(next(0, math.MaxInt32))
 	for ok && len(b) > 0 {
 		p := int32(next(0, math.MaxInt32))
-		c.places[p] = place{next(0, math.MaxInt64), int32(next(-1, math.MaxInt32))}
+		c.positions[p] = readPosition{next(0, math.MaxInt64), int32(next(-1, math.MaxInt32))}
 	}
 	if !ok {
 		return cursor{}, bad

@@ -36,8 +36,8 @@ var errStopping = &refusal{status: http.StatusServiceUnavailable, text: "the bro
 // unreachable is the failure of a connection to a broker.
 type unreachable struct{ error }
 
-// passing reports whether an error may end by itself, as during a change of leaders.
-func passing(err error) bool {
+// retriable reports whether an error may end by itself, as during a change of leaders.
+func retriable(err error) bool {
 	_, lost := errors.AsType[unreachable](err)
 	k, coded := errors.AsType[*kerr.Error](err)
 	return lost || coded && k.Retriable && k != kerr.UnknownTopicOrPartition

@@ -80,16 +80,16 @@ func (f *fetcher) dropPolls() {
 	clear(f.polls.byLeader)
 }
 
-func (f *fetcher) placed(partition int32) bool {
-	_, ok := f.at.places[partition]
+func (f *fetcher) hasPosition(partition int32) bool {
+	_, ok := f.at.positions[partition]
 	return ok
 }
 
 // behind reports whether a partition has more records, or has not said so.
 func (f *fetcher) behind() bool {
 	for _, p := range partitionsOf(f.topic) {
-		at, placed := f.at.places[p]
-		if end, known := f.ends[p]; (placed || !f.at.only) && (!known || at.offset < end) {
+		at, hasPosition := f.at.positions[p]
+		if end, known := f.ends[p]; (hasPosition || !f.at.only) && (!known || at.offset < end) {
 			return true
 		}
 	}
@@ -104,25 +104,25 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 		return nil, false, err
 	}
 	f.topic, complete = now, true
-	if added := slices.DeleteFunc(partitionsOf(f.topic), f.placed); !f.at.only && len(added) > 0 {
+	if added := slices.DeleteFunc(partitionsOf(f.topic), f.hasPosition); !f.at.only && len(added) > 0 {
 		starts, err := f.c.listOffsets(f.topic, added, logread.Start, false)
-		if err != nil && !passing(err) {
+		if err != nil && !retriable(err) {
 			return nil, false, err
 		}
 		for p, start := range starts {
-			f.at.places[p] = place{start, -1}
+			f.at.positions[p] = readPosition{start, -1}
 		}
 		complete, f.failure = err == nil, cmp.Or(err, f.failure)
 	}
-	order := slices.Sorted(maps.Keys(f.at.places))
+	order := slices.Sorted(maps.Keys(f.at.positions))
 	for i := range order {
 		p := order[(i+int(f.at.turn))%len(order)]
-		at := f.at.places[p]
+		at := f.at.positions[p]
 		// The cursor may come from a broker whose metadata is newer.
 		if int(p) >= len(f.topic.Partitions) || f.topic.Partitions[p].Leader == metadata.NoBroker ||
 			at.epoch > int32(f.topic.Partitions[p].LeaderEpoch) {
 			complete = false
-			f.miss(p, noLeader(p))
+			f.noteFailure(p, noLeader(p))
 			continue
 		}
 		state := &f.topic.Partitions[p]
@@ -136,8 +136,8 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 	return all, complete, nil
 }
 
-// miss notes a failure that may pass.
-func (f *fetcher) miss(partition int32, err error) {
+// noteFailure notes a failure that may pass.
+func (f *fetcher) noteFailure(partition int32, err error) {
 	f.failure = err
 	delete(f.ends, partition)
 }
@@ -159,14 +159,15 @@ func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
 // gather takes what is there, without waiting for more.
 func (f *fetcher) gather() error {
 	for begun := time.Now(); ; {
-		if moved, err := f.sweep(); err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > patience {
+		moved, err := f.fetchFromEachLeader()
+		if err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > leaderWait {
 			return err
 		}
 	}
 }
 
-// sweep fetches once from each leader without waiting, until out is full.
-func (f *fetcher) sweep() (moved bool, _ error) {
+// fetchFromEachLeader fetches once from each leader without waiting, until out is full.
+func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 	all, _, err := f.plan()
 	for _, p := range all {
 		if err != nil || f.out.full || f.c.pause(kmsg.Fetch) > 0 {
@@ -174,7 +175,7 @@ func (f *fetcher) sweep() (moved bool, _ error) {
 		}
 		p.run(f.c.ctx, f.c, f.request(p, 0))
 		var some bool
-		some, err = f.take(p)
+		some, err = f.readResponse(p)
 		moved = moved || some
 	}
 	return moved, cmp.Or(err, f.c.ctx.Err())
@@ -201,7 +202,7 @@ func (f *fetcher) await(wait time.Duration) error {
 		defer p.cancel()
 		delete(f.polls.byLeader, p.leader)
 		f.polls.complete = false
-		_, err := f.take(p)
+		_, err := f.readResponse(p)
 		return err
 	case <-timer.C:
 		return nil
@@ -253,16 +254,16 @@ func (p *poll) epochs() map[int32]int32 {
 	return all
 }
 
-// take reads the response of a poll into out. It returns only failures that last.
-func (f *fetcher) take(p *poll) (moved bool, _ error) {
+// readResponse reads the response of a poll into out. It returns only failures that last.
+func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	resp := &kmsg.FetchResponse{Version: logread.FetchVersion}
 	if p.err == nil {
-		work, err := f.out.admit(f.c.ctx, p.link.size)
+		work, err := f.out.reserve(f.c.ctx, p.link.size)
 		if err != nil {
 			return false, err
 		}
 		defer work.Release()
-		defer f.out.charge()
+		defer f.out.updateClaim()
 		buffer := f.c.s.buffers.Get().(*[]byte)
 		if *buffer = slices.Grow(*buffer, p.link.size); cap(*buffer) <= 2*maxFetchBytes {
 			defer f.c.s.buffers.Put(buffer)
@@ -274,18 +275,18 @@ func (f *fetcher) take(p *poll) (moved bool, _ error) {
 	}
 	failed := false
 	for i, asked := range p.partitions {
-		err, before := p.err, f.at.places[asked.Partition]
+		err, before := p.err, f.at.positions[asked.Partition]
 		if err == nil {
 			err = f.advance(&resp.Topics[0].Partitions[i])
 		}
-		if err != nil && !passing(err) {
+		if err != nil && !retriable(err) {
 			return false, err
 		}
 		if err != nil {
 			failed = true
-			f.miss(asked.Partition, err)
+			f.noteFailure(asked.Partition, err)
 		}
-		moved = moved || f.at.places[asked.Partition] != before
+		moved = moved || f.at.positions[asked.Partition] != before
 	}
 	f.out.moved = f.out.moved || moved
 	f.polls.failed[p.leader] = failed && !moved
@@ -293,8 +294,8 @@ func (f *fetcher) take(p *poll) (moved bool, _ error) {
 }
 
 func (f *fetcher) advance(got *logread.Fetched) error {
-	at := f.at.places[got.Partition]
-	defer func() { f.at.places[got.Partition] = at }()
+	at := f.at.positions[got.Partition]
+	defer func() { f.at.positions[got.Partition] = at }()
 	gone := func(format string, args ...any) error {
 		return fault.WithMessage(kerr.OffsetOutOfRange, fmt.Sprintf(format, args...)+"; choose a new start")
 	}

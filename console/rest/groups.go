@@ -36,8 +36,8 @@ func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, ch
 	}))
 }
 
-// committedPlaces adds a group's offsets to a cursor. They are those of finished transactions.
-func (c *call) committedPlaces(group string, t *metadata.Topic, places map[int32]place) error {
+// committedPositions adds a group's offsets to a cursor. They are those of finished transactions.
+func (c *call) committedPositions(group string, t *metadata.Topic, positions map[int32]readPosition) error {
 	req := &kmsg.OffsetFetchRequest{
 		Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Name, Partitions: partitionsOf(t)}},
 	}
@@ -47,7 +47,7 @@ func (c *call) committedPlaces(group string, t *metadata.Topic, places map[int32
 			for _, p := range topic.Partitions {
 				failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil))
 				if p.Offset >= 0 {
-					places[p.Partition] = place{p.Offset, -1}
+					positions[p.Partition] = readPosition{p.Offset, -1}
 				}
 			}
 		}
@@ -83,10 +83,10 @@ func (c *call) commit() error {
 		Offset    int64 `json:"offset"`
 	}
 	done, topic := []entry{}, kmsg.OffsetCommitRequestTopic{Topic: t.Name}
-	for _, p := range slices.Sorted(maps.Keys(at.places)) {
-		done = append(done, entry{p, at.places[p].offset})
+	for _, p := range slices.Sorted(maps.Keys(at.positions)) {
+		done = append(done, entry{p, at.positions[p].offset})
 		topic.Partitions = append(topic.Partitions,
-			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at.places[p].offset, LeaderEpoch: -1})
+			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at.positions[p].offset, LeaderEpoch: -1})
 	}
 	group := c.r.PathValue("group")
 	req := &kmsg.OffsetCommitRequest{

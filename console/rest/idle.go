@@ -11,8 +11,8 @@ const (
 	idleTime = time.Minute
 )
 
-// idle keeps what is expensive to make between requests. One request at a time uses each thing.
-type idle[K comparable, V any] struct {
+// idlePool keeps what is expensive to make between requests. One request at a time uses each thing.
+type idlePool[K comparable, V any] struct {
 	close func(V)
 
 	mu      sync.Mutex
@@ -27,7 +27,7 @@ type idleEntry[K comparable, V any] struct {
 }
 
 // take returns the newest thing of a key, so that the others can expire.
-func (p *idle[K, V]) take(key K) (value V, ok bool) {
+func (p *idlePool[K, V]) take(key K) (value V, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, e := range slices.Backward(p.entries) {
@@ -39,7 +39,7 @@ func (p *idle[K, V]) take(key K) (value V, ok bool) {
 	return value, false
 }
 
-func (p *idle[K, V]) put(key K, value V) {
+func (p *idlePool[K, V]) put(key K, value V) {
 	p.mu.Lock()
 	p.entries = append(p.entries, idleEntry[K, V]{key, value, time.Now()})
 	excess := len(p.entries) - maxIdle
@@ -52,7 +52,7 @@ func (p *idle[K, V]) put(key K, value V) {
 	}
 }
 
-func (p *idle[K, V]) expire() {
+func (p *idlePool[K, V]) expire() {
 	p.remove(func(e idleEntry[K, V]) bool { return time.Since(e.since) >= idleTime })
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -62,7 +62,7 @@ func (p *idle[K, V]) expire() {
 	}
 }
 
-func (p *idle[K, V]) clear() {
+func (p *idlePool[K, V]) clear() {
 	p.remove(func(idleEntry[K, V]) bool { return true })
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,7 +71,7 @@ func (p *idle[K, V]) clear() {
 	}
 }
 
-func (p *idle[K, V]) remove(unwanted func(idleEntry[K, V]) bool) {
+func (p *idlePool[K, V]) remove(unwanted func(idleEntry[K, V]) bool) {
 	var gone []V
 	p.mu.Lock()
 	p.entries = slices.DeleteFunc(p.entries, func(e idleEntry[K, V]) bool {

@@ -30,10 +30,10 @@ type linkKey struct {
 // link is a user's connection to a broker. It has one request in flight at most, in a version that
 // every broker with a relay speaks.
 type link struct {
-	conn   rawconn.Conn
-	key    linkKey
-	unhook func() bool // stops the request's context from closing the connection
-	size   int         // of the response, once its length is read
+	conn         rawconn.Conn
+	key          linkKey
+	stopWatching func() bool // stops the request's context from closing the connection
+	size         int         // of the response, once its length is read
 }
 
 func (l *link) drop() { _ = l.conn.Close() } // nothing waits to be written
@@ -64,7 +64,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		}
 		l = &link{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
 	}
-	l.unhook = context.AfterFunc(ctx, l.drop)
+	l.stopWatching = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
 	_, err := l.conn.Write(l.conn.AppendRequest(frameFor(req), req))
 	return l, c.broken(l, err)
@@ -96,7 +96,7 @@ func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 		return c.broken(l, err)
 	}
 	ms, _ := resp.(kmsg.ThrottleResponse).Throttle()
-	switch open := l.unhook(); {
+	switch open := l.stopWatching(); {
 	case ms > 0: // the broker does not read this connection meanwhile
 		c.s.throttle(l.key.principal, kmsg.Key(resp.Key()), time.Duration(ms)*time.Millisecond)
 		l.drop()
@@ -112,7 +112,7 @@ func (c *call) broken(l *link, err error) error {
 		return nil
 	}
 	l.drop()
-	if l.unhook() && !errors.Is(err, net.ErrClosed) {
+	if l.stopWatching() && !errors.Is(err, net.ErrClosed) {
 		c.s.links.remove(func(e idleEntry[linkKey, *link]) bool { return e.key.broker == l.key.broker })
 	}
 	return unreachable{fmt.Errorf("broker %d does not answer: %w", l.key.broker, err)}

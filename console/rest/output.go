@@ -54,9 +54,9 @@ func (o *output) room() int {
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 
-// admit claims the memory to read a response of some size. If the pool of texts is full, it first
+// reserve claims the memory to read a response of some size. If the pool of texts is full, it first
 // waits without any claim, which makes slow clients give way.
-func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
+func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	pools := o.memory.HTTP
 	for {
 		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.room()))
@@ -73,8 +73,8 @@ func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
 	}
 }
 
-// charge counts the text. A reader without records holds nothing, because it may wait next.
-func (o *output) charge() {
+// updateClaim counts the text. A reader without records holds nothing, because it may wait next.
+func (o *output) updateClaim() {
 	if len(o.text) == 0 {
 		o.text = nil
 	}
@@ -85,7 +85,7 @@ func (o *output) charge() {
 
 // render adds the records of a fetched partition while there is room. It moves at past them, and
 // past markers and aborted records.
-func (o *output) render(ctx context.Context, topic string, got *logread.Fetched, at *place) error {
+func (o *output) render(ctx context.Context, topic string, got *logread.Fetched, at *readPosition) error {
 	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
 		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))
 	}
@@ -97,7 +97,7 @@ func (o *output) render(ctx context.Context, topic string, got *logread.Fetched,
 		if err == nil && !b.Control() && !b.Aborted {
 			for r := range decoder.Records(b, at.offset) {
 				if o.add(ctx, r) {
-					*at = place{r.Offset + 1, b.LeaderEpoch()}
+					*at = readPosition{r.Offset + 1, b.LeaderEpoch()}
 				}
 				if o.full {
 					break
@@ -109,7 +109,7 @@ func (o *output) render(ctx context.Context, topic string, got *logread.Fetched,
 			return fmt.Errorf("partition %d cannot be read at offset %d: %w", got.Partition, at.offset, err)
 		}
 		if !o.full && b.NextOffset() > at.offset {
-			*at = place{b.NextOffset(), b.LeaderEpoch()}
+			*at = readPosition{b.NextOffset(), b.LeaderEpoch()}
 		}
 	}
 	return nil
@@ -147,7 +147,7 @@ func (o *output) page(at cursor, more bool) []byte {
 		o.text = []byte(pageHead)
 	}
 	o.text = fmt.Appendf(o.text, "],\"cursor\":%q,\"more\":%t}\n", at, more)
-	o.charge()
+	o.updateClaim()
 	return o.text
 }
 
@@ -159,6 +159,6 @@ func (o *output) event(at cursor) []byte {
 	if o.moved {
 		o.text = fmt.Appendf(o.text, "id: %s\n\n", at)
 	}
-	o.charge()
+	o.updateClaim()
 	return o.text
 }

@@ -202,19 +202,19 @@ func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 
 // outcome returns a record's line. A broker refuses a whole batch for one bad record, so a record
 // that had company and is certainly not written gets a second attempt alone.
-func (s *streamV3) outcome(result *resultV3, place slot, hadCompany bool) []byte {
-	offset, refused := place.outcome()
+func (s *streamV3) outcome(result *resultV3, record slot, hadCompany bool) []byte {
+	offset, refused := record.outcome()
 	switch {
 	case refused == nil:
-	case hadCompany && !place.chunk.unsure && refused.status != http.StatusServiceUnavailable:
+	case hadCompany && !record.chunk.maybeWritten && refused.status != http.StatusServiceUnavailable:
 		return s.write(result.object, 1)
 	default:
 		return failureV3(refused)
 	}
-	if place.chunk.appendTime >= 0 {
-		result.created = time.UnixMilli(place.chunk.appendTime)
+	if record.chunk.appendTime >= 0 {
+		result.created = time.UnixMilli(record.chunk.appendTime)
 	}
-	result.PartitionID, result.Offset = place.partition, offset
+	result.PartitionID, result.Offset = record.partition, offset
 	result.Timestamp = result.created.UTC().Format("2006-01-02T15:04:05.000Z")
 	return jsonLine(result)
 }

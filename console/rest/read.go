@@ -28,8 +28,8 @@ const (
 
 	defaultMax = 100
 	maxWait    = time.Minute
-	// patience is how long an empty page waits for a leader or for the store, whatever wait says.
-	patience = 5 * time.Second
+	// leaderWait is how long an empty page waits for a leader or for the store, whatever wait says.
+	leaderWait = 5 * time.Second
 	// streamWait is the time of a stream's fetches.
 	streamWait = 30 * time.Second
 	heartbeat  = 15 * time.Second
@@ -115,7 +115,7 @@ func (f *fetcher) locate() error {
 	if f.out.events {
 		start, text = cmp.Or(c.query.Get("start"), "end"), cmp.Or(c.r.Header.Get(lastEventID), text)
 	}
-	f.at = cursor{topic: t.ID, places: map[int32]place{}}
+	f.at = cursor{topic: t.ID, positions: map[int32]readPosition{}}
 	switch group := c.query.Get("group"); {
 	case text != "":
 		if f.at, err = cursorOf(t, text); err != nil || wanted == nil {
@@ -124,13 +124,13 @@ func (f *fetcher) locate() error {
 		start = "start"
 	case group != "":
 		// As with a cursor, the group has read nothing of a partition that was added after its commit.
-		err = c.committedPlaces(group, t, f.at.places)
-		if len(f.at.places) > 0 {
+		err = c.committedPositions(group, t, f.at.positions)
+		if len(f.at.positions) > 0 {
 			start = cmp.Or(c.query.Get("start"), "start")
 		}
 	}
 	if f.at.only = wanted != nil; f.at.only {
-		maps.DeleteFunc(f.at.places, func(p int32, _ place) bool { return !slices.Contains(wanted, p) })
+		maps.DeleteFunc(f.at.positions, func(p int32, _ readPosition) bool { return !slices.Contains(wanted, p) })
 	} else {
 		wanted = partitionsOf(t)
 	}
@@ -174,7 +174,7 @@ func (f *fetcher) resolve(start string, wanted []int32) error {
 	if position.Kind == ops.PerPartition {
 		f.at.only = true
 	} else {
-		wanted = slices.DeleteFunc(wanted, f.placed)
+		wanted = slices.DeleteFunc(wanted, f.hasPosition)
 	}
 	logs, err := f.c.logsOf(f.topic, wanted, f.committed)
 	if err != nil || len(logs) == 0 {
@@ -187,8 +187,8 @@ func (f *fetcher) resolve(start string, wanted []int32) error {
 		offsets, err = ops.Client{}.Resolve(f.c.ctx, position, logs) // only a time needs a client
 	}
 	for tp, offset := range offsets {
-		if !f.placed(tp.Partition) {
-			f.at.places[tp.Partition] = place{offset, -1}
+		if !f.hasPosition(tp.Partition) {
+			f.at.positions[tp.Partition] = readPosition{offset, -1}
 		}
 	}
 	return err
@@ -229,7 +229,7 @@ func (f *fetcher) page(wait time.Duration) error {
 		}
 		left := wait - time.Since(begun)
 		if f.behind() {
-			left = max(wait, patience) - time.Since(begun)
+			left = max(wait, leaderWait) - time.Since(begun)
 		}
 		if left <= 0 {
 			break
@@ -264,16 +264,16 @@ func (f *fetcher) stream() error {
 	if err := c.send([]byte(first)); err != nil {
 		return err
 	}
-	for spoke := time.Now(); ; {
+	for lastSent := time.Now(); ; {
 		text := f.out.event(f.at)
-		if len(text) == 0 && time.Since(spoke) >= heartbeat {
+		if len(text) == 0 && time.Since(lastSent) >= heartbeat {
 			text = []byte(": alive\n\n")
 		}
 		if len(text) > 0 {
 			if err := c.send(text); err != nil {
 				return err
 			}
-			spoke = time.Now()
+			lastSent = time.Now()
 		}
 		f.out.reset()
 		f.at.turn = rand.Int32() // a counter could keep step with the leaders, and starve a partition

@@ -65,8 +65,8 @@ type User struct {
 type Service struct {
 	o Options
 
-	links     idle[linkKey, *link]
-	producers idle[struct{}, *producer]
+	links     idlePool[linkKey, *link]
+	producers idlePool[struct{}, *producer]
 	throttles throttles
 	buffers   sync.Pool // of *[]byte, for fetch responses
 

@@ -239,9 +239,9 @@ const releasedCursor = "AT0F5-JsOkQkrWMJehAPdlEAAgACAQICALPVtEw"
 
 func TestCursorKeepsItsTextAndNoticesDamage(t *testing.T) {
 	c, err := parseCursor(releasedCursor)
-	if err != nil || c.turn != 1 || c.only || !maps.Equal(c.places, map[int32]place{0: {1, -1}, 1: {1, 0}}) ||
+	if err != nil || c.turn != 1 || c.only || !maps.Equal(c.positions, map[int32]readPosition{0: {1, -1}, 1: {1, 0}}) ||
 		c.String() != releasedCursor {
-		t.Errorf("%+v, %v", c.places, err)
+		t.Errorf("%+v, %v", c.positions, err)
 	}
 	for n := range len(releasedCursor) {
 		if _, err := parseCursor(releasedCursor[:n]); err == nil {
@@ -258,7 +258,7 @@ func FuzzCursor(f *testing.F) {
 			return
 		}
 		if again, err := parseCursor(c.String()); err != nil || !reflect.DeepEqual(c, again) {
-			t.Fatalf("%v became %v: %v", c.places, again.places, err)
+			t.Fatalf("%v became %v: %v", c.positions, again.positions, err)
 		}
 	})
 }

@@ -44,12 +44,12 @@ var errBodyTooLarge = &refusal{
 
 // body reads a request's body, or one object of it, within the limits of size, memory and time.
 type body struct {
-	c     *call
-	read  int
-	claim memory.Claim
-	dog   *stall.Watchdog
-	large bool // the claim is for a large one
-	ended bool
+	c        *call
+	read     int
+	claim    memory.Claim
+	watchdog *stall.Watchdog
+	large    bool // the claim is for a large one
+	ended    bool
 }
 
 func (c *call) openBody() (*body, error) {
@@ -65,7 +65,7 @@ func (b *body) start() {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
 	b.claim.Release()
 	b.read, b.large = 0, false
-	b.dog = stall.Watch(b.c.ctx, control.SetReadDeadline)
+	b.watchdog = stall.Watch(b.c.ctx, control.SetReadDeadline)
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -80,7 +80,7 @@ func (b *body) Read(p []byte) (int, error) {
 	p = p[:min(len(p), pieceBytes)] // so that little is read beyond an object
 	n, err := b.c.r.Body.Read(p)
 	b.read += n
-	b.dog.Moved(n)
+	b.watchdog.Moved(n)
 	if b.ended = errors.Is(err, io.EOF); err != nil && !b.ended {
 		err = refuse(http.StatusRequestTimeout, "the body has not arrived in time: %v", err)
 	}
@@ -93,17 +93,17 @@ func (b *body) grow() (err error) {
 	if told := b.c.r.ContentLength; told > 0 {
 		size = min(size, told)
 	}
-	b.dog.Stop()
+	b.watchdog.Stop()
 	if b.claim, err = b.c.claim(pool, bodyCost*int(size)); err != nil {
 		return err
 	}
-	b.large, b.dog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
+	b.large, b.watchdog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
 	return nil
 }
 
 // finish ends the reading. The claim stays until it is released.
 func (b *body) finish() error {
-	b.dog.Stop()
+	b.watchdog.Stop()
 	if b.large {
 		b.claim.Shrink(bodyCost * b.read)
 	} else {

@@ -80,11 +80,11 @@ type chunk struct {
 	batch   batch.Batch
 	bytes   int
 
-	unsure     bool  // an attempt may have written it
-	err        error // of the last attempt
-	offset     int64
-	appendTime int64 // -1: the records keep their timestamps
-	culprits   map[int32]string
+	maybeWritten bool  // an attempt may have written it
+	err          error // of the last attempt
+	offset       int64
+	appendTime   int64 // -1: the records keep their timestamps
+	recordErrors map[int32]string
 }
 
 // slot is the place of a record.
@@ -197,13 +197,13 @@ func (w *write) send() (err error) {
 		retries := false
 		for partition, all := range w.chunks {
 			ch := all[0]
-			patient := ctx.Err() == nil && (ch.unsure || time.Since(begun) < ops.FailoverTimeout)
+			mayRetry := ctx.Err() == nil && (ch.maybeWritten || time.Since(begun) < ops.FailoverTimeout)
 			switch {
 			case ch.err == nil && len(all) > 1:
 				w.chunks[partition] = all[1:]
 			case ch.err == nil:
 				delete(w.chunks, partition)
-			case passing(ch.err) && patient:
+			case retriable(ch.err) && mayRetry:
 				retries = true
 			default:
 				w.giveUp(partition)
@@ -220,7 +220,7 @@ func (w *write) send() (err error) {
 func (w *write) giveUp(partition int32) {
 	all := w.chunks[partition]
 	first := classify(all[0].err)
-	if all[0].unsure {
+	if all[0].maybeWritten {
 		all[0].err = refuse(http.StatusGatewayTimeout, "not acknowledged, but it may still be written: %v", first)
 	}
 	for _, ch := range all[1:] {
@@ -263,7 +263,7 @@ func (w *write) round(ctx context.Context) {
 		}
 	}
 	for leader, l := range links {
-		w.settle(l, byLeader[leader])
+		w.readOutcomes(l, byLeader[leader])
 	}
 }
 
@@ -271,8 +271,8 @@ func noLeader(partition int32) error {
 	return fault.WithMessage(kerr.LeaderNotAvailable, fmt.Sprintf("partition %d has no leader", partition))
 }
 
-// settle reads a leader's response.
-func (w *write) settle(l *link, sent []kmsg.ProduceRequestTopicPartition) {
+// readOutcomes reads a leader's response.
+func (w *write) readOutcomes(l *link, sent []kmsg.ProduceRequestTopicPartition) {
 	resp := &kmsg.ProduceResponse{Version: 13}
 	err := w.c.await(l)
 	if err == nil {
@@ -284,19 +284,19 @@ func (w *write) settle(l *link, sent []kmsg.ProduceRequestTopicPartition) {
 	for i, p := range sent {
 		ch := w.chunks[p.Partition][0]
 		if err != nil {
-			ch.err, ch.unsure = err, true
+			ch.err, ch.maybeWritten = err, true
 			continue
 		}
 		got := resp.Topics[0].Partitions[i]
 		ch.err = partitionError(p.Partition, got.ErrorCode, got.ErrorMessage)
 		ch.offset, ch.appendTime = got.BaseOffset, got.LogAppendTime
-		if passing(ch.err) && !errors.Is(ch.err, kerr.NotEnoughReplicas) {
-			ch.unsure = true // a leader can lose its role, or its followers, after the append
+		if retriable(ch.err) && !errors.Is(ch.err, kerr.NotEnoughReplicas) {
+			ch.maybeWritten = true // a leader can lose its role, or its followers, after the append
 		}
-		ch.culprits = map[int32]string{}
+		ch.recordErrors = map[int32]string{}
 		for _, r := range got.ErrorRecords {
 			if r.ErrorMessage != nil {
-				ch.culprits[r.RelativeOffset] = *r.ErrorMessage
+				ch.recordErrors[r.RelativeOffset] = *r.ErrorMessage
 			}
 		}
 	}
@@ -308,9 +308,9 @@ func (s slot) outcome() (int64, *refusal) {
 		return s.chunk.offset + int64(s.index), nil
 	}
 	e := *classify(s.chunk.err)
-	if text, ok := s.chunk.culprits[s.index]; ok {
+	if text, ok := s.chunk.recordErrors[s.index]; ok {
 		e.text = text
-	} else if len(s.chunk.culprits) > 0 {
+	} else if len(s.chunk.recordErrors) > 0 {
 		e.text = "not written, because another record of its batch was refused"
 	}
 	return -1, &e

@@ -52,7 +52,7 @@ type answer interface{ Refusal() private.Failure }
 // call sends a request to the controller, or to any broker while there is none. All requests may
 // be repeated, so it outlasts the loss of a broker and a change of controller.
 func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, err error) {
-	failover := ops.Retry{Retriable: passes, Pause: 100 * time.Millisecond, Timeout: c.Timeout}
+	failover := ops.Retry{Retriable: retriable, Pause: 100 * time.Millisecond, Timeout: c.Timeout}
 	err = failover.Do(ctx, func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
@@ -93,8 +93,8 @@ func (c *Client) controller(ctx context.Context) (*kgo.Broker, error) {
 	return b, nil
 }
 
-// passes reports whether an error may go away. Of the brokers' refusals, only a timeout does.
-func passes(err error) bool {
+// retriable reports whether an error may go away. Of the brokers' refusals, only a timeout does.
+func retriable(err error) bool {
 	if f, ok := errors.AsType[*fault.Error](err); ok {
 		return f.Kind == fault.Timeout
 	}

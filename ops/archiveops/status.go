@@ -35,7 +35,7 @@ func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 		}
 		asked := time.Since(began)
 		reports, gaps := c.AskArchive(ctx, ids, private.ArchiveRequest{})
-		if asked < passesWithin(reports) && tick.Sleep(ctx.Done(), 2*tick.Base) {
+		if asked < gracePeriod(reports) && tick.Sleep(ctx.Done(), 2*tick.Base) {
 			continue
 		}
 		for _, g := range gaps {
@@ -45,9 +45,9 @@ func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 	}
 }
 
-// passesWithin is how long an election or a finding may last without being reported; 0: there is
+// gracePeriod is how long an election or a finding may last without being reported; 0: there is
 // none.
-func passesWithin(a health.Archive) time.Duration {
+func gracePeriod(a health.Archive) time.Duration {
 	if a.Store() != "" && a.Backups() == nil {
 		return electionTime
 	}

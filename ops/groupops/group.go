@@ -27,11 +27,11 @@ func (g *ConsumerGroup) Compare(before *ConsumerGroup, took time.Duration) {
 	}
 	old := map[ops.TopicPartition]*int64{}
 	for _, p := range before.Partitions {
-		old[p.place()] = p.Committed
+		old[p.topicPartition()] = p.Committed
 	}
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
-		if o := old[p.place()]; o != nil && p.Committed != nil {
+		if o := old[p.topicPartition()]; o != nil && p.Committed != nil {
 			r := float64(*p.Committed-*o) / took.Seconds()
 			p.Rate = &r
 		}

@@ -33,7 +33,7 @@ type GroupPartition struct {
 	Rate        *float64 `json:"-"` // records consumed per second between two samples
 }
 
-func (p GroupPartition) place() ops.TopicPartition {
+func (p GroupPartition) topicPartition() ops.TopicPartition {
 	return ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 }
 
@@ -142,12 +142,12 @@ func wholeTopics(out []GroupPartition, counts map[string]int32) []GroupPartition
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b GroupPartition) int { return a.place().Compare(b.place()) })
+	slices.SortFunc(out, func(a, b GroupPartition) int { return a.topicPartition().Compare(b.topicPartition()) })
 	return out
 }
 
 func (p *GroupPartition) measure(logs map[ops.TopicPartition]ops.PartitionLog) {
-	g, ok := logs[p.place()]
+	g, ok := logs[p.topicPartition()]
 	if !ok {
 		return
 	}
@@ -157,7 +157,7 @@ func (p *GroupPartition) measure(logs map[ops.TopicPartition]ops.PartitionLog) {
 
 // next is the committed offset of a measured partition, or its log start if there is none.
 func (p *GroupPartition) next() nextRecord {
-	return nextRecord{p.place(), *cmp.Or(p.Committed, p.Start)}
+	return nextRecord{p.topicPartition(), *cmp.Or(p.Committed, p.Start)}
 }
 
 func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {

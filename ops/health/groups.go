@@ -235,7 +235,7 @@ func (t topicProgress) willLose() []Sentence {
 	}
 	text := "Can lose records" + t.of("of") + " to retention at any moment."
 	if left >= 1 {
-		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.of("of"), spoken(left))
+		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.of("of"), rounded(left))
 	}
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
@@ -272,7 +272,7 @@ func (t topicProgress) held() []Sentence {
 		holder = "transaction " + named(h.Txn)
 		s.Advice = "read_committed consumers wait until its producer ends it, or it times out; see `kctl txn list`"
 	}
-	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, spoken(age.Seconds()),
+	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, rounded(age.Seconds()),
 		h.Offset, h.Partition, t.of("of"), others(h, "is held", "are held"))
 	return []Sentence{s}
 }
@@ -286,12 +286,12 @@ func (t topicProgress) stuck() []Sentence {
 		Reason: Stuck, Severity: Warning, Partition: s.Partition, weight: -float64(s.SinceMs),
 		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.of("of"),
 			clock(time.UnixMilli(s.SinceMs), t.now), others(s, "stands still", "stand still")),
-		Advice: t.lookAt(s),
+		Advice: t.inspectAdvice(s),
 	}}
 }
 
-// lookAt is the advice for a partition in which a group does not get on.
-func (t topicProgress) lookAt(s private.Standing) string {
+// inspectAdvice is the advice for a partition in which a group does not get on.
+func (t topicProgress) inspectAdvice(s private.Standing) string {
 	return "read its member's log, and the next record: " +
 		commandOn("`kctl consume %s -p %d -s %d -n 1`", t.Topic, s.Partition, s.Offset)
 }
@@ -362,7 +362,7 @@ func (t topicProgress) pace(explained bool) []Sentence {
 		s.Text = fmt.Sprintf("Is %s; its rate is not known yet.", distance)
 	case t.secondsLeft() > 0:
 		s.Reason, s.Severity, s.weight = CatchingUp, "", t.secondsLeft()
-		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), spoken(s.weight), rates)
+		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), rounded(s.weight), rates)
 	case arrive > read*(1+commitNoise):
 		s.Text = growth
 	case arrive > read:
@@ -372,8 +372,8 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	}
 	if outlier && !explained && s.Reason != CatchingUp {
 		s.Text += fmt.Sprintf(" Partition %d is %s behind, most others at most %s.", t.Slowest.Partition,
-			spoken(t.timeLag().Seconds()), spoken(float64(t.OthersTimeLagMs)/1000))
-		s.Partition, s.Advice = t.Slowest.Partition, t.lookAt(t.Slowest)
+			rounded(t.timeLag().Seconds()), rounded(float64(t.OthersTimeLagMs)/1000))
+		s.Partition, s.Advice = t.Slowest.Partition, t.inspectAdvice(t.Slowest)
 	}
 	return []Sentence{s}
 }
@@ -390,7 +390,7 @@ func (t topicProgress) speedUp() string {
 		return "it has committed nothing lately; read the logs of its members"
 	case t.WatchedMs < private.StuckAfterMs:
 		return "its coordinator cannot tell yet whether a partition is stuck; ask again in " +
-			spoken(float64(private.StuckAfterMs-t.WatchedMs)/1000)
+			rounded(float64(private.StuckAfterMs-t.WatchedMs)/1000)
 	}
 	return "make its members faster, or add members, up to one for each partition"
 }
@@ -442,8 +442,8 @@ func Rate(perSecond float64) string {
 	return strconv.FormatFloat(perSecond, 'g', 2, 64) + "/s"
 }
 
-// spoken writes seconds in one rounded unit: "3 minutes".
-func spoken(seconds float64) string {
+// rounded writes seconds in one rounded unit: "3 minutes".
+func rounded(seconds float64) string {
 	for _, u := range []struct {
 		name       string
 		size, from float64

@@ -72,7 +72,7 @@ func Checks() []Check {
 		{"metadata-lag", "brokers that stay behind in the metadata log", 0, metadataLag, metadataLagPause},
 		{"several-clusters", "the addresses of the brokers lead to different clusters", 0, severalClusters, nil},
 		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, alone, nil},
-		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, strangers, nil},
+		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, otherCluster, nil},
 		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
 		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},

@@ -77,7 +77,7 @@ func (d departure) recurring(rs []private.Rebalance, nowMs int64) []Sentence {
 	}
 	s := Sentence{
 		Reason: Rebalancing, Severity: Info, Advice: d.advice, weight: float64(n),
-		Text: fmt.Sprintf("Rebalances every %s because %s.", strings.TrimPrefix(spoken(period.Seconds()), "1 "), why),
+		Text: fmt.Sprintf("Rebalances every %s because %s.", strings.TrimPrefix(rounded(period.Seconds()), "1 "), why),
 	}
 	if span >= d.troubleFrom {
 		s.Severity = Warning

@@ -79,9 +79,9 @@ func alone(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// strangers makes only a broker's own join addresses a reason. Anybody may dial in, and that must
+// otherCluster makes only a broker's own join addresses a reason. Anybody may dial in, and that must
 // not hold up a rolling restart.
-func strangers(s *Snapshot) (out []Finding) {
+func otherCluster(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, other := range m.Node.Strangers {
 			evidence := "it looks for its cluster at %s, where a broker of cluster %s answers"

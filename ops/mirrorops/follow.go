@@ -38,7 +38,7 @@ func (c Client) Follow(ctx context.Context, name string, done func(private.Mirro
 			if ok, err := done(m); ok || err != nil {
 				return last, err
 			}
-		} else if ctx.Err() == nil && !passes(err) {
+		} else if ctx.Err() == nil && !retriable(err) {
 			return last, err
 		}
 		// A status of many partitions takes the brokers longer, so it is asked for less often.
@@ -48,8 +48,8 @@ func (c Client) Follow(ctx context.Context, name string, done func(private.Mirro
 	}
 }
 
-// passes reports whether an error may go away. Only a refusal by a broker does not.
-func passes(err error) bool {
+// retriable reports whether an error may go away. Only a refusal by a broker does not.
+func retriable(err error) bool {
 	f, ok := errors.AsType[*fault.Error](err)
 	if ok {
 		return f.Kind == fault.Timeout

@@ -57,16 +57,16 @@ func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLo
 // Retry repeats a request that a change of leader or a lost broker fails, for up to the client's
 // timeout. It returns the last cause, not the timeout.
 func Retry(ctx context.Context, c ops.Client, ask func(context.Context) error) error {
-	return ops.Retry{Retriable: passing, Pause: 50 * time.Millisecond, Timeout: c.Timeout}.Do(ctx, func() error {
+	return ops.Retry{Retriable: retriable, Pause: 50 * time.Millisecond, Timeout: c.Timeout}.Do(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
 		return ask(ctx)
 	})
 }
 
-// passing reports whether another attempt may succeed. A broker that is killed fails requests in
+// retriable reports whether another attempt may succeed. A broker that is killed fails requests in
 // many ways, so every error passes that is not a broker's or our own verdict.
-func passing(err error) bool {
+func retriable(err error) bool {
 	if k, ok := errors.AsType[*kerr.Error](err); ok {
 		return k.Retriable || k == kerr.BrokerNotAvailable
 	}

@@ -82,7 +82,7 @@ func (k *keys) track(s step) {
 func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	for {
 		for i := 0; i < confirmations && len(k.suspects) > 0; i++ {
-			if err := c.acquit(ctx, k); err != nil {
+			if err := c.clearSuspects(ctx, k); err != nil {
 				return err
 			}
 		}
@@ -105,8 +105,8 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	}
 }
 
-// acquit removes the suspects that have the same value on both sides, or a good reason not to.
-func (c *Check) acquit(ctx context.Context, k *keys) error {
+// clearSuspects removes the suspects that have the same value on both sides, or a good reason not to.
+func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	for d := range k.suspects {
 		k.suspects[d] = last{none, none}
 	}

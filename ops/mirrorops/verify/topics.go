@@ -32,13 +32,13 @@ func Topics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopi
 	planned := make([][]Row, len(topics))
 	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
 	rows := slices.Concat(planned...)
-	patience, cancel := context.WithTimeout(ctx, wait)
+	deadline, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	oneDone := sides.Counter(len(rows))
 	tasks.Each(workers, len(rows), func(i int) {
 		defer oneDone()
 		if r := &rows[i]; r.check != nil {
-			r.Result = r.check.Run(ctx, patience.Done())
+			r.Result = r.check.Run(ctx, deadline.Done())
 		}
 	})
 	return rows

@@ -98,9 +98,9 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 }
 
 // Run compares. Until patience is closed, it waits for the copy and for open transactions.
-func (c *Check) Run(ctx context.Context, patience <-chan struct{}) Result {
+func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
-	err := c.awaitRange(ctx, patience)
+	err := c.awaitRange(ctx, deadline)
 	if err == nil {
 		err = c.compare(ctx)
 	}
@@ -123,7 +123,7 @@ func (c *Check) Run(ctx context.Context, patience <-chan struct{}) Result {
 }
 
 // awaitRange sets From and To to what can be read on both sides.
-func (c *Check) awaitRange(ctx context.Context, patience <-chan struct{}) error {
+func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.from, c.target)
 	for {
@@ -134,7 +134,7 @@ func (c *Check) awaitRange(ctx context.Context, patience <-chan struct{}) error 
 		if r.To = max(r.From, min(c.target, copied.Stable, source.Stable)); r.To == c.target {
 			return nil
 		}
-		if tick.Sleep(patience, 50*time.Millisecond) {
+		if tick.Sleep(deadline, 50*time.Millisecond) {
 			continue
 		}
 		if copied.End <= r.To {

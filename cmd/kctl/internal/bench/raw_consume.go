@@ -27,7 +27,7 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 		for _, from := range leaders {
 			workers = append(workers, func(ctx context.Context) error {
 				return withWire(ctx, l, from.addr, func(w *wire) error {
-					return q.passes(ctx, m, func() error { return q.skim(w, l.Kafka, from, m) })
+					return q.passes(ctx, m, func() error { return q.fetchSpans(w, l.Kafka, from, m) })
 				})
 			})
 		}
@@ -35,8 +35,8 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 	return workers, nil
 }
 
-// skim fetches the leader's spans with the limits of the client, one request at a time.
-func (q consumers) skim(w *wire, limits *kgo.Client, from leader, m *meter) error {
+// fetchSpans fetches the leader's spans with the limits of the client, one request at a time.
+func (q consumers) fetchSpans(w *wire, limits *kgo.Client, from leader, m *meter) error {
 	request, answer := kmsg.NewPtrFetchRequest(), &kmsg.FetchResponse{}
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
 	request.MinBytes, _ = limits.OptValue(kgo.FetchMinBytes).(int32)
