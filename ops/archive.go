@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// AskArchive asks brokers at once for their part of the status of tiering and backups. Each broker
-// that does not answer is a gap.
+// AskArchive asks brokers concurrently for their part of the status of tiering and backups. It
+// returns a health.Gap for each broker that does not answer.
 func (c Client) AskArchive(ctx context.Context, ids []int32, q private.ArchiveRequest,
 ) (reports health.Archive, gaps []health.Gap) {
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Archive, error) {
@@ -26,8 +26,9 @@ func (c Client) AskArchive(ctx context.Context, ids []int32, q private.ArchiveRe
 	return reports, gaps
 }
 
-// ArchiveOf is AskArchive for the brokers of a survey. It asks only if one has something to tell. A
-// release up to level 2 has no store, whatever its settings say.
+// ArchiveOf is AskArchive for the brokers of a survey. It asks only if some broker has an object
+// store or reports a restore. A release up to cluster level 2 has no store, whatever its settings
+// say.
 func (c Client) ArchiveOf(ctx context.Context, cluster health.Cluster) (health.Archive, []health.Gap) {
 	if !cluster.HasArchive() {
 		return nil, nil

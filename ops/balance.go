@@ -23,8 +23,8 @@ func DescribeBalance(ctx context.Context, c Client, q private.BalanceRequest) (p
 	return a, cmp.Or(err, a.Err())
 }
 
-// BalanceOf asks the controller of a surveyed cluster. It returns the zero value if there is none
-// that can tell, and a gap if that does not answer.
+// BalanceOf asks the controller of a surveyed cluster. It returns the zero value if there is no
+// controller that has the request, and a health.Gap if the controller does not answer.
 func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (private.Balance, []health.Gap) {
 	if cluster.Nodes[cluster.Controller].LogBytes == nil || len(cluster.Brokers) < 2 {
 		return private.Balance{}, nil
@@ -34,7 +34,8 @@ func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (private.B
 
 // BalanceAt is BalanceOf for a controller that is known to have the request.
 func BalanceAt(ctx context.Context, c Client, controller int32) (private.Balance, []health.Gap) {
-	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the controller waits for others
+	// The controller first asks other brokers.
+	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout)
 	defer cancel()
 	a, err := private.DescribeBalance.Call(ctx, c.Kafka.Broker(int(controller)), private.BalanceRequest{})
 	if err = cmp.Or(err, a.Err()); err != nil {

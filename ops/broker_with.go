@@ -9,8 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// BrokerWith returns the first broker that answers and lists a request, so a suspended one delays
-// nothing. If the brokers lack the request, the error is missing.
+// BrokerWith asks all brokers at once, and returns the first that answers and supports the request
+// with the given API key. A suspended broker thus delays nothing. If the brokers do not support the
+// request, it returns the error passed as missing.
 func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.Broker, error) {
 	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.Kafka)
 	if err != nil {

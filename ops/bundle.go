@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// Bundle is an archive for a bug report. People send it to strangers, so it is built from chosen
-// fields only: nothing is copied whole and cleaned afterwards. That is why it has no file of the
-// broker, no log and no heap profile.
+// Bundle is an archive for a bug report. People send it outside their organization, so it is built
+// from chosen fields only: nothing is copied whole and cleaned afterwards. That is why it has no
+// file of the broker, no log and no heap profile.
 type Bundle struct {
 	Parts   []BundlePart
 	Missing []health.Gap
@@ -27,7 +27,8 @@ type BundlePart struct {
 	text      []byte
 }
 
-// AddPart adds value as a file, and notes err. A part may be both there and incomplete.
+// AddPart adds value to the bundle as a JSON file, and notes err. A part can have both a value and
+// an error, and is then incomplete.
 func AddPart[T any](b *Bundle, name, doc string, value T, err error) {
 	text, encodeErr := json.MarshalIndent(value, "", "  ")
 	if err = errors.Join(err, encodeErr); err != nil {

@@ -83,7 +83,7 @@ func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[str
 				resource = "topic " + r.ResourceName
 			}
 			if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
-				errs[i] = fmt.Errorf("%s: %w", resource, err) // one stands for all
+				errs[i] = fmt.Errorf("%s: %w", resource, err) // one error is reported for all failures
 				continue
 			}
 			all[resource] = map[string]string{}

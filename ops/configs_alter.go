@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// CheckLevel lets the newest broker validate a change of the cluster's defaults during an upgrade. The request itself goes
-// to any broker, and an older one would store a setting that it does not know without a word.
+// CheckLevel lets the newest broker validate a change of the cluster's defaults during an upgrade.
+// The change itself goes to any broker, and an older broker would silently store a setting that it
+// does not know.
 func CheckLevel(ctx context.Context, c Client, req *kmsg.IncrementalAlterConfigsRequest) error {
 	i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 		return r.ResourceType == kmsg.ConfigResourceTypeBroker && r.ResourceName == ""
@@ -65,7 +66,7 @@ func (r Resource) Unset(keys ...string) (changes []Alteration) {
 // AlterOptions control AlterConfigs. Dry only validates. NoWait returns before the change is visible on all brokers.
 type AlterOptions struct{ Dry, NoWait bool }
 
-// AlterConfigs changes settings, and returns those of the resources that were not refused.
+// AlterConfigs changes settings. It returns the changes of the resources that were not refused.
 func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOptions) ([]Alteration, error) {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = o.Dry

@@ -14,13 +14,14 @@ import (
 
 // Explained is a setting's value for people.
 type Explained struct {
-	// Words is the value in a unit that suits it, "7 days" or "no limit", or else the value itself.
-	// Typed is the same if FromWords reads it back exactly, and else the value.
+	// Words is the value in a unit that suits it, such as "7 days" or "no limit", or else the value
+	// itself. Typed is what a user would type: Words if FromWords reads that back exactly, and
+	// otherwise the value.
 	Words, Typed string
 	Doc          string
-	Choices      []string // of a setting that has few
-	Changeable   bool     // for this resource, while it runs
-	Secret       bool     // or unknown, so that it may be one
+	Choices      []string // the allowed values, if there are only a few
+	Changeable   bool     // the setting can change for this resource at run time
+	Secret       bool     // the setting is a secret, or is unknown and may be one
 }
 
 type unit struct {

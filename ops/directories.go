@@ -9,9 +9,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Directories returns a broker's log directories for private.Disks, given its answer to Kafka's
-// request. That does not say which of them share a file system, so a broker with several is asked
-// again in Karst's own way. If it cannot answer that, the first answer stands.
+// Directories returns a broker's log directories for private.Disks, given its DescribeLogDirs
+// response. That response does not say which directories share a file system, so a broker with
+// several is also asked by Karst's own request. If that fails, the result comes from the response
+// alone.
 func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
 ) []private.Directory {
 	if len(described.Dirs) > 1 {

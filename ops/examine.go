@@ -63,7 +63,7 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	return s, nil
 }
 
-// GapOf is the gap that a failed request leaves.
+// GapOf describes what could not be gathered because a request failed.
 func GapOf(what string, err error) health.Gap {
 	return health.Gap{
 		What: what, Why: strings.ReplaceAll(fault.Text(err), "\n", "; "),
@@ -71,7 +71,8 @@ func GapOf(what string, err error) health.Gap {
 	}
 }
 
-// failures collects the errors of single topics, so that a thousand with one cause are one gap.
+// failures collects the errors of single topics, so that a thousand topics with the same error are
+// reported as one health.Gap.
 type failures map[int16][]string // by error code
 
 func (f failures) gaps(what string) (gaps []health.Gap) {
@@ -89,8 +90,9 @@ func (f failures) add(topic string, code int16) {
 	}
 }
 
-// LookAgain sets Later if a check wants it, which takes up to two seconds and another survey. If
-// that fails, the first look stands, with a gap.
+// LookAgain gathers a second snapshot into s.Later, if a check needs one to rule out a brief
+// problem. That takes up to two seconds and another survey. If it fails, the checks use the first
+// snapshot, which gets a health.Gap.
 func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []health.Check) {
 	pause := s.SecondLook(checks)
 	if pause == 0 {
@@ -111,8 +113,9 @@ func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []heal
 	}
 }
 
-// ask sends a request that any broker can answer to the controller if that responds. Its metadata is
-// the survey's, and it is no broker that hangs.
+// ask returns the receiver for requests that any broker can answer. It prefers the controller if
+// that has answered the survey: its metadata then matches the survey's, and it is known not to
+// hang.
 func (c Client) ask(s *health.Snapshot) kmsg.Requestor {
 	if _, ok := s.Nodes[s.Controller]; ok {
 		return fallback{c.Kafka.Broker(int(s.Controller)), c.Kafka}
@@ -206,7 +209,8 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	s.Gaps = append(s.Gaps, failed.gaps("settings")...)
 }
 
-// gatherMoves marks the replicas that reassignments add. Without an answer no replica is excused.
+// gatherMoves marks the replicas that reassignments are adding. If the request fails, no replica is
+// marked, so such replicas count as out of sync.
 func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
 	if len(s.Nodes) > 0 && s.Partitions.Moving == 0 {
 		return
@@ -231,7 +235,8 @@ func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
 	}
 }
 
-// askEach asks brokers at once, so that one which does not answer cannot hide the others.
+// askEach asks brokers concurrently, so that a broker which does not answer cannot hide the answers
+// of the others.
 func askEach[B, A any](ctx context.Context, ids []B, ask func(context.Context, B) (A, error)) ([]A, []error) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()

@@ -16,9 +16,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Hanging finds the hanging transactions in partitions. It returns those that it is sure of also
-// with an error. Leaders search for themselves. Apache Kafka and earlier releases do not, nor does
-// any broker for a user who may not describe the cluster; there Kafka's requests are used.
+// Hanging finds the hanging transactions in partitions. With an error, it still returns those that
+// it is sure of. Karst's leaders search their own partitions. Apache Kafka and earlier releases
+// cannot, and no broker does so for a user who may not describe the cluster; in those cases Hanging
+// searches with Kafka's requests.
 func (c Client) Hanging(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
 	first, err := c.hangingNow(ctx, topics)
 	if len(first) == 0 {
@@ -57,7 +58,8 @@ func addLed(led map[int32]kadm.TopicsSet, leader int32, topic string, partition 
 	led[leader] = set
 }
 
-// gatherHanging leaves out the partitions without a leader that answers: they have other findings.
+// gatherHanging adds the hanging transactions to a snapshot. It leaves out the partitions without a
+// leader that answers, because other findings report those.
 func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	led := map[int32]kadm.TopicsSet{}
 	ids := slices.DeleteFunc(responsive(s), func(id int32) bool {
@@ -163,7 +165,7 @@ func OpenTxnOf(p kadm.DescribedProducer) private.OpenTxn {
 
 // Producers returns the first error of a partition, and the sorted producers of the others.
 func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kadm.DescribedProducer, error) {
-	if len(partitions) == 0 { // that would ask for all topics
+	if len(partitions) == 0 { // an empty set would ask for all topics
 		return nil, nil
 	}
 	described, err := kadm.NewClient(c.Kafka).DescribeProducers(ctx, partitions)
@@ -175,7 +177,8 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 	return described.SortedProducers(), err
 }
 
-// probeID is a transactional id that nobody uses. A user who may describe it may describe all.
+// probeID is a transactional id that nobody uses. A user who may describe this id is taken to have
+// the permission for all ids.
 const probeID = "kctl-find-hanging-probe"
 
 // consultCoordinators sets the Coordinator of each open transaction.
@@ -190,7 +193,9 @@ func consultCoordinators(ctx context.Context, adm *kadm.Client, open []private.O
 		return fmt.Errorf("list transactions: %w", err)
 	}
 	ids := listed.TransactionalIDs()
-	if len(ids) < len(producers) { // unknown, or hidden by ACLs: then a live transaction would seem to hang
+	// Some producer's transactional id is unknown, or hidden by ACLs. If it is hidden, a live
+	// transaction would seem to hang.
+	if len(ids) < len(producers) {
 		ids = append(ids, probeID)
 	}
 	described, err := adm.DescribeTransactions(ctx, ids...)

@@ -18,7 +18,8 @@ type Client struct {
 	Admin *kadm.Client // on Kafka
 	// Timeout is how long the caller waits for a whole operation. Retries take a part of it.
 	Timeout time.Duration
-	// Seeds are the addresses that the user gave; nil if Kafka's seeds are no advertised addresses.
+	// Seeds are the bootstrap addresses that the user gave. It is nil if the seeds of the client
+	// Kafka are not addresses that brokers advertise.
 	Seeds []string
 	// Derive makes another client of the same user, with more options. The caller closes it.
 	Derive func(...kgo.Opt) (*kgo.Client, error)

@@ -14,11 +14,13 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// outageCheck is how long a request may take before the cluster is asked whether waiting can help.
+// outageCheck is how long a request may run before UnlessQuorumLost checks that most voters are
+// alive.
 const outageCheck = time.Second
 
-// UnlessQuorumLost calls ask, and gives up once most voters are gone. Their partitions then get no
-// new leaders, so ask would wait for its timeout. what begins the error: "the groups are".
+// UnlessQuorumLost calls ask, and cancels it once most voters are gone. Their partitions then get
+// no new leaders, so ask would wait for its timeout. The parameter what is the start of the error's
+// text, such as "the groups are".
 func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -48,9 +50,9 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	return err
 }
 
-// Stale says why what the brokers tell may be old: the cluster has no controller to keep its
-// metadata true. It is empty if the seeds know a controller, or if none answers. It needs no right,
-// and costs one small request to each seed while all is well.
+// Stale returns a warning if the brokers' metadata may be out of date, because the cluster has no
+// controller. It returns "" if the seeds know a controller, or if none answers. It needs no
+// permission, and costs one small request to each seed while all is well.
 func (c Client) Stale(ctx context.Context) string {
 	brief, cancel := context.WithTimeout(ctx, outageCheck)
 	defer cancel()
@@ -65,8 +67,8 @@ func (c Client) Stale(ctx context.Context) string {
 	return sn.Stale()
 }
 
-// Split asks the seeds for their cluster, and returns nil if they agree. It needs no right, and
-// works with Apache Kafka too.
+// Split asks each seed for its cluster id, and returns nil if they agree. It needs no permission,
+// and works with Apache Kafka too.
 func (c Client) Split(ctx context.Context) health.Split {
 	if len(c.Seeds) < 2 {
 		return nil
@@ -102,7 +104,7 @@ func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
 }
 
 // LeaderSizes asks each live broker how large the replicas are that it leads. It also returns the
-// brokers that did not answer. One that refuses to tell is not among them.
+// brokers that did not answer. A broker that refuses the request has answered.
 func LeaderSizes(ctx context.Context, c Client,
 	topics []kmsg.MetadataResponseTopic,
 ) (map[TopicPartition]int64, []int32) {
@@ -115,7 +117,7 @@ func LeaderSizes(ctx context.Context, c Client,
 		}
 		asked = append(asked, one)
 	}
-	if len(asked) == 0 { // that would ask for all
+	if len(asked) == 0 { // an empty set would ask for all partitions
 		return nil, nil
 	}
 	ids, _ := c.Brokers(ctx) // without them all sizes are unknown

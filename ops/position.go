@@ -36,7 +36,8 @@ const (
 	PerPartition
 )
 
-// Position is a place in each of a topic's partitions.
+// Position names an offset in each of a topic's partitions, as a user writes it. Resolve finds the
+// offsets.
 type Position struct {
 	Kind       positionKind
 	N          int64           // AtOffset, beforeEnd, AfterStart
@@ -90,7 +91,7 @@ type PartitionLog struct {
 	TopicPartition
 	Leader     int32
 	Epoch      int32
-	ID         [16]byte // of the topic; only where it is asked for
+	ID         [16]byte // the topic's id; Logs leaves it zero
 	Start, End int64    // End depends on the isolation level
 }
 

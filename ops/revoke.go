@@ -17,7 +17,8 @@ var ErrCannotRevoke = errors.New("no broker of this cluster can end a user's con
 // Revocation is a stored revocation, with the brokers that have not confirmed it.
 type Revocation struct{ private.Revoked }
 
-// Revoke ends a principal's access on all brokers. An error means that it may not be stored.
+// Revoke ends a principal's access on all brokers. After an error, the revocation may or may not be
+// stored.
 func (c Client) Revoke(ctx context.Context, q private.RevokeRequest) (Revocation, error) {
 	b, err := c.BrokerWith(ctx, private.RevokeKey, ErrCannotRevoke)
 	if err != nil {

@@ -2,7 +2,7 @@ package ops
 
 import "github.com/karstlog/karst/security/acl"
 
-// Rights lists operations by resource type.
+// Rights lists the permitted operations by resource type.
 type Rights map[acl.ResourceType][]acl.Operation
 
 // Roles are bundles of operations. The producer and the consumer are those of kafka-acls.

@@ -51,7 +51,7 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 type survey struct {
 	c       Client
 	sn      health.Cluster
-	source  target         // that sent sn.Cluster
+	source  target         // the broker whose answer is in sn.Cluster
 	asked   []string       // addresses, the seeds first
 	got     []surveyAnswer // without errors, in the order of asked
 	clients []*kgo.Client
@@ -139,7 +139,7 @@ func (sv *survey) collect(ctx context.Context) error {
 				return nil
 			}
 			if time.Since(began) < ResponseTimeout {
-				sv.ask(ctx, sv.source) // the silent ones may be fenced by now
+				sv.ask(ctx, sv.source) // the silent brokers may be fenced by now
 			}
 		}
 	}

@@ -37,7 +37,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 			}
 			if err != nil {
 				if live, listErr := c.Brokers(ctx); listErr == nil && !slices.Contains(live, id) {
-					break // it has died since; it catches up before it serves again
+					break // the broker has died since; it catches up before it serves again
 				}
 			}
 			if err != nil && !kerr.IsRetriable(err) && !LostBroker(err) && ctx.Err() == nil {
@@ -59,7 +59,8 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 	return nil
 }
 
-// WaitForTopics waits until the topics have at least that many partitions, all with a leader, on every broker.
+// WaitForTopics waits until every broker shows the topics with at least the given number of
+// partitions, all with a leader.
 func (c Client) WaitForTopics(ctx context.Context, names []string, partitions int) error {
 	const what = "the topic with its leaders"
 	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
@@ -79,8 +80,8 @@ func (c Client) WaitForTopics(ctx context.Context, names []string, partitions in
 	})
 }
 
-// WaitForLeaders waits until every broker shows the topics with their leaders, but for those that
-// the user may not describe.
+// WaitForLeaders waits until every broker shows the topics with their leaders. It does not wait for
+// topics that the user may not describe.
 func (c Client) WaitForLeaders(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -171,7 +172,8 @@ func (c Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kg
 	})
 }
 
-// includes reports whether have has all values of want. A missing key counts as the zero value.
+// includes reports whether every key of the map want has the same value in the map have. A missing
+// key counts as the zero value.
 func includes[K, V comparable](have, want map[K]V) bool {
 	for k, v := range want {
 		if have[k] != v {

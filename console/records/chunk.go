@@ -22,7 +22,7 @@ const (
 	Pending State = "pending"
 )
 
-// Record owns its bytes.
+// Record is a record that owns its bytes, so it outlives the response that it came from.
 type Record struct {
 	kgo.Record
 	State State
@@ -32,13 +32,13 @@ type Record struct {
 type Chunk struct {
 	Records []*Record
 	Next    int64 // the offset to fetch next
-	Bytes   int   // that the records take
+	Bytes   int   // the memory that the records take
 }
 
 const (
-	chunkBytes  = 4 << 20  // a chunk ends with the record that reaches this
-	chunkWork   = 64 << 20 // or with the batch that unpacks this
-	recordBytes = 256      // about what a record or a header costs beside its bytes
+	chunkBytes  = 4 << 20  // a chunk ends with the record that reaches this size
+	chunkWork   = 64 << 20 // a chunk also ends once this many bytes are decoded
+	recordBytes = 256      // about the memory of a record or a header, without its bytes
 )
 
 // collector copies the wanted records of a response into a chunk. It allocates nothing for the

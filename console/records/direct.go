@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
-// Direct fetches over connections of its own, into one buffer. A client allocates each response,
-// and in a long search that costs as much as all the rest. It is for one goroutine.
+// Direct sends fetches over connections of its own, and reads all responses into one buffer. A
+// client library allocates each response, and in a long search that costs as much time as all other
+// work. A Direct is not safe for concurrent use.
 type Direct struct {
 	Dial     func(context.Context, metadata.BrokerID) (net.Conn, error)
 	ClientID string

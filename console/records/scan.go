@@ -50,14 +50,15 @@ func (c Cursor) Offsets() (n int64) {
 type Scan struct {
 	Fetch    func(ctx context.Context, partition int32, r Range) (Chunk, error)
 	Backward bool
-	Limit    int // of records
-	Bytes    int // of the records that are found
+	Limit    int // the most records on the page
+	Bytes    int // the scan stops when the records found take this much memory
 	Until    time.Time
-	Enough   time.Time // takes the place of Until once a record is found; zero: never
+	// Enough replaces the deadline Until once a record is found; zero: it never does.
+	Enough time.Time
 }
 
-// firstWindow is the number of offsets in a partition's first step backward. That step is finished whatever it costs, so that
-// every page makes progress.
+// firstWindow is the number of offsets that a backward scan first reads of a partition. That window
+// is read to its end even beyond the limits of time and bytes, so that every page makes progress.
 const firstWindow = 4
 
 type partition struct {
@@ -112,7 +113,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 
 func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
 
-// keep returns all but n of the found records to the unread range.
+// keep keeps the first n found records, and makes the others part of the unread range again.
 func (s *Scan) keep(p *partition, n int) {
 	if len(p.found) <= n {
 		return
@@ -125,7 +126,8 @@ func (s *Scan) keep(p *partition, n int) {
 	p.found = slices.Clone(p.found[:n])
 }
 
-// load takes one step. Logs can only be read forward, so a step backward reads a window, which grows while one fetch covers it.
+// load reads the next records of a partition. Logs can only be read forward, so a backward scan
+// reads a window of offsets before the unread end. The window grows as long as one fetch covers it.
 func (s *Scan) load(ctx context.Context, p *partition) (err error) {
 	defer s.keep(p, s.Limit)
 	if !s.Backward {

@@ -28,14 +28,16 @@ const (
 type Topic struct {
 	*metadata.Topic
 	Client    *kgo.Client
-	Direct    *Direct // fetches in the client's place, if set
+	Direct    *Direct // if set, fetches use it instead of Client
 	Only      int32   // a partition, or -1 for all
 	Committed bool    // read_committed
 	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
 	MaxBatchBytes int
-	// Wants chooses records by key, value and headers, which it must not keep; nil: all records.
+	// Wants chooses records by key, value and headers. It must not keep the record. If Wants is
+	// nil, all records are chosen.
 	Wants func(*kgo.Record) bool
-	// Excludes, if set, rules out a record that Wants would refuse, by its key and stored headers.
+	// Excludes is an optional, quicker test by a record's key and its headers as they are stored.
+	// It may return true only for a record that Wants would refuse.
 	Excludes func(key, headers []byte) bool
 }
 

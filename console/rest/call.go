@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// loginInterval is how often a stream checks its login and its right again.
+// loginInterval is how often a stream checks its login and its permission again.
 const loginInterval = 3 * time.Second
 
 // call is one HTTP request.
@@ -33,13 +33,15 @@ type call struct {
 	checked  time.Time // when the login was last checked
 	answered bool      // the status is sent
 
-	// batchBytes bounds a batch with several records, by the topic's settings in batchImage.
+	// batchBytes bounds a batch with several records. It comes from the topic's settings in the
+	// metadata image batchImage.
 	batchBytes int
 	batchImage *metadata.Image
 }
 
-// topic returns a topic on which the user has a right. The partitions' leaders check it again, but
-// a refusal here comes before the body is read, and does not tell whether the topic exists.
+// topic returns a topic on which the user has a permission. The partitions' leaders check the
+// permission again, but a refusal here comes before the body is read, and does not tell whether the
+// topic exists.
 func (c *call) topic(name string, op acl.Operation) (*metadata.Topic, error) {
 	if err := c.require(name, op); err != nil {
 		return nil, err
@@ -67,7 +69,8 @@ func (c *call) require(topic string, op acl.Operation) error {
 		u.Principal+" lacks the "+op.String()+" permission on topic "+topic)
 }
 
-// recheck ends a request that has outlived its login or its right.
+// recheck returns an error if a long request has lost its login or its permission. It checks at
+// most once in each loginInterval.
 func (c *call) recheck(topic string, op acl.Operation) error {
 	if time.Since(c.checked) < loginInterval {
 		return nil

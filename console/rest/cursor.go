@@ -15,13 +15,15 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// cursor is a reader's place in a topic. Clients keep it for as long as they like, so its text
-// must stay readable: base64url of a version byte, the topic's id, the varints only and turn, the
-// varints partition, offset and epoch of each place, and a CRC-32 of all that. Without the CRC, a
-// cursor that was cut short would send partitions back to their start.
+// cursor is a reader's position in a topic. Clients keep it for as long as they like, so its text
+// must stay readable. The text is base64url of a version byte, the topic's id, the fields only and
+// turn as varints, three varints for each partition (number, offset and epoch), and a CRC-32 of all
+// that. Without the CRC, a truncated cursor would send partitions back to their start.
 type cursor struct {
-	topic     uuid.UUID
-	only      bool  // partitions without a place are not read; otherwise they are, from their start
+	topic uuid.UUID
+	// only says that partitions without a position are not read. Otherwise they are read from their
+	// start.
+	only      bool
 	turn      int32 // counts pages, to choose the partition that goes first
 	positions map[int32]readPosition
 }

@@ -43,7 +43,7 @@ func retriable(err error) bool {
 	return lost || coded && k.Retriable && k != kerr.UnknownTopicOrPartition
 }
 
-// classify gives any error its status.
+// classify turns any error into a refusal with an HTTP status.
 func classify(err error) *refusal {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		own := *r

@@ -21,13 +21,21 @@ import (
 
 const (
 	maxFetchBytes = 1 << 20
-	// usualRecordBytes sizes the fetch for a few records. Quotas count all that is fetched.
+	// usualRecordBytes is the assumed size of a record. It keeps the fetch for a page of few
+	// records small, because quotas count all bytes that are fetched.
 	usualRecordBytes = 512
 	// replanInterval is how soon a waiting read notices new leaders and new partitions.
 	replanInterval = 500 * time.Millisecond
 )
 
-// fetcher moves a cursor through a topic, and puts the records that it passes into out.
+// fetcher serves one read or stream. It moves a cursor through a topic, and renders the records
+// into out.
+//
+// The cursor moves past a record only when the record is in out or is hidden from consumers, so a
+// client that continues from the cursor misses nothing. The fetcher never reads ahead. While it
+// waits, it keeps one fetch open at each leader and reads only the size of a response. It reserves
+// memory before it reads the rest, and it reads one response at a time. Idle and stalled readers
+// thus hold almost no memory for records.
 type fetcher struct {
 	c         *call
 	topic     *metadata.Topic // as of the last plan
@@ -35,13 +43,13 @@ type fetcher struct {
 	at        cursor
 	out       output
 
-	ends    map[int32]int64 // where the partitions ended at their last fetch, unless that failed
-	failure error           // the last one that may pass
+	ends    map[int32]int64 // each partition's end at its last fetch; none after a failure
+	failure error           // the last retriable failure
 	polls   polls
 }
 
-// polls are the fetches that wait, one for each leader. A poll reads only the length of its
-// response, so it holds no memory for records.
+// polls are the fetches that wait for new records, one at each leader. A poll reads only the size
+// of its response, so it holds no memory for records.
 type polls struct {
 	byLeader map[metadata.BrokerID]*poll
 	ready    chan *poll
@@ -85,7 +93,7 @@ func (f *fetcher) hasPosition(partition int32) bool {
 	return ok
 }
 
-// behind reports whether a partition has more records, or has not said so.
+// behind reports whether some partition has unread records, or its end is not known.
 func (f *fetcher) behind() bool {
 	for _, p := range partitionsOf(f.topic) {
 		at, hasPosition := f.at.positions[p]
@@ -97,7 +105,7 @@ func (f *fetcher) behind() bool {
 }
 
 // plan lists a fetch for each leader, beginning with the partition whose turn it is. It leaves out
-// the partitions that cannot be read now, and says whether there are none.
+// the partitions that cannot be read now; complete is true if it has left none out.
 func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 	now, err := f.c.current(f.topic)
 	if err != nil {
@@ -136,7 +144,7 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 	return all, complete, nil
 }
 
-// noteFailure notes a failure that may pass.
+// noteFailure records a retriable failure of a partition, whose end is then unknown.
 func (f *fetcher) noteFailure(partition int32, err error) {
 	f.failure = err
 	delete(f.ends, partition)
@@ -156,7 +164,7 @@ func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
 	}
 }
 
-// gather takes what is there, without waiting for more.
+// gather renders the records that the leaders have now, without waiting for new ones.
 func (f *fetcher) gather() error {
 	for begun := time.Now(); ; {
 		moved, err := f.fetchFromEachLeader()
@@ -181,8 +189,8 @@ func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 	return moved, cmp.Or(err, f.c.ctx.Err())
 }
 
-// await keeps a poll at every leader, and takes the first response. It returns without one after
-// replanInterval at the latest.
+// await keeps a poll open at every leader, and reads the first response that arrives. It returns
+// after replanInterval at the latest, also without a response.
 func (f *fetcher) await(wait time.Duration) error {
 	sleep := replanInterval
 	if pause := f.c.pause(kmsg.Fetch); pause > 0 {
@@ -211,7 +219,8 @@ func (f *fetcher) await(wait time.Duration) error {
 	}
 }
 
-// startPolls replaces those whose leader has gained or lost partitions. None is ever in two.
+// startPolls starts a poll at each leader that has none, and replaces the polls of leaders that
+// have gained or lost partitions. No partition is ever in two polls.
 func (f *fetcher) startPolls(wait time.Duration) error {
 	all, complete, err := f.plan()
 	if err != nil {
@@ -254,7 +263,8 @@ func (p *poll) epochs() map[int32]int32 {
 	return all
 }
 
-// readResponse reads the response of a poll into out. It returns only failures that last.
+// readResponse renders the response of a poll into out, and reports whether the cursor has moved.
+// It notes retriable failures, and returns the others.
 func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	resp := &kmsg.FetchResponse{Version: logread.FetchVersion}
 	if p.err == nil {
@@ -293,6 +303,7 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	return moved, nil
 }
 
+// advance renders what a response has for one partition, and moves the cursor past it.
 func (f *fetcher) advance(got *logread.Fetched) error {
 	at := f.at.positions[got.Partition]
 	defer func() { f.at.positions[got.Partition] = at }()
@@ -301,7 +312,8 @@ func (f *fetcher) advance(got *logread.Fetched) error {
 	}
 	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
 	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
-		// That is also the answer if only the records before the offset are deleted, and so their epoch.
+		// The leader also answers so if it has deleted only the records before the offset, and with
+		// them their epoch. The next fetch names no epoch, which tells the two cases apart.
 		at.epoch = -1
 		delete(f.ends, got.Partition)
 		return nil

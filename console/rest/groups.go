@@ -18,7 +18,8 @@ import (
 
 const maxCommitBytes = 256 << 10
 
-// askCoordinator repeats a request until check passes its response, or finds a lasting error.
+// askCoordinator sends a request to a group's coordinator. It repeats the request until check
+// accepts the response, or an error is not retriable.
 func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
 	return fault.About("group "+group, c.retry(func() error {
 		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}
@@ -36,7 +37,8 @@ func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, ch
 	}))
 }
 
-// committedPositions adds a group's offsets to a cursor. They are those of finished transactions.
+// committedPositions adds a group's committed offsets to the positions of a cursor. Offsets of open
+// transactions do not count.
 func (c *call) committedPositions(group string, t *metadata.Topic, positions map[int32]readPosition) error {
 	req := &kmsg.OffsetFetchRequest{
 		Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Name, Partitions: partitionsOf(t)}},
@@ -55,7 +57,8 @@ func (c *call) committedPositions(group string, t *metadata.Topic, positions map
 	})
 }
 
-// commit stores a cursor as the offsets of a group. A coordinator allows that while it is empty.
+// commit stores a cursor as the offsets of a group. A coordinator allows that only while the group
+// has no members.
 func (c *call) commit() error {
 	if err := c.checkQuota(anyRequest); err != nil {
 		return err

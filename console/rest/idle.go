@@ -11,7 +11,8 @@ const (
 	idleTime = time.Minute
 )
 
-// idlePool keeps what is expensive to make between requests. One request at a time uses each thing.
+// idlePool keeps connections or producers between requests, because they are expensive to make. A
+// request takes a value out of the pool, so no two requests use it at once.
 type idlePool[K comparable, V any] struct {
 	close func(V)
 
@@ -26,7 +27,7 @@ type idleEntry[K comparable, V any] struct {
 	since time.Time
 }
 
-// take returns the newest thing of a key, so that the others can expire.
+// take removes and returns the newest value of a key, so that its older values can expire.
 func (p *idlePool[K, V]) take(key K) (value V, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

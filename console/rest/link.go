@@ -17,7 +17,8 @@ import (
 
 const (
 	retryPause = 50 * time.Millisecond
-	// brokerTimeout is what a broker may take beyond the time that the request gives it.
+	// brokerTimeout is how long a broker may take to answer, on top of the waiting time that the
+	// request itself allows.
 	brokerTimeout = 5 * time.Second
 )
 
@@ -27,18 +28,18 @@ type linkKey struct {
 	broker    metadata.BrokerID
 }
 
-// link is a user's connection to a broker. It has one request in flight at most, in a version that
-// every broker with a relay speaks.
+// link is one user's connection to a broker. It has at most one request in flight. Versions are not
+// negotiated: each request has one that every release with the HTTP API speaks.
 type link struct {
 	conn         rawconn.Conn
 	key          linkKey
 	stopWatching func() bool // stops the request's context from closing the connection
-	size         int         // of the response, once its length is read
+	size         int         // the size of the response, once await has read it
 }
 
 func (l *link) drop() { _ = l.conn.Close() } // nothing waits to be written
 
-// ask sends a request that does not wait, and reads its response.
+// ask sends a request that the broker answers at once, and reads its response.
 func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
 	l, err := c.request(c.ctx, broker, req, 0)
 	if err == nil {
@@ -51,7 +52,8 @@ func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (
 	return resp, c.receive(l, resp, nil)
 }
 
-// request sends a request that may take wait. If it fails, the broker has not got all of it.
+// request sends a request over an idle or a new connection of the user. The broker may hold the
+// request for the duration wait. After an error, the broker has not received the whole request.
 func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration) (*link, error) {
 	key := linkKey{c.user.Principal, c.user.Host, to}
 	l, ok := c.s.links.take(key)
@@ -106,7 +108,8 @@ func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 	return nil
 }
 
-// broken closes a link after an error. If the broker has closed it, the idle ones are dead too.
+// broken closes a link after an error, and returns nil if there is no error. If the broker has
+// closed the link, the idle links to that broker are dead too, and are closed as well.
 func (c *call) broken(l *link, err error) error {
 	if err == nil {
 		return nil

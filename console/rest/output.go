@@ -17,9 +17,10 @@ import (
 const (
 	// maxPageBytes leaves room for the cursor in 4 MiB.
 	maxPageBytes = 4<<20 - 64<<10
-	// smallPageBytes is the least that a reader gets. All readers together fit with it.
+	// smallPageBytes is the smallest limit of a text. The memory pool has room for a text of this
+	// size for every reader.
 	smallPageBytes = 4 << 10
-	// expansion is the usual most that JSON and decompression add to a fetch.
+	// expansion is the factor by which decompression and JSON usually grow fetched bytes, at most.
 	expansion = 4
 
 	pageHead = `{"records":[`
@@ -28,14 +29,14 @@ const (
 // output is the text of a page, or of a stream's next events.
 type output struct {
 	memory  *memory.Budget
-	readers *atomic.Int64 // of the broker, with this one
+	readers *atomic.Int64 // the number of the broker's reads and streams, including this one
 	events  bool
 	codec   *recordops.Codec // nil: records are not decoded
-	left    int              // records that may follow
+	left    int              // how many more records the text may take
 
 	text  []byte
-	claim memory.Claim // for text
-	limit int          // of text, for the response that is being read
+	claim memory.Claim // reserves the memory of text
+	limit int          // the most bytes of text while the current response is read
 	count int
 	full  bool
 	moved bool // the cursor has changed
@@ -46,16 +47,18 @@ func (o *output) reset() {
 	o.text, o.count, o.full, o.moved = nil, 0, false, false
 }
 
-// room is how long the text may get. Large texts come only out of the first quarter of the pool,
-// and shrink as that fills. Clients that stop reading thus leave each of the others a small share.
+// room returns how many bytes the text may have. Large texts use only the first quarter of the
+// memory pool, and the limit shrinks as that quarter fills. Clients that stop reading thus still
+// leave each of the others a small share.
 func (o *output) room() int {
 	pool := o.memory.HTTP.Pages
 	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/o.readers.Load()
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 
-// reserve claims the memory to read a response of some size. If the pool of texts is full, it first
-// waits without any claim, which makes slow clients give way.
+// reserve reserves the memory to read a response of the given size. If the pool for texts is full,
+// it first waits there while holding no memory. A waiter on that pool makes clients that have
+// stopped reading give up their texts.
 func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	pools := o.memory.HTTP
 	for {
@@ -73,7 +76,8 @@ func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	}
 }
 
-// updateClaim counts the text. A reader without records holds nothing, because it may wait next.
+// updateClaim makes the memory pool count the text's present size. A reader without records frees
+// its buffer, because it may wait for a long time next.
 func (o *output) updateClaim() {
 	if len(o.text) == 0 {
 		o.text = nil
@@ -83,8 +87,8 @@ func (o *output) updateClaim() {
 	old.Release()
 }
 
-// render adds the records of a fetched partition while there is room. It moves at past them, and
-// past markers and aborted records.
+// render adds the records of a fetched partition to the text, while there is room. It moves the
+// position at past those records, and past markers and aborted records.
 func (o *output) render(ctx context.Context, topic string, got *logread.Fetched, at *readPosition) error {
 	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
 		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))
@@ -115,7 +119,8 @@ func (o *output) render(ctx context.Context, topic string, got *logread.Fetched,
 	return nil
 }
 
-// add reports whether the record fits. The first one always does.
+// add appends a record to the text if it fits, and reports whether it did. The first record always
+// fits.
 func (o *output) add(ctx context.Context, r *kgo.Record) bool {
 	if o.count > 0 && len(o.text)+len(r.Key)+len(r.Value) > o.limit {
 		o.full = true
@@ -151,7 +156,8 @@ func (o *output) page(at cursor, more bool) []byte {
 	return o.text
 }
 
-// event ends the events with the cursor as their id. It is empty if the cursor has not moved.
+// event finishes the text of a stream's events, and gives the last event the cursor as its id. The
+// text is empty if the cursor has not moved.
 func (o *output) event(at cursor) []byte {
 	if o.count > 0 {
 		o.text = append(o.text, '\n')

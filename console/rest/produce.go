@@ -32,7 +32,7 @@ const (
 	smallEncodingBytes = 128 << 10
 )
 
-// registry reaches the schemas that the user may read.
+// registry returns a client of the schema registry that has the user's permissions.
 func (c *call) registry() *schemaops.Client {
 	return schemaops.Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
 		return c.s.o.Schemas(ctx, c.user, q), nil
@@ -40,11 +40,12 @@ func (c *call) registry() *schemaops.Client {
 }
 
 func mediaType(r *http.Request) string {
-	name, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // one that cannot be read is none
+	name, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // a malformed type counts as none
 	return name
 }
 
-// encoder counts the memory of encoding, which can be a hundred times that of the JSON.
+// encoder returns an encoder that reserves memory for each encoding, which can take a hundred times
+// the size of the JSON.
 func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.Choice) (*recordops.Encoder, error) {
 	codec := recordops.NewCodec(r)
 	codec.Claim = func(bytes int) (memory.Claim, error) {
@@ -56,7 +57,8 @@ func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.
 	return codec.Encoder(c.ctx, t.Name, choice)
 }
 
-// writableTopic makes the checks that precede the body.
+// writableTopic returns the request's topic, after the checks that need no body: the permission and
+// the quota.
 func (c *call) writableTopic() (*metadata.Topic, error) {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Write)
 	if err != nil {
@@ -149,7 +151,8 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 		r.Headers = append(r.Headers, given.Headers...)
 		return w.add(r)
 	}
-	// Lines that are one record each need no decoder to find them. It takes over at any other.
+	// As long as each line is one whole record, no JSON decoder is needed to find the records. The
+	// decoder below takes over at the first line that is not.
 	done := 0
 	for line := range bytes.Lines(text) {
 		r, err := encoder.ParseJSON(w.c.ctx, line)

@@ -57,7 +57,8 @@ func (f format) bytes(data json.RawMessage) ([]byte, error) {
 // proxyHeaders are the headers of v3, which have a name, and of Strimzi's v2, which have a key.
 type proxyHeaders []kgo.RecordHeader
 
-// UnmarshalJSON has a limit, because three bytes of JSON become a header of a hundred.
+// UnmarshalJSON limits the number of headers, because three bytes of JSON can become a header that
+// takes a hundred bytes of memory.
 func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 	var all []struct {
 		Name, Key string
@@ -93,7 +94,8 @@ func readMembers(object []byte, target func(name string) any) error {
 			*into = value
 		default:
 			err := json.Unmarshal(value, into)
-			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // for people who do not know Go
+			// The error's own text names Go's types.
+			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 				return fmt.Errorf("%s cannot be this %s", name, wrong.Value)
 			} else if err != nil {
 				return err

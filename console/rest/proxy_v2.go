@@ -78,7 +78,7 @@ func (q *requestV2) read(text []byte) error {
 	case !utf8.Valid(text): // package json would replace such bytes without a word
 		return textfile.ErrNotUTF8
 	case !textfile.Valid(text):
-		return json.Unmarshal(text, new(struct{})) // says why
+		return json.Unmarshal(text, new(struct{})) // its error says what is wrong with the JSON
 	}
 	targets := map[string]any{
 		"records": &q.records, "key_schema": &q.keySchema, "value_schema": &q.valueSchema,

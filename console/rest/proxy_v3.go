@@ -66,7 +66,7 @@ type resultV3 struct {
 	Key         *writtenV3 `json:"key,omitempty"`
 	Value       *writtenV3 `json:"value,omitempty"`
 
-	object  []byte // that asked for it
+	object  []byte // the JSON object that the record came from
 	created time.Time
 }
 
@@ -85,11 +85,11 @@ type streamV3 struct {
 	cluster  string
 	registry *schemaops.Client
 	body     *body
-	ahead    []byte // read, but of later objects
+	ahead    []byte // bytes that were read, but belong to later objects
 }
 
-// produceV3 answers each record while the request is still open. It writes those together that
-// have arrived together, and never waits for more.
+// produceV3 answers each record while the request is still open. Records that have arrived together
+// are written together; it never waits for more.
 func (c *call) produceV3() (err error) {
 	s := streamV3{c: c, cluster: c.s.o.Image().ClusterID().String(), registry: c.registry()}
 	if asked := c.r.PathValue("cluster"); asked != s.cluster {
@@ -130,7 +130,8 @@ func (c *call) produceV3() (err error) {
 
 func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
 
-// next makes a decoder for each call, because one would keep the buffer of the largest object.
+// next returns the next JSON object of the body. It makes a new decoder each time, because a
+// lasting one would keep a buffer as large as the largest object.
 func (s *streamV3) next() (object json.RawMessage, err error) {
 	size := pieceBytes
 	if told := s.c.r.ContentLength; told >= 0 {
@@ -159,7 +160,8 @@ func (s *streamV3) awaitQuota() {
 	}
 }
 
-// admit ends a stream that has outlived its login, its right, its topic or its broker.
+// admit returns an error if the stream must end: its login, its permission or its topic is gone, or
+// the broker is stopping.
 func (s *streamV3) admit() error {
 	if err := cmp.Or(s.c.s.stopping.Err(), s.c.ctx.Err(), s.c.recheck(s.topic.Name, acl.Write)); err != nil {
 		return err
@@ -200,8 +202,9 @@ func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 	return append(lines, refused...)
 }
 
-// outcome returns a record's line. A broker refuses a whole batch for one bad record, so a record
-// that had company and is certainly not written gets a second attempt alone.
+// outcome returns the response line for a record. A broker refuses a whole batch for one bad
+// record, so a record that was sent with others and is certainly not written gets a second attempt
+// alone.
 func (s *streamV3) outcome(result *resultV3, record slot, hadCompany bool) []byte {
 	offset, refused := record.outcome()
 	switch {
@@ -275,7 +278,7 @@ func (s *streamV3) encode(object json.RawMessage, part string) ([]byte, *written
 	r := &kgo.Record{Value: data}
 	encoder, err := s.c.encoder(s.registry, s.topic, recordops.Choice{Value: byID(v.ID), Standard: true})
 	if err == nil {
-		err = errors.Unwrap(encoder.Encode(r)) // it would call a key the value
+		err = errors.Unwrap(encoder.Encode(r)) // the outer error would call a key "value"
 	}
 	name := strings.Replace(string(v.Type), string(schema.JSON), "JSONSCHEMA", 1)
 	return r.Value, &writtenV3{name, v.Subject, v.ID, v.Version, len(r.Value)}, err

@@ -28,9 +28,10 @@ const (
 
 	defaultMax = 100
 	maxWait    = time.Minute
-	// leaderWait is how long an empty page waits for a leader or for the store, whatever wait says.
+	// leaderWait is how long a page without records waits for a leader or for the object store,
+	// even if the parameter wait is shorter.
 	leaderWait = 5 * time.Second
-	// streamWait is the time of a stream's fetches.
+	// streamWait is how long a leader may hold a stream's fetch when there are no new records.
 	streamWait = 30 * time.Second
 	heartbeat  = 15 * time.Second
 )
@@ -104,7 +105,8 @@ func (f *fetcher) readOptions() (wait time.Duration, err error) {
 	return wait, err
 }
 
-// locate finds where the read begins: at the cursor, else at the group's offsets, else at start.
+// locate finds where the read begins: at the request's cursor, else at the group's committed
+// offsets, else at the parameter start.
 func (f *fetcher) locate() error {
 	c, t := f.c, f.topic
 	wanted, err := f.wantedPartitions()
@@ -140,7 +142,7 @@ func (f *fetcher) locate() error {
 	return f.resolve(start, wanted)
 }
 
-// wantedPartitions returns nil for all.
+// wantedPartitions reads the parameter partitions. It returns nil if all partitions are wanted.
 func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 	list := f.c.query.Get("partitions")
 	if list == "" {
@@ -160,7 +162,8 @@ func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 	return slices.Compact(wanted), nil
 }
 
-// resolve gives the partitions that have no place yet the one that start names.
+// resolve gives each wanted partition that is not in the cursor yet the offset that the parameter
+// start names.
 func (f *fetcher) resolve(start string, wanted []int32) error {
 	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
 		start = "+" + after
@@ -216,8 +219,8 @@ func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.T
 	})
 }
 
-// page first takes what is there, from one leader after the other. Only if that is nothing does it
-// wait, for all leaders at once.
+// page answers with one page. It first takes the records that are there, from one leader after the
+// other. Only if there are none does it wait, for all leaders at once.
 func (f *fetcher) page(wait time.Duration) error {
 	begun, out := time.Now(), &f.out
 	if err := f.gather(); err != nil {
@@ -248,15 +251,17 @@ func (f *fetcher) page(wait time.Duration) error {
 	return f.c.reply(http.StatusOK, out.page(f.at, f.behind()))
 }
 
-// stream sends events until the client leaves or a failure lasts. It fetches nothing while it
-// writes, so a slow client is never ahead of its memory and misses nothing.
+// stream sends server-sent events until the client leaves or an error is not retriable. It reads no
+// response while it writes, so a slow client takes no more memory than one text, and misses no
+// record.
 func (f *fetcher) stream() error {
 	c := f.c
 	c.w.Header().Set("Content-Type", eventStream)
 	c.w.Header().Set("X-Accel-Buffering", "no")
 	// The start has an id, so that a client which has got no record yet resumes there too.
 	first := "retry: 1000\nid: " + f.at.String() + "\n\n"
-	// An offset that is gone gets its status. After a mere event, a browser would reconnect.
+	// Fetch before the status is sent, so that a deleted offset gets an error status. After a mere
+	// error event, a browser would reconnect.
 	if err := f.gather(); err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ import (
 // A broker answers a request that exceeds a quota, and tells the client how long to pause. HTTP
 // clients do not pause by themselves, so their next requests get 429 during that time.
 
-// anyRequest stands for all but Produce and Fetch. Only the quota of handler time throttles those,
-// and it applies to every call.
+// anyRequest stands for all requests but Produce and Fetch. Only the quota of request time
+// throttles those, and that quota applies to every HTTP call.
 const anyRequest = kmsg.Metadata
 
 type throttleKey struct {
@@ -26,7 +26,7 @@ type throttleKey struct {
 type throttles struct {
 	mu     sync.Mutex
 	until  map[throttleKey]time.Time
-	quotas metadata.Table[metadata.Quota] // that caused them; a change of quotas ends all pauses
+	quotas metadata.Table[metadata.Quota] // the quotas that caused the pauses; a change ends all pauses
 }
 
 func (s *Service) throttle(principal string, request kmsg.Key, pause time.Duration) {

@@ -23,7 +23,7 @@ func (c *call) listTopics() error {
 	return c.replyJSON(map[string][]string{"topics": names})
 }
 
-// topicNames lists those that the user may describe, without the internal ones.
+// topicNames lists the topics that the user may describe, without the internal ones.
 func (c *call) topicNames() ([]string, error) {
 	resp, err := c.askMetadata(nil)
 	if err != nil {
@@ -134,14 +134,15 @@ func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int6
 	}
 	offsets, err := logread.Reader{Send: send, Committed: committed, CheckEpoch: true}.Offsets(c.ctx, logs, timestamp)
 	failed, ok := errors.AsType[*logread.PartitionError](err)
-	// The partition exists, so a broker that does not know it is behind.
+	// The partition exists, so a broker that does not know it has old metadata.
 	if ok && (errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.UnknownTopicOrPartition)) {
 		return offsets, noLeader(failed.Partition)
 	}
 	return offsets, errors.Unwrap(err)
 }
 
-// partitionError is for a partition that exists, so a broker that does not know it is behind.
+// partitionError turns the error code of an existing partition into an error. A broker that does
+// not know the partition has old metadata, so that counts as a missing leader.
 func partitionError(partition int32, code int16, message *string) error {
 	if code == kerr.UnknownTopicOrPartition.Code {
 		return noLeader(partition)

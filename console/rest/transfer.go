@@ -14,9 +14,11 @@ import (
 
 const (
 	maxBodyBytes = 8 << 20
-	// A body up to smallBodyBytes never waits for memory. The limit of connections bounds their sum.
+	// A body up to smallBodyBytes never waits for memory. The limit on connections bounds the sum
+	// of such bodies.
 	smallBodyBytes = 16 << 10
-	// bodyCost is the copies of a body that exist together: itself, its batches, and a request.
+	// bodyCost is how many copies of a body exist at once: the body, its batches, and a Produce
+	// request.
 	bodyCost    = 3
 	bodyTimeout = 2 * time.Minute
 	pieceBytes  = 32 << 10
@@ -27,7 +29,7 @@ func (c *call) send(text []byte) error { return stall.Send(c.ctx, c.w, text, c.s
 
 var errNoMemory = &refusal{status: http.StatusServiceUnavailable, text: "the broker has no memory for this request now"}
 
-// claim waits for memory as long as a write waits for its leader.
+// claim reserves memory in a pool. It waits for at most writeTimeout.
 func (c *call) claim(pool *memory.Pool, bytes int) (memory.Claim, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, writeTimeout)
 	defer cancel()
@@ -48,7 +50,7 @@ type body struct {
 	read     int
 	claim    memory.Claim
 	watchdog *stall.Watchdog
-	large    bool // the claim is for a large one
+	large    bool // the memory for a body above smallBodyBytes is reserved
 	ended    bool
 }
 
@@ -87,7 +89,8 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// grow claims all that the body can need at once, because nobody may wait while holding a claim.
+// grow reserves at once all memory that the body can need, because nobody may wait for memory while
+// holding some.
 func (b *body) grow() (err error) {
 	size, pool := int64(maxBodyBytes), b.c.s.o.Memory.HTTP.Bodies
 	if told := b.c.r.ContentLength; told > 0 {
@@ -101,7 +104,8 @@ func (b *body) grow() (err error) {
 	return nil
 }
 
-// finish ends the reading. The claim stays until it is released.
+// finish ends the reading, and fits the memory claim to the bytes that were read. The caller
+// releases the claim.
 func (b *body) finish() error {
 	b.watchdog.Stop()
 	if b.large {
@@ -126,8 +130,9 @@ func (c *call) withBody(use func([]byte) error) error {
 	}
 	defer b.claim.Release()
 	b.start()
-	text := bytes.NewBuffer([]byte{})                             // an empty body is not null
-	if _, err = io.CopyN(text, b, smallBodyBytes+1); err == nil { // the claim is granted
+	text := bytes.NewBuffer([]byte{}) // an empty body is not null
+	// The body is large, and its memory is reserved.
+	if _, err = io.CopyN(text, b, smallBodyBytes+1); err == nil {
 		text.Grow(max(0, int(c.r.ContentLength)-text.Len()) + bytes.MinRead)
 		_, err = text.ReadFrom(b)
 	}

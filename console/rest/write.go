@@ -22,7 +22,7 @@ import (
 
 const (
 	writeTimeout  = 30 * time.Second
-	commitWait    = 5 * time.Second // of one attempt
+	commitWait    = 5 * time.Second // how long a leader may wait for its followers in one attempt
 	maxRecords    = 200_000
 	maxChunkBytes = 1 << 20
 	// recordOverhead and headerOverhead bound the lengths and deltas in a batch.
@@ -30,7 +30,8 @@ const (
 	maxSequences                   = 1024
 )
 
-// producer makes retries idempotent. One write at a time uses it.
+// producer is the id, epoch and sequence numbers of an idempotent producer, so that a retry writes
+// no duplicate. One write at a time uses it.
 type producer struct {
 	id    int64
 	epoch int16
@@ -60,8 +61,8 @@ func (c *call) takeProducer() (p *producer, err error) {
 	return p, err
 }
 
-// write is the records of one request. They become batches as they are added, and none is sent
-// before all are added.
+// write holds the records of one HTTP request. They are put into batches as they are added, and no
+// batch is sent before all records are added.
 type write struct {
 	c        *call
 	topic    *metadata.Topic
@@ -69,12 +70,12 @@ type write struct {
 	keyless  int32
 
 	records []slot             // in the order of the input
-	chunks  map[int32][]*chunk // of each partition, those without an outcome
+	chunks  map[int32][]*chunk // by partition, the batches that have no outcome yet
 	bytes   int
 	failed  bool
 }
 
-// chunk is one batch.
+// chunk is one batch of a write, with the outcome of sending it.
 type chunk struct {
 	builder *batch.Builder
 	batch   batch.Batch
@@ -87,13 +88,13 @@ type chunk struct {
 	recordErrors map[int32]string
 }
 
-// slot is the place of a record.
+// slot says where a record is: in which batch, and at which index there.
 type slot struct {
 	chunk            *chunk
 	partition, index int32
 }
 
-// newWrite needs a call of close.
+// newWrite takes a producer for a write. The caller must call close, which gives the producer back.
 func newWrite(c *call, t *metadata.Topic) (*write, error) {
 	if im := c.s.o.Image(); im != c.batchImage {
 		settings, err := config.ParseTopic(c.s.o.Layers(im, t.Name))
@@ -116,8 +117,8 @@ func newWrite(c *call, t *metadata.Topic) (*write, error) {
 	return w, nil
 }
 
-// close hands the producer on. After a failure its sequences have gaps, so it begins a new epoch
-// (KIP-360), in which they start at 0.
+// close returns the producer to the pool. After a failure the producer's sequences have gaps, so it
+// begins a new epoch (KIP-360), in which they start at 0.
 func (w *write) close() {
 	p := w.producer
 	if w.failed || len(w.chunks) > 0 || len(p.next) > maxSequences || p.sent > math.MaxInt32/2 {
@@ -271,7 +272,7 @@ func noLeader(partition int32) error {
 	return fault.WithMessage(kerr.LeaderNotAvailable, fmt.Sprintf("partition %d has no leader", partition))
 }
 
-// readOutcomes reads a leader's response.
+// readOutcomes reads a leader's response, and notes the outcome of each batch that was sent to it.
 func (w *write) readOutcomes(l *link, sent []kmsg.ProduceRequestTopicPartition) {
 	resp := &kmsg.ProduceResponse{Version: 13}
 	err := w.c.await(l)
@@ -316,7 +317,8 @@ func (s slot) outcome() (int64, *refusal) {
 	return -1, &e
 }
 
-// answer sends head, an entry for each record, and tail. It holds only a piece of that at a time.
+// answer sends the response: head, an entry for each record, and tail. It holds only about
+// pieceBytes of that text at a time.
 func (w *write) answer(status int, head, tail string, entry func([]byte, slot) []byte) error {
 	text := []byte(head)
 	for i, s := range w.records {

@@ -15,7 +15,7 @@ import (
 
 const pollInterval = 100 * time.Millisecond
 
-// Points reads the backups in a store: through a cluster, or directly.
+// Points reads the backups (restore points) in an object store: through a cluster, or directly.
 type Points interface {
 	List(context.Context) ([]private.Point, error)
 	// VerifyStep checks the next part of a point.
@@ -60,7 +60,7 @@ func Gone(err error) bool {
 // Create makes a backup, and returns once its point is in the store. The point may be partial.
 func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress)) (private.CreatedBackup, error) {
 	q := private.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
-	var most int64 // that was left to upload
+	var most int64 // the most bytes that were ever left to upload
 	for began := time.Now(); ; {
 		a, err := call(ctx, c, private.CreateBackup, q)
 		if err != nil || a.Point != nil {
@@ -80,7 +80,7 @@ func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (private.
 	return a.Point, err
 }
 
-// PointState says in a word what a point is good for.
+// PointState says in one word whether a backup can be restored.
 func PointState(p private.Point) string {
 	switch {
 	case p.Error != "":

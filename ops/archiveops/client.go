@@ -26,13 +26,14 @@ var ErrUnsupported error = &fault.Error{
 	Advice: "they need Karst at cluster level 3; `kctl cluster status` shows the level",
 }
 
-// answerTimeout lets a broker use up private.Timeout, and then say what it has waited for.
+// answerTimeout is longer than private.Timeout, so that a broker whose own time runs out can still
+// answer what it has waited for.
 const answerTimeout = private.Timeout + ops.ResponseTimeout
 
 // Client reaches a cluster. One goroutine at a time may use it.
 type Client struct {
 	ops.Client
-	last *kgo.Broker // that answered last; nil: look for the controller
+	last *kgo.Broker // the broker that answered last; nil: look for the controller
 }
 
 // Open derives a client that waits long enough for the store. The caller closes it.
@@ -93,7 +94,8 @@ func (c *Client) controller(ctx context.Context) (*kgo.Broker, error) {
 	return b, nil
 }
 
-// retriable reports whether an error may go away. Of the brokers' refusals, only a timeout does.
+// retriable reports whether a request that failed should be repeated. Of the errors that a broker
+// returns, only a timeout is retriable.
 func retriable(err error) bool {
 	if f, ok := errors.AsType[*fault.Error](err); ok {
 		return f.Kind == fault.Timeout
@@ -101,8 +103,8 @@ func retriable(err error) bool {
 	return !fault.IsDenied(err)
 }
 
-// refusal turns a failure into an error of the right kind. Kafka's name for its code, and the
-// advice for that, would speak of other things than the store.
+// refusal turns a broker's failure into an error of the right kind. The error does not carry the
+// Kafka code, whose name and advice would mislead: they are not about the object store.
 func refusal(f private.Failure) error {
 	if f.Err() == nil {
 		return nil

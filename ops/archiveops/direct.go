@@ -31,8 +31,8 @@ func OpenDirect(c config.Store) (*Direct, error) {
 // Close ends the connections.
 func (d *Direct) Close() { d.store.Close() }
 
-// List implements Points. A place where no cluster has ever been is a mistake in the URL, and no
-// empty list.
+// List implements Points. A location that no cluster has ever written to gives an error and not an
+// empty list, because the URL is probably wrong.
 func (d *Direct) List(ctx context.Context) ([]private.Point, error) {
 	list, err := points.List(ctx, d.store)
 	if err != nil || len(list) > 0 {

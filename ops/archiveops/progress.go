@@ -11,7 +11,7 @@ import (
 // Progress is how far a long operation is.
 type Progress struct {
 	Step        string // what it does now
-	Bytes, Left int64  // in all, and still to do; Left is negative if unknown
+	Bytes, Left int64  // the total, and the bytes still to do (negative if unknown)
 	Elapsed     time.Duration
 }
 

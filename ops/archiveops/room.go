@@ -14,14 +14,15 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// room is what a broker can write before it refuses producers.
+// room is the disk space that a broker can use before it refuses producers.
 type room struct {
 	broker int32
 	bytes  int64
 }
 
-// CheckRoom refuses the topics of a plan if they cannot fit on the disks, wherever their replicas
-// go. Without the figures it only warns: a lost cluster must not wait for them.
+// CheckRoom refuses the topics of a restore if they cannot fit on the disks, wherever their
+// replicas go. If the free space is unknown it only warns, because the restore of a lost cluster
+// must not wait for that figure.
 func (c *Client) CheckRoom(ctx context.Context, topics []private.RestoredTopic) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
@@ -61,7 +62,8 @@ func (c *Client) roomOf(ctx context.Context, id int32) (room, error) {
 	return r, nil
 }
 
-// reserveOf is zero for a user who may not read the broker's settings.
+// reserveOf returns the disk space that a broker keeps free. It is zero for a user who may not read
+// the broker's settings.
 func (c *Client) reserveOf(ctx context.Context, id int32) (reserve config.Reserve) {
 	described, _ := c.Admin.DescribeBrokerConfigs(ctx, id) // empty after an error
 	for _, broker := range described {

@@ -22,11 +22,12 @@ var ErrNoStore error = &fault.Error{
 // electionTime is how long Status waits for a controller.
 const electionTime = 5 * time.Second
 
-// Status asks all live brokers, and again for a while if their answer may pass by itself. It warns
-// of those that do not answer: their figures are unknown.
+// Status asks all live brokers for the status of tiering and backups. It asks again for a while if
+// the answers show a problem that may end by itself. It warns of brokers that do not answer, whose
+// figures are unknown.
 func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
-		return nil, err // one clear error for a missing right or an old release
+		return nil, err // one clear error for a missing permission or an old release
 	}
 	for began := time.Now(); ; {
 		ids, err := c.Brokers(ctx)
@@ -45,8 +46,8 @@ func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 	}
 }
 
-// gracePeriod is how long an election or a finding may last without being reported; 0: there is
-// none.
+// gracePeriod is how long Status keeps asking before it reports a missing controller or a finding.
+// It is 0 if the answers show neither.
 func gracePeriod(a health.Archive) time.Duration {
 	if a.Store() != "" && a.Backups() == nil {
 		return electionTime
@@ -60,7 +61,7 @@ var statusOnly = private.ArchiveRequest{Topic: private.Hidden}
 // Topic is the status of one topic with its partitions. It is nil if the topic is not archived, or
 // if no broker tells.
 func Topic(ctx context.Context, c ops.Client, name string) *private.ArchivedTopic {
-	ids, _ := c.Brokers(ctx) // then nobody is asked
+	ids, _ := c.Brokers(ctx) // after an error, no broker is asked
 	reports, _ := c.AskArchive(ctx, ids, private.ArchiveRequest{Topic: name})
 	if topics := reports.Topics(); len(topics) > 0 {
 		return &topics[0]
@@ -124,7 +125,7 @@ func (c *Client) checkBroker(ctx context.Context, b private.Broker) (check priva
 	return check, err
 }
 
-// Claim makes the cluster the owner of its store.
+// Claim makes the cluster the owner of its object store.
 func (c *Client) Claim(ctx context.Context, dryRun bool) (private.Claimed, error) {
 	return call(ctx, c, private.ClaimStore, private.ClaimRequest{DryRun: dryRun})
 }

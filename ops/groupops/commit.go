@@ -22,7 +22,8 @@ func MovesByGroup(moves []OffsetMove) map[string][]*OffsetMove {
 	return out
 }
 
-// RefuseMembers finds active groups before any group is changed.
+// RefuseMembers returns an error if any of the groups has members. Callers use it before they
+// change the first group.
 func RefuseMembers(ctx context.Context, c ops.Client, groups []string) error {
 	return fault.Each(groups, func(group string) error {
 		if hasAnyMembers(ctx, c, group) { // the commit reports a group that cannot be reached

@@ -91,7 +91,8 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 	return most
 }
 
-// learn merges the coordinator's report. Its lag is measured at one moment, so it replaces the lag computed here.
+// learn merges the coordinator's report into g. The coordinator measures the lag at a single
+// moment, so its figure replaces the one that this client has computed.
 func (g *ConsumerGroup) learn(d private.Group) {
 	g.Rebalances = d.Rebalances
 	for _, p := range d.Partitions {

@@ -101,7 +101,8 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 	return nil
 }
 
-// partitionsOf joins offsets and assignments. A partition of a share group has no single member, and so shows none.
+// partitionsOf returns a row for each partition in which g has a committed offset or an assignment.
+// A partition of a share group has no single member, and so shows none.
 func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartition {
 	rows := map[ops.TopicPartition]*GroupPartition{}
 	fetched.Each(func(o kadm.OffsetResponse) {
@@ -128,7 +129,8 @@ func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartit
 	return out
 }
 
-// wholeTopics adds the other partitions of the same topics, and sorts.
+// wholeTopics adds a row for each partition of the same topics that has none yet, and sorts the
+// rows.
 func wholeTopics(out []GroupPartition, counts map[string]int32) []GroupPartition {
 	have := kadm.TopicsSet{}
 	for i, p := range out {
@@ -223,11 +225,13 @@ type nextRecord struct {
 	offset int64
 }
 
-// timestamps fetches the wanted records for their timestamps. Those of unreadable records stay zero.
+// timestamps fetches the records that are keys of wanted, and stores their timestamps there. The
+// timestamp of a record that cannot be read stays zero.
 func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	wanted map[nextRecord]time.Time,
 ) {
-	// A fetch can name a partition only once, so groups at different offsets of it need several rounds.
+	// A fetch can name a partition only once, so groups at different offsets of one partition need
+	// several rounds of fetches.
 	byLeader, seen := map[int32][][]nextRecord{}, map[ops.TopicPartition]int{}
 	for w := range wanted {
 		if g, ok := logs[w.TopicPartition]; ok {

@@ -76,11 +76,13 @@ func findUnlisted(ctx context.Context, c ops.Client, name string) (kadm.ListedGr
 	return kadm.ListedGroup{}, missing
 }
 
-// unlistedGroup tells a missing group from one that the list hides because the user may not describe it.
+// unlistedGroup finds out why no broker lists a group: it does not exist, or the user may not
+// describe it.
 func unlistedGroup(ctx context.Context, c ops.Client, name string) error {
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = []string{name}
-	// Every broker checks the right first. Looking for the coordinator would create the offsets topic.
+	// Any broker will do, because each checks the permission first. Looking for the coordinator
+	// would create the offsets topic.
 	resp, err := req.RequestWith(ctx, c.Kafka.SeedBrokers()[0])
 	if err == nil && len(resp.Groups) == 1 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code {
 		return fault.About("group "+name, kerr.GroupAuthorizationFailed)
@@ -108,7 +110,8 @@ func describeListed(ctx context.Context, c ops.Client, listed []kadm.ListedGroup
 	return groups, nil
 }
 
-// RequireType refuses named groups of another type. Names of no group pass.
+// RequireType returns an error if one of the named groups has another type. It accepts names of
+// groups that do not exist.
 func RequireType(ctx context.Context, c ops.Client, kind string, names []string) error {
 	listed, err := ListGroups(ctx, c)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Explain gives measured groups their sentences. The coordinators' observations need Karst, and the
-// right to describe the cluster. Without them it goes by the lag alone.
+// Explain fills in the field Why of groups whose lag is measured: sentences on how each group
+// progresses. It uses the coordinators' observations, which need Karst and the permission to
+// describe the cluster. Without them it judges by the lag alone.
 func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	q := private.LagsRequest{Progress: true}
 	for _, g := range groups {
@@ -24,7 +25,8 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	}
 	var lags private.Lags
 	if len(q.Groups) <= manyGroups { // else FillTotals has asked
-		ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout) // the broker waits for others
+		// The broker first asks other brokers.
+		ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 		defer cancel()
 		lags, _ = private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
 	}
@@ -48,7 +50,8 @@ func explainBy(lags private.Lags, groups []ConsumerGroup) {
 	}
 }
 
-// progress is what one look through Kafka's protocol shows.
+// progress describes the group from a single measurement through Kafka's protocol, without the
+// coordinator's observations.
 func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 	out := private.GroupProgress{Group: g.ID, AtMs: now.UnixMilli(), Members: len(g.Members)}
 	for _, p := range g.Partitions { // sorted

@@ -23,7 +23,9 @@ type OffsetMove struct {
 	End      int64 // of the log; 0 if it is unknown
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
-	restored bool // from a file or of a share group: more than the offset changes
+	// restored says that more than the offset changes: the move comes from a file, or is of a share
+	// group.
+	restored bool
 	share    bool // the group is created as a share group if it does not exist
 	Note     string
 	Status   string
@@ -73,7 +75,8 @@ type Reset struct {
 	AllowNew      bool // include partitions without an offset
 }
 
-// selection is Only, else the partitions of the copied offsets. Empty means the group's topics.
+// selection returns the partitions to reset: r.Only, or else the partitions of r.Copied. An empty
+// result stands for all of the group's topics.
 func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[string][]int32 {
 	if len(r.Only) > 0 {
 		return r.Only
@@ -187,7 +190,8 @@ func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]in
 	return out, nil
 }
 
-// resetTargets turns a target into offsets. explicit: it names partitions, and the others stay where they are.
+// resetTargets turns a target into offsets. The result explicit is true if the target names
+// partitions; the other partitions then keep their offsets.
 func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops.TopicPartition]int64,
 	logs []ops.PartitionLog,
 ) (to map[ops.TopicPartition]int64, explicit bool, err error) {

@@ -24,7 +24,8 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 	return nil
 }
 
-// isShare reports false after any error. The coordinator then refuses what is meant for another type of group.
+// isShare reports whether a group is a share group. After any error it reports false; if that is
+// wrong, the coordinator refuses the caller's next request.
 func isShare(ctx context.Context, c ops.Client, group string) bool {
 	return describeShare(ctx, c, []*ConsumerGroup{{ID: group}}) == nil
 }
@@ -51,7 +52,8 @@ func shareOffsets(ctx context.Context, c ops.Client,
 	return starts, fetched, err
 }
 
-// sharePartitions keeps the broker's lag, which leaves out records that were acknowledged out of order.
+// sharePartitions returns the rows of a share group. They have the lag that the broker reports,
+// which leaves out records that were acknowledged out of order.
 func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]GroupPartition, error) {
 	starts, fetched, err := shareOffsets(ctx, c, g.ID)
 	partitions := g.partitionsOf(fetched)
@@ -63,7 +65,8 @@ func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]Gro
 	return partitions, err
 }
 
-// alterShareOffsets answers like a commit.
+// alterShareOffsets sets the start offsets of a share group, and returns the outcomes in the form
+// of a commit's.
 func alterShareOffsets(ctx context.Context, c ops.Client, group string,
 	offsets kadm.Offsets,
 ) (kadm.OffsetResponses, error) {

@@ -45,7 +45,8 @@ func tasksOf(a kmsg.StreamsAssignment) Tasks {
 	return Tasks{convert(a.ActiveTasks), convert(a.StandbyTasks), convert(a.WarmupTasks)}
 }
 
-// askCoordinator routes the requests of streams groups, which franz-go does not.
+// askCoordinator sends a request to a group's coordinator. franz-go does not route the requests of
+// streams groups by itself.
 func askCoordinator(ctx context.Context, c ops.Client, group string, ask func(kmsg.Requestor) error) error {
 	return retryCoordinator(ctx, func() error {
 		_, err := ops.RetryLostBroker(ctx, c, func() (struct{}, error) {

@@ -10,9 +10,9 @@ import (
 // manyGroups is the number of groups above which one measurement of the whole cluster is cheaper than asking for each.
 const manyGroups = 100
 
-// FillTotals finds the total lag of groups. It measures by Kafka's protocol those that the brokers'
-// read model does not cover: with Apache Kafka, an older release, a silent leader, or without the
-// right to describe the cluster.
+// FillTotals finds the total lag of groups. It takes the lag from the brokers' read model where it
+// can, and measures the other groups through Kafka's protocol. That is needed with Apache Kafka, an
+// older release, a leader that does not answer, or without the permission to describe the cluster.
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	var lags private.Lags
 	if len(groups) > manyGroups {

@@ -21,8 +21,8 @@ const (
 	claimStore = "unless another cluster has replaced this one: `kctl store claim --yes`"
 )
 
-// lacksClaim reports whether a broker's reason is that the cluster must claim its store again.
-// Brokers send only the text.
+// lacksClaim reports whether a broker's reason is that the cluster must take ownership of its
+// object store again. Brokers send only the reason's text.
 func lacksClaim(reason string) bool { return strings.Contains(reason, "run kctl store claim") }
 
 // ArchiveChecks lists the checks of the store, backups and restores.
@@ -30,7 +30,8 @@ func ArchiveChecks() []Check {
 	check := func(id, doc string, rule func(*Snapshot) []Finding) Check {
 		return Check{ID: id, Doc: doc, Needs: Store, run: rule}
 	}
-	// A claim takes a moment to reach the brokers, and one failed request proves nothing.
+	// These checks report only what a second snapshot shows too: a change of the store's owner
+	// takes a moment to reach the brokers, and one failed request proves nothing.
 	lasting := func(id, doc string, rule func(*Snapshot) []Finding) Check {
 		c := check(id, doc, func(s *Snapshot) []Finding {
 			if len(rule(s)) == 0 {
@@ -71,7 +72,8 @@ func storeMissing(s *Snapshot) (out []Finding) {
 
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
-		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") { // else it is storeMissing's
+		// Otherwise storeMissing reports it.
+		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") {
 			fix := checkStore
 			if lacksClaim(r.Halted) {
 				fix = claimStore
@@ -111,7 +113,7 @@ func uploadsFailing(s *Snapshot) []Finding {
 	}, checkStore)
 }
 
-// uploadsBehind leaves uploads that fail to their own check.
+// uploadsBehind reports uploads that are late. Uploads that fail have a check of their own.
 func uploadsBehind(s *Snapshot) []Finding {
 	return s.perBroker(func(t private.ArchivedTopic) string {
 		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
@@ -156,7 +158,8 @@ func ofBackups(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapsh
 	}
 }
 
-// backupOverdue allows a minute at least, since a short interval is no promise.
+// backupOverdue reports a backup that is late. It allows at least a minute, however short the
+// configured interval is.
 func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 	f := Finding{Severity: Warning, Fix: "`kctl backup create` makes one, or says what is in the way"}
 	switch age := now.UnixMilli() - b.LastGoodMs; {

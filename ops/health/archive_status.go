@@ -88,7 +88,8 @@ func (a Archive) Total() (archivedBytes int64, u private.Upload) {
 	return archivedBytes, ifComplete(u, led, partitions)
 }
 
-// ifComplete makes a sum unknown unless it has as many leaders as partitions.
+// ifComplete marks the summed upload status as unknown, unless the number of reporting leaders
+// equals the number of partitions.
 func ifComplete(u private.Upload, led, partitions int) private.Upload {
 	if led != partitions {
 		u.LocalBytes, u.LagBytes, u.LagMs = -1, -1, -1

@@ -9,15 +9,16 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// partRule says what the failure of a part means.
+// partRule says what it means when one kind of background work fails.
 type partRule struct {
 	effect   string
 	severity Severity
 	// stopsClients makes the cluster unhealthy. Other failures do not hold up a rolling restart,
 	// which may be what mends them.
 	stopsClients bool
-	fix          string   // default: retriedFix
-	toldBy       []string // findings that say more about it, and then stand alone
+	fix          string // default: retriedFix
+	// toldBy lists the ids of findings that describe this failure better, and replace it.
+	toldBy []string
 }
 
 const retriedFix = "remove the cause; the broker tries again by itself"
@@ -86,7 +87,7 @@ func ruleOf(part failing.Part) partRule {
 			"holds; docs/memory.md says what bounds each"
 		return r
 	}
-	return warns("background work fails") // of a later release
+	return warns("background work fails") // a kind of work that only a later release knows
 }
 
 // failures has a finding for each broker and each of the chosen parts that fails there.
@@ -101,7 +102,8 @@ func (s *Snapshot) failures(chosen func(failing.Part) bool) (out []Finding) {
 	return out
 }
 
-// failingOn prefers the answer about the logs, which has more details.
+// failingOn returns the background work that fails on a broker. It prefers the broker's answer
+// about its logs, which has more details.
 func (s *Snapshot) failingOn(m Member) []private.FailingPart {
 	if m.Node.Background == nil {
 		return nil
@@ -145,8 +147,8 @@ func withoutRepeats(found []Finding) []Finding {
 	})
 }
 
-// backgroundFailures also names the brokers that cannot tell. That is excused, so that a rolling
-// upgrade fails no check.
+// backgroundFailures reports failing background work, and names the brokers that are too old to
+// report theirs. Those cause no warning, so that a rolling upgrade fails no check.
 func backgroundFailures(s *Snapshot) []Finding {
 	out := s.failures(func(part failing.Part) bool { return part != failing.Memory })
 	var old []int32

@@ -73,7 +73,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// heirOf finds the live broker that has the address of a dead one.
+// heirOf finds the live broker that now has the address of a dead broker.
 func (c Cluster) heirOf(dead Member) (id int32, ok bool) {
 	for _, b := range c.Brokers {
 		if _, responded := c.Nodes[b.ID]; responded && b.Addr != "" && b.Addr == dead.Addr {
@@ -83,7 +83,8 @@ func (c Cluster) heirOf(dead Member) (id int32, ok bool) {
 	return 0, false
 }
 
-// kafkaBrokersDown goes by the replicas, because Apache Kafka lists only the brokers that are alive.
+// kafkaBrokersDown finds dead brokers in the partitions' lists of replicas, because Apache Kafka's
+// metadata lists only the brokers that are alive.
 func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 	assigned := map[int32]bool{}
 	for _, t := range s.Topics {
@@ -153,7 +154,8 @@ func metadataLagPause(s *Snapshot) time.Duration {
 	return settleIf(slices.ContainsFunc(s.Members(), lags))
 }
 
-// metadataLag finds brokers that, at the second look, still lack what was applied at the first.
+// metadataLag finds brokers that in the second snapshot still lack metadata that was applied at the
+// time of the first.
 func metadataLag(s *Snapshot) (out []Finding) {
 	if s.Later == nil {
 		return nil
@@ -227,8 +229,8 @@ func certificates(state string) func(*Snapshot) []Finding {
 
 var hostName = pattern.Lazy(`^[\pL\pN_.-]+$`)
 
-// usableHost is false also for what Go would dial as this machine, so that kctl works while other
-// clients fail.
+// usableHost reports whether clients can connect to an advertised host. It is false also for a host
+// that Go would dial as the local machine, with which kctl works while other clients fail.
 func usableHost(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return !ip.IsUnspecified()

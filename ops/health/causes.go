@@ -11,7 +11,8 @@ import (
 )
 
 // A broker that is down makes partitions leaderless and replicas late. Those findings keep their
-// ids, since scripts select by them, but they stand below their cause and are not counted.
+// ids, since scripts select by them. But they are listed below the finding about the broker, and
+// Causes does not count them.
 
 const brokerDown, noControllerID = "broker-down", "no-controller"
 
@@ -46,7 +47,8 @@ func missingFrom(t Topic, indexes []int32) (ids []int32) {
 	return ids
 }
 
-// underCauses moves each finding whose brokers are all down below the last of them.
+// underCauses moves each finding that follows from dead brokers below the finding about the last of
+// those brokers.
 func underCauses(found []Finding) []Finding {
 	var down []int32
 	for _, f := range found {
@@ -81,8 +83,9 @@ func underCauses(found []Finding) []Finding {
 	return out
 }
 
-// Below reports whether the finding stands below those of its Cause. A missing controller stands
-// first instead, because it makes all that follows doubtful.
+// Below reports whether the finding is listed below the findings about its Cause. The finding about
+// a missing controller is listed first instead, because without a controller all other findings may
+// be out of date.
 func (f Finding) Below() bool { return f.Cause != "" && f.ID != noControllerID }
 
 // Advice is Fix, unless that only repeats the advice of the finding's cause.

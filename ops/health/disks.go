@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// How full a log directory may be. From diskWatched on, it is also reported if it grows fast.
+// The limits for the used share of a log directory. From diskWatched on, a directory is also
+// reported if it grows fast.
 const (
 	diskWatched   = diskWarning / 2
 	diskWarning   = 0.85
@@ -33,7 +34,8 @@ func WriteFailures(c Cluster) []Finding {
 		replicasOffline(s), metadataStalled(s))
 }
 
-// dirProblems also reads a broker of level 1, which reports only the offline directories.
+// dirProblems returns a broker's log directories that have a problem. A broker of cluster level 1
+// reports only the offline ones.
 func dirProblems(n private.Node) (out []private.Dir) {
 	if len(n.DirProblems) > 0 {
 		return n.DirProblems
@@ -177,8 +179,8 @@ func disksFilling(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// growth is what the broker says of a disk, or else the difference between the two looks. The span
-// is 0 if there is neither.
+// growth returns by how many bytes a disk's use has grown in a span of time. It takes the broker's
+// own report, or else the difference between the two snapshots. The span is 0 if there is neither.
 func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	for _, told := range s.Nodes[d.Broker].Dirs {
 		if s.Growth && told.Path == d.Path && told.GrownInMs > 0 {

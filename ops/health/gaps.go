@@ -8,14 +8,15 @@ import (
 // NotChecked is the id of the findings about Gaps. They come with any choice of checks.
 const NotChecked = "not-checked"
 
-// HangingGap is the What of the gap in the search for hanging transactions.
+// HangingGap is Gap.What when the search for hanging transactions has failed.
 const HangingGap = "hanging transactions"
 
-// Gap is something that could not be gathered, so that no finding about it proves nothing.
+// Gap is something that could not be gathered. The absence of a finding about it therefore proves
+// nothing.
 type Gap struct {
 	What, Why string
-	// Excused says that nothing has failed: the user lacks a right, or the broker lacks the
-	// request. That is the same at every run, so it is no warning.
+	// Excused says that nothing has failed: the user lacks a permission, or the broker does not
+	// support the request. That is the same at every run, so it causes no warning.
 	Excused bool `json:",omitempty"`
 }
 
@@ -42,9 +43,9 @@ func (s *Snapshot) gapFindings() (out []Finding) {
 	return out
 }
 
-// BlindSpots are the gaps that come from a choice of checks. An absent broker or controller keeps
-// other checks from seeing anything. If the check that reports the absence is not chosen, they
-// would pass for that very reason.
+// BlindSpots returns the gaps that arise when only some checks are chosen. An absent broker or
+// controller keeps other checks from seeing anything. If the check that reports the absence is not
+// among the chosen ones, those would wrongly pass.
 func (s *Snapshot) BlindSpots(checks []Check) (gaps []Gap) {
 	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }
 	readsMetadata := func(c Check) bool { return c.Needs&^(Logs|Disks) != 0 }

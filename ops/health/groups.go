@@ -52,7 +52,8 @@ const (
 	// commitNoise is the share of the arrivals up to which a lag's growth may come from the timing
 	// of commits alone.
 	commitNoise = 0.02
-	// farBehind times the time lag of most partitions singles out a partition.
+	// A partition is named as far behind if its time lag is farBehind times that of most
+	// partitions.
 	farBehind = 5
 )
 
@@ -62,14 +63,14 @@ type Sentence struct {
 	Reason       Reason
 	Severity     Severity
 	Text, Advice string
-	Topic        string // that it is about, if any
-	Partition    int32  // that is Held or Stuck, or far behind the others
+	Topic        string // the topic that the sentence is about, if any
+	Partition    int32  // the partition that is Held or Stuck, or far behind the others
 
-	weight float64 // among sentences of one reason, the heaviest is told
+	weight float64 // of the sentences with one reason, the heaviest is shown
 }
 
-// Explain says how a group gets on and why, the most urgent sentence first. There is at least one,
-// and at most one for each reason. It states only what p shows.
+// Explain says how a group progresses and why, the most urgent sentence first. There is at least
+// one sentence, and at most one for each reason. It states only what p shows.
 func Explain(p private.GroupProgress) []Sentence {
 	if p.AtMs == 0 {
 		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
@@ -146,7 +147,8 @@ type topicProgress struct {
 	several bool // the group has other topics, so sentences name this one
 }
 
-// of names the topic where that is needed.
+// of returns the preposition and the topic's name, for a sentence about a group with several
+// topics. Otherwise it returns "".
 func (t topicProgress) of(preposition string) string {
 	if !t.several {
 		return ""
@@ -197,8 +199,9 @@ func (t topicProgress) lost() []Sentence {
 	}}
 }
 
-// beyond is for a log that has lost records, as with a replaced disk. Its lag reads 0, and the
-// group never gets the records that are written until the log has reached its offset again.
+// beyond reports a committed offset beyond the end of a log that has lost records, as after a
+// replaced disk. The lag then reads 0, and the group never gets the records that are written until
+// the log has reached that offset again.
 func (t topicProgress) beyond() []Sentence {
 	if len(t.Beyond) == 0 {
 		return nil
@@ -216,14 +219,16 @@ func (t topicProgress) beyond() []Sentence {
 	}}
 }
 
-// willLose goes by the oldest unread record. Whole segments are deleted, so it may be later.
+// willLose warns that retention will delete unread records. The time is that of the oldest unread
+// record; retention deletes whole segments, so the loss may come later.
 func (t topicProgress) willLose() []Sentence {
 	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
 	}
 	left, setting, enough := math.Inf(1), "", ""
 	for i, r := range []private.Retention{t.ByAge, t.BySize} {
-		// A group that reads has ups and downs, which foretell nothing while the limit is far.
+		// The lag of a reading group goes up and down, which predicts nothing while it is far from
+		// the limit of retention.
 		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindFrom
 		if seconds := (1 - r.Used) / r.PerSecond; near && r.PerSecond > 0 && seconds < left {
 			left, setting = seconds, [...]string{"retention.ms", "retention.bytes"}[i]
@@ -297,7 +302,7 @@ func (t topicProgress) inspectAdvice(s private.Standing) string {
 }
 
 func (t topicProgress) throttled() []Sentence {
-	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // it is somebody else who reads
+	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // the throttled reader is not this group
 		return nil
 	}
 	return []Sentence{{
@@ -329,7 +334,8 @@ func (t topicProgress) unread() Sentence {
 	return s
 }
 
-// pace compares reading and writing. If the lag is explained, it adds only that it grows.
+// pace compares the group's rate of reading with the rate of writing. If another sentence already
+// explains the lag, pace adds a sentence only when the lag grows.
 func (t topicProgress) pace(explained bool) []Sentence {
 	behind := t.behind()
 	s := Sentence{Reason: Behind, Severity: Info, weight: float64(t.Lag)}
@@ -339,7 +345,8 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	rates := fmt.Sprintf("%s while %s arrive", Rate(read/seconds), Rate(arrive/seconds))
 	growth := fmt.Sprintf("Is %s, and the lag grows by %s: reads %s.", distance, Rate((arrive-read)/seconds), rates)
 	outlier := t.hasOutlier() && t.Subscribed
-	// One partition of many that stands still makes the rates differ little, but for good.
+	// If one partition of many stands still, the rates differ only a little, but they do so
+	// permanently.
 	falls := arrive > read*(1+steadyBand) || arrive > read && (outlier || t.Stuck.Partitions > 0)
 	switch {
 	case behind && falls:
@@ -395,13 +402,15 @@ func (t topicProgress) speedUp() string {
 	return "make its members faster, or add members, up to one for each partition"
 }
 
-// behind does not trust timestamps alone, which may lie in the future: more records than have
-// arrived lately are old in any case.
+// behind reports whether the group lags by at least behindFrom. It does not rely on timestamps
+// alone, which may lie in the future: if more records are unread than have arrived lately, some of
+// them are old.
 func (t topicProgress) behind() bool {
 	return t.timeLag() >= behindFrom || t.SpanMs > 0 && t.Lag-t.Uncommitted > t.Arrived
 }
 
-// secondsLeft is how long the group takes to reach the end; -1: it does not gain.
+// secondsLeft is how long the group takes to reach the end of the topic, or -1 if its lag does not
+// shrink.
 func (t topicProgress) secondsLeft() float64 {
 	if float64(t.Read) <= float64(t.Arrived)*(1+steadyBand) {
 		return -1
@@ -484,7 +493,8 @@ func groupArgument(name string) string {
 	return name
 }
 
-// Visible returns the part of p that a user with the given rights to describe may know.
+// Visible returns the part of p that a user may know, given which topics and transactional ids the
+// user may describe.
 func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) private.GroupProgress {
 	whole := p.Topics
 	p.Topics = slices.DeleteFunc(slices.Clone(p.Topics), func(t private.TopicProgress) bool { return !seesTopic(t.Topic) })
@@ -518,8 +528,9 @@ func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
 	return s, s.Severity == Warning || throttled >= 0
 }
 
-// groupsInTrouble only informs of groups without members: every trial with a consumer leaves one.
-// It also only informs of a group that is throttled and in no other trouble.
+// groupsInTrouble makes a finding of each group with a problem. For a group without members its
+// severity is only Info, because every experiment with a consumer leaves such a group. The same
+// holds for a group that is throttled and has no other problem.
 func groupsInTrouble(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
 		first, ok := Trouble(p)

@@ -17,7 +17,8 @@ func BrokerList(ids []int32) string {
 }
 
 // Headline says in one sentence which brokers are away and what that does to the partitions. It is
-// empty if neither needs a word. offline names a leaderless partition, if the reader may know one.
+// empty if there is nothing to say of either. The parameter offline names a leaderless partition,
+// if the user may know of one.
 func Headline(c Cluster, offline string, now time.Time) string {
 	parts := absences(c, now)
 	count := func(n int, one, many string) {
@@ -44,7 +45,8 @@ func Headline(c Cluster, offline string, now time.Time) string {
 	return sentence(parts)
 }
 
-// sentence leaves the case of a name at its beginning alone.
+// sentence joins parts and then named into a sentence. It capitalizes the first of parts, but none
+// of named, because those begin with a name.
 func sentence(parts []string, named ...string) string {
 	if len(parts) > 0 {
 		parts[0] = strings.ToUpper(parts[0][:1]) + parts[0][1:]
@@ -72,7 +74,8 @@ func absences(c Cluster, now time.Time) (parts []string) {
 	return parts
 }
 
-// downSince is careful if the broker that tells the time may have started after the other's death.
+// downSince says since when a broker is down. The wording is vaguer if the broker that reports the
+// time may have started after the other one died.
 func downSince(c Cluster, m Member, now time.Time) (text string) {
 	at := now.Add(-time.Duration(m.FencedMs) * time.Millisecond).UTC()
 	switch {

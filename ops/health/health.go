@@ -20,7 +20,7 @@ type Severity string
 // The severities, the most urgent first.
 const (
 	Critical Severity = "critical" // data or service is at risk now
-	Warning  Severity = "warning"  // it will be
+	Warning  Severity = "warning"  // data or service will be at risk
 	Info     Severity = "info"     // worth knowing
 )
 
@@ -30,8 +30,9 @@ type Finding struct {
 	Severity               Severity
 	Subject, Evidence, Fix string
 
-	// Topic is the topic that the texts name, if any, and Setting says that they tell a setting's
-	// value. Brokers report both to whoever may describe the cluster; the console hides more.
+	// Topic is the topic that the texts name, if any. Setting says that the texts show a setting's
+	// value. Brokers report both to whoever may describe the cluster; the console uses these fields
+	// to hide more.
 	Topic   string
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
@@ -42,8 +43,8 @@ type Finding struct {
 	Weakness bool
 
 	unhealthy bool     // see Reasons
-	brokers   []int32  // it follows from their absence, if they are all down
-	ownFix    bool     // Fix says more than to start those
+	brokers   []int32  // the finding follows from their absence, if they are all down
+	ownFix    bool     // Fix says more than to start those brokers
 	toldBy    []string // see withoutRepeats
 }
 
@@ -52,7 +53,8 @@ type Check struct {
 	ID, Doc string
 	Needs   Parts
 	run     func(*Snapshot) []Finding
-	pause   func(*Snapshot) time.Duration // before the second look that it wants; may be nil
+	// pause is the time until the second snapshot, if the check needs one. It may be nil.
+	pause func(*Snapshot) time.Duration
 }
 
 // Checks lists all checks, in the order of their findings.
@@ -112,7 +114,7 @@ func Checks() []Check {
 func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	for _, c := range checks {
 		for _, f := range c.run(s) {
-			f.ID = cmp.Or(f.ID, c.ID) // a gap has its own
+			f.ID = cmp.Or(f.ID, c.ID) // the finding about a gap has its own id
 			if f.Topic == private.Hidden {
 				f = c.inHiddenTopic(f)
 			}
@@ -124,8 +126,9 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	return underCauses(found)
 }
 
-// inHiddenTopic rewrites a finding of which the broker has told only the kind. The check's own
-// texts would show zeros as partition and offsets, and advise commands for a topic without a name.
+// inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
+// broker has reported only the kind. The check's own texts would show zeros as partition and
+// offsets, and advise commands for a topic without a name.
 func (c Check) inHiddenTopic(f Finding) Finding {
 	what, rights := "describe", "Describe"
 	if c.Needs&Transactions != 0 { // a Deny of Read hides them too
@@ -153,8 +156,9 @@ func Sort(found []Finding) {
 	slices.SortStableFunc(found, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// Reasons are the findings that make a cluster unhealthy: a broker, a disk or a replica does not do
-// its work. Rolling restarts wait for them to go, so risks that need a decision are no reasons.
+// Reasons returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
+// not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
+// decision are not among them.
 func Reasons(c Cluster) []Finding {
 	return slices.DeleteFunc(Examine(&Snapshot{Cluster: c}, Checks()), func(f Finding) bool { return !f.unhealthy })
 }

@@ -56,7 +56,8 @@ func directoryOf(l private.Log) string {
 	return humanize.ShellWord(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
 }
 
-// logsDamaged repairs one directory only: the broker's other damaged logs may have replicas.
+// logsDamaged reports damaged logs. Its fix repairs only the directory of one log, because the
+// broker's other damaged logs may have replicas.
 func logsDamaged(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogDamaged, func(_ int32, l private.Log) Finding {
 		fix := fmt.Sprintf("it is the only copy, so stop the broker. On its machine and as its user, "+
@@ -69,8 +70,9 @@ func logsDamaged(s *Snapshot) []Finding {
 	})
 }
 
-// replicasDiffer cannot know which side is right. Its fix removes the wrong replica and adds it
-// again, which also works when every broker has a replica.
+// replicasDiffer reports replicas whose records differ. It cannot know which replica is right. Its
+// fix removes the wrong replica and adds it again, which also works when every broker has a
+// replica.
 func replicasDiffer(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogDiffers, func(broker int32, l private.Log) Finding {
 		replicas, partition := max(2, len(s.partitionOf(l).Replicas)), fmt.Sprintf("%s:%d", l.Topic, l.Partition)

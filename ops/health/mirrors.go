@@ -66,7 +66,8 @@ func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Sna
 	}
 }
 
-// troubled returns the partitions with an error that have failed, or that have not, and one error.
+// troubled returns the partitions that have an error, and one of the errors. The parameter failed
+// chooses between the partitions that have failed and those that have not.
 func troubled(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
 		if p.Error != "" && (p.State == private.Failed) == failed {
@@ -126,7 +127,8 @@ func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
 	}}
 }
 
-// mirrorStalled leaves a source that is down to its own check, and a change of leader to time.
+// mirrorStalled reports copying that makes no progress. It ignores a source that is down, which has
+// its own check, and a change of leader, which ends by itself.
 func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 	if m.SourceError != "" {
 		return nil
@@ -229,7 +231,8 @@ func mirrorMissed(_ private.Mirror, t private.MirrorTopic) Finding {
 	}
 }
 
-// pendingSetting leaves out the log start, which ordinary retention moves all the time.
+// pendingSetting returns a topic's pending change of a setting. It leaves out changes of the log
+// start, which ordinary retention moves all the time.
 func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
 	i := slices.IndexFunc(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" })
 	if i < 0 {
@@ -238,7 +241,8 @@ func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
 	return t.Pending[i], true
 }
 
-// mirrorDeletionPending leaves a paused topic to mirrorPaused: nothing is applied to it.
+// mirrorDeletionPending reports a pending change that will delete records. No change is applied to
+// a paused topic, so mirrorPaused reports those.
 func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	p, pending := pendingSetting(t)
 	if !pending || t.State == private.Paused {

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// topicsWhere makes a finding of each topic with partitions for which bad holds, and counts those.
+// topicsWhere makes a finding of each topic that has partitions for which the function bad returns
+// true. It also counts those partitions.
 func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool,
 	describe func(Topic, []int32) Finding,
 ) (out []Finding, n int) {
@@ -57,7 +58,7 @@ func (s *Snapshot) unlisted(n int, severity Severity, one, many, fix string) []F
 		}
 	}
 	if n > 0 {
-		f.brokers = nil // the dead ones have too few replicas to explain it
+		f.brokers = nil // the dead brokers have too few replicas to be the cause
 	}
 	return []Finding{f}
 }
@@ -104,8 +105,8 @@ func leaderless(s *Snapshot) []Finding {
 	return append(out, s.unlisted(others, Critical, "has no leader", "have no leader", fix)...)
 }
 
-// ifLost says how the leaderless partitions of a topic get leaders without their brokers. An
-// election needs a live replica in each.
+// ifLost says how the leaderless partitions of a topic can get leaders if their brokers never
+// return. An election needs a live replica in each partition.
 func (s *Snapshot) ifLost(t Topic) string {
 	var down []int32
 	for _, p := range t.Partitions {
@@ -152,8 +153,9 @@ func (s *Snapshot) decommission(id int32) string {
 	return fmt.Sprintf("`kctl cluster decommission %d`", id)
 }
 
-// The brokers may count leaderless partitions as under-replicated and below the minimum too. Alone,
-// those make only their own finding.
+// The brokers may also count leaderless partitions as under-replicated and as below
+// min.insync.replicas. If all counted partitions are leaderless, only the finding about leaderless
+// partitions is made.
 
 func underMinISR(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.MinISR }
@@ -168,7 +170,8 @@ func underMinISR(s *Snapshot) []Finding {
 		}
 		return f
 	})
-	// Only of a listed leaderless partition is it known whether the brokers' count has it.
+	// Only for a leaderless partition that the snapshot lists is it known whether the brokers'
+	// count includes it.
 	others, doubtful := s.Partitions.UnderMinISR-n, s.Partitions.Leaderless
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
@@ -207,8 +210,9 @@ func (s *Snapshot) outOfSync() map[int32][]place {
 	return out
 }
 
-// countedOutOfSync is the brokers' count, unless it may be of leaderless partitions alone. Those
-// cannot be subtracted: one with a single replica is not under-replicated.
+// countedOutOfSync returns the brokers' count of under-replicated partitions, unless all of those
+// may be leaderless. The leaderless ones cannot simply be subtracted, because one with a single
+// replica is not under-replicated.
 func (s *Snapshot) countedOutOfSync() int {
 	if s.Partitions.UnderReplicated <= s.Partitions.Leaderless {
 		return 0
@@ -220,7 +224,7 @@ func underReplicatedPause(s *Snapshot) time.Duration {
 	return settleIf(len(s.outOfSync()) > 0 || s.countedOutOfSync() > 0)
 }
 
-// underReplicated reports the replicas that are out of sync at both looks.
+// underReplicated reports the replicas that are out of sync in both snapshots.
 func underReplicated(s *Snapshot) (out []Finding) {
 	first, second := s.outOfSync(), s.latest().outOfSync()
 	if len(first) == 0 {
@@ -278,7 +282,8 @@ func lowerMinISR(t Topic, ids []int32) string {
 	return commandOn("kctl config set topic %s min.insync.replicas=%d", t.Name, max(1, least-1))
 }
 
-// singleReplica counts no draining broker, which gets no replicas.
+// singleReplica reports topics with a single replica. A draining broker gets no new replicas, so it
+// does not count as a place for a second one.
 func singleReplica(s *Snapshot) []Finding {
 	usable := len(s.Live) - s.Count("draining")
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 1 && usable > 1 }
@@ -291,7 +296,8 @@ func singleReplica(s *Snapshot) []Finding {
 	return out
 }
 
-// tooFewBrokers counts dead brokers too, where they are known: they need a start, not fewer replicas.
+// tooFewBrokers counts dead brokers too, where they are known: the remedy is to start them, not to
+// lower the number of replicas.
 func tooFewBrokers(s *Snapshot) []Finding {
 	brokers := max(len(s.Live), len(s.Brokers))
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) > brokers }

@@ -16,8 +16,9 @@ import (
 // max.poll.interval.ms. Other clients, and the consumer protocol, give no reason for leaving.
 const pollTimeout = "poll timeout has expired"
 
-// missedPoll also holds for a member that kept its session but did not rejoin in time: clients
-// rejoin when they poll, and send max.poll.interval.ms as the time allowed.
+// missedPoll reports whether a member exceeded max.poll.interval.ms. That includes a member that
+// kept its session but did not rejoin in time: clients rejoin when they poll, and send
+// max.poll.interval.ms as the time allowed.
 func missedPoll(r private.Rebalance) bool {
 	return r.Late != "" || strings.Contains(r.Reason, pollTimeout)
 }
@@ -33,7 +34,8 @@ func departed(r private.Rebalance) string {
 type departure struct {
 	is                func(private.Rebalance) bool
 	one, many, advice string
-	// troubleFrom is how long it must go on to be trouble. Members also leave in each deployment.
+	// troubleFrom is how long the departures must go on to cause a warning. Members also leave in
+	// each deployment.
 	troubleFrom time.Duration
 }
 
@@ -58,7 +60,8 @@ func rebalancing(p private.GroupProgress) (all []Sentence) {
 	return all
 }
 
-// recurring tells of departures that have repeated and are not overdue.
+// recurring reports departures that have repeated, unless the next one is overdue, which means that
+// they have stopped.
 func (d departure) recurring(rs []private.Rebalance, nowMs int64) []Sentence {
 	n := len(rs)
 	if n < 3 {
@@ -67,7 +70,8 @@ func (d departure) recurring(rs []private.Rebalance, nowMs int64) []Sentence {
 	last := rs[n-1]
 	span := time.Duration(last.StartedMs-rs[0].StartedMs) * time.Millisecond
 	period, quiet := span/time.Duration(n-1), time.Duration(nowMs-last.StartedMs-last.TookMs)*time.Millisecond
-	// A few within a minute may be one event. A fast loop fills the whole history in less.
+	// A few departures within a minute may be a single event. But a fast loop fills the whole
+	// history in less than a minute, so many departures do count.
 	if span < time.Minute && n < 6 || quiet > 2*period+behindFrom {
 		return nil
 	}

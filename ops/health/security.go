@@ -42,8 +42,8 @@ func AboutSecurity(id string) bool {
 // weakness is a finding without its brokers.
 type weakness struct{ evidence, fix string }
 
-// protection makes a check of a rule for one broker. Brokers mostly have the same settings, so
-// those with the same weakness share a finding.
+// protection makes a check from a rule that judges one broker. Brokers mostly have the same
+// settings, so brokers with the same weakness share a finding.
 func protection(id, doc string, rule func(*private.Security) []weakness) Check {
 	return Check{ID: id, Doc: doc, Needs: Logs, run: func(s *Snapshot) (out []Finding) {
 		var order []weakness
@@ -80,7 +80,7 @@ func when(holds bool, evidence, fix string) []weakness {
 	return []weakness{{evidence, fix}}
 }
 
-// listeners applies a rule to those that other machines can reach.
+// listeners applies a rule to the listeners that other machines can reach.
 func listeners(s *private.Security, weak func(private.Port) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
 		subject, fix := "listener "+l.Name, fix
@@ -225,7 +225,9 @@ func secretsReadable(s *private.Security) (out []weakness) {
 
 func closeToOthers(path string) string { return "`chmod o-rwx " + humanize.ShellWord(path) + "`" }
 
-// crlOutdated is a warning: no release had revocation lists, so no script is surprised.
+// crlOutdated reports an outdated list of revoked certificates. Unlike the other security findings
+// it is a warning: earlier releases had no such lists, so no script that relies on the exit status
+// is affected.
 func crlOutdated(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, c := range m.Node.Certificates {

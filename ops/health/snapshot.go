@@ -39,7 +39,8 @@ type Snapshot struct {
 	MirrorStatus []private.Mirror
 	Archive      Archive
 	Balance      private.Balance
-	// Later is a second look after a pause, or nil. It rules out what passes by itself.
+	// Later is a second snapshot, taken after a pause, or nil. Checks use it to rule out problems
+	// that end by themselves.
 	Later *Snapshot
 }
 
@@ -83,7 +84,8 @@ func (d Disk) Used() float64 {
 	return 1 - float64(d.Usable)/float64(d.Total)
 }
 
-// SecondLook says after which pause Later should be gathered for checks; 0: they do not need it.
+// SecondLook returns after which pause the second snapshot, Later, should be gathered for the
+// checks. It is 0 if they need none.
 func (s *Snapshot) SecondLook(checks []Check) (pause time.Duration) {
 	for _, c := range checks {
 		if c.pause != nil {
@@ -103,7 +105,7 @@ func settleIf(suspect bool) time.Duration {
 	return 0
 }
 
-// latest is the second look if there is one.
+// latest returns the second snapshot if there is one, and otherwise s.
 func (s *Snapshot) latest() *Snapshot {
 	if s.Later != nil {
 		return s.Later

@@ -11,8 +11,9 @@ import (
 // although it expects others, gossip meets another cluster, or the addresses that a client was
 // given answer with different cluster ids.
 
-// uniteClusters is the advice of all three. The others must be stopped before an emptied broker
-// starts: it would otherwise join whichever cluster it meets first.
+// uniteClusters is the advice of all three findings about separate clusters. The brokers of the
+// other clusters must be stopped before an emptied broker starts, which would otherwise join
+// whichever cluster it meets first.
 const uniteClusters = "clusters never merge, so first copy out the records that you need. To start afresh, stop all " +
 	"these brokers, move their data directories away, and start them again. To keep one cluster, do that with all " +
 	"brokers of the others, which then join it (docs/deployment.md, separate clusters). "
@@ -79,7 +80,8 @@ func alone(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// otherCluster makes only a broker's own join addresses a reason. Anybody may dial in, and that must
+// otherCluster reports brokers of another cluster that a broker has met. Only one at the broker's
+// own join addresses makes the cluster unhealthy. Anybody may connect from outside, and that must
 // not hold up a rolling restart.
 func otherCluster(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {

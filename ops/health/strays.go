@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// strayWarning is the share of a disk from which strays are a warning. Smaller ones cost nothing
-// but their expiry, and should not fail a scheduled check for a week.
+// strayWarning is the share of a disk from which stray logs cause a warning. Smaller ones only take
+// space until they expire, and should not fail a scheduled check for a week.
 const strayWarning = 0.05
 
 func strayLogs(s *Snapshot) (out []Finding) {

@@ -131,7 +131,8 @@ func StillHanging(first, second []private.OpenTxn) []private.OpenTxn {
 	})
 }
 
-// hangingPause leaves time for the markers that a coordinator writes again after a start.
+// hangingPause delays the second snapshot, which leaves time for the markers that a coordinator
+// writes again after a start.
 func hangingPause(s *Snapshot) time.Duration { return settleIf(len(s.Hanging) > 0) }
 
 func hanging(s *Snapshot) (out []Finding) {

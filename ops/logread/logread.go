@@ -83,8 +83,8 @@ type Reader struct {
 	CheckEpoch bool
 	// MaxBytes bounds what a fetch returns of each partition. The first batch may exceed it.
 	MaxBytes int32
-	// Wait is how long a leader may hold a fetch that finds no records. Archived records need it too:
-	// the first fetch for them only makes the leader load them from the object store.
+	// Wait is how long a leader may hold a fetch that finds no records. Archived records need it
+	// too: the first fetch for them only makes the leader load them from the object store.
 	Wait time.Duration
 }
 

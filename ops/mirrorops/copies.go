@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Commands about topics say when a mirror makes a topic read-only, or will undo their change. That
-// is an aside: it must not make them fail or wait long, on Kafka or without the right to ask.
+// Commands about topics add a note when a mirror makes a topic read-only, or will undo their
+// change. The note is optional: asking for it must not make a command fail or wait long, neither on
+// Apache Kafka nor without the permission to ask.
 
 // Copy is a topic that a mirror keeps read-only.
 type Copy struct {

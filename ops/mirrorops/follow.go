@@ -48,7 +48,8 @@ func (c Client) Follow(ctx context.Context, name string, done func(private.Mirro
 	}
 }
 
-// retriable reports whether an error may go away. Only a refusal by a broker does not.
+// retriable reports whether a request that failed should be repeated. That holds for every error
+// but a broker's refusal.
 func retriable(err error) bool {
 	f, ok := errors.AsType[*fault.Error](err)
 	if ok {

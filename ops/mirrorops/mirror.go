@@ -89,7 +89,7 @@ func (c Client) Change(ctx context.Context, q private.ChangeMirrorRequest) (priv
 // callPatiently gives a request the whole timeout, since the broker may have to wait for the
 // source.
 func callPatiently[Q, A any](ctx context.Context, c Client, m private.Method[Q, A], key int16, q Q) (a A, err error) {
-	const longest = 15 * time.Minute // that franz-go accepts
+	const longest = 15 * time.Minute // the longest timeout that franz-go accepts
 	if c.Kafka, err = c.Derive(kgo.RequestTimeoutOverhead(min(max(c.Timeout, time.Second), longest))); err != nil {
 		return a, err
 	}

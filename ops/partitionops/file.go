@@ -26,7 +26,8 @@ type ReassignmentPartition struct {
 type Reassignment struct {
 	Replicas map[ops.TopicPartition][]int32
 	Dirs     map[ReplicaPlace]string
-	Mistakes []error // in the file itself; CheckPlan reports them together with those it finds
+	// Mistakes are errors in the file itself. CheckPlan reports them together with its own.
+	Mistakes []error
 }
 
 func (f ReassignmentFile) Plan() Reassignment {

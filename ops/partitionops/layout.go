@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// LiveBrokers returns the live brokers with their racks, by id. All are open.
+// LiveBrokers returns the live brokers with their racks, by id. All are marked as open for new
+// replicas.
 func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}
@@ -111,8 +112,8 @@ func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[Repl
 	return sizes
 }
 
-// BytesLeft is what the new replicas of running moves still lack. A replica that cannot be measured
-// counts as empty. known is false if no source can.
+// BytesLeft is how many bytes the new replicas of running moves still lack. A replica that cannot
+// be measured counts as empty. known is false if no replica that is copied from can be measured.
 func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int64, known bool) {
 	running := kadm.TopicsSet{}
 	for _, m := range moves {

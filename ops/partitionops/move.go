@@ -65,7 +65,7 @@ func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, succe
 }
 
 // WaitForMoves waits until every move that has not failed has its new replicas, and updates the
-// statuses. It calls progress at each look.
+// statuses. It calls progress after each poll.
 func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progress func(left int)) error {
 	w := moveWatch{moves: moves, stopped: map[ops.TopicPartition]time.Time{}}
 	left, said := len(moves), time.Now()
@@ -74,7 +74,7 @@ func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progre
 		if err == nil {
 			left = w.update(RowsByPlace(rows), time.Now())
 		} else if fault.IsDenied(err) {
-			return err // other errors pass: a long move outlives controllers and connections
+			return err // other errors are retried: a long move outlives controllers and connections
 		}
 		if left == 0 {
 			return fault.All(append(w.errs, waitForReplicas(ctx, c, moves, "done"))...)
@@ -106,8 +106,8 @@ func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progre
 // moveWatch follows moves to their end. A move that no longer runs is not necessarily done: someone may have cancelled it.
 type moveWatch struct {
 	moves []ReplicaMove
-	// stopped is when a move was first seen neither running nor complete. One look proves nothing, since a broker's
-	// metadata may be stale.
+	// stopped is when a move was first seen neither running nor complete. A single poll proves
+	// nothing, since a broker's metadata may be stale.
 	stopped map[ops.TopicPartition]time.Time
 	errs    []error
 }

@@ -48,7 +48,7 @@ func StartThrottled(ctx context.Context, c ops.Client, moves []ReplicaMove, thro
 	if err != nil {
 		return err
 	}
-	const perRequest = 2000 // a broker has private.Timeout for them
+	const perRequest = 2000 // a broker must start these moves within private.Timeout
 	var errs []error
 	for part := range slices.Chunk(moves, perRequest) {
 		q := private.MovesRequest{Throttle: throttle}
@@ -69,8 +69,8 @@ func StartThrottled(ctx context.Context, c ops.Client, moves []ReplicaMove, thro
 	return fault.All(errs...)
 }
 
-// LeadAfter has the preferred leaders of moved partitions lead. One that cannot yet is left to the
-// controller, which tries again by itself.
+// LeadAfter elects the preferred leaders of moved partitions. A partition whose preferred leader
+// cannot lead yet is left to the controller, which tries again by itself.
 func LeadAfter(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 	set := kadm.TopicsSet{}
 	for _, m := range moves {

@@ -24,11 +24,11 @@ type ReplicaMove struct {
 // Moved returns the brokers that must copy the partition.
 func (m ReplicaMove) Moved() []int32 { return Without(m.To, m.From) }
 
-// Plan has the moves of a plan. They include those that run already, so that a repeated command
-// waits for them. The sums start from the end of those.
+// Plan has the moves of a plan. They include the moves that are running already, so that a repeated
+// command waits for those too. The plan's totals assume that the running moves have ended.
 type Plan struct {
 	Moves   []ReplicaMove
-	Running int // of the moves
+	Running int // how many of the moves are running already
 	private.Plan
 }
 
@@ -55,13 +55,16 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 
 // Placement says where the replicas of some partitions may be.
 type Placement struct {
-	Only     map[string][]int32 // as for ChosenPartitions
-	To       []int32            // they are spread over these brokers; empty: they stay where they may
+	Only map[string][]int32 // as for ChosenPartitions
+	// To lists the brokers to spread the replicas over. If it is empty, replicas stay wherever they
+	// can.
+	To       []int32
 	AwayFrom []int32
 	Factor   int // 0: as many replicas as each has
 }
 
-// PlanReassign plans to place partitions. They also leave the brokers that are down.
+// PlanReassign plans the moves that give partitions the wanted placement. The plan also moves their
+// replicas off brokers that are down.
 func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, error) {
 	rows, r, err := readLayout(ctx, c)
 	if err != nil {
@@ -129,8 +132,8 @@ func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool)
 	return plan, nil
 }
 
-// AppendMove adds a move unless the partition is already there. One that is still on its way is
-// added, so that a repeated command waits for it.
+// AppendMove adds a move unless the partition already has the target replicas. A move that is still
+// running is added, so that a repeated command waits for it.
 func AppendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
 	if !r.Moving() && slices.Equal(to, r.Replicas) {
 		return moves

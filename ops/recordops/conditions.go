@@ -78,8 +78,9 @@ func (c Condition) holds(r *View) bool {
 	return len(values) > 0 && c.operator == "!="
 }
 
-// accepts takes != for =. Numbers in strings count as numbers, because decimals and Protobuf's
-// 64-bit integers are written so.
+// accepts compares one value with the constant. It treats != like =, and the caller negates the
+// result. Numbers in strings count as numbers, because decimals and Protobuf's 64-bit integers are
+// written so.
 func (c Condition) accepts(value []byte) bool {
 	text := Unquoted(value)
 	if c.operator == "~" {

@@ -23,13 +23,15 @@ import (
 // Codec decodes and encodes records by their schemas. It asks the registry only when a record
 // names one, and is for one goroutine. A nil Codec decodes nothing.
 type Codec struct {
-	// Claim, if set, is asked for the memory that encoding one key or value takes.
+	// Claim, if set, reserves the memory that encoding one key or value takes.
 	Claim func(bytes int) (memory.Claim, error)
 
 	registry *schemaops.Client
 	failures map[schemaName]failure
-	guesses  map[string]int // by topic: ids that numbers seemed to name
-	recent   [2]found       // spares most records the registry client's lock and timer
+	// guesses counts, by topic, the absent schema ids that 8-byte numbers seemed to name.
+	guesses map[string]int
+	// recent has the last schemas found, which spares most records a call of the registry's client.
+	recent [2]found
 }
 
 // NewCodec asks nothing yet.
@@ -48,7 +50,8 @@ type found struct {
 	target
 }
 
-// failure is kept for a moment, so that a million records do not ask a million times.
+// failure is a failed lookup of a schema. It is kept for a moment, so that a million records do not
+// ask the registry a million times.
 type failure struct {
 	err   error
 	until time.Time
@@ -58,8 +61,10 @@ const (
 	lookupTime  = 8 * time.Second // outlasts the loss of a broker
 	failureTime = 10 * time.Second
 	maxFailures = 1000
-	// maxGuesses is how many ids may be absent before a topic's 8 bytes are numbers unasked.
-	// Millisecond times, for one, begin with 0 and "name" another id every few hours.
+	// maxGuesses limits the lookups for 8-byte keys and values, which may be numbers that only look
+	// like a schema's prefix. Once this many ids were absent, a topic's 8-byte fields count as
+	// numbers without a lookup. Times in milliseconds, for example, begin with a zero byte and seem
+	// to name another id every few hours.
 	maxGuesses = 32
 )
 
@@ -156,7 +161,8 @@ func (c *Codec) View(ctx context.Context, r *kgo.Record) *View {
 // Record is the record as it is stored.
 func (v *View) Record() *kgo.Record { return v.record }
 
-// Key never fails: a key that cannot be decoded has the cause.
+// Key returns the record's key, decoded if it has a schema. If decoding fails, the field's Err says
+// why.
 func (v *View) Key() *Field {
 	if !v.hasKey {
 		v.key.Raw, v.hasKey = v.record.Key, true
@@ -165,7 +171,7 @@ func (v *View) Key() *Field {
 	return &v.key
 }
 
-// Value is as Key.
+// Value returns the record's value, as Key returns its key.
 func (v *View) Value() *Field {
 	if !v.hasValue {
 		v.value.Raw, v.hasValue = v.record.Value, true
@@ -217,7 +223,8 @@ func (v *View) decode(f *Field, p part) {
 	}
 }
 
-// isAbsent reports whether the user can know of no such schema, as opposed to a passing failure.
+// isAbsent reports whether a schema does not exist or is hidden from the user, as opposed to a
+// temporary failure.
 func isAbsent(err error) bool {
 	code := schemaops.Code(err)
 	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)

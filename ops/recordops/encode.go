@@ -96,7 +96,8 @@ func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	return nil
 }
 
-// counted encodes under a claim. The registry is not asked meanwhile, because it claims memory too.
+// counted calls encode while memory is reserved for it. The registry is not asked meanwhile,
+// because it reserves memory too.
 func (e *Encoder) counted(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
 	if e.codec.Claim == nil {
 		return encode(doc)
@@ -113,7 +114,8 @@ func (e *Encoder) counted(encode func([]byte) ([]byte, error), doc []byte) ([]by
 	return encode(doc)
 }
 
-// dropHeader removes what would win over a new prefix.
+// dropHeader removes the header that names the part's schema, which would take precedence over a
+// new prefix.
 func (p part) dropHeader(r *kgo.Record) {
 	r.Headers = slices.DeleteFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == p.header })
 }
@@ -145,7 +147,7 @@ func (t target) encodeKey(text []byte) ([]byte, error) {
 	return encoded, err
 }
 
-// given is what a line says about its key or its value.
+// given is what a line of input says about its key or its value.
 type given struct {
 	json    json.RawMessage
 	id      *int32 // the part is decoded
@@ -198,7 +200,8 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g given) (
 	if p == keyPart {
 		t = e.key
 	}
-	// Beside an id, null is what a schema has decoded, and no tombstone.
+	// If the line names a schema id, null is a value that the schema has decoded, and not a
+	// tombstone.
 	if g.json == nil || g.failed || g.id == nil && (t.schema == nil || string(g.json) == "null") {
 		if data, err = bytesFromJSON(g.json); err != nil {
 			return nil, fault.Invalidf("%s", err)

@@ -18,11 +18,14 @@ import (
 	"github.com/karstlog/karst/ops/logread"
 )
 
-// Place is where a topic's producers put a key, as far as a sample of its records shows. A reader
-// that finds nothing there must read the other partitions before it says that the key is absent.
+// Place names the partitions in which a topic's producers put a key, as far as a sample of its
+// records shows. A reader that finds nothing there must read the other partitions before it says
+// that the key is absent.
 type Place struct {
 	Partitions []int32 // nil: all of them
-	Why        string  // a clause that says which partitions, and why; empty for a single one
+	// Why is a clause that says which partitions these are, and why. It is empty for a topic with a
+	// single partition.
+	Why string
 }
 
 const (
@@ -95,8 +98,8 @@ func partitioners() []kgo.PartitionerHasher {
 	}
 }
 
-// sampleKeys reads at both ends of some partitions. The first is among them, because it has been
-// there longest.
+// sampleKeys reads keys at both ends of some partitions. The first partition is among them, because
+// it has existed longest.
 func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.PartitionLog) ([]*kgo.Record, error) {
 	logs = slices.DeleteFunc(slices.Clone(logs), func(g ops.PartitionLog) bool { return g.Start >= g.End })
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
@@ -121,7 +124,8 @@ func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.Par
 
 // keysFrom returns records with only their keys and the headers that name the keys' schemas.
 func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int64) (keys []*kgo.Record, _ error) {
-	reader := logread.Reader{Send: logread.Once(cl), MaxBytes: sampleBytes, Wait: time.Second} // for archived records
+	// The fetch waits only for records that the leader must load from the object store.
+	reader := logread.Reader{Send: logread.Once(cl), MaxBytes: sampleBytes, Wait: time.Second}
 	f, err := reader.Fetch(ctx, g, from)
 	if err != nil || len(f.RecordBatches) == 0 {
 		return nil, cmp.Or(err, errNoSample)
@@ -143,7 +147,8 @@ func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int6
 	return keys, nil
 }
 
-// maxSampledBatch bounds what is unpacked of a batch. The sample goes without the rest.
+// maxSampledBatch bounds how many bytes of a batch are decompressed. The sample does without the
+// records after those.
 const maxSampledBatch = 4 << 20
 
 var errNoSample = errors.New("the broker sent no records")

@@ -28,7 +28,7 @@ type Client struct {
 	parsed schema.Cache[cacheKey, *Parsed]
 }
 
-// Over returns a client with its own way to the registry.
+// Over returns a client that reaches the registry through the given transport.
 func Over(send Transport) *Client { return (&Client{send: send}).LimitCache(schema.MaxCacheBytes) }
 
 // Code returns the API's error code in err, such as state.CodeNoSubject, or 0.
@@ -82,7 +82,8 @@ type denied struct{ refusal *state.Error }
 func (d denied) Error() string   { return d.refusal.Message }
 func (d denied) Unwrap() []error { return []error{d.refusal, fault.ErrDenied} }
 
-// escape keeps proxies from taking a subject of dots for a step in the path.
+// escape encodes a subject for a URL's path. Proxies must not take a subject such as ".." for a
+// relative path.
 func escape(subject string) string {
 	if strings.Trim(subject, ".") == "" {
 		return strings.ReplaceAll(subject, ".", "%2E")
@@ -173,7 +174,8 @@ func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, nor
 	return version(call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s)))
 }
 
-// normalizing leaves the choice to the subject's settings unless on is set.
+// normalizing returns the query that asks for normalization if on is true. Otherwise the subject's
+// settings decide.
 func normalizing(on bool) string {
 	if on {
 		return flag("normalize", true)

@@ -59,8 +59,8 @@ func parseReference(text string) (schema.Reference, error) {
 	return r, nil
 }
 
-// unwrap returns the schema in a saved answer, or else the text. Taken for a JSON Schema, an
-// answer would accept every record.
+// unwrap returns the schema inside a saved answer of the API, or else the text itself. If such an
+// answer were taken for a JSON Schema, it would accept every record.
 func unwrap(text string) state.Schema {
 	var saved struct {
 		state.Schema

@@ -23,10 +23,11 @@ type Parsed struct {
 type cacheKey struct {
 	id   int32
 	guid [16]byte
-	hint string // ids count in each context
+	hint string // the subject, because each context has its own ids
 }
 
-// LimitCache bounds the parsed schemas that the client keeps. It always keeps the last one.
+// LimitCache bounds the memory of the parsed schemas that the client keeps. The newest schema is
+// always kept.
 func (c *Client) LimitCache(bytes int) *Client {
 	c.parsed.SetLimit(bytes)
 	return c

@@ -32,11 +32,12 @@ type Transport func(context.Context, private.SchemaCall) (private.SchemaAnswer, 
 
 // New reaches the brokers' own registry by Kafka's protocol, and outlasts the loss of a broker.
 func New(c ops.Client) *Client {
-	var last atomic.Pointer[kgo.Broker] // that answered
+	var last atomic.Pointer[kgo.Broker] // the broker that answered last
 	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
 		sent := false
 		failover := ops.Retry{Pause: 100 * time.Millisecond, Timeout: max(c.Timeout, time.Second)}
-		// A second DELETE could take another version, or call the first one's work a failure.
+		// A DELETE that was sent is not repeated: the second one could delete another version, or
+		// fail because the first has succeeded.
 		failover.Retriable = func(err error) bool {
 			return !errors.Is(err, ErrUnsupported) && !fault.IsDenied(err) && (!sent || q.Method != http.MethodDelete)
 		}

@@ -83,7 +83,8 @@ func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer
 	described := map[string][]Producer{}
 	var out []Producer
 	for _, t := range hanging {
-		if _, ok := described[t.Topic]; !ok { // only for more columns, which need more rights
+		// The description only fills more columns, and needs more permissions.
+		if _, ok := described[t.Topic]; !ok {
 			described[t.Topic], _ = DescribeProducers(ctx, c, []string{t.Topic}, nil)
 		}
 		p := Producer{DescribedProducer: kadm.DescribedProducer{

@@ -12,7 +12,8 @@ import "slices"
 //
 // The zero value knows no aborted transaction.
 type AbortFilter struct {
-	// firstOffsets has, by producer id and in order, the transactions whose marker is still to come.
+	// firstOffsets has, by producer id, the sorted first offsets of the aborted transactions whose
+	// marker the filter has not seen yet.
 	firstOffsets map[int64][]int64
 }
 

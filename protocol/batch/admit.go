@@ -99,7 +99,7 @@ func (r *Rules) target(c Codec) Codec {
 	return r.Target
 }
 
-// single is the only batch of a set.
+// single returns the only batch in the records of a Produce request.
 func single(set []byte) (Batch, error) {
 	first, rest, err := cutEntry(set)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // The functions of this file say how much memory an operation may allocate, so that a broker can
-// claim it first. They read headers only, and do not trust them further than the decoders do.
+// reserve it first. They read headers only, and do not trust them further than the decoders do.
 
 const (
 	// stateBytes covers a decoder's tables and one chunk.

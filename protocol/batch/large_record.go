@@ -5,11 +5,12 @@ import "hash/crc32"
 // A compressed batch of a few kilobytes can hold a record of 2 GiB. Work that the broker does by
 // itself therefore lets a large record pass in chunks, and keeps only its key.
 
-// WholeRecordBytes is the size up to which it is not worth doing that.
+// WholeRecordBytes is the size up to which a record is read whole, because reading it in chunks
+// would save little.
 const WholeRecordBytes = 1 << 20
 
-// NextWithin is Next, but a record above limit bytes is cut: it has no headers, and its value is
-// empty unless it is null.
+// NextWithin is Next, but a record above limit bytes is returned without its content: it has no
+// headers, and its value is empty unless it is null.
 func (r *Reader) NextWithin(limit int) bool {
 	size, ok := r.nextSize()
 	if !ok || size <= limit {
@@ -29,10 +30,10 @@ func (r *Reader) NextWithin(limit int) bool {
 	return r.err == nil
 }
 
-// Cut reports whether NextWithin has cut the current record.
+// Cut reports whether NextWithin has left out the value and the headers of the current record.
 func (r *Reader) Cut() bool { return r.cut }
 
-// ValueSum is the CRC-32C of the current record's value, also if that was cut.
+// ValueSum is the CRC-32C of the current record's value, also if NextWithin has left the value out.
 func (r *Reader) ValueSum() uint32 {
 	if r.cut {
 		return r.cutSum
@@ -53,7 +54,7 @@ func (r *Reader) openLarge(size int) *fields {
 	return f
 }
 
-// pass shows the next n bytes to visit, a chunk at a time.
+// pass hands the next n bytes to the function visit, one chunk at a time.
 func (f *fields) pass(n int, visit func([]byte)) {
 	if n > f.left {
 		f.fail(badLength)
@@ -67,7 +68,8 @@ func (f *fields) pass(n int, visit func([]byte)) {
 	}
 }
 
-// copyLarge adds the record of size bytes at which r stands, or skips it.
+// copyLarge adds the next record of r, which has size bytes, to the batch. If keep is false, it
+// skips the record.
 func (w *Builder) copyLarge(r *Reader, size int, keep bool) error {
 	f := r.openLarge(size)
 	if !keep || f.err != nil {

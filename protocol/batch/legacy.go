@@ -83,7 +83,7 @@ func legacyField(p []byte) (field, rest []byte, ok bool) {
 	return p[:size:size], p[size:], true
 }
 
-// takeEntry is the next entry of an decompressed message set; io.EOF at its end.
+// takeEntry returns the next entry of a decompressed message set, or io.EOF at its end.
 func (s *stream) takeEntry() (entry, error) {
 	ended, err := s.ended()
 	if err != nil {

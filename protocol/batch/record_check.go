@@ -13,8 +13,9 @@ type RecordCheck interface {
 	// Bytes bounds what Check holds at a time. If a record needs more, Check raises it and is
 	// undecided.
 	Bytes() int
-	// Needs says how much of keys and values decides for a record without headers. One that agrees
-	// in that much with the last one that passed need not be shown to Check.
+	// Needs says which parts of a key and a value decide the outcome for a record without headers.
+	// If a record has the same parts as the last one that Check accepted, Check need not be called
+	// for it.
 	Needs() (key, value Need)
 }
 
@@ -38,7 +39,7 @@ func prefixOf(b []byte) Need {
 	return 1 << 41
 }
 
-// passedPart is what decided for the key or the value of the last record that passed.
+// passedPart is the deciding part of the key or the value of the last record that was accepted.
 type passedPart struct{ need, prefix Need }
 
 // ErrUndecided says that a RecordCheck lacks the facts for a verdict. The batch is unchanged, and
@@ -49,7 +50,8 @@ const (
 	// checkedRecordBytes bounds a decompressed record that a RecordCheck needs in one piece, unless
 	// max.message.bytes is more.
 	checkedRecordBytes = 8 << 20
-	// maxCheckedHeaders bounds the list of headers, which takes 24 times their smallest size.
+	// maxCheckedHeaders bounds the headers of a checked record. In memory, a header takes 24 times
+	// its smallest encoded size.
 	maxCheckedHeaders = 10_000
 	badHeaderCount    = "a record of a validated topic has more than 10000 headers"
 )
@@ -71,7 +73,8 @@ func (r *Rules) checkBytes(c Codec) int {
 func (c *checker) walkWhole(s *stream, count int32) error {
 	var headers []Header
 	ofKey, ofValue := c.content.Needs()
-	c.key, c.value = passedPart{ofKey, NeedsAll}, passedPart{ofValue, NeedsAll} // which no record has
+	// No record has this prefix, so the first is always checked.
+	c.key, c.value = passedPart{ofKey, NeedsAll}, passedPart{ofValue, NeedsAll}
 	for c.index < count {
 		s.buf = c.skim(s.buf, count)
 		if c.index == count {

@@ -6,10 +6,11 @@ import "encoding/binary"
 // bytes, the attributes and one word.
 const skimBytes = 11
 
-// skim passes the records at the start of p that are usual and valid, up to the count-th, and
-// returns the rest. Usual means no headers, numbers of at most two bytes, and nothing new for a
-// RecordCheck. It refuses nothing: walk looks at the record where it stops. Being one loop without
-// calls makes it twice as fast as walk.
+// skim is the fast path of validation. It skips the records at the start of p that are usual and
+// valid, up to the count-th record of the batch, and returns the rest. A usual record has no
+// headers, only varints of at most two bytes, and nothing that a RecordCheck must see. skim refuses
+// nothing: walk examines the record at which skim stops. Being one loop without calls makes skim
+// twice as fast as walk.
 func (c *checker) skim(p []byte, count int32) []byte {
 	offset, end := uint64(c.index)<<1, uint64(count)<<1 // zigzag, as all numbers here
 	passed := ^uint64(0)                                // the last timestamp delta
@@ -56,8 +57,9 @@ func (c *checker) skim(p []byte, count int32) []byte {
 	return p
 }
 
-// cutShort cuts a varint of one or two bytes off the low end of a word that was read at position
-// at. After a longer one, the position lies beyond every record.
+// cutShort reads a varint of one or two bytes from the low end of a word that was loaded at
+// position at. If the varint is longer, the returned position lies beyond every record, so that the
+// caller's next bounds check fails.
 func cutShort(word, at uint64) (u, rest, next uint64) {
 	if word&0x80 == 0 {
 		return word & 0x7f, word >> 8, at + 1

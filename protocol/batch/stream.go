@@ -11,8 +11,9 @@ import (
 // and a small request would wait that long for each decoder ahead of it.
 const yieldBytes = 512 << 10
 
-// briefBytes is the highest limit under which a stream never yields. It ends soon anyway, and small
-// batches that wait for its memory would wait for a round of the scheduler as well.
+// briefBytes is the highest limit of decompressed bytes under which a stream never yields. Such a
+// stream ends soon anyway, and if it yielded, small batches that wait for its memory would have to
+// wait for a round of the scheduler too.
 const briefBytes = 1 << 20
 
 // errTruncated reports records that are shorter than their declared lengths.

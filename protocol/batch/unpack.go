@@ -85,7 +85,7 @@ func noEOF(err error) error {
 	return err
 }
 
-// room is buf with space for n bytes: the same memory when it is large enough.
+// room returns a buffer with space for n bytes. It reuses buf if that is large enough.
 func room(buf []byte, n int) []byte {
 	if cap(buf) >= n {
 		return buf[:n]

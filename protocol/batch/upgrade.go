@@ -52,7 +52,7 @@ func Upgrade(set []byte, from int64) (b Batch, rest []byte, err error) {
 // upgrader builds a batch that begins at the first offset that it keeps.
 type upgrader struct {
 	from int64
-	like legacyRecord // gives the codec and the timestamp type
+	like legacyRecord // the message whose codec and timestamp type the batch takes
 	w    *Builder
 }
 

@@ -27,8 +27,8 @@ const (
 	maxBatchBytes = 512 << 10
 )
 
-// Job is the way back of some topics of a mirror. Each step can be repeated, so a job that was
-// killed or has failed is simply run again.
+// Job sends the new records of some mirrored topics back to the old source. Each step can be
+// repeated, so a job that was killed or has failed is simply run again.
 type Job struct {
 	rawlog.Sides
 	Mirror string
@@ -40,12 +40,12 @@ type Job struct {
 // Row is what happened to a partition.
 type Row struct {
 	ops.TopicPartition
-	Cut     int64 // where the copying ended
+	Cut     int64 // the offset at which the mirror's copying ended
 	End     int64 // of the local log
 	Sent    int64 // records, by all runs together
 	Shift   int64 // how much lower the last record's offset is at the source; 0: all offsets are equal
 	Deleted int64 // offsets after Cut that were deleted here, and so cannot be sent
-	Groups  int   // whose offset was set
+	Groups  int   // how many groups got an offset at the source
 	Err     error
 
 	way   *Partition
@@ -151,7 +151,8 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	return nil
 }
 
-// batchBytes leaves room for a source that compresses a batch again, to a larger size.
+// batchBytes returns the size limit for the batches that are sent. It leaves room for a source that
+// compresses a batch again, to a larger size.
 func batchBytes(t rawlog.Topic) int {
 	limit, err := strconv.Atoi(rawlog.Value(t.SourceSettings, mirror.MaxMessageBytes))
 	if t.Frozen { // the local topic has kept the value from before
@@ -234,8 +235,8 @@ func (j Job) producerID(ctx context.Context) (id int64, err error) {
 	return id, err
 }
 
-// awaitEnd finds the last end of a read-only log. A leader reports no end before all records of
-// earlier epochs are committed (KIP-207), and then only markers can follow.
+// awaitEnd finds the final end offset of a read-only log. A leader reports no end before all
+// records of earlier epochs are committed (KIP-207), and after that only markers can follow.
 func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
 	errOpen := errors.New("a transaction is still open; `kctl txn list` shows it")
 	isOpen := func(err error) bool { return errors.Is(err, errOpen) }
@@ -256,7 +257,7 @@ func (r *Row) send(ctx context.Context, producerID int64) error {
 	return err
 }
 
-// each runs a step for all partitions. One that fails holds up no other.
+// each runs a step for all partitions. A partition that fails does not stop the others.
 func each(rows []Row, do func(i int) error) error {
 	tasks.Each(workers, len(rows), func(i int) { rows[i].Err = do(i) })
 	return fault.Each(rows, func(r Row) error { return fault.About(r.String(), r.Err) })
@@ -270,7 +271,8 @@ func (j Job) step(ctx context.Context, step private.BackStep) (private.BackState
 	return j.ask(ctx, q)
 }
 
-// store sends one mark at a time, because concurrent changes of a mirror refuse each other.
+// store returns the function that stores the progress marks of a topic in the mirror. It sends one
+// mark at a time, because concurrent changes of a mirror conflict.
 func (j Job) store(topic string, turn *sync.Mutex) Store {
 	return func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error) {
 		q := private.BackRequest{Name: j.Mirror, Step: private.BackStore, Topics: []string{topic}, Prev: prev, Next: next}
@@ -297,7 +299,7 @@ func (j Job) ask(ctx context.Context, q private.BackRequest) (state private.Back
 		case kerr.InvalidRequest.Code, kerr.PolicyViolation.Code, kerr.ResourceNotFound.Code:
 			return &fault.Error{Kind: fault.Precondition, Text: state.Reason}
 		}
-		return state.Err() // such as no controller, or a conflict with another change: these pass
+		return state.Err() // such as no controller, or a conflicting change; both are retried
 	})
 	return state, err
 }

@@ -104,7 +104,8 @@ func (j Job) readers(ctx context.Context, described []groupops.ConsumerGroup) (g
 	return groups, nil
 }
 
-// offsetsOf waits for offsets that are part of an open transaction.
+// offsetsOf returns a group's committed offsets. It waits while some are part of an open
+// transaction.
 func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Offsets, err error) {
 	err = rawlog.Retry(ctx, c, func(ctx context.Context) error {
 		fetched, err := groupops.FetchOffsets(kadm.RequireStable(ctx), c, name)
@@ -159,7 +160,8 @@ func (j Job) translate(ctx context.Context, r *Row, groups []group) (map[int64]i
 	return to, err
 }
 
-// commit never rewinds a group: its consumers may be running at the source already.
+// commit stores a group's offsets at the source. It never rewinds the group, whose consumers may be
+// running there already.
 func (j Job) commit(ctx context.Context, g group) error {
 	there, err := offsetsOf(ctx, j.Source, g.name)
 	if err != nil {

@@ -36,12 +36,13 @@ type Target interface {
 // Store replaces the stored mark if it is prev, and returns what is stored then.
 type Store func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error)
 
-// Partition is the way back of one partition. The local log must be read-only.
+// Partition sends the new records of one partition back to the old source. The local log must be
+// read-only.
 type Partition struct {
 	Local  rawlog.Log
 	Source Target
-	Cut    int64 // where the copying ended
-	// Mark is the stored one. Before the first batch, To is 0.
+	Cut    int64 // the offset at which the mirror's copying ended
+	// Mark is the progress mark that is stored in the mirror. Before the first batch, its To is 0.
 	Mark       private.BackMark
 	Store      Store
 	ProducerID int64 // from the source, for the first mark
@@ -114,12 +115,13 @@ func (p *Partition) arrived(ctx context.Context, m private.BackMark, source rawl
 	base, seen, others := m.Source, false, false
 	err := rawlog.NewCursor(p.Source, m.Source, source.End).Each(ctx, func(r *rawlog.Record) {
 		seen, others = true, others || r.ProducerID != m.ProducerID
-		if int32(r.ProducerEpoch) < m.ProducerEpoch { // it came just before it was fenced
+		// The batch arrived just before its epoch was fenced.
+		if int32(r.ProducerEpoch) < m.ProducerEpoch {
 			base = r.Offset + 1
 		}
 	})
 	n := source.End - base
-	if err == nil && !seen { // the source's retention was quicker, so only the number is left
+	if err == nil && !seen { // retention has deleted the records; only their count is known
 		var marked int64
 		marked, err = count(ctx, p.Local, m.From, m.To, nil)
 		others = marked != n
@@ -180,8 +182,8 @@ func (p *Partition) send(ctx context.Context, end int64) error {
 		switch {
 		case err != nil:
 		case len(records) == 0:
-			// This replica has compacted the marked range away. The old batch must not be taken for
-			// the next one, so that has a new epoch.
+			// This replica has compacted the marked range away. The next batch gets a new producer
+			// epoch, so that the old batch cannot be taken for it.
 			p.at = position{local: p.at.until, source: p.at.source, epoch: p.at.epoch + 1}
 		default:
 			if err := p.sendBatch(ctx, records, codec); err != nil {
@@ -240,7 +242,7 @@ func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec
 	case err != nil:
 		return fault.About(fmt.Sprintf("send offsets %d to %d", m.From, m.To-1), err)
 	case base != m.Source && m.ProducerEpoch > 0 && m.Sequence == 0:
-		return errOvertaken // perhaps by the batch that it was to fence
+		return errOvertaken // perhaps by the very batch that this run meant to fence
 	case base != m.Source:
 		return foreign(m.Source, base+n)
 	}
@@ -281,9 +283,9 @@ func (p *Partition) Sent() int64 { return p.at.source - p.Cut }
 // Shift is how much lower the last record's offset is at the source. At 0, all offsets are equal.
 func (p *Partition) Shift() int64 { return p.at.local - p.at.source }
 
-// Translate maps the local offsets of groups to the source's, once Send is done. It is not exact
-// if this replica has other records than the one that was sent. Groups then read some records
-// again, and skip none.
+// Translate maps the local offsets of groups to the source's offsets, once Send is done. The result
+// is not exact if this replica has other records than the replica from which they were sent. Groups
+// then read some records again, and skip none.
 func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
 	to = map[int64]int64{}
 	var within []int64

@@ -20,8 +20,9 @@ const pageBytes = 1 << 20
 // Partition is a Log in a cluster. Each call follows changes of leader for up to the client's
 // timeout. It is not safe for concurrent use.
 type Partition struct {
-	// PartitionLog is from the last lookup, and has no Start and End. Leader is -1 when the next call
-	// must look it up. Epoch is -1 if the cluster reports none, and ID is zero before Kafka 2.8.
+	// PartitionLog is from the last lookup, and has no Start and End. Leader is -1 when the next
+	// call must look it up. Epoch is -1 if the cluster reports none, and ID is zero before Kafka
+	// 2.8.
 	ops.PartitionLog
 
 	client   ops.Client
@@ -64,8 +65,8 @@ func Retry(ctx context.Context, c ops.Client, ask func(context.Context) error) e
 	})
 }
 
-// retriable reports whether another attempt may succeed. A broker that is killed fails requests in
-// many ways, so every error passes that is not a broker's or our own verdict.
+// retriable reports whether another attempt may succeed. A killed broker fails requests in many
+// ways, so every error is retriable unless a broker or this program has classified it as final.
 func retriable(err error) bool {
 	if k, ok := errors.AsType[*kerr.Error](err); ok {
 		return k.Retriable || k == kerr.BrokerNotAvailable

@@ -10,22 +10,23 @@ import (
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 )
 
-// Two compacted logs hold different records and must still give the same table. A key whose last
-// record is on both sides has the same value, so only the other keys are remembered: the suspects.
-// When there are too many, half of the hashes are left to a later pass over the logs. Memory stays
-// bounded, and time grows instead.
+// Two compacted logs hold different records, and must still give each key the same last value. A
+// key whose last record is on both sides has the same value, so only the other keys are remembered;
+// they are called suspects. When there are too many suspects, half of the key hashes are left to a
+// later pass over the logs. Memory thus stays bounded, and time grows instead.
 
 // maxKeys is how many suspects a partition holds at once. They take up to about 64 MiB.
 const maxKeys = 800_000
 
-// confirmations is how often a key must differ. A tombstone that is removed between the reads of a
-// value and of itself makes a key differ once.
+// confirmations is in how many passes a key must differ to be reported. A key differs once if
+// compaction removes its tombstone after the value was read and before the tombstone is.
 const confirmations = 3
 
 // digest stands for a key. The seeds are random, so no input collides by design.
 type digest [2]uint64
 
-// share is the digests whose lowest bits are those of value.
+// share is the part of all digests that one pass handles: those whose lowest bits equal those of
+// value.
 type share struct {
 	bits  uint
 	value uint64
@@ -51,7 +52,8 @@ func newKeys(limit int) *keys {
 	return &keys{seeds: seeds, limit: limit, suspects: map[digest]last{}}
 }
 
-// of returns the digest of a record that counts for the table.
+// of returns the digest of a record's key. It returns false if there is no record, or if the record
+// has no key or is not committed.
 func (k *keys) of(r *rawlog.Record) (digest, bool) {
 	if r == nil || r.Key == nil || !r.Committed() {
 		return digest{}, false
@@ -105,7 +107,8 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	}
 }
 
-// clearSuspects removes the suspects that have the same value on both sides, or a good reason not to.
+// clearSuspects removes the suspects whose last values are equal on both sides, or differ for a
+// legitimate reason.
 func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	for d := range k.suspects {
 		k.suspects[d] = last{none, none}
@@ -122,7 +125,8 @@ func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	maps.DeleteFunc(k.suspects, func(_ digest, l last) bool {
 		return l.source == l.copy || max(l.source, l.copy) < start
 	})
-	// A record behind the range lets compaction remove the key's last value in it.
+	// A record after the compared range lets compaction remove its key's last value within the
+	// range.
 	for _, log := range []rawlog.Log{c.pair.Source, c.pair.Copy} {
 		if len(k.suspects) == 0 {
 			break

@@ -97,7 +97,8 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 	return copied, source, nil
 }
 
-// Run compares. Until patience is closed, it waits for the copy and for open transactions.
+// Run compares the two logs. It waits for the copy to catch up and for open transactions to end,
+// until the channel deadline is closed.
 func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
 	err := c.awaitRange(ctx, deadline)
@@ -212,7 +213,7 @@ func (c *Check) compareRecords(source, copied *rawlog.Record) {
 	c.differ("offset %d has %s", source.Offset, field)
 }
 
-// same tells null from empty.
+// same compares two keys or values. Null and empty differ.
 func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
 func (c *Check) differ(format string, args ...any) {

@@ -113,7 +113,7 @@ func (q consumers) workers(ctx context.Context, l *admin.Client, spans []recordi
 
 func (q consumers) wantsMore(read int64) bool { return q.records == 0 || read < q.records }
 
-// passes calls read once, or with --repeat until the end.
+// passes calls the function read once. With --repeat it calls it again until the run ends.
 func (q consumers) passes(ctx context.Context, m *meter, read func() error) error {
 	for {
 		if err := read(); err != nil || !q.repeat || ctx.Err() != nil || !q.wantsMore(m.records.Load()) {
@@ -163,7 +163,8 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 	return q.measure(s, c, m, slices.Concat(readers, writers))
 }
 
-// future returns the spans of the records that a topic will get.
+// future returns a span for each partition of a topic that covers the records which are yet to be
+// written.
 func future(ctx context.Context, l *admin.Client, topic string) (spans []recordio.Span, _ error) {
 	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
 	for _, g := range logs {

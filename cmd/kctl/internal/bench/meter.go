@@ -31,7 +31,7 @@ func windowFlags() []cli.Flag {
 	}
 }
 
-// window says when a run is measured, and whose CPU time.
+// window says during which time a run is measured, and which brokers' CPU time is counted.
 type window struct {
 	warmUp, duration time.Duration
 	brokers          []cpuSource
@@ -70,7 +70,7 @@ func newMeter() *meter {
 	return m
 }
 
-// restart forgets all but the failures.
+// restart resets all counts but that of the failures.
 func (m *meter) restart() {
 	m.records.Store(0)
 	m.bytes.Store(0)

@@ -80,10 +80,10 @@ type load struct {
 	clients         int
 	size, batchSize int64      // batchSize 0: the default
 	records         int64      // 0: until the time is over
-	transaction     int64      // its records; 0: none
+	transaction     int64      // the records in each transaction; 0: no transactions
 	limit           units.Rate // of each client
 	raw             bool
-	readersCount    bool // and the producers only add their latency
+	readersCount    bool // the consumers count the records; producers only measure latency
 }
 
 func parseLoad(c *cli.Context, clients int) (load, error) {
@@ -233,7 +233,8 @@ func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.
 	return cl.Flush(sending)
 }
 
-// transact ends its last transaction also after Ctrl-C: an open one would hold up readers.
+// transact sends records in transactions. It ends its last transaction also after Ctrl-C, because
+// an open one would block read_committed consumers.
 func (p *producer) transact(ctx context.Context, cl *kgo.Client, timeout time.Duration) error {
 	for first := p.next(ctx); first != nil; first = p.next(ctx) {
 		began, records := time.Now(), []*kgo.Record{first}

@@ -35,7 +35,8 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 	return workers, nil
 }
 
-// fetchSpans fetches the leader's spans with the limits of the client, one request at a time.
+// fetchSpans reads the spans of one leader, one request at a time. It takes the fetch sizes from
+// the options of the client limits.
 func (q consumers) fetchSpans(w *wire, limits *kgo.Client, from leader, m *meter) error {
 	request, answer := kmsg.NewPtrFetchRequest(), &kmsg.FetchResponse{}
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
@@ -73,7 +74,8 @@ func (q consumers) fetchSpans(w *wire, limits *kgo.Client, from leader, m *meter
 		if s := queue[0]; s.End != recordio.NoEnd && time.Since(progress) > w.timeout {
 			return fmt.Errorf("partition %d sends nothing from offset %d on", s.Log.Partition, s.From)
 		}
-		// Those at the back of a full answer got nothing, and come first next time.
+		// The partitions at the end of a full response got no records, so they come first next
+		// time.
 		served %= len(queue)
 		queue = slices.DeleteFunc(slices.Concat(queue[served:], queue[:served]),
 			func(s *recordio.Span) bool { return s.From >= s.End })

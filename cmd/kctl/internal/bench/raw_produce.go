@@ -65,9 +65,10 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 	return workers, nil
 }
 
-// prepareBatch has at least one record, and at most limit bytes before compression.
+// prepareBatch builds a batch of generated records. It has at least one record, and otherwise at
+// most limit bytes before compression.
 func prepareBatch(size, limit int64, codec batch.Codec) (batch.Batch, error) {
-	const framing = 12 // of a record, at most
+	const framing = 12 // the most bytes that a record takes beside its value
 	values, err := recordio.NewGenerator(fmt.Sprint("size=", size))
 	if err != nil {
 		return nil, err

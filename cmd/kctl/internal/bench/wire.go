@@ -56,7 +56,8 @@ type wire struct {
 	versions []kmsg.ApiVersionsResponseApiKey
 }
 
-// withWire connects and logs in as l does, and calls use. The end of ctx closes the connection.
+// withWire connects to a broker, logs in as the client l does, and calls the function use. The end
+// of ctx closes the connection.
 func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire) error) error {
 	dial, _ := l.Kafka.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
 	logins, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)
@@ -65,7 +66,7 @@ func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire)
 	if err != nil {
 		return err
 	}
-	hangUp := func() { _ = conn.Close() } // what counts has been answered
+	hangUp := func() { _ = conn.Close() } // every request that is measured has its response
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
 	w := &wire{
@@ -129,7 +130,8 @@ func (w *wire) send(request []byte) error {
 	return err
 }
 
-// receive reads into a, which has its version. Its bytes are valid until the next call.
+// receive reads the next response into a, which must have the version of its request. The bytes
+// that it points to are valid until the next call.
 func (w *wire) receive(a kmsg.Response) error {
 	if err := w.conn.SetReadDeadline(time.Now().Add(w.timeout)); err != nil {
 		return err

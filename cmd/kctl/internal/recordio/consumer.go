@@ -27,8 +27,8 @@ func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, er
 	}
 }
 
-// PollError returns the first error of a poll that ends a consumer, and warns of those that pass
-// by themselves. The end of the poll's context is the caller's to check.
+// PollError returns the first error of a poll that should end the consumer, and prints a warning
+// for temporary errors. It ignores the end of the poll's context, which the caller must check.
 func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {

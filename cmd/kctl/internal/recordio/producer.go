@@ -65,7 +65,8 @@ func CompressionCodec(name string) (kgo.CompressionCodec, error) {
 	return kgo.NoCompression(), exit.Usagef("-z %s: want none, gzip, snappy, lz4 or zstd", name)
 }
 
-// BatchLimit returns the topic's max.message.bytes, or otherwise if that is unavailable. The client sends no request above 100 MiB.
+// BatchLimit returns the topic's max.message.bytes, or the parameter otherwise if that setting
+// cannot be read. It returns at most 64 MiB, because the client sends no request above 100 MiB.
 func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
 	rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
 		[]string{"max.message.bytes"})

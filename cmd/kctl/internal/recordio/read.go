@@ -32,8 +32,8 @@ type Span struct {
 type Reading struct {
 	Spans     []Span
 	Isolation kgo.IsolationLevel
-	// Hint is called after a while of silence, with the number of spans that have records left. It
-	// is called at most once with 0, and once before that. It may be nil.
+	// Hint, if set, is called when no record has arrived for a while, with the number of spans that
+	// have records left. It is called at most twice: once with a number above 0, and once with 0.
 	Hint func(unread int)
 }
 
@@ -66,8 +66,8 @@ func (w *throttleWatch) OnBrokerThrottle(kgo.BrokerMetadata, time.Duration, bool
 
 func (w *throttleWatch) lately() bool { return time.Since(time.UnixMilli(w.at.Load())) < time.Second }
 
-// Read hands every record of the spans to take, in order within a partition. It returns when all spans are read or take
-// has enough.
+// Read hands every record of the spans to the function each, in order within a partition. It
+// returns when all spans are read, or when that function wants no more.
 func Read(ctx context.Context, l *admin.Client, q Reading, each take, pause func() error) error {
 	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*Span{}, take: each, pause: pause, quiet: l.Session.Now()}
 	offsets := map[string]map[int32]kgo.Offset{}

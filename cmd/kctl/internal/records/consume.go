@@ -353,7 +353,7 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumption) (*recordOut
 
 func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
 
-// waiting says why nothing is printed, and which flag would change that.
+// waiting tells the user why nothing is printed, and which flag would change that.
 func (o *recordOutput) waiting(spans []recordio.Span, unread int) string {
 	if unread > 0 {
 		return fmt.Sprintf("waiting for records in %s that the brokers have not sent yet; a quota, "+

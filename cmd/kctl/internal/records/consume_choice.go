@@ -95,7 +95,7 @@ func (o *recordOutput) noteRaw(view *recordops.View) {
 	}
 }
 
-// noteDoubt ends a search.
+// noteDoubt says at the end of a search why the filter may have missed records, if it may have.
 func (o *recordOutput) noteDoubt() {
 	if doubt := o.q.filter.Doubt(); doubt != "" {
 		o.s.Warn("%s", doubt)

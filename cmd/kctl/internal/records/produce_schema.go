@@ -64,7 +64,7 @@ func (q *production) useSchemas(l *admin.Client, c *cli.Context) error {
 	return nil
 }
 
-// lined is a source that knows the line of its last record.
+// lined is a source of records that knows on which input line its last record stood.
 type lined interface{ Line() int }
 
 func encoded(src source, e *recordops.Encoder, tombstones bool, warn textfile.Warn) source {
