@@ -34,9 +34,10 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 	end := func(producer int64, commit bool) batch.Batch {
 		return batch.EndTxnMarker(batch.Marker{ProducerID: producer, Commit: commit})
 	}
-	f := &logread.Fetched{LastStableOffset: 10, AbortedTransactions: []kmsg.FetchResponseTopicPartitionAbortedTransaction{
+	f := &logread.Fetched{LastStableOffset: 10}
+	f.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{
 		{ProducerID: 1, FirstOffset: 8}, {ProducerID: 1, FirstOffset: 0},
-	}}
+	}
 	plain := func() batch.Batch { return build(t, batch.BuilderOptions{}, 1, nil) }
 	for i, b := range []batch.Batch{
 		of(1), of(2), plain(), of(1), end(1, false), of(1), end(1, true), end(2, true), of(1), end(1, false), of(2), plain(),

@@ -43,7 +43,8 @@ func TestOffsetsAsksEachLeaderOnceAndKeepsWhatItGets(t *testing.T) {
 	if fmt.Sprint(offsets) != "map[0:1 1:2 2:1]" || requests != 2 || !ok || failed.Partition != 3 {
 		t.Errorf("%v in %d requests, %v", offsets, requests, err)
 	}
-	if _, err := r.Offset(t.Context(), logOf("t", 0, -1), End); !errors.Is(err, kerr.LeaderNotAvailable) || requests != 2 {
+	_, err = r.Offset(t.Context(), logOf("t", 0, -1), End)
+	if !errors.Is(err, kerr.LeaderNotAvailable) || requests != 2 {
 		t.Errorf("without a leader: %v", err)
 	}
 }

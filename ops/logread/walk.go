@@ -32,7 +32,8 @@ type Batch struct {
 func Batches(f *Fetched) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		filter := AbortFilter(f)
-		for b, rest, err := batch.Next(f.RecordBatches); !errors.Is(err, batch.ErrShort); b, rest, err = batch.Next(rest) {
+		b, rest, err := batch.Next(f.RecordBatches)
+		for ; !errors.Is(err, batch.ErrShort); b, rest, err = batch.Next(rest) {
 			if err == nil {
 				err = b.Check()
 			}

@@ -48,8 +48,8 @@ type checker struct {
 	compacted     bool
 	maxUnpacked   int
 	content       RecordCheck // may be nil
-	maxRecord     int // the largest record that the RecordCheck gets
-	key, value    passedPart // of the last record that the RecordCheck accepted
+	maxRecord     int         // the largest record that the RecordCheck gets
+	key, value    passedPart  // of the last record that the RecordCheck accepted
 
 	index        int32 // of the next record
 	maxTimestamp int64

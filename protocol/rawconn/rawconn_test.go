@@ -37,7 +37,10 @@ func TestEachKindOfResponseHeaderIsSkipped(t *testing.T) {
 			"a tag", &kmsg.HeartbeatRequest{Version: 4}, []byte{1, 9, 2, 'x', 'y'},
 			&kmsg.HeartbeatResponse{Version: 4, ErrorCode: 27},
 		},
-		{"ApiVersions", &kmsg.ApiVersionsRequest{Version: 3}, nil, &kmsg.ApiVersionsResponse{Version: 3, ErrorCode: 35}},
+		{
+			"ApiVersions", &kmsg.ApiVersionsRequest{Version: 3}, nil,
+			&kmsg.ApiVersionsResponse{Version: 3, ErrorCode: 35},
+		},
 	} {
 		c, s := answering(x.want.AppendTo(append(make([]byte, 4), x.tags...)))
 		got := kmsg.ResponseForKey(x.req.Key())
