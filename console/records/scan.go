@@ -50,14 +50,15 @@ func (c Cursor) Offsets() (n int64) {
 type Scan struct {
 	Fetch    func(ctx context.Context, partition int32, r Range) (Chunk, error)
 	Backward bool
-	Limit    int // of records
-	Bytes    int // of the records that are found
+	Limit    int // the most records on the page
+	Bytes    int // the scan stops when the records found take this much memory
 	Until    time.Time
-	Enough   time.Time // takes the place of Until once a record is found; zero: never
+	// Enough replaces the deadline Until once a record is found; zero: it never does.
+	Enough time.Time
 }
 
-// firstWindow is the number of offsets in a partition's first step backward. That step is finished whatever it costs, so that
-// every page makes progress.
+// firstWindow is the number of offsets that a backward scan first reads of a partition. That window
+// is read to its end even beyond the limits of time and bytes, so that every page makes progress.
 const firstWindow = 4
 
 type partition struct {
@@ -75,18 +76,18 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	for _, p := range slices.Sorted(maps.Keys(c)) {
 		all = append(all, &partition{index: p, unread: c[p], window: firstWindow})
 	}
-	for spent := false; len(found) < s.Limit; {
+	for overBudget := false; len(found) < s.Limit; {
 		var next *partition
 		loaded := false
 		for _, p := range all {
-			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !spent {
+			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !overBudget {
 				if err := s.load(ctx, p); err != nil {
 					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
 				}
 				if len(p.found) > 0 && !s.Enough.IsZero() {
 					s.Until = s.Enough
 				}
-				loaded, spent = true, s.spent()
+				loaded, overBudget = true, s.overBudget()
 			}
 			if len(p.found) > 0 && (next == nil || p.found[0].Timestamp.Before(next.found[0].Timestamp) != s.Backward) {
 				next = p
@@ -110,9 +111,9 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	return found, rest, failure
 }
 
-func (s *Scan) spent() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
+func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
 
-// keep returns all but n of the found records to the unread range.
+// keep keeps the first n found records, and makes the others part of the unread range again.
 func (s *Scan) keep(p *partition, n int) {
 	if len(p.found) <= n {
 		return
@@ -125,7 +126,8 @@ func (s *Scan) keep(p *partition, n int) {
 	p.found = slices.Clone(p.found[:n])
 }
 
-// load takes one step. Logs can only be read forward, so a step backward reads a window, which grows while one fetch covers it.
+// load reads the next records of a partition. Logs can only be read forward, so a backward scan
+// reads a window of offsets before the unread end. The window grows as long as one fetch covers it.
 func (s *Scan) load(ctx context.Context, p *partition) (err error) {
 	defer s.keep(p, s.Limit)
 	if !s.Backward {
@@ -135,7 +137,7 @@ func (s *Scan) load(ctx context.Context, p *partition) (err error) {
 	from, fetches := max(p.unread.From, p.unread.To-p.window), 0
 	var found, more []*Record
 	for at := from; at < p.unread.To; fetches++ {
-		if p.window > firstWindow && s.spent() {
+		if p.window > firstWindow && s.overBudget() {
 			return nil
 		}
 		if more, at, err = s.read(ctx, p, at); err != nil {

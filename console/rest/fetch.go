@@ -16,18 +16,26 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/logread"
 )
 
 const (
-	fetchVersion  = 13
 	maxFetchBytes = 1 << 20
-	// usualRecordBytes sizes the fetch for a few records. Quotas count all that is fetched.
+	// usualRecordBytes is the assumed size of a record. It keeps the fetch for a page of few
+	// records small, because quotas count all bytes that are fetched.
 	usualRecordBytes = 512
 	// replanInterval is how soon a waiting read notices new leaders and new partitions.
 	replanInterval = 500 * time.Millisecond
 )
 
-// fetcher moves a cursor through a topic, and puts the records that it passes into out.
+// fetcher serves one read or stream. It moves a cursor through a topic, and renders the records
+// into out.
+//
+// The cursor moves past a record only when the record is in out or is hidden from consumers, so a
+// client that continues from the cursor misses nothing. The fetcher never reads ahead. While it
+// waits, it keeps one fetch open at each leader and reads only the size of a response. It reserves
+// memory before it reads the rest, and it reads one response at a time. Idle and stalled readers
+// thus hold almost no memory for records.
 type fetcher struct {
 	c         *call
 	topic     *metadata.Topic // as of the last plan
@@ -35,13 +43,13 @@ type fetcher struct {
 	at        cursor
 	out       output
 
-	ends    map[int32]int64 // where the partitions ended at their last fetch, unless that failed
-	failure error           // the last one that may pass
+	ends    map[int32]int64 // each partition's end at its last fetch; none after a failure
+	failure error           // the last retriable failure
 	polls   polls
 }
 
-// polls are the fetches that wait, one for each leader. A poll reads only the length of its
-// response, so it holds no memory for records.
+// polls are the fetches that wait for new records, one at each leader. A poll reads only the size
+// of its response, so it holds no memory for records.
 type polls struct {
 	byLeader map[metadata.BrokerID]*poll
 	ready    chan *poll
@@ -53,7 +61,7 @@ type polls struct {
 // poll is a fetch from one leader.
 type poll struct {
 	leader     metadata.BrokerID
-	partitions []kmsg.FetchRequestTopicPartition
+	partitions []logread.Position
 	cancel     context.CancelFunc
 	link       *link
 	err        error
@@ -80,16 +88,16 @@ func (f *fetcher) dropPolls() {
 	clear(f.polls.byLeader)
 }
 
-func (f *fetcher) placed(partition int32) bool {
-	_, ok := f.at.places[partition]
+func (f *fetcher) hasPosition(partition int32) bool {
+	_, ok := f.at.positions[partition]
 	return ok
 }
 
-// behind reports whether a partition has more records, or has not said so.
+// behind reports whether some partition has unread records, or its end is not known.
 func (f *fetcher) behind() bool {
 	for _, p := range partitionsOf(f.topic) {
-		at, placed := f.at.places[p]
-		if end, known := f.ends[p]; (placed || !f.at.only) && (!known || at.offset < end) {
+		at, hasPosition := f.at.positions[p]
+		if end, known := f.ends[p]; (hasPosition || !f.at.only) && (!known || at.offset < end) {
 			return true
 		}
 	}
@@ -97,32 +105,32 @@ func (f *fetcher) behind() bool {
 }
 
 // plan lists a fetch for each leader, beginning with the partition whose turn it is. It leaves out
-// the partitions that cannot be read now, and says whether there are none.
+// the partitions that cannot be read now; complete is true if it has left none out.
 func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 	now, err := f.c.current(f.topic)
 	if err != nil {
 		return nil, false, err
 	}
 	f.topic, complete = now, true
-	if added := slices.DeleteFunc(partitionsOf(f.topic), f.placed); !f.at.only && len(added) > 0 {
-		starts, err := listOffsets(f.c, f.topic, added, logStart, false)
-		if err != nil && !passing(err) {
+	if added := slices.DeleteFunc(partitionsOf(f.topic), f.hasPosition); !f.at.only && len(added) > 0 {
+		starts, err := f.c.listOffsets(f.topic, added, logread.Start, false)
+		if err != nil && !retriable(err) {
 			return nil, false, err
 		}
 		for p, start := range starts {
-			f.at.places[p] = place{start, -1}
+			f.at.positions[p] = readPosition{start, -1}
 		}
 		complete, f.failure = err == nil, cmp.Or(err, f.failure)
 	}
-	order := slices.Sorted(maps.Keys(f.at.places))
+	order := slices.Sorted(maps.Keys(f.at.positions))
 	for i := range order {
 		p := order[(i+int(f.at.turn))%len(order)]
-		at := f.at.places[p]
+		at := f.at.positions[p]
 		// The cursor may come from a broker whose metadata is newer.
 		if int(p) >= len(f.topic.Partitions) || f.topic.Partitions[p].Leader == metadata.NoBroker ||
 			at.epoch > int32(f.topic.Partitions[p].LeaderEpoch) {
 			complete = false
-			f.miss(p, noLeader(p))
+			f.noteFailure(p, noLeader(p))
 			continue
 		}
 		state := &f.topic.Partitions[p]
@@ -130,26 +138,22 @@ func (f *fetcher) plan() (all []*poll, complete bool, err error) {
 		if n < 0 {
 			n, all = len(all), append(all, &poll{leader: state.Leader})
 		}
-		all[n].partitions = append(all[n].partitions, kmsg.FetchRequestTopicPartition{
-			Partition: p, CurrentLeaderEpoch: int32(state.LeaderEpoch), FetchOffset: at.offset,
-			LastFetchedEpoch: at.epoch, LogStartOffset: -1, PartitionMaxBytes: maxFetchBytes,
-		})
+		all[n].partitions = append(all[n].partitions,
+			logread.Position{PartitionLog: logread.FromImage(f.topic, p), Offset: at.offset, LastEpoch: at.epoch})
 	}
 	return all, complete, nil
 }
 
-// miss notes a failure that may pass.
-func (f *fetcher) miss(partition int32, err error) {
+// noteFailure records a retriable failure of a partition, whose end is then unknown.
+func (f *fetcher) noteFailure(partition int32, err error) {
 	f.failure = err
 	delete(f.ends, partition)
 }
 
 func (f *fetcher) request(p *poll, wait time.Duration) *kmsg.FetchRequest {
-	req := kmsg.NewPtrFetchRequest()
-	req.Version, req.IsolationLevel = fetchVersion, isolationLevel(f.committed)
-	req.MaxWaitMillis, req.MinBytes = int32(wait.Milliseconds()), 1
+	reader := logread.Reader{Committed: f.committed, CheckEpoch: true, MaxBytes: maxFetchBytes, Wait: wait}
+	req := reader.FetchRequest(p.partitions)
 	req.MaxBytes = int32(min(f.out.room(), min(f.out.left, maxFetchBytes/usualRecordBytes)*usualRecordBytes))
-	req.Topics = []kmsg.FetchRequestTopic{{TopicID: f.topic.ID, Partitions: p.partitions}}
 	return req
 }
 
@@ -160,17 +164,18 @@ func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
 	}
 }
 
-// gather takes what is there, without waiting for more.
+// gather renders the records that the leaders have now, without waiting for new ones.
 func (f *fetcher) gather() error {
 	for begun := time.Now(); ; {
-		if moved, err := f.sweep(); err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > patience {
+		moved, err := f.fetchFromEachLeader()
+		if err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > leaderWait {
 			return err
 		}
 	}
 }
 
-// sweep fetches once from each leader without waiting, until out is full.
-func (f *fetcher) sweep() (moved bool, _ error) {
+// fetchFromEachLeader fetches once from each leader without waiting, until out is full.
+func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 	all, _, err := f.plan()
 	for _, p := range all {
 		if err != nil || f.out.full || f.c.pause(kmsg.Fetch) > 0 {
@@ -178,14 +183,14 @@ func (f *fetcher) sweep() (moved bool, _ error) {
 		}
 		p.run(f.c.ctx, f.c, f.request(p, 0))
 		var some bool
-		some, err = f.take(p)
+		some, err = f.readResponse(p)
 		moved = moved || some
 	}
 	return moved, cmp.Or(err, f.c.ctx.Err())
 }
 
-// await keeps a poll at every leader, and takes the first response. It returns without one after
-// replanInterval at the latest.
+// await keeps a poll open at every leader, and reads the first response that arrives. It returns
+// after replanInterval at the latest, also without a response.
 func (f *fetcher) await(wait time.Duration) error {
 	sleep := replanInterval
 	if pause := f.c.pause(kmsg.Fetch); pause > 0 {
@@ -205,7 +210,7 @@ func (f *fetcher) await(wait time.Duration) error {
 		defer p.cancel()
 		delete(f.polls.byLeader, p.leader)
 		f.polls.complete = false
-		_, err := f.take(p)
+		_, err := f.readResponse(p)
 		return err
 	case <-timer.C:
 		return nil
@@ -214,7 +219,8 @@ func (f *fetcher) await(wait time.Duration) error {
 	}
 }
 
-// startPolls replaces those whose leader has gained or lost partitions. None is ever in two.
+// startPolls starts a poll at each leader that has none, and replaces the polls of leaders that
+// have gained or lost partitions. No partition is ever in two polls.
 func (f *fetcher) startPolls(wait time.Duration) error {
 	all, complete, err := f.plan()
 	if err != nil {
@@ -252,21 +258,22 @@ func (f *fetcher) startPolls(wait time.Duration) error {
 func (p *poll) epochs() map[int32]int32 {
 	all := make(map[int32]int32, len(p.partitions))
 	for _, q := range p.partitions {
-		all[q.Partition] = q.CurrentLeaderEpoch
+		all[q.Partition] = q.Epoch
 	}
 	return all
 }
 
-// take reads the response of a poll into out. It returns only failures that last.
-func (f *fetcher) take(p *poll) (moved bool, _ error) {
-	resp := &kmsg.FetchResponse{Version: fetchVersion}
+// readResponse renders the response of a poll into out, and reports whether the cursor has moved.
+// It notes retriable failures, and returns the others.
+func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
+	resp := &kmsg.FetchResponse{Version: logread.FetchVersion}
 	if p.err == nil {
-		work, err := f.out.admit(f.c.ctx, p.link.size)
+		work, err := f.out.reserve(f.c.ctx, p.link.size)
 		if err != nil {
 			return false, err
 		}
 		defer work.Release()
-		defer f.out.charge()
+		defer f.out.updateClaim()
 		buffer := f.c.s.buffers.Get().(*[]byte)
 		if *buffer = slices.Grow(*buffer, p.link.size); cap(*buffer) <= 2*maxFetchBytes {
 			defer f.c.s.buffers.Put(buffer)
@@ -278,33 +285,35 @@ func (f *fetcher) take(p *poll) (moved bool, _ error) {
 	}
 	failed := false
 	for i, asked := range p.partitions {
-		err, before := p.err, f.at.places[asked.Partition]
+		err, before := p.err, f.at.positions[asked.Partition]
 		if err == nil {
 			err = f.advance(&resp.Topics[0].Partitions[i])
 		}
-		if err != nil && !passing(err) {
+		if err != nil && !retriable(err) {
 			return false, err
 		}
 		if err != nil {
 			failed = true
-			f.miss(asked.Partition, err)
+			f.noteFailure(asked.Partition, err)
 		}
-		moved = moved || f.at.places[asked.Partition] != before
+		moved = moved || f.at.positions[asked.Partition] != before
 	}
 	f.out.moved = f.out.moved || moved
 	f.polls.failed[p.leader] = failed && !moved
 	return moved, nil
 }
 
-func (f *fetcher) advance(got *kmsg.FetchResponseTopicPartition) error {
-	at := f.at.places[got.Partition]
-	defer func() { f.at.places[got.Partition] = at }()
+// advance renders what a response has for one partition, and moves the cursor past it.
+func (f *fetcher) advance(got *logread.Fetched) error {
+	at := f.at.positions[got.Partition]
+	defer func() { f.at.positions[got.Partition] = at }()
 	gone := func(format string, args ...any) error {
 		return fault.WithMessage(kerr.OffsetOutOfRange, fmt.Sprintf(format, args...)+"; choose a new start")
 	}
 	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
 	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
-		// That is also the answer if only the records before the offset are deleted, and so their epoch.
+		// The leader also answers so if it has deleted only the records before the offset, and with
+		// them their epoch. The next fetch names no epoch, which tells the two cases apart.
 		at.epoch = -1
 		delete(f.ends, got.Partition)
 		return nil

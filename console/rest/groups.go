@@ -18,7 +18,8 @@ import (
 
 const maxCommitBytes = 256 << 10
 
-// askCoordinator repeats a request until check passes its response, or finds a lasting error.
+// askCoordinator sends a request to a group's coordinator. It repeats the request until check
+// accepts the response, or an error is not retriable.
 func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
 	return fault.About("group "+group, c.retry(func() error {
 		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}
@@ -36,8 +37,9 @@ func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, ch
 	}))
 }
 
-// committedPlaces adds a group's offsets to a cursor. They are those of finished transactions.
-func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]place) error {
+// committedPositions adds a group's committed offsets to the positions of a cursor. Offsets of open
+// transactions do not count.
+func (c *call) committedPositions(group string, t *metadata.Topic, positions map[int32]readPosition) error {
 	req := &kmsg.OffsetFetchRequest{
 		Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Name, Partitions: partitionsOf(t)}},
 	}
@@ -47,7 +49,7 @@ func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]
 			for _, p := range topic.Partitions {
 				failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil))
 				if p.Offset >= 0 {
-					places[p.Partition] = place{p.Offset, -1}
+					positions[p.Partition] = readPosition{p.Offset, -1}
 				}
 			}
 		}
@@ -55,8 +57,9 @@ func committedPlaces(c *call, group string, t *metadata.Topic, places map[int32]
 	})
 }
 
-// commit stores a cursor as the offsets of a group. A coordinator allows that while it is empty.
-func commit(c *call) error {
+// commit stores a cursor as the offsets of a group. A coordinator allows that only while the group
+// has no members.
+func (c *call) commit() error {
 	if err := c.checkQuota(anyRequest); err != nil {
 		return err
 	}
@@ -83,10 +86,10 @@ func commit(c *call) error {
 		Offset    int64 `json:"offset"`
 	}
 	done, topic := []entry{}, kmsg.OffsetCommitRequestTopic{Topic: t.Name}
-	for _, p := range slices.Sorted(maps.Keys(at.places)) {
-		done = append(done, entry{p, at.places[p].offset})
+	for _, p := range slices.Sorted(maps.Keys(at.positions)) {
+		done = append(done, entry{p, at.positions[p].offset})
 		topic.Partitions = append(topic.Partitions,
-			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at.places[p].offset, LeaderEpoch: -1})
+			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at.positions[p].offset, LeaderEpoch: -1})
 	}
 	group := c.r.PathValue("group")
 	req := &kmsg.OffsetCommitRequest{

@@ -2,24 +2,23 @@ package rest
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/rawconn"
 )
 
 const (
 	retryPause = 50 * time.Millisecond
-	// brokerTimeout is what a broker may take beyond the time that the request gives it.
+	// brokerTimeout is how long a broker may take to answer, on top of the waiting time that the
+	// request itself allows.
 	brokerTimeout = 5 * time.Second
 )
 
@@ -29,18 +28,18 @@ type linkKey struct {
 	broker    metadata.BrokerID
 }
 
-// link is a user's connection to a broker. It has one request in flight at most, in a version that
-// every broker with a relay speaks.
+// link is one user's connection to a broker. It has at most one request in flight. Versions are not
+// negotiated: each request has one that every release with the HTTP API speaks.
 type link struct {
-	conn   net.Conn
-	key    linkKey
-	unhook func() bool // stops the request's context from closing the connection
-	size   int         // of the response, once its length is read
+	conn         rawconn.Conn
+	key          linkKey
+	stopWatching func() bool // stops the request's context from closing the connection
+	size         int         // the size of the response, once await has read it
 }
 
 func (l *link) drop() { _ = l.conn.Close() } // nothing waits to be written
 
-// ask sends a request that does not wait, and reads its response.
+// ask sends a request that the broker answers at once, and reads its response.
 func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
 	l, err := c.request(c.ctx, broker, req, 0)
 	if err == nil {
@@ -53,7 +52,8 @@ func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (
 	return resp, c.receive(l, resp, nil)
 }
 
-// request sends a request that may take wait. If it fails, the broker has not got all of it.
+// request sends a request over an idle or a new connection of the user. The broker may hold the
+// request for the duration wait. After an error, the broker has not received the whole request.
 func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration) (*link, error) {
 	key := linkKey{c.user.Principal, c.user.Host, to}
 	l, ok := c.s.links.take(key)
@@ -64,12 +64,11 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		if err != nil {
 			return nil, unreachable{fmt.Errorf("broker %d cannot be reached: %w", to, err)}
 		}
-		l = &link{conn: conn, key: key}
+		l = &link{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
 	}
-	l.unhook = context.AfterFunc(ctx, l.drop)
+	l.stopWatching = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
-	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(frameFor(req), req, 0)
-	_, err := l.conn.Write(frame)
+	_, err := l.conn.Write(l.conn.AppendRequest(frameFor(req), req))
 	return l, c.broken(l, err)
 }
 
@@ -86,10 +85,8 @@ func frameFor(req kmsg.Request) []byte {
 }
 
 // await reads only the length of the response, so that the caller can claim memory for the rest.
-func (c *call) await(l *link) error {
-	var size [4]byte
-	_, err := io.ReadFull(l.conn, size[:])
-	l.size = int(binary.BigEndian.Uint32(size[:]))
+func (c *call) await(l *link) (err error) {
+	l.size, err = l.conn.ReadSize()
 	return c.broken(l, err)
 }
 
@@ -97,18 +94,11 @@ func (c *call) await(l *link) error {
 // point into buffer.
 func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 	_ = l.conn.SetDeadline(time.Now().Add(brokerTimeout)) // the read reports a closed connection
-	frame := kbin.Reader{Src: slices.Grow(buffer[:0], l.size)[:l.size]}
-	_, err := io.ReadFull(l.conn, frame.Src)
-	if err == nil {
-		frame.Int32() // the correlation id
-		kmsg.SkipTags(&frame)
-		err = resp.ReadFrom(frame.Src)
-	}
-	if err != nil {
+	if err := l.conn.ReadBody(resp, slices.Grow(buffer[:0], l.size)[:l.size]); err != nil {
 		return c.broken(l, err)
 	}
 	ms, _ := resp.(kmsg.ThrottleResponse).Throttle()
-	switch open := l.unhook(); {
+	switch open := l.stopWatching(); {
 	case ms > 0: // the broker does not read this connection meanwhile
 		c.s.throttle(l.key.principal, kmsg.Key(resp.Key()), time.Duration(ms)*time.Millisecond)
 		l.drop()
@@ -118,13 +108,14 @@ func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 	return nil
 }
 
-// broken closes a link after an error. If the broker has closed it, the idle ones are dead too.
+// broken closes a link after an error, and returns nil if there is no error. If the broker has
+// closed the link, the idle links to that broker are dead too, and are closed as well.
 func (c *call) broken(l *link, err error) error {
 	if err == nil {
 		return nil
 	}
 	l.drop()
-	if l.unhook() && !errors.Is(err, net.ErrClosed) {
+	if l.stopWatching() && !errors.Is(err, net.ErrClosed) {
 		c.s.links.remove(func(e idleEntry[linkKey, *link]) bool { return e.key.broker == l.key.broker })
 	}
 	return unreachable{fmt.Errorf("broker %d does not answer: %w", l.key.broker, err)}

@@ -1,28 +1,26 @@
 package rest
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/ops/recordops"
-	"github.com/karstlog/karst/protocol/batch"
 )
 
 const (
 	// maxPageBytes leaves room for the cursor in 4 MiB.
 	maxPageBytes = 4<<20 - 64<<10
-	// smallPageBytes is the least that a reader gets. All readers together fit with it.
+	// smallPageBytes is the smallest limit of a text. The memory pool has room for a text of this
+	// size for every reader.
 	smallPageBytes = 4 << 10
-	// expansion is the usual most that JSON and decompression add to a fetch.
+	// expansion is the factor by which decompression and JSON usually grow fetched bytes, at most.
 	expansion = 4
 
 	pageHead = `{"records":[`
@@ -31,14 +29,14 @@ const (
 // output is the text of a page, or of a stream's next events.
 type output struct {
 	memory  *memory.Budget
-	readers *atomic.Int64 // of the broker, with this one
+	readers *atomic.Int64 // the number of the broker's reads and streams, including this one
 	events  bool
 	codec   *recordops.Codec // nil: records are not decoded
-	left    int              // records that may follow
+	left    int              // how many more records the text may take
 
 	text  []byte
-	claim memory.Claim // for text
-	limit int          // of text, for the response that is being read
+	claim memory.Claim // reserves the memory of text
+	limit int          // the most bytes of text while the current response is read
 	count int
 	full  bool
 	moved bool // the cursor has changed
@@ -49,17 +47,19 @@ func (o *output) reset() {
 	o.text, o.count, o.full, o.moved = nil, 0, false, false
 }
 
-// room is how long the text may get. Large texts come only out of the first quarter of the pool,
-// and shrink as that fills. Clients that stop reading thus leave each of the others a small share.
+// room returns how many bytes the text may have. Large texts use only the first quarter of the
+// memory pool, and the limit shrinks as that quarter fills. Clients that stop reading thus still
+// leave each of the others a small share.
 func (o *output) room() int {
 	pool := o.memory.HTTP.Pages
 	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/o.readers.Load()
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 
-// admit claims the memory to read a response of some size. If the pool of texts is full, it first
-// waits without any claim, which makes slow clients give way.
-func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
+// reserve reserves the memory to read a response of the given size. If the pool for texts is full,
+// it first waits there while holding no memory. A waiter on that pool makes clients that have
+// stopped reading give up their texts.
+func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	pools := o.memory.HTTP
 	for {
 		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.room()))
@@ -76,8 +76,9 @@ func (o *output) admit(ctx context.Context, size int) (memory.Claim, error) {
 	}
 }
 
-// charge counts the text. A reader without records holds nothing, because it may wait next.
-func (o *output) charge() {
+// updateClaim makes the memory pool count the text's present size. A reader without records frees
+// its buffer, because it may wait for a long time next.
+func (o *output) updateClaim() {
 	if len(o.text) == 0 {
 		o.text = nil
 	}
@@ -86,67 +87,40 @@ func (o *output) charge() {
 	old.Release()
 }
 
-// render adds the records of a fetched partition while there is room. It moves at past them, and
-// past markers and aborted records.
-func (o *output) render(ctx context.Context, topic string, got *kmsg.FetchResponseTopicPartition, at *place) error {
-	aborts := got.AbortedTransactions // only with read_committed
-	slices.SortFunc(aborts, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
-		return cmp.Compare(a.FirstOffset, b.FirstOffset)
-	})
-	aborted := map[int64]bool{}                   // by producer, until its marker
+// render adds the records of a fetched partition to the text, while there is room. It moves the
+// position at past those records, and past markers and aborted records.
+func (o *output) render(ctx context.Context, topic string, got *logread.Fetched, at *readPosition) error {
 	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
 		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))
 	}
-	record := &kgo.Record{Topic: topic, Partition: got.Partition}
-	for b, rest, err := batch.Next(got.RecordBatches); !o.full && !errors.Is(err, batch.ErrShort); {
-		if err == nil {
-			err = b.Check()
+	decoder := logread.NewDecoder(ops.TopicPartition{Topic: topic, Partition: got.Partition}, o.memory.RecordBytes)
+	for b, err := range logread.Batches(got) {
+		if o.full {
+			break
 		}
-		for ; err == nil && len(aborts) > 0 && aborts[0].FirstOffset <= b.LastOffset(); aborts = aborts[1:] {
-			aborted[aborts[0].ProducerID] = true
-		}
-		switch {
-		case err != nil:
-		case b.Control():
-			delete(aborted, b.ProducerID())
-		case !b.Transactional() || !aborted[b.ProducerID()]:
-			err = o.renderBatch(ctx, b, record, at)
+		if err == nil && !b.Control() && !b.Aborted {
+			for r := range decoder.Records(b, at.offset) {
+				if o.add(ctx, r) {
+					*at = readPosition{r.Offset + 1, b.LeaderEpoch()}
+				}
+				if o.full {
+					break
+				}
+			}
+			err = decoder.Err()
 		}
 		if err != nil {
 			return fmt.Errorf("partition %d cannot be read at offset %d: %w", got.Partition, at.offset, err)
 		}
 		if !o.full && b.NextOffset() > at.offset {
-			*at = place{b.NextOffset(), b.LeaderEpoch()}
+			*at = readPosition{b.NextOffset(), b.LeaderEpoch()}
 		}
-		b, rest, err = batch.Next(rest)
 	}
 	return nil
 }
 
-func (o *output) renderBatch(ctx context.Context, b batch.Batch, r *kgo.Record, at *place) error {
-	records := batch.NewReader(o.memory.RecordBytes)
-	defer records.Close()
-	if err := records.Reset(b); err != nil {
-		return err
-	}
-	for !o.full && records.Next() {
-		next := records.Record()
-		if next.Offset < at.offset {
-			continue
-		}
-		r.Offset, r.LeaderEpoch, r.Timestamp = next.Offset, b.LeaderEpoch(), time.UnixMilli(next.Timestamp)
-		r.Key, r.Value, r.Headers = next.Key, next.Value, r.Headers[:0]
-		for _, h := range next.Headers {
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
-		}
-		if o.add(ctx, r) {
-			*at = place{next.Offset + 1, b.LeaderEpoch()}
-		}
-	}
-	return records.Err()
-}
-
-// add reports whether the record fits. The first one always does.
+// add appends a record to the text if it fits, and reports whether it did. The first record always
+// fits.
 func (o *output) add(ctx context.Context, r *kgo.Record) bool {
 	if o.count > 0 && len(o.text)+len(r.Key)+len(r.Value) > o.limit {
 		o.full = true
@@ -178,11 +152,12 @@ func (o *output) page(at cursor, more bool) []byte {
 		o.text = []byte(pageHead)
 	}
 	o.text = fmt.Appendf(o.text, "],\"cursor\":%q,\"more\":%t}\n", at, more)
-	o.charge()
+	o.updateClaim()
 	return o.text
 }
 
-// event ends the events with the cursor as their id. It is empty if the cursor has not moved.
+// event finishes the text of a stream's events, and gives the last event the cursor as its id. The
+// text is empty if the cursor has not moved.
 func (o *output) event(at cursor) []byte {
 	if o.count > 0 {
 		o.text = append(o.text, '\n')
@@ -190,6 +165,6 @@ func (o *output) event(at cursor) []byte {
 	if o.moved {
 		o.text = fmt.Appendf(o.text, "id: %s\n\n", at)
 	}
-	o.charge()
+	o.updateClaim()
 	return o.text
 }

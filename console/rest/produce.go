@@ -32,7 +32,7 @@ const (
 	smallEncodingBytes = 128 << 10
 )
 
-// registry reaches the schemas that the user may read.
+// registry returns a client of the schema registry that has the user's permissions.
 func (c *call) registry() *schemaops.Client {
 	return schemaops.Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
 		return c.s.o.Schemas(ctx, c.user, q), nil
@@ -40,11 +40,12 @@ func (c *call) registry() *schemaops.Client {
 }
 
 func mediaType(r *http.Request) string {
-	name, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // one that cannot be read is none
+	name, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // a malformed type counts as none
 	return name
 }
 
-// encoder counts the memory of encoding, which can be a hundred times that of the JSON.
+// encoder returns an encoder that reserves memory for each encoding, which can take a hundred times
+// the size of the JSON.
 func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.Choice) (*recordops.Encoder, error) {
 	codec := recordops.NewCodec(r)
 	codec.Claim = func(bytes int) (memory.Claim, error) {
@@ -56,8 +57,9 @@ func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.
 	return codec.Encoder(c.ctx, t.Name, choice)
 }
 
-// writableTopic makes the checks that precede the body.
-func writableTopic(c *call) (*metadata.Topic, error) {
+// writableTopic returns the request's topic, after the checks that need no body: the permission and
+// the quota.
+func (c *call) writableTopic() (*metadata.Topic, error) {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Write)
 	if err != nil {
 		return nil, err
@@ -66,7 +68,7 @@ func writableTopic(c *call) (*metadata.Topic, error) {
 }
 
 // writeBody reads the body, lets parse add its records, sends them, and lets answer report.
-func writeBody(c *call, t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
+func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
 	return c.withBody(func(text []byte) error {
 		w, err := newWrite(c, t)
 		if err != nil {
@@ -84,12 +86,12 @@ func writeBody(c *call, t *metadata.Topic, parse func(*write, []byte) error, ans
 }
 
 // produce writes the body as one value, or its lines as records.
-func produce(c *call) error {
-	t, err := writableTopic(c)
+func (c *call) produce() error {
+	t, err := c.writableTopic()
 	if err != nil {
 		return err
 	}
-	given, err := recordOfQuery(c)
+	given, err := c.recordOfQuery()
 	if err != nil {
 		return err
 	}
@@ -100,7 +102,7 @@ func produce(c *call) error {
 		return err
 	}
 	lines := slices.Contains([]string{"application/x-ndjson", "application/ndjson", "application/jsonl"}, mediaType(c.r))
-	return writeBody(c, t, func(w *write, text []byte) error {
+	return c.writeBody(t, func(w *write, text []byte) error {
 		if !lines {
 			given.Value = text
 		}
@@ -108,13 +110,13 @@ func produce(c *call) error {
 			return err
 		}
 		if lines {
-			return addLines(w, text, encoder, given)
+			return w.addLines(text, encoder, given)
 		}
 		return w.add(given)
-	}, answerOffsets)
+	}, (*write).answerOffsets)
 }
 
-func recordOfQuery(c *call) (*kgo.Record, error) {
+func (c *call) recordOfQuery() (*kgo.Record, error) {
 	r := &kgo.Record{Partition: -1}
 	if c.query.Has("key") {
 		r.Key = append([]byte{}, c.query.Get("key")...)
@@ -138,7 +140,7 @@ func recordOfQuery(c *call) (*kgo.Record, error) {
 
 // addLines reads records as kctl does. The query's key and partition are for lines without one,
 // and its headers for all.
-func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
+func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
 	add := func(r *kgo.Record) error {
 		if r.Key == nil {
 			r.Key = given.Key
@@ -149,7 +151,8 @@ func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Reco
 		r.Headers = append(r.Headers, given.Headers...)
 		return w.add(r)
 	}
-	// Lines that are one record each need no decoder to find them. It takes over at any other.
+	// As long as each line is one whole record, no JSON decoder is needed to find the records. The
+	// decoder below takes over at the first line that is not.
 	done := 0
 	for line := range bytes.Lines(text) {
 		r, err := encoder.ParseJSON(w.c.ctx, line)
@@ -180,7 +183,7 @@ func addLines(w *write, text []byte, encoder *recordops.Encoder, given *kgo.Reco
 	return nil
 }
 
-func answerOffsets(w *write) error {
+func (w *write) answerOffsets() error {
 	status, head := http.StatusOK, []byte(`{"offsets":[`)
 	for _, s := range w.records {
 		if _, e := s.outcome(); e != nil {

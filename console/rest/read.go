@@ -28,9 +28,10 @@ const (
 
 	defaultMax = 100
 	maxWait    = time.Minute
-	// patience is how long an empty page waits for a leader or for the store, whatever wait says.
-	patience = 5 * time.Second
-	// streamWait is the time of a stream's fetches.
+	// leaderWait is how long a page without records waits for a leader or for the object store,
+	// even if the parameter wait is shorter.
+	leaderWait = 5 * time.Second
+	// streamWait is how long a leader may hold a stream's fetch when there are no new records.
 	streamWait = 30 * time.Second
 	heartbeat  = 15 * time.Second
 )
@@ -40,7 +41,7 @@ func wantsEvents(r *http.Request) bool {
 }
 
 // read answers with a page of records, or with a stream of them.
-func read(c *call) error {
+func (c *call) read() error {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Read)
 	if err != nil {
 		return err
@@ -58,23 +59,23 @@ func read(c *call) error {
 	f := newFetcher(c, t)
 	defer f.close()
 	defer cancel()
-	wait, err := readOptions(f)
+	wait, err := f.readOptions()
 	if err == nil {
 		err = c.checkQuota(kmsg.Fetch)
 	}
 	if err == nil {
-		err = locate(f)
+		err = f.locate()
 	}
 	switch {
 	case err != nil:
 		return err
 	case f.out.events:
-		return stream(f)
+		return f.stream()
 	}
-	return page(f, wait)
+	return f.page(wait)
 }
 
-func readOptions(f *fetcher) (wait time.Duration, err error) {
+func (f *fetcher) readOptions() (wait time.Duration, err error) {
 	q, out := f.c.query, &f.out
 	out.events, out.left = wantsEvents(f.c.r), defaultMax
 	if out.events {
@@ -100,14 +101,15 @@ func readOptions(f *fetcher) (wait time.Duration, err error) {
 	default:
 		return 0, invalid("decode must be true or false, not %q", q.Get("decode"))
 	}
-	f.committed, err = isCommitted(f.c)
+	f.committed, err = f.c.isCommitted()
 	return wait, err
 }
 
-// locate finds where the read begins: at the cursor, else at the group's offsets, else at start.
-func locate(f *fetcher) error {
+// locate finds where the read begins: at the request's cursor, else at the group's committed
+// offsets, else at the parameter start.
+func (f *fetcher) locate() error {
 	c, t := f.c, f.topic
-	wanted, err := wantedPartitions(f)
+	wanted, err := f.wantedPartitions()
 	if err != nil {
 		return err
 	}
@@ -115,7 +117,7 @@ func locate(f *fetcher) error {
 	if f.out.events {
 		start, text = cmp.Or(c.query.Get("start"), "end"), cmp.Or(c.r.Header.Get(lastEventID), text)
 	}
-	f.at = cursor{topic: t.ID, places: map[int32]place{}}
+	f.at = cursor{topic: t.ID, positions: map[int32]readPosition{}}
 	switch group := c.query.Get("group"); {
 	case text != "":
 		if f.at, err = cursorOf(t, text); err != nil || wanted == nil {
@@ -124,24 +126,24 @@ func locate(f *fetcher) error {
 		start = "start"
 	case group != "":
 		// As with a cursor, the group has read nothing of a partition that was added after its commit.
-		err = committedPlaces(c, group, t, f.at.places)
-		if len(f.at.places) > 0 {
+		err = c.committedPositions(group, t, f.at.positions)
+		if len(f.at.positions) > 0 {
 			start = cmp.Or(c.query.Get("start"), "start")
 		}
 	}
 	if f.at.only = wanted != nil; f.at.only {
-		maps.DeleteFunc(f.at.places, func(p int32, _ place) bool { return !slices.Contains(wanted, p) })
+		maps.DeleteFunc(f.at.positions, func(p int32, _ readPosition) bool { return !slices.Contains(wanted, p) })
 	} else {
 		wanted = partitionsOf(t)
 	}
 	if err != nil {
 		return err
 	}
-	return resolve(f, start, wanted)
+	return f.resolve(start, wanted)
 }
 
-// wantedPartitions returns nil for all.
-func wantedPartitions(f *fetcher) (wanted []int32, _ error) {
+// wantedPartitions reads the parameter partitions. It returns nil if all partitions are wanted.
+func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 	list := f.c.query.Get("partitions")
 	if list == "" {
 		return nil, nil
@@ -160,8 +162,9 @@ func wantedPartitions(f *fetcher) (wanted []int32, _ error) {
 	return slices.Compact(wanted), nil
 }
 
-// resolve gives the partitions that have no place yet the one that start names.
-func resolve(f *fetcher, start string, wanted []int32) error {
+// resolve gives each wanted partition that is not in the cursor yet the offset that the parameter
+// start names.
+func (f *fetcher) resolve(start string, wanted []int32) error {
 	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
 		start = "+" + after
 	} else if strings.HasPrefix(start, "@") && strings.Contains(start, "T") {
@@ -174,28 +177,28 @@ func resolve(f *fetcher, start string, wanted []int32) error {
 	if position.Kind == ops.PerPartition {
 		f.at.only = true
 	} else {
-		wanted = slices.DeleteFunc(wanted, f.placed)
+		wanted = slices.DeleteFunc(wanted, f.hasPosition)
 	}
-	logs, err := logsOf(f.c, f.topic, wanted, f.committed)
+	logs, err := f.c.logsOf(f.topic, wanted, f.committed)
 	if err != nil || len(logs) == 0 {
 		return err
 	}
 	offsets := map[ops.TopicPartition]int64{}
 	if text, isTime := strings.CutPrefix(start, "@"); isTime {
-		err = offsetsAt(f, text, logs, offsets)
+		err = f.offsetsAt(text, logs, offsets)
 	} else {
 		offsets, err = ops.Client{}.Resolve(f.c.ctx, position, logs) // only a time needs a client
 	}
 	for tp, offset := range offsets {
-		if !f.placed(tp.Partition) {
-			f.at.places[tp.Partition] = place{offset, -1}
+		if !f.hasPosition(tp.Partition) {
+			f.at.positions[tp.Partition] = readPosition{offset, -1}
 		}
 	}
 	return err
 }
 
 // offsetsAt finds the first record at or after a time in each log, or else its end.
-func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
+func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
 	at, err := timetext.Time(text, time.Now())
 	if err != nil {
 		return invalid("start: %v", err)
@@ -205,7 +208,7 @@ func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.To
 		partitions = append(partitions, g.Partition)
 	}
 	return f.c.retry(func() error {
-		found, err := listOffsets(f.c, f.topic, partitions, max(0, at.UnixMilli()), f.committed)
+		found, err := f.c.listOffsets(f.topic, partitions, max(0, at.UnixMilli()), f.committed)
 		for _, g := range logs {
 			into[g.TopicPartition] = g.End
 			if found[g.Partition] >= 0 {
@@ -216,9 +219,9 @@ func offsetsAt(f *fetcher, text string, logs []ops.PartitionLog, into map[ops.To
 	})
 }
 
-// page first takes what is there, from one leader after the other. Only if that is nothing does it
-// wait, for all leaders at once.
-func page(f *fetcher, wait time.Duration) error {
+// page answers with one page. It first takes the records that are there, from one leader after the
+// other. Only if there are none does it wait, for all leaders at once.
+func (f *fetcher) page(wait time.Duration) error {
 	begun, out := time.Now(), &f.out
 	if err := f.gather(); err != nil {
 		return err
@@ -229,7 +232,7 @@ func page(f *fetcher, wait time.Duration) error {
 		}
 		left := wait - time.Since(begun)
 		if f.behind() {
-			left = max(wait, patience) - time.Since(begun)
+			left = max(wait, leaderWait) - time.Since(begun)
 		}
 		if left <= 0 {
 			break
@@ -248,15 +251,17 @@ func page(f *fetcher, wait time.Duration) error {
 	return f.c.reply(http.StatusOK, out.page(f.at, f.behind()))
 }
 
-// stream sends events until the client leaves or a failure lasts. It fetches nothing while it
-// writes, so a slow client is never ahead of its memory and misses nothing.
-func stream(f *fetcher) error {
+// stream sends server-sent events until the client leaves or an error is not retriable. It reads no
+// response while it writes, so a slow client takes no more memory than one text, and misses no
+// record.
+func (f *fetcher) stream() error {
 	c := f.c
 	c.w.Header().Set("Content-Type", eventStream)
 	c.w.Header().Set("X-Accel-Buffering", "no")
 	// The start has an id, so that a client which has got no record yet resumes there too.
 	first := "retry: 1000\nid: " + f.at.String() + "\n\n"
-	// An offset that is gone gets its status. After a mere event, a browser would reconnect.
+	// Fetch before the status is sent, so that a deleted offset gets an error status. After a mere
+	// error event, a browser would reconnect.
 	if err := f.gather(); err != nil {
 		return err
 	}
@@ -264,16 +269,16 @@ func stream(f *fetcher) error {
 	if err := c.send([]byte(first)); err != nil {
 		return err
 	}
-	for spoke := time.Now(); ; {
+	for lastSent := time.Now(); ; {
 		text := f.out.event(f.at)
-		if len(text) == 0 && time.Since(spoke) >= heartbeat {
+		if len(text) == 0 && time.Since(lastSent) >= heartbeat {
 			text = []byte(": alive\n\n")
 		}
 		if len(text) > 0 {
 			if err := c.send(text); err != nil {
 				return err
 			}
-			spoke = time.Now()
+			lastSent = time.Now()
 		}
 		f.out.reset()
 		f.at.turn = rand.Int32() // a counter could keep step with the leaders, and starve a partition

@@ -14,9 +14,11 @@ import (
 
 const (
 	maxBodyBytes = 8 << 20
-	// A body up to smallBodyBytes never waits for memory. The limit of connections bounds their sum.
+	// A body up to smallBodyBytes never waits for memory. The limit on connections bounds the sum
+	// of such bodies.
 	smallBodyBytes = 16 << 10
-	// bodyCost is the copies of a body that exist together: itself, its batches, and a request.
+	// bodyCost is how many copies of a body exist at once: the body, its batches, and a Produce
+	// request.
 	bodyCost    = 3
 	bodyTimeout = 2 * time.Minute
 	pieceBytes  = 32 << 10
@@ -27,7 +29,7 @@ func (c *call) send(text []byte) error { return stall.Send(c.ctx, c.w, text, c.s
 
 var errNoMemory = &refusal{status: http.StatusServiceUnavailable, text: "the broker has no memory for this request now"}
 
-// claim waits for memory as long as a write waits for its leader.
+// claim reserves memory in a pool. It waits for at most writeTimeout.
 func (c *call) claim(pool *memory.Pool, bytes int) (memory.Claim, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, writeTimeout)
 	defer cancel()
@@ -44,12 +46,12 @@ var errBodyTooLarge = &refusal{
 
 // body reads a request's body, or one object of it, within the limits of size, memory and time.
 type body struct {
-	c     *call
-	read  int
-	claim memory.Claim
-	dog   *stall.Watchdog
-	large bool // the claim is for a large one
-	ended bool
+	c        *call
+	read     int
+	claim    memory.Claim
+	watchdog *stall.Watchdog
+	large    bool // the memory for a body above smallBodyBytes is reserved
+	ended    bool
 }
 
 func (c *call) openBody() (*body, error) {
@@ -65,7 +67,7 @@ func (b *body) start() {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
 	b.claim.Release()
 	b.read, b.large = 0, false
-	b.dog = stall.Watch(b.c.ctx, control.SetReadDeadline)
+	b.watchdog = stall.Watch(b.c.ctx, control.SetReadDeadline)
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -80,30 +82,32 @@ func (b *body) Read(p []byte) (int, error) {
 	p = p[:min(len(p), pieceBytes)] // so that little is read beyond an object
 	n, err := b.c.r.Body.Read(p)
 	b.read += n
-	b.dog.Moved(n)
+	b.watchdog.Moved(n)
 	if b.ended = errors.Is(err, io.EOF); err != nil && !b.ended {
 		err = refuse(http.StatusRequestTimeout, "the body has not arrived in time: %v", err)
 	}
 	return n, err
 }
 
-// grow claims all that the body can need at once, because nobody may wait while holding a claim.
+// grow reserves at once all memory that the body can need, because nobody may wait for memory while
+// holding some.
 func (b *body) grow() (err error) {
 	size, pool := int64(maxBodyBytes), b.c.s.o.Memory.HTTP.Bodies
 	if told := b.c.r.ContentLength; told > 0 {
 		size = min(size, told)
 	}
-	b.dog.Stop()
+	b.watchdog.Stop()
 	if b.claim, err = b.c.claim(pool, bodyCost*int(size)); err != nil {
 		return err
 	}
-	b.large, b.dog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
+	b.large, b.watchdog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
 	return nil
 }
 
-// finish ends the reading. The claim stays until it is released.
+// finish ends the reading, and fits the memory claim to the bytes that were read. The caller
+// releases the claim.
 func (b *body) finish() error {
-	b.dog.Stop()
+	b.watchdog.Stop()
 	if b.large {
 		b.claim.Shrink(bodyCost * b.read)
 	} else {
@@ -126,8 +130,9 @@ func (c *call) withBody(use func([]byte) error) error {
 	}
 	defer b.claim.Release()
 	b.start()
-	text := bytes.NewBuffer([]byte{})                             // an empty body is not null
-	if _, err = io.CopyN(text, b, smallBodyBytes+1); err == nil { // the claim is granted
+	text := bytes.NewBuffer([]byte{}) // an empty body is not null
+	// The body is large, and its memory is reserved.
+	if _, err = io.CopyN(text, b, smallBodyBytes+1); err == nil {
 		text.Grow(max(0, int(c.r.ContentLength)-text.Len()) + bytes.MinRead)
 		_, err = text.ReadFrom(b)
 	}

@@ -22,7 +22,7 @@ import (
 
 const (
 	writeTimeout  = 30 * time.Second
-	commitWait    = 5 * time.Second // of one attempt
+	commitWait    = 5 * time.Second // how long a leader may wait for its followers in one attempt
 	maxRecords    = 200_000
 	maxChunkBytes = 1 << 20
 	// recordOverhead and headerOverhead bound the lengths and deltas in a batch.
@@ -30,7 +30,8 @@ const (
 	maxSequences                   = 1024
 )
 
-// producer makes retries idempotent. One write at a time uses it.
+// producer is the id, epoch and sequence numbers of an idempotent producer, so that a retry writes
+// no duplicate. One write at a time uses it.
 type producer struct {
 	id    int64
 	epoch int16
@@ -43,7 +44,7 @@ type sequenceKey struct {
 	partition int32
 }
 
-func takeProducer(c *call) (p *producer, err error) {
+func (c *call) takeProducer() (p *producer, err error) {
 	if p, ok := c.s.producers.take(struct{}{}); ok {
 		return p, nil
 	}
@@ -60,8 +61,8 @@ func takeProducer(c *call) (p *producer, err error) {
 	return p, err
 }
 
-// write is the records of one request. They become batches as they are added, and none is sent
-// before all are added.
+// write holds the records of one HTTP request. They are put into batches as they are added, and no
+// batch is sent before all records are added.
 type write struct {
 	c        *call
 	topic    *metadata.Topic
@@ -69,31 +70,31 @@ type write struct {
 	keyless  int32
 
 	records []slot             // in the order of the input
-	chunks  map[int32][]*chunk // of each partition, those without an outcome
+	chunks  map[int32][]*chunk // by partition, the batches that have no outcome yet
 	bytes   int
 	failed  bool
 }
 
-// chunk is one batch.
+// chunk is one batch of a write, with the outcome of sending it.
 type chunk struct {
 	builder *batch.Builder
 	batch   batch.Batch
 	bytes   int
 
-	unsure     bool  // an attempt may have written it
-	err        error // of the last attempt
-	offset     int64
-	appendTime int64 // -1: the records keep their timestamps
-	culprits   map[int32]string
+	maybeWritten bool  // an attempt may have written it
+	err          error // of the last attempt
+	offset       int64
+	appendTime   int64 // -1: the records keep their timestamps
+	recordErrors map[int32]string
 }
 
-// slot is the place of a record.
+// slot says where a record is: in which batch, and at which index there.
 type slot struct {
 	chunk            *chunk
 	partition, index int32
 }
 
-// newWrite needs a call of close.
+// newWrite takes a producer for a write. The caller must call close, which gives the producer back.
 func newWrite(c *call, t *metadata.Topic) (*write, error) {
 	if im := c.s.o.Image(); im != c.batchImage {
 		settings, err := config.ParseTopic(c.s.o.Layers(im, t.Name))
@@ -102,7 +103,7 @@ func newWrite(c *call, t *metadata.Topic) (*write, error) {
 		}
 		c.batchImage, c.batchBytes = im, int(min(maxChunkBytes, settings.Records.MaxBatchBytes, settings.Segment.Bytes))
 	}
-	p, err := takeProducer(c)
+	p, err := c.takeProducer()
 	if err != nil {
 		return nil, err
 	}
@@ -116,8 +117,8 @@ func newWrite(c *call, t *metadata.Topic) (*write, error) {
 	return w, nil
 }
 
-// close hands the producer on. After a failure its sequences have gaps, so it begins a new epoch
-// (KIP-360), in which they start at 0.
+// close returns the producer to the pool. After a failure the producer's sequences have gaps, so it
+// begins a new epoch (KIP-360), in which they start at 0.
 func (w *write) close() {
 	p := w.producer
 	if w.failed || len(w.chunks) > 0 || len(p.next) > maxSequences || p.sent > math.MaxInt32/2 {
@@ -197,13 +198,13 @@ func (w *write) send() (err error) {
 		retries := false
 		for partition, all := range w.chunks {
 			ch := all[0]
-			patient := ctx.Err() == nil && (ch.unsure || time.Since(begun) < ops.FailoverTimeout)
+			mayRetry := ctx.Err() == nil && (ch.maybeWritten || time.Since(begun) < ops.FailoverTimeout)
 			switch {
 			case ch.err == nil && len(all) > 1:
 				w.chunks[partition] = all[1:]
 			case ch.err == nil:
 				delete(w.chunks, partition)
-			case passing(ch.err) && patient:
+			case retriable(ch.err) && mayRetry:
 				retries = true
 			default:
 				w.giveUp(partition)
@@ -220,7 +221,7 @@ func (w *write) send() (err error) {
 func (w *write) giveUp(partition int32) {
 	all := w.chunks[partition]
 	first := classify(all[0].err)
-	if all[0].unsure {
+	if all[0].maybeWritten {
 		all[0].err = refuse(http.StatusGatewayTimeout, "not acknowledged, but it may still be written: %v", first)
 	}
 	for _, ch := range all[1:] {
@@ -263,7 +264,7 @@ func (w *write) round(ctx context.Context) {
 		}
 	}
 	for leader, l := range links {
-		w.settle(l, byLeader[leader])
+		w.readOutcomes(l, byLeader[leader])
 	}
 }
 
@@ -271,8 +272,8 @@ func noLeader(partition int32) error {
 	return fault.WithMessage(kerr.LeaderNotAvailable, fmt.Sprintf("partition %d has no leader", partition))
 }
 
-// settle reads a leader's response.
-func (w *write) settle(l *link, sent []kmsg.ProduceRequestTopicPartition) {
+// readOutcomes reads a leader's response, and notes the outcome of each batch that was sent to it.
+func (w *write) readOutcomes(l *link, sent []kmsg.ProduceRequestTopicPartition) {
 	resp := &kmsg.ProduceResponse{Version: 13}
 	err := w.c.await(l)
 	if err == nil {
@@ -284,19 +285,19 @@ func (w *write) settle(l *link, sent []kmsg.ProduceRequestTopicPartition) {
 	for i, p := range sent {
 		ch := w.chunks[p.Partition][0]
 		if err != nil {
-			ch.err, ch.unsure = err, true
+			ch.err, ch.maybeWritten = err, true
 			continue
 		}
 		got := resp.Topics[0].Partitions[i]
 		ch.err = partitionError(p.Partition, got.ErrorCode, got.ErrorMessage)
 		ch.offset, ch.appendTime = got.BaseOffset, got.LogAppendTime
-		if passing(ch.err) && !errors.Is(ch.err, kerr.NotEnoughReplicas) {
-			ch.unsure = true // a leader can lose its role, or its followers, after the append
+		if retriable(ch.err) && !errors.Is(ch.err, kerr.NotEnoughReplicas) {
+			ch.maybeWritten = true // a leader can lose its role, or its followers, after the append
 		}
-		ch.culprits = map[int32]string{}
+		ch.recordErrors = map[int32]string{}
 		for _, r := range got.ErrorRecords {
 			if r.ErrorMessage != nil {
-				ch.culprits[r.RelativeOffset] = *r.ErrorMessage
+				ch.recordErrors[r.RelativeOffset] = *r.ErrorMessage
 			}
 		}
 	}
@@ -308,15 +309,16 @@ func (s slot) outcome() (int64, *refusal) {
 		return s.chunk.offset + int64(s.index), nil
 	}
 	e := *classify(s.chunk.err)
-	if text, ok := s.chunk.culprits[s.index]; ok {
+	if text, ok := s.chunk.recordErrors[s.index]; ok {
 		e.text = text
-	} else if len(s.chunk.culprits) > 0 {
+	} else if len(s.chunk.recordErrors) > 0 {
 		e.text = "not written, because another record of its batch was refused"
 	}
 	return -1, &e
 }
 
-// answer sends head, an entry for each record, and tail. It holds only a piece of that at a time.
+// answer sends the response: head, an entry for each record, and tail. It holds only about
+// pieceBytes of that text at a time.
 func (w *write) answer(status int, head, tail string, entry func([]byte, slot) []byte) error {
 	text := []byte(head)
 	for i, s := range w.records {

@@ -27,11 +27,11 @@ func (g *ConsumerGroup) Compare(before *ConsumerGroup, took time.Duration) {
 	}
 	old := map[ops.TopicPartition]*int64{}
 	for _, p := range before.Partitions {
-		old[p.place()] = p.Committed
+		old[p.topicPartition()] = p.Committed
 	}
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
-		if o := old[p.place()]; o != nil && p.Committed != nil {
+		if o := old[p.topicPartition()]; o != nil && p.Committed != nil {
 			r := float64(*p.Committed-*o) / took.Seconds()
 			p.Rate = &r
 		}
@@ -91,7 +91,8 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 	return most
 }
 
-// learn merges the coordinator's report. Its lag is measured at one moment, so it replaces the lag computed here.
+// learn merges the coordinator's report into g. The coordinator measures the lag at a single
+// moment, so its figure replaces the one that this client has computed.
 func (g *ConsumerGroup) learn(d private.Group) {
 	g.Rebalances = d.Rebalances
 	for _, p := range d.Partitions {

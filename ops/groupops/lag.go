@@ -8,11 +8,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/logread"
 )
 
 // GroupPartition is a partition of a topic in which a group has an offset or an assignment.
@@ -34,7 +33,7 @@ type GroupPartition struct {
 	Rate        *float64 `json:"-"` // records consumed per second between two samples
 }
 
-func (p GroupPartition) place() ops.TopicPartition {
+func (p GroupPartition) topicPartition() ops.TopicPartition {
 	return ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 }
 
@@ -91,7 +90,7 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 		g := &groups[i]
 		f := fetched[g.ID]
 		if g.Kind != Share {
-			g.Partitions, err = partitionsOf(g, f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
+			g.Partitions, err = g.partitionsOf(f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
 		} else {
 			g.Partitions, err = sharePartitions(ctx, c, g)
 		}
@@ -102,8 +101,9 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 	return nil
 }
 
-// partitionsOf joins offsets and assignments. A partition of a share group has no single member, and so shows none.
-func partitionsOf(g *ConsumerGroup, fetched kadm.OffsetResponses) []GroupPartition {
+// partitionsOf returns a row for each partition in which g has a committed offset or an assignment.
+// A partition of a share group has no single member, and so shows none.
+func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartition {
 	rows := map[ops.TopicPartition]*GroupPartition{}
 	fetched.Each(func(o kadm.OffsetResponse) {
 		if o.Err == nil && o.At >= 0 {
@@ -129,7 +129,8 @@ func partitionsOf(g *ConsumerGroup, fetched kadm.OffsetResponses) []GroupPartiti
 	return out
 }
 
-// wholeTopics adds the other partitions of the same topics, and sorts.
+// wholeTopics adds a row for each partition of the same topics that has none yet, and sorts the
+// rows.
 func wholeTopics(out []GroupPartition, counts map[string]int32) []GroupPartition {
 	have := kadm.TopicsSet{}
 	for i, p := range out {
@@ -143,12 +144,12 @@ func wholeTopics(out []GroupPartition, counts map[string]int32) []GroupPartition
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b GroupPartition) int { return a.place().Compare(b.place()) })
+	slices.SortFunc(out, func(a, b GroupPartition) int { return a.topicPartition().Compare(b.topicPartition()) })
 	return out
 }
 
 func (p *GroupPartition) measure(logs map[ops.TopicPartition]ops.PartitionLog) {
-	g, ok := logs[p.place()]
+	g, ok := logs[p.topicPartition()]
 	if !ok {
 		return
 	}
@@ -158,7 +159,7 @@ func (p *GroupPartition) measure(logs map[ops.TopicPartition]ops.PartitionLog) {
 
 // next is the committed offset of a measured partition, or its log start if there is none.
 func (p *GroupPartition) next() nextRecord {
-	return nextRecord{p.place(), *cmp.Or(p.Committed, p.Start)}
+	return nextRecord{p.topicPartition(), *cmp.Or(p.Committed, p.Start)}
 }
 
 func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
@@ -191,10 +192,9 @@ func reachableLogs(ctx context.Context, c ops.Client,
 			continue
 		}
 		names, counts[*t.Topic] = append(names, *t.Topic), int32(len(t.Partitions))
-		for _, p := range t.Partitions {
-			if p.Leader >= 0 {
-				tp := ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}
-				out[tp] = ops.PartitionLog{TopicPartition: tp, Leader: p.Leader, Epoch: p.LeaderEpoch, ID: t.TopicID}
+		for _, g := range logread.FromMetadata(t) {
+			if g.Leader >= 0 {
+				out[g.TopicPartition] = g
 			}
 		}
 	}
@@ -225,78 +225,58 @@ type nextRecord struct {
 	offset int64
 }
 
-// timestamps fetches the wanted records for their timestamps. Those of unreadable records stay zero.
+// timestamps fetches the records that are keys of wanted, and stores their timestamps there. The
+// timestamp of a record that cannot be read stays zero.
 func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	wanted map[nextRecord]time.Time,
 ) {
-	byLeader := map[int32][]nextRecord{}
+	// A fetch can name a partition only once, so groups at different offsets of one partition need
+	// several rounds of fetches.
+	byLeader, seen := map[int32][][]nextRecord{}, map[ops.TopicPartition]int{}
 	for w := range wanted {
 		if g, ok := logs[w.TopicPartition]; ok {
-			byLeader[g.Leader] = append(byLeader[g.Leader], w)
+			round := seen[w.TopicPartition]
+			seen[w.TopicPartition]++
+			if round == len(byLeader[g.Leader]) {
+				byLeader[g.Leader] = append(byLeader[g.Leader], nil)
+			}
+			byLeader[g.Leader][round] = append(byLeader[g.Leader][round], w)
 		}
 	}
-	for leader, records := range byLeader {
-		slices.SortFunc(records, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
-		for chunk := range slices.Chunk(records, 64) {
-			timestampsOf(ctx, c, leader, logs, chunk, wanted)
+	for _, rounds := range byLeader {
+		for _, records := range rounds {
+			if !fetchTimestamps(ctx, c, logs, records, wanted) {
+				break
+			}
 		}
 	}
 }
 
-func timestampsOf(ctx context.Context, c ops.Client, leader int32, logs map[ops.TopicPartition]ops.PartitionLog,
+// fetchTimestamps reads records of different partitions from their common leader, and puts their
+// timestamps into found. It reports whether the leader has answered.
+func fetchTimestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	records []nextRecord, found map[nextRecord]time.Time,
-) {
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.MinBytes, req.MaxWaitMillis = 32<<20, 1, 100
-	asked := map[ops.TopicPartition][]nextRecord{}
-	for _, r := range records {
-		if asked[r.TopicPartition] = append(asked[r.TopicPartition], r); len(asked[r.TopicPartition]) > 1 {
-			continue // another group's place in the same partition; a later round reads it
+) bool {
+	reader := logread.Reader{Send: logread.Retrying(c.Kafka), MaxBytes: 512 << 10, Wait: 100 * time.Millisecond}
+	slices.SortFunc(records, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
+	for chunk := range slices.Chunk(records, 64) {
+		var positions []logread.Position
+		for _, r := range chunk {
+			g := logs[r.TopicPartition]
+			positions = append(positions, logread.At(g, max(r.offset, g.Start)))
 		}
-		g := logs[r.TopicPartition]
-		t, p := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
-		t.Topic, t.TopicID = r.Topic, g.ID
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.Partition, max(r.offset, g.Start), 512<<10
-		if n := len(req.Topics); n > 0 && req.Topics[n-1].Topic == r.Topic {
-			req.Topics[n-1].Partitions = append(req.Topics[n-1].Partitions, p)
-			continue
+		answers, err := reader.FetchAll(ctx, positions)
+		if err != nil {
+			return false
 		}
-		t.Partitions = append(t.Partitions, p)
-		req.Topics = append(req.Topics, t)
-	}
-	resp, err := c.Kafka.Broker(int(leader)).RetriableRequest(ctx, req)
-	if err != nil {
-		return
-	}
-	for _, t := range resp.(*kmsg.FetchResponse).Topics {
-		for _, p := range t.Partitions {
-			tp := ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}
-			for _, g := range logs {
-				if t.Topic == "" && g.ID == t.TopicID {
-					tp.Topic = g.Topic
-				}
+		for i, f := range answers {
+			if f == nil || f.ErrorCode != 0 {
+				continue
 			}
-			if rs := asked[tp]; len(rs) > 0 && p.ErrorCode == 0 {
-				found[rs[0]] = firstTimestamp(tp, max(rs[0].offset, logs[tp].Start), &p)
+			if first, _ := reader.FirstRecord(f, positions[i].Offset); first != nil {
+				found[chunk[i]] = first.Timestamp
 			}
 		}
 	}
-	var again []nextRecord
-	for _, rs := range asked {
-		again = append(again, rs[1:]...)
-	}
-	if len(again) > 0 {
-		slices.SortFunc(again, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
-		timestampsOf(ctx, c, leader, logs, again, found)
-	}
-}
-
-// firstTimestamp is when the first record at or after an offset was written; zero when the answer holds none.
-func firstTimestamp(tp ops.TopicPartition, from int64, p *kmsg.FetchResponseTopicPartition) time.Time {
-	fp, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, Topic: tp.Topic, Partition: tp.Partition}, p,
-		kgo.DefaultDecompressor(), nil)
-	if len(fp.Records) == 0 {
-		return time.Time{}
-	}
-	return fp.Records[0].Timestamp
+	return true
 }

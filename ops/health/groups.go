@@ -52,7 +52,8 @@ const (
 	// commitNoise is the share of the arrivals up to which a lag's growth may come from the timing
 	// of commits alone.
 	commitNoise = 0.02
-	// farBehind times the time lag of most partitions singles out a partition.
+	// A partition is named as far behind if its time lag is farBehind times that of most
+	// partitions.
 	farBehind = 5
 )
 
@@ -62,14 +63,14 @@ type Sentence struct {
 	Reason       Reason
 	Severity     Severity
 	Text, Advice string
-	Topic        string // that it is about, if any
-	Partition    int32  // that is Held or Stuck, or far behind the others
+	Topic        string // the topic that the sentence is about, if any
+	Partition    int32  // the partition that is Held or Stuck, or far behind the others
 
-	weight float64 // among sentences of one reason, the heaviest is told
+	weight float64 // of the sentences with one reason, the heaviest is shown
 }
 
-// Explain says how a group gets on and why, the most urgent sentence first. There is at least one,
-// and at most one for each reason. It states only what p shows.
+// Explain says how a group progresses and why, the most urgent sentence first. There is at least
+// one sentence, and at most one for each reason. It states only what p shows.
 func Explain(p private.GroupProgress) []Sentence {
 	if p.AtMs == 0 {
 		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
@@ -146,7 +147,8 @@ type topicProgress struct {
 	several bool // the group has other topics, so sentences name this one
 }
 
-// of names the topic where that is needed.
+// of returns the preposition and the topic's name, for a sentence about a group with several
+// topics. Otherwise it returns "".
 func (t topicProgress) of(preposition string) string {
 	if !t.several {
 		return ""
@@ -197,8 +199,9 @@ func (t topicProgress) lost() []Sentence {
 	}}
 }
 
-// beyond is for a log that has lost records, as with a replaced disk. Its lag reads 0, and the
-// group never gets the records that are written until the log has reached its offset again.
+// beyond reports a committed offset beyond the end of a log that has lost records, as after a
+// replaced disk. The lag then reads 0, and the group never gets the records that are written until
+// the log has reached that offset again.
 func (t topicProgress) beyond() []Sentence {
 	if len(t.Beyond) == 0 {
 		return nil
@@ -216,14 +219,16 @@ func (t topicProgress) beyond() []Sentence {
 	}}
 }
 
-// willLose goes by the oldest unread record. Whole segments are deleted, so it may be later.
+// willLose warns that retention will delete unread records. The time is that of the oldest unread
+// record; retention deletes whole segments, so the loss may come later.
 func (t topicProgress) willLose() []Sentence {
 	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
 	}
 	left, setting, enough := math.Inf(1), "", ""
 	for i, r := range []private.Retention{t.ByAge, t.BySize} {
-		// A group that reads has ups and downs, which foretell nothing while the limit is far.
+		// The lag of a reading group goes up and down, which predicts nothing while it is far from
+		// the limit of retention.
 		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindFrom
 		if seconds := (1 - r.Used) / r.PerSecond; near && r.PerSecond > 0 && seconds < left {
 			left, setting = seconds, [...]string{"retention.ms", "retention.bytes"}[i]
@@ -235,7 +240,7 @@ func (t topicProgress) willLose() []Sentence {
 	}
 	text := "Can lose records" + t.of("of") + " to retention at any moment."
 	if left >= 1 {
-		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.of("of"), spoken(left))
+		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.of("of"), rounded(left))
 	}
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
@@ -272,7 +277,7 @@ func (t topicProgress) held() []Sentence {
 		holder = "transaction " + named(h.Txn)
 		s.Advice = "read_committed consumers wait until its producer ends it, or it times out; see `kctl txn list`"
 	}
-	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, spoken(age.Seconds()),
+	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, rounded(age.Seconds()),
 		h.Offset, h.Partition, t.of("of"), others(h, "is held", "are held"))
 	return []Sentence{s}
 }
@@ -286,18 +291,18 @@ func (t topicProgress) stuck() []Sentence {
 		Reason: Stuck, Severity: Warning, Partition: s.Partition, weight: -float64(s.SinceMs),
 		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.of("of"),
 			clock(time.UnixMilli(s.SinceMs), t.now), others(s, "stands still", "stand still")),
-		Advice: t.lookAt(s),
+		Advice: t.inspectAdvice(s),
 	}}
 }
 
-// lookAt is the advice for a partition in which a group does not get on.
-func (t topicProgress) lookAt(s private.Standing) string {
+// inspectAdvice is the advice for a partition in which a group does not get on.
+func (t topicProgress) inspectAdvice(s private.Standing) string {
 	return "read its member's log, and the next record: " +
 		commandOn("`kctl consume %s -p %d -s %d -n 1`", t.Topic, s.Partition, s.Offset)
 }
 
 func (t topicProgress) throttled() []Sentence {
-	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // it is somebody else who reads
+	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // the throttled reader is not this group
 		return nil
 	}
 	return []Sentence{{
@@ -329,7 +334,8 @@ func (t topicProgress) unread() Sentence {
 	return s
 }
 
-// pace compares reading and writing. If the lag is explained, it adds only that it grows.
+// pace compares the group's rate of reading with the rate of writing. If another sentence already
+// explains the lag, pace adds a sentence only when the lag grows.
 func (t topicProgress) pace(explained bool) []Sentence {
 	behind := t.behind()
 	s := Sentence{Reason: Behind, Severity: Info, weight: float64(t.Lag)}
@@ -339,7 +345,8 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	rates := fmt.Sprintf("%s while %s arrive", Rate(read/seconds), Rate(arrive/seconds))
 	growth := fmt.Sprintf("Is %s, and the lag grows by %s: reads %s.", distance, Rate((arrive-read)/seconds), rates)
 	outlier := t.hasOutlier() && t.Subscribed
-	// One partition of many that stands still makes the rates differ little, but for good.
+	// If one partition of many stands still, the rates differ only a little, but they do so
+	// permanently.
 	falls := arrive > read*(1+steadyBand) || arrive > read && (outlier || t.Stuck.Partitions > 0)
 	switch {
 	case behind && falls:
@@ -362,7 +369,7 @@ func (t topicProgress) pace(explained bool) []Sentence {
 		s.Text = fmt.Sprintf("Is %s; its rate is not known yet.", distance)
 	case t.secondsLeft() > 0:
 		s.Reason, s.Severity, s.weight = CatchingUp, "", t.secondsLeft()
-		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), spoken(s.weight), rates)
+		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), rounded(s.weight), rates)
 	case arrive > read*(1+commitNoise):
 		s.Text = growth
 	case arrive > read:
@@ -372,8 +379,8 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	}
 	if outlier && !explained && s.Reason != CatchingUp {
 		s.Text += fmt.Sprintf(" Partition %d is %s behind, most others at most %s.", t.Slowest.Partition,
-			spoken(t.timeLag().Seconds()), spoken(float64(t.OthersTimeLagMs)/1000))
-		s.Partition, s.Advice = t.Slowest.Partition, t.lookAt(t.Slowest)
+			rounded(t.timeLag().Seconds()), rounded(float64(t.OthersTimeLagMs)/1000))
+		s.Partition, s.Advice = t.Slowest.Partition, t.inspectAdvice(t.Slowest)
 	}
 	return []Sentence{s}
 }
@@ -390,18 +397,20 @@ func (t topicProgress) speedUp() string {
 		return "it has committed nothing lately; read the logs of its members"
 	case t.WatchedMs < private.StuckAfterMs:
 		return "its coordinator cannot tell yet whether a partition is stuck; ask again in " +
-			spoken(float64(private.StuckAfterMs-t.WatchedMs)/1000)
+			rounded(float64(private.StuckAfterMs-t.WatchedMs)/1000)
 	}
 	return "make its members faster, or add members, up to one for each partition"
 }
 
-// behind does not trust timestamps alone, which may lie in the future: more records than have
-// arrived lately are old in any case.
+// behind reports whether the group lags by at least behindFrom. It does not rely on timestamps
+// alone, which may lie in the future: if more records are unread than have arrived lately, some of
+// them are old.
 func (t topicProgress) behind() bool {
 	return t.timeLag() >= behindFrom || t.SpanMs > 0 && t.Lag-t.Uncommitted > t.Arrived
 }
 
-// secondsLeft is how long the group takes to reach the end; -1: it does not gain.
+// secondsLeft is how long the group takes to reach the end of the topic, or -1 if its lag does not
+// shrink.
 func (t topicProgress) secondsLeft() float64 {
 	if float64(t.Read) <= float64(t.Arrived)*(1+steadyBand) {
 		return -1
@@ -442,8 +451,8 @@ func Rate(perSecond float64) string {
 	return strconv.FormatFloat(perSecond, 'g', 2, 64) + "/s"
 }
 
-// spoken writes seconds in one rounded unit: "3 minutes".
-func spoken(seconds float64) string {
+// rounded writes seconds in one rounded unit: "3 minutes".
+func rounded(seconds float64) string {
 	for _, u := range []struct {
 		name       string
 		size, from float64
@@ -484,7 +493,8 @@ func groupArgument(name string) string {
 	return name
 }
 
-// Visible returns the part of p that a user with the given rights to describe may know.
+// Visible returns the part of p that a user may know, given which topics and transactional ids the
+// user may describe.
 func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) private.GroupProgress {
 	whole := p.Topics
 	p.Topics = slices.DeleteFunc(slices.Clone(p.Topics), func(t private.TopicProgress) bool { return !seesTopic(t.Topic) })
@@ -518,8 +528,9 @@ func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
 	return s, s.Severity == Warning || throttled >= 0
 }
 
-// groupsInTrouble only informs of groups without members: every trial with a consumer leaves one.
-// It also only informs of a group that is throttled and in no other trouble.
+// groupsInTrouble makes a finding of each group with a problem. For a group without members its
+// severity is only Info, because every experiment with a consumer leaves such a group. The same
+// holds for a group that is throttled and has no other problem.
 func groupsInTrouble(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
 		first, ok := Trouble(p)

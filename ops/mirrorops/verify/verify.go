@@ -97,10 +97,11 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 	return copied, source, nil
 }
 
-// Run compares. Until patience is closed, it waits for the copy and for open transactions.
-func (c *Check) Run(ctx context.Context, patience <-chan struct{}) Result {
+// Run compares the two logs. It waits for the copy to catch up and for open transactions to end,
+// until the channel deadline is closed.
+func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
-	err := c.awaitRange(ctx, patience)
+	err := c.awaitRange(ctx, deadline)
 	if err == nil {
 		err = c.compare(ctx)
 	}
@@ -123,7 +124,7 @@ func (c *Check) Run(ctx context.Context, patience <-chan struct{}) Result {
 }
 
 // awaitRange sets From and To to what can be read on both sides.
-func (c *Check) awaitRange(ctx context.Context, patience <-chan struct{}) error {
+func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.from, c.target)
 	for {
@@ -134,7 +135,7 @@ func (c *Check) awaitRange(ctx context.Context, patience <-chan struct{}) error 
 		if r.To = max(r.From, min(c.target, copied.Stable, source.Stable)); r.To == c.target {
 			return nil
 		}
-		if tick.Sleep(patience, 50*time.Millisecond) {
+		if tick.Sleep(deadline, 50*time.Millisecond) {
 			continue
 		}
 		if copied.End <= r.To {
@@ -212,7 +213,7 @@ func (c *Check) compareRecords(source, copied *rawlog.Record) {
 	c.differ("offset %d has %s", source.Offset, field)
 }
 
-// same tells null from empty.
+// same compares two keys or values. Null and empty differ.
 func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
 func (c *Check) differ(format string, args ...any) {
