@@ -39,8 +39,8 @@ func (p *Page) Diff(title, before, after string) *CodeBlock {
 // Include adds what another html/template has written. Exports lack it.
 func (p *Page) Include(html template.HTML) { p.blocks = append(p.blocks, block{HTML: html}) }
 
-// blocksOf returns the blocks above the charts, or those below.
-func blocksOf(p *Page, top bool) (shown []block) {
+// shownBlocks returns the blocks above the charts, or those below.
+func (p *Page) shownBlocks(top bool) (shown []block) {
 	for _, b := range p.blocks {
 		if t := b.Table; t == nil && !top || t != nil && t.Top == top && !t.Unseen {
 			b.Page = p

@@ -59,7 +59,7 @@ type actions struct {
 	Menu, Open []sendable
 }
 
-func actionsOf(p *Page) (a actions) {
+func (p *Page) actions() (a actions) {
 	main := slices.IndexFunc(p.Forms, func(f Form) bool { return f.Main })
 	if main < 0 {
 		main = slices.IndexFunc(p.Forms, func(f Form) bool { return !f.Danger })
@@ -82,4 +82,4 @@ func actionsOf(p *Page) (a actions) {
 	return a
 }
 
-func queryOf(p *Page) sendable { return p.sendable(*p.Query, "query") }
+func (p *Page) queryForm() sendable { return p.sendable(*p.Query, "query") }

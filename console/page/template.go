@@ -4,11 +4,10 @@ import (
 	"embed"
 	"fmt"
 	"hash/crc32"
+	"html/template"
 	"net/http"
 	"strings"
 	"sync"
-
-	template "github.com/DataDog/datadog-agent/pkg/template/html"
 )
 
 //go:embed assets
@@ -24,8 +23,7 @@ var (
 var templates = sync.OnceValue(func() *template.Template {
 	t := template.New("page").Funcs(template.FuncMap{
 		"cell": cellOf, "prose": proseOf, "visible": Visible, "icon": icon,
-		"actions": actionsOf, "query": queryOf, "blocks": blocksOf,
-		"address": (*Page).With, "without": (*Page).Without, "measured": func(p *Page) bool { return !p.Measured.IsZero() },
+		"actions": (*Page).actions, "query": (*Page).queryForm, "blocks": (*Page).shownBlocks,
 	})
 	return template.Must(t.Parse(pageSource + piecesSource))
 })

@@ -4,11 +4,10 @@ package recordview
 
 import (
 	_ "embed"
+	"html/template"
 	"slices"
 	"strings"
 	"sync"
-
-	template "github.com/DataDog/datadog-agent/pkg/template/html"
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops/recordops"

@@ -14,8 +14,8 @@ import (
 
 // Context gives the flags their values, and returns what the command's action gets.
 //
-// kctl does not use cli.App, whose help pages need text/template. That package calls methods by
-// name, so the linker would keep every method of the program: a seventh of its size.
+// kctl does not use cli.App: Normalise has already found the command, and kctl has its own help and
+// usage errors. Completion and Kafka's tools also need a context without running a command.
 func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
 	leaf := inv.Leaf()
 	set := flag.NewFlagSet(leaf.Name, flag.ContinueOnError)

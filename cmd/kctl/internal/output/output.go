@@ -9,9 +9,9 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"text/template"
 	"unicode/utf8"
 
-	template "github.com/DataDog/datadog-agent/pkg/template/text"
 	"github.com/urfave/cli/v2"
 	"gopkg.in/yaml.v3"
 
@@ -275,6 +275,11 @@ func needsQuotes(n *yaml.Node) bool {
 	}
 	var v any
 	return yaml.Unmarshal([]byte(n.Value), &v) != nil || v != any(n.Value)
+}
+
+// parseTemplate parses the TEMPLATE of -o go=TEMPLATE. A key that a row lacks is an error.
+func parseTemplate(text string) (*template.Template, error) {
+	return template.New("-o").Option("missingkey=error").Parse(text)
 }
 
 // template runs -o go=TEMPLATE over each row; it sees what json shows.

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"text/template"
 
-	template "github.com/DataDog/datadog-agent/pkg/template/text"
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/units"

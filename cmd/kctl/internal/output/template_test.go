@@ -1,33 +1,33 @@
 package output
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
-	"text/template"
 )
 
-func TestTemplatesGiveWhatTheStandardLibraryGives(t *testing.T) {
-	row := map[string]any{
-		"lag": json.Number("9007199254740993"), "rate": json.Number("1.5"), "name": "orders",
-		"replicas": []any{json.Number("1"), json.Number("2")}, "headers": map[string]any{"String": "a key"},
+func TestTemplatesCanComputeWithNumbers(t *testing.T) {
+	row := Object{
+		{"lag", int64(9007199254740993)}, {"rate", 1.5}, {"name", "orders"},
+		{"replicas", []int{1, 2}}, {"headers", map[string]string{"String": "a key"}},
 	}
-	for _, text := range []string{
-		`{{.name}} {{.lag}} {{.lag.Int64}} {{.rate.Float64 | printf "%.2f"}} {{.lag.String | len}}`,
-		`{{if gt .lag.Int64 100}}{{.rate.String}}{{end}}{{if lt .lag.Int64 0}}{{else}}{{.lag.Int64}}{{end}}`,
-		`{{range $i, $r := .replicas}}{{.Int64}}{{$r.Int64}}{{$.lag.Float64}}{{end}}`,
-		`{{with $n := .lag.Int64}}{{$n}}{{end}} {{(index .replicas 1).Int64}} {{(and .lag.Int64 .).rate.String}}`,
-		`{{define "n"}}{{.Int64}}{{end}}{{define "none"}}{{end}}{{template "n" .lag}}{{template "none"}}`,
-		`{{.headers.String}}`, `{{.headers.Int64}}`, `{{.rate.Int64}}`, `{{.name.String}}`, `{{.nothing.Int64}}`,
+	const fails = "an error"
+	for text, want := range map[string]string{
+		`{{.name}} {{.lag}} {{.lag.Int64}}`:                       "orders 9007199254740993 9007199254740993",
+		`{{.rate.Float64 | printf "%.2f"}} {{.lag.String | len}}`: "1.50 16",
+		`{{if gt .lag.Int64 100}}{{.rate.String}}{{end}}`:         "1.5",
+		`{{range $r := .replicas}}{{.Int64}}{{$r.Int64}}{{end}}`:  "1122",
+		`{{(index .replicas 1).Int64}} {{.headers.String}}`:       "2 a key",
+
+		`{{.headers.Int64}}`: fails, `{{.rate.Int64}}`: fails, `{{.name.String}}`: fails, `{{.nothing}}`: fails,
 	} {
-		var got, want strings.Builder
-		wantErr := template.Must(template.New("").Option("missingkey=error").Parse(text)).Execute(&want, row)
-		ours, err := parseTemplate(text)
+		tmpl, err := parseTemplate(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := ours.Execute(&got, row); got.String() != want.String() || (err == nil) != (wantErr == nil) {
-			t.Errorf("%s: got %q, %v; want %q, %v", text, &got, err, &want, wantErr)
+		var out strings.Builder
+		err = (&Printer{W: &out, tmpl: tmpl}).template([]Object{row})
+		if (err != nil) != (want == fails) || err == nil && out.String() != want {
+			t.Errorf("%s: got %q, %v; want %s", text, &out, err, want)
 		}
 	}
 }
