@@ -108,16 +108,6 @@ func (s *Server) limitLocked(l *listener, ip netip.Addr) connectionLimit {
 	return noLimit
 }
 
-// maxUnpaced is the number of connections up to which new ones from this host are not paced. A
-// crowd of unpaced consumers would delay small requests several times as long.
-const maxUnpaced = 32
-
-func (s *Server) connectionCount() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.mu.conns)
-}
-
 // tune sets the socket's options. TCP_NODELAY is Go's default.
 func (s *Server) tune(nc net.Conn) {
 	tcp, ok := nc.(*net.TCPConn)
@@ -129,13 +119,6 @@ func (s *Server) tune(nc net.Conn) {
 	}
 	if n := s.opts.ReceiveBufferBytes; n > 0 {
 		_ = tcp.SetReadBuffer(n)
-	}
-	// There is no network to congest on the way to this host. BBR would still space the packets out
-	// with a timer each, which halves the rate of a fetch and doubles its CPU time.
-	peer := addrPort(tcp.RemoteAddr()).Addr()
-	local := peer.IsLoopback() || peer == addrPort(tcp.LocalAddr()).Addr()
-	if raw, err := tcp.SyscallConn(); local && err == nil && s.connectionCount() <= maxUnpaced {
-		_ = raw.Control(stopPacing)
 	}
 }
 

@@ -16,6 +16,3 @@ const ioctlQueued = 0x4004667f
 
 // makeRoomFor does nothing: a frame counts as arrived only if it fits in the receive buffer as it is.
 func makeRoomFor(uintptr, int) {}
-
-// stopPacing does nothing: these systems do not pace by default.
-func stopPacing(uintptr) {}

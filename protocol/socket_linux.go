@@ -14,8 +14,3 @@ func makeRoomFor(fd uintptr, n int) {
 	setLowWater(fd, 2*n)
 	setLowWater(fd, 1)
 }
-
-// stopPacing selects Reno, which every kernel has and every user may choose.
-func stopPacing(fd uintptr) {
-	_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno")
-}

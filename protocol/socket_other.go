@@ -15,8 +15,6 @@ const msgMore = 0
 
 func writePieces(uintptr, [][]byte, int) (int, error) { return 0, errors.ErrUnsupported }
 
-func stopPacing(uintptr) {}
-
 func peerClosed(uintptr) bool { return false }
 
 func queuedBytes(uintptr) (int, error) { return 0, errors.ErrUnsupported }

@@ -137,28 +137,3 @@ func TestUnreadableRangeAfterLoansClosesTheConnection(t *testing.T) {
 		}
 	}
 }
-
-func TestFewPeersOnThisHostAreNotPaced(t *testing.T) {
-	got := make(chan string, 1)
-	_, addr := serve(t, ServerOptions{APIs: []API{Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
-		_ = c.conn.frames.raw.Control(func(fd uintptr) {
-			name, _ := unix.GetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION)
-			got <- name
-		})
-		c.Reply(kmsg.NewPtrHeartbeatResponse())
-	})}})
-	system, err := os.ReadFile("/proc/sys/net/ipv4/tcp_congestion_control")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var used []string
-	for range maxUnpaced + 2 {
-		c := dial(t, addr)
-		c.send(request(1, kmsg.NewPtrHeartbeatRequest()))
-		c.answer()
-		used = append(used, <-got)
-	}
-	if used[0] != "reno" || used[len(used)-1] != string(bytes.TrimSpace(system)) {
-		t.Errorf("the connections use %q, the system %s", used, system)
-	}
-}
