@@ -114,9 +114,6 @@ func (n *Node) replicaOptions() replica.Options {
 	if n.member == nil {
 		return o
 	}
-	if gone := n.o.BrokerGone; gone != nil {
-		n.member.Link().OnGone(func(metadata.BrokerID, uuid.UUID) { gone() })
-	}
 	o.Dial = func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 		return n.member.Link().Dial(ctx, to, link.Kafka)
 	}

@@ -58,8 +58,6 @@ type Options struct {
 	Version string           // of this build, for metrics
 	// Fatal is called when the node must not go on and may be stuck in I/O; nil: Run returns the error.
 	Fatal func(error)
-	// BrokerGone, if set, is called when another broker's process has ended. It must not block.
-	BrokerGone func()
 	// Poison overwrites released request buffers, so that tests detect a use after release.
 	Poison bool
 }

@@ -40,10 +40,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-func main() {
-	delayFirstCollection()
-	os.Exit(runMain())
-}
+func main() { os.Exit(runMain()) }
 
 // runMain is main without the exit, which is what the scripts in testdata run as their kctl.
 func runMain() int {
