@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // checker returns why a canonical value is invalid, or "" if it is valid.
@@ -145,48 +147,17 @@ func isID(s string) bool {
 	return err == nil && n >= 0
 }
 
-// checkOffsetReset reads share.auto.offset.reset, whose third form is an ISO 8601 duration (KIP-1106).
+// offsetResetForm is stricter than timetext.ISODuration, as Kafka and earlier releases are: the
+// units come in order, and only seconds have a fraction.
+var offsetResetForm = pattern.Lazy(`^(latest|earliest|by_duration:P(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
+
+// checkOffsetReset checks share.auto.offset.reset, whose third form is an ISO 8601 duration
+// (KIP-1106). A P or T must be followed by a number.
 func checkOffsetReset(v string) string {
-	const reason = "Value must be latest, earliest or by_duration:PnDTnHnMn.nS"
-	if v == "latest" || v == "earliest" {
-		return ""
-	}
-	d, ok := strings.CutPrefix(v, "by_duration:P")
-	if !ok || d == "" {
-		return reason
-	}
-	date, clock, hasTime := strings.Cut(d, "T")
-	if hasTime && clock == "" || !durationParts(date, "D") || !durationParts(clock, "HMS") {
-		return reason
+	if !offsetResetForm().MatchString(v) || strings.HasSuffix(v, "P") || strings.HasSuffix(v, "T") {
+		return "Value must be latest, earliest or by_duration:PnDTnHnMn.nS"
 	}
 	return ""
-}
-
-// durationParts reads numbers each followed by one of units, which must come in that order.
-func durationParts(s, units string) bool {
-	for s != "" {
-		i := strings.IndexFunc(s, func(r rune) bool { return r < '0' || r > '9' })
-		if i <= 0 {
-			return false
-		}
-		if s[i] == '.' {
-			frac := strings.IndexByte(s, 'S')
-			if frac < i+2 || !isDigits(s[i+1:frac]) {
-				return false
-			}
-			i = frac
-		}
-		at := strings.IndexByte(units, s[i])
-		if at < 0 {
-			return false
-		}
-		s, units = s[i+1:], units[at+1:]
-	}
-	return true
-}
-
-func isDigits(s string) bool {
-	return strings.Trim(s, "0123456789") == ""
 }
 
 func checkPrincipals(v string) string {

@@ -1,11 +1,11 @@
 package config
 
 import (
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/karstlog/karst/internal/timetext"
 )
 
 // GroupConfig is a group's settings in force, typed: its own over the broker's group.* options. It covers the kinds of
@@ -118,6 +118,7 @@ func (p *groupParser) consumer() ConsumerGroup {
 
 func (p *groupParser) share() ShareGroup {
 	reset, duration, _ := strings.Cut(p.group.string("share.auto.offset.reset"), ":")
+	age, _ := timetext.ISODuration(duration) // 0 without a duration, and the longest if it does not fit
 	return ShareGroup{
 		Membership:    p.membership("share"),
 		LockDuration:  millis(p.bounded("share.record.lock.duration.ms")),
@@ -126,7 +127,7 @@ func (p *groupParser) share() ShareGroup {
 		Renew:         p.group.bool("share.renew.acknowledge.enable"),
 		ReadCommitted: p.group.string("share.isolation.level") == "read_committed",
 		OffsetReset:   reset,
-		ResetDuration: isoDuration(duration),
+		ResetDuration: age,
 		DeadLetters: DeadLetters{
 			Topic:      p.group.string("errors.deadletterqueue.topic.name"),
 			CopyRecord: p.group.bool("errors.deadletterqueue.copy.record.enable"),
@@ -143,22 +144,6 @@ func (p *groupParser) streams() StreamsGroup {
 		Standbys:     int(p.bounded("streams.num.standby.replicas")),
 		RackTags:     p.group.list("streams.rack.aware.assignment.tags"),
 	}
-}
-
-// isoDuration converts a duration that checkOffsetReset accepted. One that does not fit becomes the longest.
-func isoDuration(text string) time.Duration {
-	text = strings.NewReplacer("P", "", "T", "").Replace(text)
-	var sum float64
-	for i, unit := range []time.Duration{24 * time.Hour, time.Hour, time.Minute, time.Second} {
-		if number, rest, ok := strings.Cut(text, "DHMS"[i:i+1]); ok {
-			n, _ := strconv.ParseFloat(number, 64) // digits only; an overflow gives +Inf
-			sum, text = sum+n*float64(unit), rest
-		}
-	}
-	if sum >= math.MaxInt64 {
-		return math.MaxInt64
-	}
-	return time.Duration(math.Round(sum))
 }
 
 // assignorClasses are the Java classes by which Kafka's settings may name its built-in assignors.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/timetext"
 )
 
 // Check validates a value for the option; the error is a *ValueError in the words of Kafka's ConfigDef. Numbers may carry a
@@ -137,10 +138,6 @@ var unitNames = [...]string{"", "bytes", "milliseconds", "seconds", "minutes", "
 // unitSize is the size of a unit in bytes or milliseconds.
 var unitSize = [...]int64{NoUnit: 1, Bytes: 1, Milliseconds: 1, Seconds: 1000, Minutes: 60_000, Hours: 3_600_000}
 
-var timeSuffixes = map[string]int64{
-	"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 7 * 86_400_000,
-}
-
 // IsAmbiguous reports whether value is a duration with a capital M, which some read as minutes and
 // others as months.
 func (o Option) IsAmbiguous(value string) bool {
@@ -161,50 +158,24 @@ func CheckAmbiguous(name, value string) error {
 
 // UnitAdvice says what to write in place of an ambiguous duration.
 func UnitAdvice(value string) string {
-	number := strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M"))
-	months, _ := strconv.ParseFloat(number, 64)
-	return "write " + strconv.FormatFloat(math.Round(30*months), 'f', -1, 64) + "d for months or " + number + "m for minutes"
+	return timetext.MonthsOrMinutes(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
 }
 
 var errUnit = errors.New("not a number with a unit")
 
-// parseUnit reads "512MiB", "1.5h" or "7d" as a whole number of units u. A fractional result ("1500ms" in seconds) is an
-// error; nothing is rounded.
-func parseUnit(v string, u Unit) (int64, error) {
-	i := strings.IndexFunc(v, func(r rune) bool { return r != '.' && (r < '0' || r > '9') })
-	if i <= 0 {
-		return 0, errUnit
+// parseUnit reads "512MiB", "1.5h" or "1h30m" as a whole number of units u. A fractional result
+// ("1500ms" in seconds) is an error.
+func parseUnit(v string, u Unit) (n int64, err error) {
+	var ok bool
+	if u != Bytes {
+		n, ok = timetext.Count(v, time.Duration(unitSize[u])*time.Millisecond)
+	} else if suffix := strings.TrimLeft(v, "0123456789."); suffix != "" && suffix != v {
+		n, ok, _ = humanize.ParseSize(v)
 	}
-	if u == Bytes {
-		if n, exact, _ := humanize.ParseSize(v); exact {
-			return n, nil
-		}
-		return 0, errUnit
-	}
-	factor, ok := timeSuffixes[strings.ToLower(strings.TrimSpace(v[i:]))]
 	if !ok {
 		return 0, errUnit
 	}
-	n, err := strconv.ParseInt(v[:i], 10, 64)
-	if err != nil {
-		return parseFraction(v[:i], factor, unitSize[u])
-	}
-	if n > math.MaxInt64/factor || n*factor%unitSize[u] != 0 {
-		return 0, errUnit
-	}
-	return n * factor / unitSize[u], nil
-}
-
-func parseFraction(v string, factor, size int64) (int64, error) {
-	f, err := strconv.ParseFloat(v, 64)
-	if err != nil {
-		return 0, errUnit
-	}
-	f *= float64(factor) / float64(size)
-	if f != math.Trunc(f) || f >= 1<<53 {
-		return 0, errUnit
-	}
-	return int64(f), nil
+	return n, nil
 }
 
 // SplitList splits the value of a LIST option: by commas, blanks around them dropped; the empty value has no elements.

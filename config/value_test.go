@@ -21,6 +21,12 @@ func TestCanonical(t *testing.T) {
 		{ScopeTopic, "retention.ms", "1.5h", "5400000", ""},
 		{ScopeTopic, "retention.ms", "90 s", "90000", ""},
 		{ScopeTopic, "retention.ms", "2W", "1209600000", ""},
+		{ScopeTopic, "retention.ms", "90min", "5400000", ""},
+		{ScopeTopic, "retention.ms", "1h30m", "5400000", ""},
+		{ScopeTopic, "retention.ms", "365000d", "31536000000000", ""},
+		{ScopeTopic, "retention.ms", "1h30M", "", "Not a number of type LONG"},
+		{ScopeTopic, "retention.ms", "1000.0", "", "Not a number of type LONG"},
+		{ScopeTopic, "retention.bytes", "1000.0", "", "Not a number of type LONG"},
 		{ScopeTopic, "retention.ms", "abc", "", "Not a number of type LONG"},
 		{ScopeTopic, "retention.ms", "", "", "Not a number of type LONG"},
 		{ScopeTopic, "retention.ms", "-2", "", "Value must be at least -1"},
@@ -87,6 +93,8 @@ func TestCanonical(t *testing.T) {
 		{ScopeBroker, "karst.http.addr", "", "", ""},
 		{ScopeBroker, "karst.http.addr", "9644", "", "Expected [NAME://]HOST:PORT"},
 		{ScopeGroup, "share.auto.offset.reset", "by_duration:P1DT2H3.5S", "by_duration:P1DT2H3.5S", ""},
+		{ScopeGroup, "share.auto.offset.reset", "by_duration:P", "", "Value must be latest"},
+		{ScopeGroup, "share.auto.offset.reset", "by_duration:PT1.5H", "", "Value must be latest"},
 		{ScopeGroup, "share.auto.offset.reset", "by_duration:PT", "", "Value must be latest"},
 		{ScopeGroup, "share.auto.offset.reset", "by_duration:PT3S2H", "", "Value must be latest"},
 		{ScopeClientMetrics, "match", "client_id=a, client_source_port = 9[0-9]+", "client_id=a,client_source_port = 9[0-9]+", ""},
@@ -110,6 +118,20 @@ func TestCanonical(t *testing.T) {
 		} else if want := "Invalid value " + c.value + " for configuration " + c.name + ": "; !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s=%q: %v", c.name, c.value, err)
 		}
+	}
+}
+
+// A broker of an earlier release cannot read 1h30m, and reads the same metadata during an upgrade.
+func TestDurationsAreStoredAsBareNumbers(t *testing.T) {
+	for _, s := range Scopes() {
+		for _, o := range Options(s) {
+			if text, err := o.Spelling("1h60m"); o.Unit > Bytes && err == nil && !isDecimal(text) {
+				t.Errorf("%s is stored as %q", o.Name, text)
+			}
+		}
+	}
+	if got := stored(t, ScopeTopic, "retention.ms", "1h30m"); got != "5400000" {
+		t.Errorf("retention.ms is stored as %q", got)
 	}
 }
 

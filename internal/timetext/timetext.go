@@ -1,70 +1,16 @@
 // Package timetext reads durations and times as people type them and as databases export them, for
-// kctl and the console. A text that has two readings, or does not fit, is refused.
+// kctl, the console and settings. A text that has two readings, or does not fit, is refused.
 package timetext
 
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/karstlog/karst/internal/pattern"
 )
-
-var durationPart = pattern.Lazy(`^([0-9.]+)([^0-9.]+)`)
-
-// Duration reads what Go reads, and days and weeks: "90s", "1h30m", "7d", "1w2d". A bare number is
-// milliseconds, as in Kafka's settings.
-func Duration(s string) (time.Duration, error) {
-	bad := fmt.Errorf("%q is not a duration such as 500ms, 90s, 1h30m or 7d", s)
-	rest := strings.TrimSpace(s)
-	if strings.Trim(rest, "0123456789.") == "" {
-		rest += "ms"
-	}
-	var total time.Duration
-	for rest != "" {
-		part := durationPart().FindStringSubmatch(rest)
-		if part == nil {
-			return 0, bad
-		}
-		rest = rest[len(part[0]):]
-		n, err := strconv.ParseFloat(part[1], 64)
-		unit := durationUnit(part[2])
-		switch {
-		case err == nil && strings.TrimSpace(part[2]) == "M":
-			return 0, fmt.Errorf("%q: M is ambiguous in a duration; write %.0fd for months or %sm for minutes", s, 30*n, part[1])
-		case err != nil || unit == 0:
-			return 0, bad
-		}
-		if total, err = Add(total, n, unit); err != nil {
-			return 0, fmt.Errorf("%q is %w", s, err)
-		}
-	}
-	return total, nil
-}
-
-// durationUnit returns 0 for an unknown name.
-func durationUnit(name string) time.Duration {
-	switch name {
-	case "d":
-		return 24 * time.Hour
-	case "w":
-		return 7 * 24 * time.Hour
-	}
-	unit, _ := time.ParseDuration("1" + name)
-	return unit
-}
-
-// Add returns total plus n units. None may be negative.
-func Add(total time.Duration, n float64, unit time.Duration) (time.Duration, error) {
-	if n*float64(unit)+float64(total) >= math.MaxInt64-1<<12 { // the margin covers the rounding
-		return 0, fmt.Errorf("longer than %d years", math.MaxInt64/(365*24*time.Hour))
-	}
-	whole, fraction := math.Modf(n)
-	return total + time.Duration(whole)*unit + time.Duration(math.Round(fraction*float64(unit))), nil
-}
 
 // lastMillis ends the year 9999. A greater number counts microseconds or nanoseconds.
 const lastMillis = 253402300799999

@@ -12,13 +12,13 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/security/certs"
 )
@@ -50,10 +50,14 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 				Usage: "the broker's `[https://]HOST:PORT` (default: KARST_HTTP_ADDR, else 127.0.0.1:9644)",
 			},
 			&cli.StringFlag{Name: "ca", Usage: "use TLS, and trust only the certificates in this PEM `FILE`"},
-			&cli.DurationFlag{Name: "timeout", Value: 5 * time.Second, Usage: "how long to wait for its answer"},
+			&cli.StringFlag{Name: "timeout", Usage: "how long to wait for its answer"},
 		},
 		Action: func(c *cli.Context) error {
-			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+			timeout, err := units.ParseDuration(cmp.Or(c.String("timeout"), "5s"))
+			if err != nil {
+				return AsUnknown(err)
+			}
+			ctx, cancel := context.WithTimeout(c.Context, timeout)
 			defer cancel()
 			roots, err := certs.Config{TrustStore: c.String("ca")}.LoadTrust()
 			if err != nil {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -61,21 +60,6 @@ func TestAliasOptions(t *testing.T) {
 		}
 		if d := cmp.Diff(c.want, call.values); d != "" {
 			t.Errorf("%s: %s", c.line, d)
-		}
-	}
-}
-
-func TestISODurations(t *testing.T) {
-	for text, want := range map[string]time.Duration{
-		"PT1H": time.Hour, "P1DT2H30M": 26*time.Hour + 30*time.Minute, "PT0.5S": 500 * time.Millisecond, "P2D": 48 * time.Hour,
-	} {
-		if got, err := isoDuration(text); err != nil || got != want {
-			t.Errorf("%s: %v, %v", text, got, err)
-		}
-	}
-	for _, text := range []string{"", "1h", "P", "PT", "PT1", "P1H", "PT1X"} {
-		if _, err := isoDuration(text); err == nil {
-			t.Errorf("%q is a duration", text)
 		}
 	}
 }

@@ -444,7 +444,7 @@ func resetOffset(a *aliasCall, policy string) (kgo.Offset, error) {
 		policy = "earliest"
 	}
 	if text, ok := strings.CutPrefix(policy, "by_duration:"); ok {
-		d, err := isoDuration(text)
+		d, err := units.ParseISODuration(text)
 		return kgo.NewOffset().AfterMilli(max(0, a.s.Now().Add(-d).UnixMilli())), err
 	}
 	switch strings.ToLower(policy) {

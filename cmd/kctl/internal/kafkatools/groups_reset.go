@@ -8,14 +8,13 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/groupops"
 )
@@ -156,7 +155,7 @@ func resetTarget(a *aliasCall) (string, error) {
 		}
 		return fmt.Sprintf("%+d", n), nil
 	case "by-duration":
-		d, err := isoDuration(v)
+		d, err := units.ParseISODuration(v)
 		if err != nil {
 			return "", err
 		}
@@ -167,38 +166,6 @@ func resetTarget(a *aliasCall) (string, error) {
 		return "", exit.Usagef("--to-datetime %s: want YYYY-MM-DDTHH:mm:SS.sss, in UTC or with an offset such as +01:00", v)
 	}
 	return fmt.Sprintf("@%d", max(0, t.UnixMilli())), nil
-}
-
-// isoDuration reads PnDTnHnMnS.
-func isoDuration(s string) (time.Duration, error) {
-	bad := exit.Usagef("%q is no duration such as P1DT2H30M", s)
-	rest, ok := strings.CutPrefix(strings.ToUpper(s), "P")
-	if !ok || rest == "" {
-		return 0, bad
-	}
-	units := map[byte]time.Duration{'D': 24 * time.Hour}
-	var total time.Duration
-	for rest != "" {
-		if rest[0] == 'T' {
-			units = map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second}
-			if rest = rest[1:]; rest == "" {
-				return 0, bad
-			}
-		}
-		i := strings.IndexFunc(rest, func(r rune) bool { return (r < '0' || r > '9') && r != '.' })
-		if i <= 0 || units[rest[i]] == 0 {
-			return 0, bad
-		}
-		n, err := strconv.ParseFloat(rest[:i], 64)
-		if err != nil {
-			return 0, bad
-		}
-		if total, err = timetext.Add(total, n, units[rest[i]]); err != nil {
-			return 0, exit.Usagef("%q is %s", s, err)
-		}
-		rest = rest[i+1:]
-	}
-	return total, nil
 }
 
 func exportMoves(a *aliasCall, moves []groupops.OffsetMove, groups bool) error {

@@ -39,6 +39,15 @@ func ParseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
+// ParseISODuration is timetext.ISODuration with a usage error.
+func ParseISODuration(s string) (time.Duration, error) {
+	d, err := timetext.ISODuration(s)
+	if err != nil {
+		return 0, exit.Usagef("%s", err)
+	}
+	return d, nil
+}
+
 // ParseTime is timetext.Time with a usage error.
 func ParseTime(s string, now time.Time) (time.Time, error) {
 	t, err := timetext.Time(s, now)
