@@ -71,11 +71,11 @@ func TestExportsLackWhatOnlyPeopleNeed(t *testing.T) {
 
 func TestADangerIsNeverTheMainButton(t *testing.T) {
 	p := &Page{URL: &url.URL{}, Forms: []Form{{Title: "Delete", Danger: true}, {Title: "Add"}, {Title: "Clone"}}}
-	if a := actionsOf(p); a.Main.Title != "Add" || a.Menu[0].Title != "Clone" || a.Menu[1].Title != "Delete" {
+	if a := p.actions(); a.Main.Title != "Add" || a.Menu[0].Title != "Clone" || a.Menu[1].Title != "Delete" {
 		t.Errorf("%+v", a)
 	}
 	p.Forms = p.Forms[:1]
-	if actionsOf(p).Main != nil {
+	if p.actions().Main != nil {
 		t.Error("Delete is the main button")
 	}
 }
