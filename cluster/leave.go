@@ -47,8 +47,7 @@ func (m *Member) Leave(ctx context.Context) {
 // controlledShutdown returns controlled.shutdown.enable.
 func (m *Member) controlledShutdown() bool {
 	l := m.View().Layers()
-	v, ok := l.BrokerValue("controlled.shutdown.enable")
-	return !ok || v.Value != "false"
+	return l.BrokerBool("controlled.shutdown.enable")
 }
 
 // Deregister fences this broker. Call it last, after the partitions are closed.

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
@@ -61,14 +60,12 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 // rebalancing returns leader.imbalance.check.interval.seconds and auto.leader.rebalance.enable. Unless the interval is set
 // explicitly, it is rebalanceInterval and not Kafka's five minutes.
 func rebalancing(l config.Layers) (pause time.Duration, on bool) {
+	const interval = "leader.imbalance.check.interval.seconds"
 	pause = rebalanceInterval
-	if v, ok := l.BrokerValue("leader.imbalance.check.interval.seconds"); ok && v.Source != config.SourceDefault {
-		if n, err := strconv.ParseInt(v.Value, 10, 32); err == nil {
-			pause = time.Duration(n) * time.Second
-		}
+	if v, _ := l.BrokerValue(interval); v.Source != config.SourceDefault {
+		pause = l.BrokerDuration(interval)
 	}
-	v, ok := l.BrokerValue("auto.leader.rebalance.enable")
-	return pause, !ok || v.Value != "false"
+	return pause, l.BrokerBool("auto.leader.rebalance.enable")
 }
 
 // trackBrokerStates records since when each broker has been active or fenced.

@@ -3,6 +3,8 @@ package config
 import (
 	"math"
 	"strconv"
+	"strings"
+	"time"
 )
 
 // Source is the layer that a value came from; the numbers are those of DescribeConfigs.
@@ -119,6 +121,32 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 		v.Text = v.Synonyms[0].Value
 	}
 	return v, true
+}
+
+// BrokerInt returns the number that is in force for a broker option. The default replaces a value
+// that is no number: a release that did not know the option has stored it without a check.
+// Like BrokerDuration and BrokerBool, it panics for a name that is not in the table of options.
+func (l *Layers) BrokerInt(name string) int64 {
+	o := mustFind(ScopeBroker, name)
+	v, _, _ := l.effective(o)
+	n, err := strconv.ParseInt(strings.TrimSpace(v), 10, 64)
+	if err != nil {
+		n, _ = strconv.ParseInt(l.defaultOf(o), 10, 64) // 0 for an option without a default
+	}
+	return n
+}
+
+// BrokerDuration is BrokerInt for an option with a unit of time. The result is -1 for "no limit",
+// and at most a century, so that callers can add to it without an overflow.
+func (l *Layers) BrokerDuration(name string) time.Duration {
+	return min(mustFind(ScopeBroker, name).duration(l.BrokerInt(name)), century)
+}
+
+// BrokerBool is BrokerInt for an option that is true or false.
+func (l *Layers) BrokerBool(name string) bool {
+	o := mustFind(ScopeBroker, name)
+	v, _, _ := l.effective(o)
+	return v == "true" || v != "false" && o.Default == "true"
 }
 
 // brokerSynonyms lists the values that the broker's layers have for names, defaults last.

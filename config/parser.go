@@ -15,10 +15,12 @@ type parser struct {
 	errs   []error // without repetitions
 }
 
-func (p *parser) option(name string) *Option {
-	o, ok := find(p.scope, name)
+func (p *parser) option(name string) *Option { return mustFind(p.scope, name) }
+
+func mustFind(s Scope, name string) *Option {
+	o, ok := find(s, name)
 	if !ok {
-		panic("config: no " + p.scope.String() + " option " + name)
+		panic("config: no " + s.String() + " option " + name)
 	}
 	return o
 }
@@ -64,9 +66,11 @@ func (p *parser) int64(name string) int64 {
 func (p *parser) int32(name string) int32 { return int32(p.int64(name)) } // INT was checked to fit
 
 // duration reads a time; -1 and below, where the option admits them, are -1 ("no limit").
-func (p *parser) duration(name string) time.Duration {
-	n := p.int64(name)
-	size := unitSize[p.option(name).Unit]
+func (p *parser) duration(name string) time.Duration { return p.option(name).duration(p.int64(name)) }
+
+// duration converts n from the option's unit. An overflow gives the longest duration.
+func (o Option) duration(n int64) time.Duration {
+	size := unitSize[o.Unit]
 	if n > 0 && n > (1<<63-1)/size {
 		return 1<<63 - 1
 	}

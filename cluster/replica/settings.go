@@ -51,14 +51,7 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 			c.Retention.Age, c.Retention.Bytes, c.Retention.Compact = -1, -1, false
 		}
 	}
-	return newSettings(&c, expiryOf(&l))
-}
-
-// expiryOf is how long a partition remembers idle producers.
-func expiryOf(l *config.Layers) time.Duration {
-	v, _ := l.BrokerValue("producer.id.expiration.ms")
-	ms, _ := strconv.ParseInt(v.Value, 10, 64) // checked when it was set
-	return time.Duration(ms) * time.Millisecond
+	return newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
 }
 
 // newSettings derives the log's configuration, the batch rules and the throttled replicas from a topic's configuration.
