@@ -32,7 +32,8 @@ type Quotas struct {
 	ConnectionRates map[string]int32
 }
 
-// accounts reads the settings of this file. It needs b.Listeners.
+// accounts reads the first users and the settings of delegation tokens and quotas into b.
+// b.Listeners must have been read before.
 func (p *brokerParser) accounts(b *Broker) {
 	b.FirstUsers = p.firstUsers(b.Listeners)
 	b.Tokens = Tokens{

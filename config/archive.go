@@ -188,8 +188,9 @@ func checkSSE(v string) string {
 // inherit is the value of local.retention.* that stands for retention.*.
 const inherit = -2
 
-// topicArchive also turns compaction off for a tiered topic, which can inherit it from a later
-// change of the brokers' default.
+// topicArchive reads a topic's settings for tiering and backup. It also turns compaction off
+// in r for a tiered topic, which could otherwise inherit compaction from a later change of the
+// brokers' default.
 func (p *parser) topicArchive(r *Retention) TopicArchive {
 	a := TopicArchive{Backup: p.bool(backupOption), Tiered: p.bool(tieredOption)}
 	if !a.Tiered {
@@ -217,7 +218,7 @@ func (p *parser) topicArchive(r *Retention) TopicArchive {
 	return a
 }
 
-// tighter returns the smaller of two limits, of which -1 is none.
+// tighter returns the stricter of two limits. -1 means "no limit".
 func tighter[T ~int64](a, b T) T {
 	if a < 0 || b < 0 {
 		return max(a, b)

@@ -9,7 +9,8 @@ func (l *Layers) hasStore() bool { return strings.TrimSpace(l.Static[storeOption
 
 const needsStore = "start the brokers with --store, or set karst.store"
 
-// checkArchive has Kafka's rules for tiered topics. Tools look for their words.
+// checkArchive applies Kafka's rules for tiered topics. The errors have Kafka's wording,
+// because tools match on it.
 func checkArchive(l *Layers) error {
 	p := parser{layers: l, scope: ScopeTopic}
 	tiered := p.bool(tieredOption)

@@ -104,7 +104,8 @@ var kafkaAuthorizers = []string{
 	"kafka.security.auth.SimpleAclAuthorizer",
 }
 
-// refuseForeign refuses classes whose rules would be lost in silence.
+// refuseForeign refuses settings that name a Java plug-in, such as an authorizer. Karst cannot
+// run the class, and ignoring it would silently drop the rules that it enforces.
 func (p *brokerParser) refuseForeign() {
 	authorizer := p.string("authorizer.class.name")
 	if !slices.Contains(kafkaAuthorizers, authorizer) {

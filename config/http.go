@@ -100,7 +100,8 @@ func (p *brokerParser) singleSignOn(b *Broker) *SingleSignOn {
 
 const oauthBearer = "OAUTHBEARER"
 
-// hasListener finds a client listener that is called HTTP, and so shares the port's prefix.
+// hasListener reports whether a client listener has this name. A listener that is called HTTP
+// shares the prefix of its settings with the HTTP port.
 func (b *Broker) hasListener(name string) bool {
 	return slices.ContainsFunc(b.Listeners, func(l Listener) bool { return strings.EqualFold(l.Name, name) })
 }
@@ -114,7 +115,8 @@ func (b *Broker) acceptsTokens() bool {
 	return false
 }
 
-// httpTokens gives the port an issuer of its own. Its tokens are always signed.
+// httpTokens reads the OAUTHBEARER settings of an HTTP port that has a token issuer of its
+// own. Its tokens are always signed.
 func httpTokens(s prefixed) *SASL {
 	tokens, m := s.sasl(), Mechanism{Name: oauthBearer}
 	m.JAAS, m.JAASOption = s.mechanism(oauthBearer).lookup("sasl.jaas.config")
@@ -122,9 +124,11 @@ func httpTokens(s prefixed) *SASL {
 	return tokens
 }
 
-// httpTLS differs from a listener's TLS in when it asks for certificates. Health probes have none,
-// so the general ssl.client.auth never makes one mandatory. And a certificate logs in, so the
-// general setting applies only if a listener already gives the same certificates the same names.
+// httpTLS reads the TLS settings of the HTTP port. They differ from a listener's in when
+// client certificates are requested. Health probes have none, so the broker-wide
+// ssl.client.auth never makes one mandatory. And a certificate logs its owner in, so that
+// setting applies only if a listener already maps the same certificates to the same
+// principals.
 func httpTLS(s prefixed, b *Broker) *TLS {
 	const clientAuth = "ssl.client.auth"
 	t := s.stores()

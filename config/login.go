@@ -133,7 +133,8 @@ func (s prefixed) duration(option string, unit time.Duration) time.Duration {
 	return min(time.Duration(max(0, s.int(option))), century/unit) * unit
 }
 
-// unless reads an option, but drops its general value if the listener sets one of the alternatives.
+// unless reads an option for a listener. It returns "" if the listener only inherits the
+// option from the broker and sets one of the alternatives itself.
 func (s prefixed) unless(option string, alternatives ...string) string {
 	for _, other := range alternatives {
 		if s.overrides(other) && s.string(other) != "" && !s.overrides(option) {
@@ -178,7 +179,7 @@ func put[V any](m *map[string]V, key string, value V) {
 	(*m)[key] = value
 }
 
-// stores reads the ssl.* settings as they are written.
+// stores reads a listener's ssl.* settings. It opens no key store or trust store.
 func (s prefixed) stores() *TLS {
 	const store, chain = "ssl.keystore.location", "ssl.keystore.certificate.chain"
 	const keyFile, key = "karst.ssl.key.location", "ssl.keystore.key"

@@ -33,7 +33,7 @@ type Outdated struct {
 	Set    string // for a zero, the NAME=VALUE words that say what it means today
 }
 
-// Error joins the three parts.
+// Error names the option, says how its value is read, and says what to write in its place.
 func (o Outdated) Error() string { return o.Name + ": " + o.Reason + "; " + o.Fix }
 
 // written returns the setting that gives an option its value, as it is stored.
@@ -60,7 +60,8 @@ func (p *parser) oldZero(name string) bool {
 	return p.int64(name) == 0 && p.written(name).Value != exactZero
 }
 
-// maxBatchBytes never returns 0, which package batch takes for no limit. No batch fits into 1 byte.
+// maxBatchBytes reads max.message.bytes. It never returns 0, which package batch takes for no
+// limit: a literal 0 becomes 1, into which no batch fits either.
 func (p *parser) maxBatchBytes() int32 {
 	if p.oldZero("max.message.bytes") {
 		return math.MaxInt32
@@ -68,7 +69,8 @@ func (p *parser) maxBatchBytes() int32 {
 	return max(1, p.int32("max.message.bytes"))
 }
 
-// retentionLimits never returns two zeros, which a log takes for no limit.
+// retentionLimits reads retention.bytes and retention.ms. It never returns two zeros, which a
+// log takes for no limit.
 func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
 	bytes, age = max(-1, p.int64("retention.bytes")), p.duration("retention.ms")
 	switch {
@@ -148,7 +150,7 @@ func KeepOldZeros(before, after map[string]string) {
 	}
 }
 
-// defaultsForZero are tuning options whose parts cannot work with 0 and use their default instead.
+// defaultsForZero are the tuning options for which 0 cannot work, and is read as the default.
 var defaultsForZero = []string{
 	"connections.max.idle.ms", "log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size",
 	"log.flush.offset.checkpoint.interval.ms", "replica.fetch.backoff.ms", "replica.fetch.max.bytes",

@@ -16,7 +16,8 @@ func (o Option) Text(value string) (string, error) {
 	return canonical, err
 }
 
-// isDecimal excludes units, and the hexadecimal numbers and underscores that Go reads.
+// isDecimal reports whether v is a plain decimal number. Units do not count, nor do the
+// hexadecimal numbers and underscores that Go reads.
 func isDecimal(v string) bool {
 	_, err := strconv.ParseFloat(v, 64)
 	return err == nil && strings.Trim(v, "0123456789.eE+-") == ""

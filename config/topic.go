@@ -121,8 +121,9 @@ func (p *parser) segment() Segment {
 	}
 }
 
-// flush takes flush.ms when it is set anywhere. Its default, "never", leaves acknowledged records in the page cache for as
-// long as the kernel likes, so karst.flush.interval.ms applies instead.
+// flush reads a topic's flush settings. flush.ms applies only if some layer sets it. Its
+// default, "never", would leave acknowledged records in the page cache for as long as the
+// kernel likes, so karst.flush.interval.ms applies in its place.
 func (p *parser) flush() Flush {
 	f := Flush{Fsync: p.string("karst.durability") == "fsync", Messages: p.int64("flush.messages")}
 	ms, src := p.int64("flush.ms"), p.source("flush.ms")

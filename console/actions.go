@@ -65,7 +65,8 @@ func confirmed(f page.Form, word string) page.Form {
 	return f
 }
 
-// inRow is a cell that opens a form in place. The action of the same title receives it.
+// inRow returns a table cell whose button opens the form f in place, or an empty cell if the
+// console may not change anything. The action with the same title receives the submitted form.
 func (v *visit) inRow(label string, f page.Form) any {
 	if !v.open(v.site.Write) {
 		return ""
@@ -73,13 +74,13 @@ func (v *visit) inRow(label string, f page.Form) any {
 	return v.InRow(label, f)
 }
 
-// done sets what the page after an action says, if the action succeeds.
+// done sets the message that the next page shows if the current action succeeds.
 func (v *visit) done(format string, args ...any) {
 	v.said = page.Clip(fmt.Sprintf(format, args...), 1000)
 }
 
-// withAnswer adds the answer of an action to an address. It is sealed, so that no link can put
-// words into the console's mouth.
+// withAnswer adds the action's success message to a redirect address. The message is signed,
+// so that a forged link cannot make the console show a text of the forger's choice.
 func withAnswer(v *visit, address string) string {
 	path, query, _ := strings.Cut(address, "?")
 	q, _ := url.ParseQuery(query) // the console wrote it

@@ -16,7 +16,8 @@ var (
 	restoreTones = map[string]page.Tone{private.RestoreDone: page.Good, private.RestoreFailed: page.Bad}
 )
 
-// archiveStatus asks for what `kctl store status` shows. A cluster without a store is not asked.
+// archiveStatus asks the brokers for the status that `kctl store status` shows. It sends no
+// request if the cluster has no object store.
 func archiveStatus(v *visit) health.Archive {
 	ctx, cancel := v.briefly()
 	defer cancel()
@@ -85,7 +86,8 @@ func showRestore(v *visit, r *private.Restore, now time.Time) {
 	tableIfAny(v, "Last restore", "Subject, State, Point, Started, Size, Step, Copied, Time left", rows)
 }
 
-// showPoints is the only part of the page that waits for the store.
+// showPoints adds the table of backups. It is the only part of the page that waits for the
+// object store.
 func showPoints(v *visit) {
 	ctx, cancel := v.briefly()
 	defer cancel()

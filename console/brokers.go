@@ -28,7 +28,8 @@ func addressesOf(v *visit, id int32) (all []string) {
 	return all
 }
 
-// brokerState shows a broker's state in kctl's words, and exports that of the metadata.
+// brokerState returns the cell for a broker's state. The page shows the word that kctl uses,
+// and exports have the state as the metadata records it.
 func brokerState(v *visit, id int32, state string) page.Shown {
 	c := health.Cluster{Nodes: map[int32]private.Node{}}
 	c.Brokers = []private.Broker{{ID: id, State: state}}
@@ -45,8 +46,8 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 	return page.Shown{As: shown, Export: state}
 }
 
-// tellAbsences says on every page that the controller or brokers are away, after the page has had
-// its own word.
+// tellAbsences warns on every page if there is no controller or if brokers do not answer. It
+// runs after the page's handler, and keeps a lead sentence that the handler has set.
 func tellAbsences(v *visit) {
 	if v.view == nil { // a stream drops its view
 		return
@@ -158,7 +159,8 @@ func drainForm(v *visit, b readmodel.Broker) {
 	})
 }
 
-// absentBroker shows what the others know: since when it is away, what to do, and who misses it.
+// absentBroker fills the page of a broker that does not report, from what the other brokers
+// know: the findings about it, and the partitions that have a replica on it.
 func absentBroker(v *visit, b readmodel.Broker) {
 	if b.State != "fenced" {
 		v.Note(page.Warn, "No report: "+fault.Plain(b.Silent))

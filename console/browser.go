@@ -27,7 +27,8 @@ const (
 	allPartitions   = "all"
 )
 
-// browser reads a topic as the parameters of a page say.
+// browser reads the records of a topic with the filter, codec and display style that the
+// page's query parameters choose.
 type browser struct {
 	records.Topic
 	v      *visit
@@ -48,7 +49,8 @@ func newCodec(v *visit) *recordops.Codec {
 	return recordops.NewCodec(schemaops.New(v.ops()).LimitCache(schemaBytes))
 }
 
-// mayBrowse checks the right to see a topic's records.
+// mayBrowse returns an error unless the console shows records and the user has the permission
+// to read the topic.
 func mayBrowse(v *visit, t *metadata.Topic) error {
 	if !v.open(v.site.Records) {
 		return refuse(http.StatusForbidden,
@@ -61,7 +63,8 @@ func mayBrowse(v *visit, t *metadata.Topic) error {
 	return nil
 }
 
-// newBrowser is for a user who has passed mayBrowse.
+// newBrowser builds a browser from the query parameters. The caller must have called
+// mayBrowse.
 func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	b = browser{
 		v: v, codec: newCodec(v), style: recordview.Style{As: v.param("as")},
@@ -108,7 +111,9 @@ func parseFilter(v *visit) (f *recordops.Filter, err error) {
 
 var errBusy = errors.New("too many searches are running: try again")
 
-// reserve waits for a turn to read, and for the memory. It returns the bytes that may be kept.
+// reserve waits until fewer scans than the limit are running, and then for memory from the
+// pool. It returns how many bytes of records the scan may keep, and a function that releases
+// both.
 func (b *browser) reserve(bytes int) (granted int, release func(), _ error) {
 	scans := b.v.site.scans
 	select {
@@ -147,7 +152,8 @@ func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Re
 	return s.Run(b.v.ctx, c)
 }
 
-// place finds the partitions of the key that is sought. bounds are those of whole logs.
+// place finds the partitions to which producers would have written the key that the user
+// searches for. bounds has the first and last offsets of each whole partition.
 func (b browser) place(bounds records.Cursor) recordops.Place {
 	_, release, err := b.reserve(0)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// reporting lists the brokers that can be expected to answer.
+// reporting lists the brokers that have sent a report and are not fenced, and so can be
+// expected to answer a request.
 func reporting(v *visit) (ids []int32) {
 	for _, b := range v.view.Brokers {
 		if b.Node != nil && b.State != "fenced" {
@@ -44,7 +45,8 @@ func visiblePartitions(v *visit) iter.Seq2[string, readmodel.Partition] {
 
 func address(e metadata.Endpoint) string { return net.JoinHostPort(e.Host, fmt.Sprint(e.Port)) }
 
-// latency is absent for an API without recent requests.
+// latency returns the cell for a request latency. The cell is empty for 0, which an API
+// without recent requests reports.
 func latency(d time.Duration) any {
 	if d == 0 {
 		return nil
@@ -59,7 +61,8 @@ func requester(v *visit, id int32) *kgo.Broker {
 	return v.client.Broker(int(id))
 }
 
-// controller falls back to this broker.
+// controller returns the client's handle for the controller, or for this broker if the
+// controller is not expected to answer.
 func controller(v *visit) *kgo.Broker {
 	if slices.Contains(reporting(v), v.view.Controller) {
 		return requester(v, v.view.Controller)
@@ -67,7 +70,8 @@ func controller(v *visit) *kgo.Broker {
 	return requester(v, v.ID)
 }
 
-// certificatesTable is left out without TLS.
+// certificatesTable adds the table of the brokers' TLS certificates. An HTML page leaves the
+// table out if there are no certificates.
 func certificatesTable(v *visit, brokers ...readmodel.Broker) {
 	var rows [][]any
 	for _, b := range brokers {

@@ -21,8 +21,9 @@ type Options struct {
 	Critical func() []string
 	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
 	Loopback bool
-	// Authorize logs a request in and checks its right on the cluster. It returns the request to
-	// serve and an HTTP status. It is nil if security is off.
+	// Authorize authenticates a request and checks the user's permission for an operation on
+	// the cluster. It returns the request to serve and an HTTP status. It is nil if security
+	// is off.
 	Authorize func(*http.Request, acl.Operation) (*http.Request, int)
 	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
 	PublicMetrics bool
@@ -67,7 +68,8 @@ func (o Options) endpoints() endpoints {
 	return all
 }
 
-// ready gives its reasons to whoever may read the metrics, and to probes on this machine.
+// ready serves /readyz. Everybody gets the status, but the reasons go only to clients that may
+// read the metrics, and to probes on this machine.
 func (o Options) ready(w http.ResponseWriter, r *http.Request) {
 	shown := func(reasons []string) []string {
 		if len(reasons) > 0 && o.needsLogin(r) && !direct(r) {
@@ -100,13 +102,15 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 	o.Metrics.ServeHTTP(w, r)
 }
 
-// needsLogin exempts a scraper on this machine, but no proxy and no web page with a name of its
-// own.
+// needsLogin reports whether a request for the metrics must be authenticated. On a loopback
+// port, a scraper on this machine need not be. A request through a proxy must, and so must one
+// with an unknown Host header, which a web page may have sent through DNS rebinding.
 func (o Options) needsLogin(r *http.Request) bool {
 	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !direct(r) || !knownHost(r, nil))
 }
 
-// profile guards more than the metrics do: a profile shows the inside of the process and slows it.
+// profile wraps a pprof handler in stricter access checks than the metrics have, because a
+// profile shows the inside of the process and slows it.
 func (o Options) profile(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		status := http.StatusOK

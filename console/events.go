@@ -10,11 +10,13 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// foldWithin is how near to a broker's coming or going a change of partitions counts as its effect.
+// foldWithin is how close in time a change of partitions must be to a broker's start or stop
+// to count as an effect of that.
 const foldWithin = time.Minute
 
-// effects are the changes of partitions, by the words of their events. A broker's going or coming
-// causes only some of them.
+// effects are the kinds of partition changes that a broker's event can explain. words
+// identifies the change in an event's text. going and coming say whether a broker that leaves,
+// or one that returns, can cause the change.
 var effects = []struct {
 	words, summary string
 	going, coming  bool
@@ -25,7 +27,8 @@ var effects = []struct {
 	{": the ISR grew", "Replicas caught up in", false, true},
 }
 
-// story is an event, and for each of the effects the topics in which it had it.
+// story is an event together with the partition changes that it caused: topics[i] lists the
+// topics that underwent effects[i].
 type story struct {
 	readmodel.Event
 	topics [4][]string
@@ -42,7 +45,8 @@ func (s story) coming() bool {
 	return strings.HasSuffix(s.Text, " is alive") || strings.HasSuffix(s.Text, " started")
 }
 
-// fold gives each change of partitions to the nearest event of a broker that explains it.
+// fold attaches each partition change to the nearest broker event that explains it, and
+// returns the events that remain.
 func fold(events []readmodel.Event) (kept []*story) {
 	var all, causes []*story
 	for _, e := range events {
@@ -79,7 +83,8 @@ func explain(e readmodel.Event, causes []*story) bool {
 	return false
 }
 
-// consequences counts no topics, because the oldest events may have been dropped.
+// consequences describes the effects of an event, and names up to three topics for each. It
+// gives no number of topics, because the oldest events may have been dropped.
 func (s story) consequences() string {
 	var sentences []string
 	for i, topics := range s.topics {
@@ -109,7 +114,8 @@ func (s story) told() (page.Tone, string) {
 	return page.Info, s.Text
 }
 
-// eventsTable folds the events for people, and exports them all.
+// eventsTable adds the table of recent events. The HTML page groups partition changes under
+// the broker event that caused them, and exports list every event.
 func eventsTable(v *visit) {
 	var rows [][]any
 	events := visibleEvents(v)
@@ -126,7 +132,8 @@ func eventsTable(v *visit) {
 	v.Table("Recent events", "Time, Kind, Event", rows).Empty = "Nothing has happened since this broker started."
 }
 
-// marks are the events that may explain a series.
+// marks returns the events to mark on the chart of a series, because they may explain its
+// shape.
 func marks(v *visit, of readmodel.Series) (all []page.Mark) {
 	operator := v.operator()
 	for _, s := range fold(visibleEvents(v)) {

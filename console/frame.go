@@ -33,8 +33,9 @@ func menu(v *visit) (groups []page.MenuGroup) {
 	return groups
 }
 
-// refreshes is false for the pages that read records, make a plan, question every broker or list
-// the store, and for those that only their user changes.
+// refreshes reports whether the browser reloads a page by itself. Pages do not reload if they
+// are expensive (they read records, make a plan, ask every broker or list the object store),
+// or if they change only by their user's actions.
 func refreshes(path string) bool {
 	return !slices.Contains([]string{
 		"/topic/messages", "/topic/record", "/topic/settings", "/group/reset", "/config", "/doctor", "/jump",

@@ -33,7 +33,8 @@ type Gate struct {
 	Refuse func(w http.ResponseWriter, r *http.Request, status int, message string)
 }
 
-// Admit returns a request's login. Otherwise it has answered the request.
+// Admit checks a request and returns its login. If ok is false, Admit has already written the
+// response.
 func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 	h, origin := w.Header(), r.Header.Get("Origin")
 	h.Set("Cache-Control", "no-store")
@@ -79,7 +80,9 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 	return login, true
 }
 
-// crossOrigin also refuses reads by scripts. They could not see the answer, but would hold streams.
+// crossOrigin reports whether a page of another site has sent the request. Unlike Go's own
+// check, it counts a script's GET too: the script could not read the response, but could hold
+// a stream open.
 func crossOrigin(r *http.Request) bool {
 	if r.Header.Get("Origin") != "" {
 		r = &http.Request{Method: http.MethodPost, Header: r.Header, Host: r.Host, URL: r.URL}
@@ -87,9 +90,10 @@ func crossOrigin(r *http.Request) bool {
 	return new(http.CrossOriginProtection).Check(r) != nil
 }
 
-// checksHost reports whether a page could have pointed a name of its own at the port. A container's
-// port may be published on loopback, so an open port does not trust browsers either. Programs reach
-// it under any name.
+// checksHost reports whether the Host header must be checked against DNS rebinding. That is so
+// on a loopback port. Without security it is also so for browsers on any port, because a
+// container's port may be published on loopback. Other programs may use any name for such a
+// port.
 func (g Gate) checksHost(r *http.Request) bool {
 	browser := r.Header.Get("Origin") != "" || strings.HasPrefix(r.UserAgent(), "Mozilla/")
 	return g.Loopback || g.Logins == nil && browser

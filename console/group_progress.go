@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// visibleProgress is the input of health.Explain for this user.
+// visibleProgress returns a group's progress without the topics and transactions that the user
+// may not describe. It is the input of health.Explain.
 func visibleProgress(v *visit, g readmodel.Group) private.GroupProgress {
 	seesTxn := func(id string) bool { return v.may(acl.Describe, acl.TransactionalID, id) }
 	return health.Visible(g.Progress, v.seesTopic, seesTxn)
@@ -58,7 +59,8 @@ func rateTiles(v *visit, p private.GroupProgress) {
 	v.Tile("Catches up in", left)
 }
 
-// offsetsTable shows no member for a share group, whose members share partitions.
+// offsetsTable adds the table of a group's offsets and lag by partition. For a share group it
+// names no owning member, because the members share the partitions.
 func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 	owners := map[ops.TopicPartition]any{}
 	for _, m := range members {
@@ -106,7 +108,8 @@ func memberCell(m readmodel.Member) any {
 	return page.Shown{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
 }
 
-// standing marks the partitions that the sentences name.
+// standing returns the partitions on which health.Explain finds the group held or stuck, each
+// with that reason.
 func standing(p private.GroupProgress) map[ops.TopicPartition]string {
 	marks := map[ops.TopicPartition]string{}
 	for _, s := range health.Explain(p) {

@@ -28,7 +28,8 @@ func showFindings(v *visit, c health.Cluster, found []health.Finding) {
 	findingsTable(v, ", ID", rows)
 }
 
-// showSomeFindings is for a page about one subject. It passes no verdict on the cluster.
+// showSomeFindings adds the table of findings to a page about one subject, such as a broker.
+// Unlike showFindings, it says nothing about the health of the whole cluster.
 func showSomeFindings(v *visit, found []health.Finding) {
 	var rows [][]any
 	for _, f := range found {
@@ -115,7 +116,8 @@ func subjectLink(f health.Finding) any {
 	return f.Subject
 }
 
-// clusterOf is the part of a snapshot that the view has, so that the overview asks no broker.
+// clusterOf builds the input of the health checks from the read model's view alone, so that
+// the overview needs no request to any broker.
 func clusterOf(v *visit) health.Cluster {
 	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}}
 	c.Controller = view.Controller
@@ -140,7 +142,8 @@ func clusterOf(v *visit) health.Cluster {
 	return c
 }
 
-// addCertificates covers the brokers of level 2 that report theirs to the read model only.
+// addCertificates copies certificates from the read model into c. Brokers of cluster level 2
+// report their certificates only to the read model.
 func addCertificates(c health.Cluster, view *readmodel.View) {
 	for _, b := range view.Brokers {
 		if n, ok := c.Nodes[b.ID]; ok && len(n.Certificates) == 0 {
@@ -170,7 +173,8 @@ func used(d private.Directory) page.Percent {
 	return page.Percent(100 * float64(d.Total-d.Usable) / float64(d.Total))
 }
 
-// showQuickFindings runs the checks that need no look at every partition or group.
+// showQuickFindings runs the health checks that need not examine every partition or group, and
+// shows their findings.
 func showQuickFindings(v *visit) *health.Snapshot {
 	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
 	addMirrors(v, snapshot)

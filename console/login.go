@@ -34,7 +34,7 @@ type Logins interface {
 	FinishSignOn(r *http.Request, a sso.Attempt, code string) (Login, error)
 }
 
-// Login is a user whose credentials were right.
+// Login is a user whose credentials were accepted.
 type Login struct {
 	Principal string
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
@@ -106,8 +106,9 @@ func checkForm(v *visit, limit int64) error {
 // cookieName includes the port, because brokers on one host share the browser's cookies.
 func cookieName(r *http.Request) string { return "karst" + (&url.URL{Host: r.Host}).Port() }
 
-// newCookie is strict unless the browser must bring it back from the provider's site. No GET
-// changes anything, and a lax cookie goes with no form of another site.
+// newCookie gives the browser a new session cookie. The cookie is SameSite=Strict, or Lax with
+// single sign-on, where the browser must send it on its return from the identity provider. Lax
+// is safe: no GET changes anything, and a form of another site is posted without the cookie.
 func newCookie(v *visit) {
 	v.cookie = rand.Text()
 	sameSite := http.SameSiteStrictMode
@@ -134,14 +135,16 @@ func authenticate(v *visit) bool {
 		v.loggedIn = func() bool { return login.Holds(v.r) }
 	}
 	if login.Automatic {
-		// This login does not depend on the cookie, so a stranger could plant one whose token they know.
+		// This login does not depend on the cookie, so an attacker could plant a cookie whose
+		// form token they know. The token therefore covers the principal too.
 		v.Token = v.site.sessions.sign("form", v.cookie, login.Principal)
 	}
 	v.User, v.principal, v.NoLogOut = strings.TrimPrefix(login.Principal, "User:"), login.Principal, login.Automatic
 	return true
 }
 
-// inSession ends a session whose login is no longer valid.
+// inSession reports whether the cookie belongs to a session with a valid login. It ends a
+// session whose login is no longer valid.
 func inSession(v *visit) bool {
 	if login, ok := v.site.sessions.find(v.cookie); ok && login.Holds(v.r) {
 		return true
@@ -152,7 +155,8 @@ func inSession(v *visit) bool {
 	return false
 }
 
-// startSession changes the cookie, so that one which somebody has planted is worth nothing.
+// startSession starts a session and redirects to next. It issues a new cookie, so that a
+// cookie which an attacker has planted does not become a session (session fixation).
 func startSession(v *visit, login Login, next string) {
 	v.site.sessions.end(v.cookie)
 	newCookie(v)
@@ -162,7 +166,8 @@ func startSession(v *visit, login Login, next string) {
 
 const loginTitle = "Log in"
 
-// loginPage takes the place of any page, and returns to it.
+// loginPage shows the login form in place of the requested page, and redirects to that page
+// after the login.
 func loginPage(v *visit) {
 	v.Title = loginTitle
 	const help = "Use a SCRAM or PLAIN user of this cluster."

@@ -54,7 +54,7 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	return cmp.Or(err, s.show(err != nil))
 }
 
-// search is one page of records.
+// search is the state and the result of reading one page of records.
 type search struct {
 	browser
 	backward bool
@@ -109,7 +109,8 @@ func (b browser) plan() (s *search, err error) {
 	return s, nil
 }
 
-// run goes on in the other partitions if a key is not in its own.
+// run reads the page of records. If the key that is searched for is not in the partitions
+// where producers put it, run searches the other partitions too.
 func (s *search) run() (err error) {
 	if s.filter.IsSet() {
 		s.Direct = &records.Direct{ClientID: relay.ClientID, Dial: s.dial}

@@ -21,7 +21,8 @@ var mirrorTones = map[string]page.Tone{
 	private.Mirroring: page.Good, private.Paused: page.Warn, private.Stopping: page.Warn, private.Failed: page.Bad,
 }
 
-// mirrorState is not green while the source does not answer.
+// mirrorState returns the badge for a mirror's state. A running mirror gets the colour of a
+// warning while its source cluster does not answer.
 func mirrorState(state string, l private.MirrorLag) page.Badge {
 	if l.Last != nil && state == private.Mirroring {
 		return badge(page.Warn, state)
@@ -41,7 +42,8 @@ func mirrorLink(text, name string) page.Link {
 	return link(text, "/mirrors?mirror="+url.QueryEscape(name))
 }
 
-// mirrorStatus asks for what `kctl mirror status` shows. A cluster without mirrors is not asked.
+// mirrorStatus asks for the status that `kctl mirror status` shows. It sends no request if the
+// cluster has no mirrors.
 func mirrorStatus(v *visit, q private.MirrorsRequest) ([]private.Mirror, error) {
 	all := metadata.MirrorsOf(v.Image())
 	if _, ok := all.Get(q.Name); all.Len() == 0 || q.Name != "" && !ok {
@@ -53,7 +55,7 @@ func mirrorStatus(v *visit, q private.MirrorsRequest) ([]private.Mirror, error) 
 	return status.Mirrors, cmp.Or(err, status.Err())
 }
 
-// addMirrors completes the overview's snapshot.
+// addMirrors adds the status of all mirrors to the snapshot that the health checks examine.
 func addMirrors(v *visit, s *health.Snapshot) {
 	var err error
 	s.MirrorStatus, err = mirrorStatus(v, private.MirrorsRequest{})
@@ -93,7 +95,8 @@ const progressColumns = "Copied, Lag, Time lag, Rate, Time left"
 
 func hasEnded(m private.Mirror) bool { return !m.Copies() && m.State != private.Paused }
 
-// progressCells is empty for a copy that has ended: after a failover, "100%" would be untrue.
+// progressCells returns the five cells about a mirror's progress and lag. They are empty once
+// the mirroring has ended: after a failover, "100%" would be untrue.
 func progressCells(l private.MirrorLag, ended bool) []any {
 	if ended {
 		return make([]any, 5)

@@ -66,8 +66,8 @@ func reassign(v *visit, brokers []int32) error {
 	return refused(partitionops.StartMoves(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
 }
 
-// throttleNewMove lists a move's replicas if there is a rate. It leaves an invalid move to the
-// controller to refuse.
+// throttleNewMove adds the replicas of a move to the topic's throttled replicas, if a throttle
+// rate is set. It does nothing for an invalid move, which the controller then refuses.
 func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	t, ok := v.Image().Topic(move.Topic)
 	unknown := func(id int32) bool {
@@ -85,7 +85,8 @@ func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	return listReplicas(v, move.Topic, copies)
 }
 
-// copyOf returns the replicas that have a partition, and those that a running move adds.
+// copyOf returns the brokers that already have a partition (From), and those to which a
+// running move copies it (To).
 func copyOf(p *metadata.Partition) (c partitionops.Copy) {
 	for _, id := range p.Replicas {
 		if slices.Contains(p.Adding, id) {
@@ -108,7 +109,8 @@ func listReplicas(v *visit, topic string, copies partitionops.Copies) error {
 	return alter(v, changes)
 }
 
-// throttleRate is the default of all brokers, or -1 without one.
+// throttleRate returns the replication throttle that is set as the default of all brokers, or
+// -1 if none is set.
 func throttleRate(v *visit) int64 {
 	defaults := v.Image().Configs(metadata.Resource{Type: metadata.ResourceBroker})
 	rate, _ := number[int64](partitionops.LeaderRate, defaults[partitionops.LeaderRate]) // validated when set

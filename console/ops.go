@@ -27,7 +27,8 @@ var faultStatuses = map[fault.Kind]int{
 	fault.Precondition: http.StatusConflict, fault.Timeout: http.StatusServiceUnavailable,
 }
 
-// refused turns the error of an operation into an HTTP status and a text. It returns nil for nil.
+// refused turns the error of an operation into an error with an HTTP status and a text for the
+// page. It returns nil for nil.
 func refused(err error) error {
 	if several, ok := errors.AsType[*fault.Several](err); ok {
 		return refusal{statusOf(refused(several.First())), err.Error()}

@@ -10,7 +10,8 @@ import (
 
 var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"}
 
-// proxied reports whether a proxy shows. By default nginx adds no header, but speaks HTTP/1.0.
+// proxied reports whether a request shows signs of having passed a proxy. By default nginx
+// adds no header, but it speaks HTTP/1.0.
 func proxied(r *http.Request) bool {
 	return !r.ProtoAtLeast(1, 1) ||
 		slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header.Get(name) != "" })

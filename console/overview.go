@@ -29,8 +29,9 @@ func toneIf(trouble bool, tone page.Tone, value any) any {
 	return value
 }
 
-// troubleCount shows a number of partitions that should be 0. The metadata does not tell it while
-// there is no controller, or while a broker is silent and not yet fenced.
+// troubleCount returns the cell for a number of partitions that should be 0. The number is
+// shown as unknown while there is no controller, and so is a 0 while a broker is silent and
+// not yet fenced: the metadata is out of date then.
 func troubleCount(v *visit, n int, tone page.Tone) any {
 	if v.view.Controller < 0 {
 		return lastKnown(v, n)
@@ -41,8 +42,9 @@ func troubleCount(v *visit, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
-// lastKnown shows a count of the metadata, which is unknown without a controller. Exports keep a
-// count above 0, as kctl does.
+// lastKnown returns the cell for a count that comes from the metadata. Without a controller
+// the cell says "unknown" and gives the last value as a hint. Exports keep a count above 0, as
+// kctl does.
 func lastKnown(v *visit, n int) any {
 	if v.view.Controller >= 0 {
 		return n
@@ -54,7 +56,8 @@ func lastKnown(v *visit, n int) any {
 	return page.Shown{As: shown, Export: n}
 }
 
-// stored is a size on all disks, which lacks the part of dead brokers.
+// stored returns the cell for a size that is summed over all brokers. While brokers do not
+// answer, a hint says that their share is missing.
 func stored(v *visit, size readmodel.Count) any {
 	if size.Known() && len(v.view.Silent) > 0 {
 		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
@@ -92,7 +95,7 @@ func overviewPage(v *visit) error {
 	return nil
 }
 
-// verdict leads a page with the state of the cluster.
+// verdict sets the page's lead sentence to the health of the cluster.
 func verdict(v *visit, c health.Cluster, found []health.Finding) {
 	if len(found) == 0 || found[0].Severity == health.Info {
 		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
@@ -134,7 +137,8 @@ func unlessGroupsMissing(v *visit, sentence string) string {
 	return "Unknown: a coordinator is loading or cannot be reached."
 }
 
-// leadWithGroup takes the place of the verdict that all is well, and stands below any other.
+// leadWithGroup points out a lagging group at the top of the page. It replaces a lead sentence
+// that says that all is well, and is added below any other lead sentence.
 func leadWithGroup(v *visit, g readmodel.Group) {
 	behind := fmt.Sprintf("%s is %s behind.", page.Clip(g.ID, 200), page.Words(page.Millis(g.TimeLagMs)))
 	if v.Leading.Tone == page.Good {
@@ -229,7 +233,8 @@ func listener(v *visit, prefix string) (protocol, addresses string) {
 	return self.Endpoints[i].Security, strings.Join(all, ",")
 }
 
-// firstSteps stands in place of the charts of a cluster without topics.
+// firstSteps shows how to create a topic and connect a client. A cluster without topics shows
+// this in place of the charts.
 func firstSteps(v *visit) {
 	if v.Leading.Tone == page.Good && v.Format() == "" {
 		v.Lead(page.Good, "The cluster is ready, and has no topics yet. Create one, or connect a client.")

@@ -28,7 +28,8 @@ func noteBalance(v *visit) {
 	}
 }
 
-// adviceTimeout keeps the page of moves quick.
+// adviceTimeout limits the wait for the advice to rebalance, so that the page of moves loads
+// quickly.
 const adviceTimeout = 500 * time.Millisecond
 
 // movesTabs links the two pages about moves.
@@ -36,7 +37,9 @@ func movesTabs(v *visit, current string) {
 	v.Tab, v.Tabs = current, []page.Link{link("Running", "/moves"), link("Rebalance", "/moves/rebalance")}
 }
 
-// leadWithPlan gives no good news while a broker is away: the plan leaves its replicas alone.
+// leadWithPlan sets the page's lead sentence to a summary of the plan. An empty plan is a
+// warning while a broker does not answer, because the plan leaves that broker's replicas
+// alone.
 func leadWithPlan(v *visit, moves int, description string) {
 	switch {
 	case moves > 0:

@@ -20,7 +20,8 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// schemaRoutes lists the pages of the section Schemas. The registry checks the user's rights.
+// schemaRoutes lists the pages of the section Schemas. The registry checks the user's
+// permissions.
 func schemaRoutes() []route {
 	return []route{
 		{"/schemas", "Schemas", false, schemaPage(subjectsPage)},
@@ -84,7 +85,7 @@ func subjectsPage(v schemaVisit) error {
 	return nil
 }
 
-// showID leads to the version that a record's id names.
+// showID redirects to the subject and version that a schema id belongs to.
 func (v schemaVisit) showID() error {
 	id, err := requiredNumber[int32]("Schema id", v.param("id"))
 	if err != nil {
@@ -207,8 +208,9 @@ func (v schemaVisit) versionTiles(s state.Version) {
 	}
 }
 
-// described is a version's text, and below it what else makes it differ from another. Commas at
-// the ends of lines are left out, or a field would count as changed when one is added after it.
+// described returns the text by which two versions of a schema are compared: the schema, then
+// its references, metadata and rules. Commas at the ends of lines are left out, or a field
+// would count as changed when another is added after it.
 func described(s state.Version) string {
 	text := formats.Indent(s.Text)
 	for _, r := range s.References {

@@ -29,7 +29,8 @@ func securityTab(tab string, show func(*visit) error) func(*visit) error {
 	}
 }
 
-// explainSecurity stands for pages that scripts do not find without security.
+// explainSecurity replaces the pages about users, ACLs, quotas and tokens while security is
+// off. It tells people how to turn security on. Exports and posted forms get status 404.
 func explainSecurity(v *visit) error {
 	v.Live = false
 	if v.Format() != "" || v.posted() {

@@ -113,7 +113,8 @@ func ownSettings(v *visit, r ops.Resource, keys ...string) map[string]string {
 	return values
 }
 
-// change alters a setting, and says in people's units what it has become.
+// change sets a setting, or resets it if text is empty. The success message gives the new
+// value with a readable unit.
 func change(v *visit, r ops.Resource, key, text string) error {
 	whose := r.String()
 	if r == ops.BrokerDefaults() {

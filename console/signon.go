@@ -16,10 +16,11 @@ import (
 	"github.com/karstlog/karst/security/sso"
 )
 
-// Single sign-on keeps nothing for a browser that has not logged in, so strangers cannot fill the
-// memory or displace an attempt. The state carries the attempt: a random value, its deadline and
-// the page to return to. A signature binds it to the browser's cookie, and the nonce and PKCE's
-// verifier are derived from both. Nobody can finish in one browser what began in another.
+// Single sign-on keeps nothing for a browser that has not logged in, so unauthenticated clients
+// cannot fill the memory or displace an attempt. The state carries the attempt: a random value, its
+// deadline and the page to return to. A signature binds it to the browser's cookie, and the nonce
+// and PKCE's verifier are derived from both. Nobody can finish in one browser what began in
+// another.
 const (
 	signOnPath     = "/login/sso"
 	callbackPath   = "/login/callback"

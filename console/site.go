@@ -73,7 +73,7 @@ type site struct {
 
 type route struct {
 	path, section string
-	cluster       bool // needs the right to describe the cluster
+	cluster       bool // needs the permission to describe the cluster
 	show          func(*visit) error
 }
 

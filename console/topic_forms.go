@@ -114,7 +114,7 @@ func createTopic(v *visit) error {
 	return createAs(v, t)
 }
 
-// createAs creates a topic under the name in the form, and goes there.
+// createAs creates the topic t under the name that the form gives, and redirects to its page.
 func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	t.Topic = strings.TrimSpace(v.input("topic"))
 	if err := ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)); err != nil {

@@ -127,7 +127,8 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	return nil
 }
 
-// leadWithTrouble speaks only of the brokers that have replicas of the topic.
+// leadWithTrouble sets the lead sentence of an unhealthy topic's page. The sentence names only
+// brokers that have replicas of the topic.
 func leadWithTrouble(v *visit, t *readmodel.Topic) {
 	state := healthBadge(v, t)
 	if state.Tone != page.Bad && state.Tone != page.Warn {

@@ -133,7 +133,8 @@ func deleteUserForm(user page.Field) page.Form {
 	return page.Form{Title: "Delete user", Help: endsLogins + "The user's ACLs stay.", Fields: []page.Field{user}}
 }
 
-// addUserForm offers no rights if every user has them all.
+// addUserForm returns the form that creates a user. With open, every user may do everything,
+// so the form offers no roles.
 func addUserForm(open bool) page.Form {
 	f := page.Form{Title: "Add user", Help: "The password is generated, and shown once.", Fields: []page.Field{
 		{Name: "user", Label: "Name"},

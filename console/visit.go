@@ -57,7 +57,8 @@ func refuse(status int, format string, args ...any) error {
 
 func invalid(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
 
-// explained adds the broker's message to its error code.
+// explained replaces the text of a Kafka error by the broker's message, if there is one. The
+// HTTP status stays that of the error.
 func explained(err error, message string) error {
 	if err == nil || message == "" {
 		return err
@@ -85,14 +86,16 @@ func (v *visit) fail(err error) {
 	}
 }
 
-// partial reports an error that leaves the rest of the page valid.
+// partial shows a non-nil error as a warning that the page is incomplete. The rest of the page
+// is still shown.
 func (v *visit) partial(err error) {
 	if err != nil {
 		v.Incomplete("This page is incomplete: " + page.Clip(fault.Plain(err.Error()), 1000))
 	}
 }
 
-// briefly is the context for one part of a page, so that a stalled broker does not use up the time of the others.
+// briefly returns a context with a short timeout for one part of a page, so that a stalled
+// broker does not use up the time of the other parts.
 func (v *visit) briefly() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(v.ctx, partTimeout)
 }
@@ -109,7 +112,8 @@ func (v *visit) may(op acl.Operation, t acl.ResourceType, name string) bool {
 
 func (v *visit) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
 
-// require is may for a resource that the request names. It audits a refusal.
+// require returns an error unless the user may perform op on the resource. Unlike may, it
+// writes a refusal to the audit log, so it is for resources that the request itself names.
 func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error {
 	if v.may(op, t, name) {
 		return nil
@@ -126,7 +130,8 @@ func (v *visit) record(op acl.Operation, t acl.ResourceType, name string, allowe
 	})
 }
 
-// open reports whether something that a setting guards is available. A request through a proxy does not count as local.
+// open reports whether a guarded feature, such as reading records, is available: its setting
+// is on, security is on, or the port is on loopback and the request has passed no proxy.
 func (v *visit) open(setting bool) bool {
 	return setting || v.site.secured() || v.site.Loopback && !proxied(v.r)
 }
@@ -256,7 +261,8 @@ func brokerLink(id int32) any {
 
 func brokerAddress(id int32) string { return fmt.Sprint("/broker?id=", id) }
 
-// optional shows a negative offset as absent instead of unknown.
+// optional returns the cell for an offset. A negative offset gives an empty cell, not
+// "unknown".
 func optional(offset int64) any {
 	if offset < 0 {
 		return nil

@@ -41,7 +41,8 @@ func (p *Page) InRow(label string, f Form) *RowForm {
 	return &RowForm{label, form}
 }
 
-// sendable is a form with what the browser needs to send it.
+// sendable is a form with the id, the target address and the token that the browser needs to
+// submit it.
 type sendable struct {
 	Form
 	ID, Action, Token string
@@ -53,7 +54,8 @@ func (p *Page) sendable(f Form, id string) sendable {
 	return sendable{Form: f, ID: id, Action: p.With(), Token: p.Token}
 }
 
-// actions is the place of each form.
+// actions sorts a page's forms by where they appear: behind the main button, in the menu, or
+// open on the page.
 type actions struct {
 	Main       *sendable
 	Menu, Open []sendable

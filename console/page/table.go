@@ -90,7 +90,8 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	return t
 }
 
-// kindOf says how a column is aligned: like its first value that is no exception.
+// kindOf returns the kind of a column's cells, which decides their alignment. It goes by the
+// first value that is neither unknown nor a coloured text.
 func kindOf(rows [][]any, column int) string {
 	kind := "text"
 	for _, row := range rows[:min(len(rows), Size)] {
@@ -105,7 +106,7 @@ func kindOf(rows [][]any, column int) string {
 	return kind
 }
 
-// Hide leaves columns to the exports.
+// Hide removes columns from the HTML table. Exports still have them.
 func (t *Table) Hide(titles ...string) {
 	for i, h := range t.Heads {
 		t.Heads[i].Hidden = h.Hidden || slices.Contains(titles, h.Title)

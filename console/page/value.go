@@ -208,7 +208,8 @@ func proseOf(text string) cell {
 	return c
 }
 
-// barLength gives whatever is not 0 a bar that can be seen.
+// barLength returns the length of a bar in percent. Any value but 0 gets at least 3, so that
+// its bar can be seen.
 func barLength(n, of int64) string {
 	if n == 0 {
 		return "0"

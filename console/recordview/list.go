@@ -99,7 +99,8 @@ func Lines(records []Record) (string, error) { return render("lines", records) }
 // maxChoices bounds the fields that are offered as columns. Others can be typed.
 const maxChoices = 12
 
-// OfferColumns heads the chosen columns, and offers the first fields of a value as further ones.
+// OfferColumns sets the headings of the columns that the user has chosen. It also offers the
+// first fields of the sample value as further columns.
 func (l *List) OfferColumns(p *page.Page, paths []recordops.Path, value []byte) {
 	var chosen []string
 	for _, path := range paths {
@@ -121,7 +122,8 @@ func (l *List) OfferColumns(p *page.Page, paths []recordops.Path, value []byte) 
 	}
 }
 
-// scalarFields descends into objects, until the path is longer than a button should be.
+// scalarFields appends the paths of a JSON object's scalar fields, also those in nested
+// objects. It skips paths that are too long for a button.
 func scalarFields(paths []string, prefix string, doc []byte) []string {
 	if doc == nil || doc[0] != '{' {
 		return paths

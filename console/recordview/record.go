@@ -56,7 +56,8 @@ type content struct {
 	Clipped           bool
 }
 
-// room bounds what is shown of a key or a value, and of all headers.
+// room limits the bytes and the tree nodes that are shown of a key, of a value, or of all
+// headers together.
 type room struct{ bytes, nodes int }
 
 func (s Style) room() room {

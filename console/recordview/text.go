@@ -23,7 +23,8 @@ const (
 	maxMarks    = 100
 )
 
-// line returns the start of text, or else the place of the first match.
+// line returns a one-line excerpt of text. The excerpt begins at the start of text, or shortly
+// before the first match of mark if that lies further on.
 func line(text []byte, isJSON bool, mark *regexp.Regexp) (runs []run) {
 	from := 0
 	if mark != nil {
@@ -135,7 +136,8 @@ const (
 	maxDepth  = 24
 )
 
-// node also reports whether anything in it is marked, because such a node starts open.
+// node builds the tree node for a JSON value. It also reports whether the value contains a
+// match of the search, because such a node is shown expanded.
 func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
 	t.nodes--
 	if name != nil {

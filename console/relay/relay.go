@@ -98,7 +98,7 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, protocol.Identity{Principal: h.Principal, Host: h.Host, Listener: "http"})
 }
 
-// stream reports the browser as its peer.
+// stream is a relayed connection whose remote address is that of the user's browser.
 type stream struct {
 	net.Conn
 	host netip.Addr
@@ -131,7 +131,7 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 		}
 		return r.open(ctx, b.ID, text)
 	}
-	// more may name an advertised address as the seed, and another client id.
+	// The caller's options come second, so they can replace the seed broker and the client id.
 	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID(ClientID)}, more...)
 	return kgo.NewClient(append(opts,
 		kgo.Dialer(dial), kgo.DisableClientMetrics(), kgo.RequestRetries(3),

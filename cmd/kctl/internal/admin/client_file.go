@@ -145,7 +145,8 @@ func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[
 	return values, resolveProviders(s, values)
 }
 
-// holdsOthersSecret reports whether a key or a password has slipped into a value that errors quote.
+// holdsOthersSecret reports whether the value of a property that is no secret seems to contain
+// a key or a password. Errors quote such values, and would reveal the secret.
 func holdsOthersSecret(name, value string) bool {
 	_, read := ClientProperties[name]
 	secret := ops.LooksSecret(name) || slices.Contains([]string{
@@ -167,8 +168,9 @@ var (
 	addressValue = pattern.Lazy(`[\w.\]-]:\d{2,5}["',;]*$`)
 )
 
-// checkFileAddress is for a file without a usable bootstrap.servers. If it seems to name brokers in
-// another way, the default address or the current profile may be another cluster.
+// checkFileAddress is for a client file without a usable bootstrap.servers. It refuses a file
+// that seems to name brokers in another way, because kctl would otherwise use the default
+// address or the current profile, which may be another cluster.
 func checkFileAddress(file string, values map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if addressName().MatchString(name) && !strings.Contains(name, "rebootstrap") ||

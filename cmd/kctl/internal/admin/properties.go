@@ -240,7 +240,9 @@ func (p *Properties) plainLogin() (dial.Settings, error) {
 	return login, nil
 }
 
-// needsJAASFile is false if the properties say how to get a token, or for Kerberos, which is refused.
+// needsJAASFile reports whether the login for a mechanism must be looked up in the JVM's JAAS
+// file. It need not if the properties say how to get an OAuth token, or for Kerberos, which is
+// refused.
 func (p *Properties) needsJAASFile(mechanism string) bool {
 	if mechanism != "OAUTHBEARER" {
 		return mechanism != "GSSAPI"

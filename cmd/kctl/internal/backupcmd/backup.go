@@ -52,8 +52,9 @@ func connected[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T,
 	}
 }
 
-// checkLine counts the arguments by the command's ArgsUsage. It refuses empty values, as from an
-// unset variable: without --topic a restore takes the whole cluster.
+// checkLine checks the number of arguments against the command's ArgsUsage. It also refuses
+// empty values, as an unset shell variable gives them: without --topic, a restore takes the
+// whole cluster.
 func checkLine(c *cli.Context) error {
 	least, most := 0, 0
 	if usage := c.Command.ArgsUsage; usage != "" {
@@ -76,8 +77,8 @@ func checkLine(c *cli.Context) error {
 	return nil
 }
 
-// askAtTerminal is for a step that deletes nothing, and that the command line already names. A
-// person gets a last look at it, and a script is not stopped.
+// askAtTerminal asks for confirmation only if stdin is a terminal, so a script needs no --yes.
+// It is for a step that deletes nothing and that the command line already names.
 func askAtTerminal(s *ui.Session, c *cli.Context, effects []string, word string) error {
 	if !s.InTTY {
 		return nil

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// timeOrNull takes 0 and -1 for no time.
+// timeOrNull formats a time in milliseconds since 1970. It returns nil for 0 and -1, which
+// mean that there is no time.
 func timeOrNull(ms int64) *string {
 	if ms <= 0 {
 		return nil

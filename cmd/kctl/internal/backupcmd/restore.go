@@ -44,7 +44,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// restored is a plan, and what became of it.
+// restored is the result of a restore: its plan and its status.
 type restored struct {
 	private.RestorePlan
 	status string

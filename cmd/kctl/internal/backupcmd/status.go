@@ -139,7 +139,8 @@ func sayFindings(s *ui.Session, status health.Archive) (err error) {
 	return err
 }
 
-// statusOfStore fails for a cluster without a store.
+// statusOfStore returns the status of the cluster's object store, or an error if the cluster
+// has none.
 func statusOfStore(c *cli.Context, cluster *archiveops.Client) (health.Archive, error) {
 	status, err := cluster.Status(c.Context)
 	if err == nil && status.Store() == "" {

@@ -83,7 +83,7 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 	return status.Topics(), sayFindings(s, status)
 }
 
-// checked is one operation of one broker.
+// checked is the result of one test operation that one broker ran against the object store.
 type checked struct {
 	broker int32
 	store  string
@@ -152,7 +152,7 @@ func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []ch
 	return rows, failure
 }
 
-// claimed is a claim with its status.
+// claimed is the result of taking ownership of the object store, with the status to print.
 type claimed struct {
 	private.Claimed
 	status string

@@ -179,13 +179,14 @@ type evacuation struct {
 	bytesLeft func(private.Progress) (left int64, known bool)
 	replicas  int // that the broker had at first
 	giveUp    []private.Stranded
-	// onlyReplicas says that the broker has answered, and has no log that is set aside. A dead one
-	// may have the last copy of a partition that was given up, also by an earlier command.
+	// onlyReplicas says that the broker has answered, and has no log that is set aside. A dead
+	// broker may have the last copy of a partition that this or an earlier command gave up.
 	onlyReplicas bool
 	unregistered bool // it was removed by force
 }
 
-// step repeats an unanswered request. Each is idempotent.
+// step sends one request of the decommission, and repeats it until it is answered. That is
+// safe because the requests are idempotent.
 func (e evacuation) step(ctx context.Context, q private.DecommissionRequest) (p private.Progress, err error) {
 	err = retryUntilAnswered(ctx, func() (err error) {
 		p, err = e.ask(q)

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// prunedLog is a stray with what has become of it.
+// prunedLog is a stray log on a broker's disk, with the status to print for it.
 type prunedLog struct {
 	private.Stray
 	status string
@@ -121,7 +121,8 @@ func askPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneReque
 	return a.Strays, exit.About(fmt.Sprint("broker ", id), refusalError(err, a.Failure))
 }
 
-// choosePruned selects the strays of some topics, or all without topics.
+// choosePruned selects the stray logs of the given topics, or of all topics if none is given.
+// It returns the rows to print, the request, and the losses that the user must confirm.
 func choosePruned(all []private.Stray, topics []string, kept bool,
 ) (rows []prunedLog, q private.PruneRequest, losses []string) {
 	q.Kept = kept

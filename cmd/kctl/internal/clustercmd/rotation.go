@@ -34,7 +34,7 @@ const (
 	gossipKey    = "gossip.key"
 )
 
-// secret is the state of one such file.
+// secret is one shared secret during a rotation: the contents of FILE, FILE.next and FILE.old.
 type secret struct {
 	path               string
 	current, next, old []byte // nil: no such file
@@ -66,7 +66,7 @@ func (s secret) due() string {
 	return "add"
 }
 
-// take changes the files for the step that is due.
+// take performs the next step of the rotation (add, use or drop) on the secret's files.
 func (s secret) take(now time.Time) (err error) {
 	switch s.due() {
 	case "use":

@@ -55,7 +55,8 @@ func unknownCommand(tree []*cli.Command, inv Invocation, word string) error {
 	return &exit.Error{Status: exit.Usage, Text: "unknown command " + strconv.Quote(given) + hint, Advice: advice}
 }
 
-// elsewhere lists the commands of that name under any noun.
+// elsewhere lists the subcommands that are called word under any top-level command, such as
+// "topic list" and "group list".
 func elsewhere(tree []*cli.Command, word string) (commands []string) {
 	for _, noun := range tree {
 		if c := findCommand(noun.Subcommands, word); c != nil {

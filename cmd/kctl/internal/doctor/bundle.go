@@ -83,7 +83,8 @@ type listedFile struct {
 	Bytes               int64
 }
 
-// listFiles opens no file. Those that a running broker deletes meanwhile are left out.
+// listFiles lists the names, sizes and times of the files below dir without opening them. It
+// leaves out files that a running broker deletes meanwhile.
 func listFiles(dir string) (files []listedFile, _ error) {
 	var unreadable error
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {

@@ -73,7 +73,7 @@ func localChecks() []localCheck {
 	}
 }
 
-// machine is what the local checks start from.
+// machine is the input of the checks that depend on the machine where kctl runs.
 type machine struct {
 	ctx     context.Context
 	l       *admin.Client
@@ -152,7 +152,7 @@ func paragraph(f health.Finding, width int) string {
 		ui.WrapFix("     FIX  ", f.Fix, width) + "\n"
 }
 
-// checks are those that the flags choose.
+// checks are the checks that the command's flags select.
 type checks struct {
 	cluster []health.Check
 	local   []localCheck

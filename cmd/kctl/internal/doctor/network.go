@@ -34,8 +34,9 @@ func checkReachable(x *machine) (out []health.Finding) {
 	return out
 }
 
-// checkLoopback goes by what a broker has bound. That its name is loopback here proves nothing:
-// Debian writes "127.0.1.1 NAME" into /etc/hosts, and other machines resolve the name otherwise.
+// checkLoopback finds brokers that only this machine can reach. It goes by the address that a
+// broker has bound. A name that resolves to loopback here proves nothing: Debian writes
+// "127.0.1.1 NAME" into /etc/hosts, and other machines resolve the name otherwise.
 func checkLoopback(x *machine) (out []health.Finding) {
 	reachable := false // some broker is, from other machines
 	var certain []int  // indexes of out

@@ -249,7 +249,7 @@ func Statuses() []struct {
 	}
 }
 
-// IsDenied reports whether err is a refused login or a missing right.
+// IsDenied reports whether err is a refused login or a missing permission.
 func IsDenied(err error) bool {
 	status, _ := Classify(err)
 	return status == Denied

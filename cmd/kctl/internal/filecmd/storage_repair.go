@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// repaired is a range that was given up in one partition's directory.
+// repaired is a damaged range of a log that the repair has given up, with the partition's
+// directory.
 type repaired struct {
 	dir string
 	commitlog.DamagedRange

@@ -42,7 +42,8 @@ func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 	}
 }
 
-// groupColumns are those of lists. Scripts read columns by position, so the sentence is last.
+// groupColumns are the columns of a list of groups. Scripts read columns by position, so the
+// explanation, which contains spaces, comes last.
 func groupColumns() []output.Column[groupops.ConsumerGroup] {
 	return append(stateColumns(), whyColumns()...)
 }

@@ -161,7 +161,8 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 	return nil, nil
 }
 
-// finishMoves commits the moves with yes, else says that nothing was changed. It sets their statuses.
+// finishMoves commits the new offsets if yes is set, and otherwise says that nothing was
+// changed. It sets the status of each move.
 func finishMoves(ctx context.Context, l *admin.Client, moves []groupops.OffsetMove, yes bool) error {
 	err := groupops.RefuseMembers(ctx, l.Ops(), slices.Sorted(maps.Keys(groupops.MovesByGroup(moves))))
 	switch {

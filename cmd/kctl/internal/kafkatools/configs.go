@@ -77,7 +77,8 @@ type entity struct {
 	isDefault  bool
 }
 
-// namedEntities reads them from the long and the short options.
+// namedEntities returns the entities that the command line names, by --entity-type and
+// --entity-name or by a shorthand such as --topic.
 func namedEntities(a *aliasCall) ([]entity, error) {
 	var out []entity
 	var names []entity // the n-th name or default belongs to the n-th type

@@ -95,7 +95,8 @@ func fileAndPairs(a *aliasCall, file string, names ...string) (map[string]string
 	return all, err
 }
 
-// consoleClient returns what connect needs, and the client's properties: those of its file, then those of the options.
+// consoleClient returns the cli.Context to connect with, and the client's properties.
+// Properties on the command line win over those of the client's file.
 func consoleClient(a *aliasCall, option string) (*cli.Context, map[string]string, error) {
 	given, err := optionPairs(a, option, "command-property")
 	if err != nil {

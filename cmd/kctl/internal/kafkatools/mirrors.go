@@ -177,7 +177,8 @@ func changeMirrorTopics(action private.MirrorAction, did string,
 	}
 }
 
-// recoverMirrorTopics removes no record, because this tool has no way to ask.
+// recoverMirrorTopics recovers mirrored topics only if that removes no record, because this
+// tool cannot ask for confirmation.
 func recoverMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
 	q := a.mirrorRequest(private.MirrorRecover)
 	q.DryRun = true

@@ -137,7 +137,8 @@ func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Dur
 	return nil
 }
 
-// line prints the totals at to, and the rates since from.
+// line prints one line of statistics: the totals at the later sample, and the rates between
+// the two samples.
 func (p *consumerPerf) line(from, to readSoFar) {
 	stamp := func(t time.Time) string { return strings.Replace(t.Format("2006-01-02 15:04:05.000"), ".", ":", 1) }
 	head := stamp(from.at) + ", " + stamp(to.at)

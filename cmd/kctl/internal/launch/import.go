@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-// PlanImport says what an import with these settings would say. If that is a refusal, it returns the plan too.
+// PlanImport plans an import of Kafka's data with these settings, and prints the warnings and
+// a summary. If the import would be refused, it returns the plan along with the error.
 func PlanImport(s *ui.Session, loaded *settings.Loaded) (*migrate.Plan, error) {
 	plan, err := importOptions(loaded).Plan()
 	if err != nil {
@@ -27,8 +28,8 @@ func PlanImport(s *ui.Session, loaded *settings.Loaded) (*migrate.Plan, error) {
 	return plan, nil
 }
 
-// DryImport is PlanImport for a broker that may have imported already, and then does not import
-// again.
+// DryImport is PlanImport, except that it plans nothing for a data directory with which a
+// broker has already run, since no import would take place there.
 func DryImport(s *ui.Session, loaded *settings.Loaded) error {
 	if o := importOptions(loaded); o.Done() {
 		s.Say("nothing to import: a broker has already run with %s", loaded.Broker.Data)

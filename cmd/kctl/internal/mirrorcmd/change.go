@@ -20,7 +20,8 @@ type change struct {
 	q private.ChangeMirrorRequest
 }
 
-// changing connects, and runs do with the request that the command line asks for.
+// changing wraps do in a command that connects to the cluster and builds the request for
+// action from the command line.
 func changing[T any](action private.MirrorAction, do func(*ui.Session, *cli.Context, change) ([]T, error),
 ) func(*ui.Session, *cli.Context) ([]T, error) {
 	return func(s *ui.Session, c *cli.Context) ([]T, error) {
@@ -36,7 +37,7 @@ func changing[T any](action private.MirrorAction, do func(*ui.Session, *cli.Cont
 	}
 }
 
-// send has a timeout of its own, which therefore starts after any prompt.
+// send sends the request. Its timeout starts here, so the time at a prompt does not count.
 func (ch change) send(c *cli.Context) (private.MirrorChanged, error) {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()

@@ -45,7 +45,8 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// cutover takes --timeout for the brokers' wait. Connecting and each request get the usual time.
+// cutover runs `kctl mirror cutover`. Here --timeout limits how long the brokers wait for the
+// cut-over. Connecting and each request get 30 s.
 func cutover(s *ui.Session, c *cli.Context) ([]topicChange, error) {
 	if c.Bool("cancel") && c.Bool("freeze") {
 		return nil, exit.Usagef("--cancel and --freeze contradict each other")
@@ -117,7 +118,8 @@ func warnOfOmissions(s *ui.Session, m private.Mirror) {
 	}
 }
 
-// end runs a cut-over or a failover until the topics take writes, and says where clients go now.
+// end ends the mirroring by a cut-over or a failover, and waits until the topics accept
+// writes. It then prints the address that clients must use.
 func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
 	tell := s.Progress()
 	ended, err := ch.End(c.Context, ch.q, func(m private.Mirror) {

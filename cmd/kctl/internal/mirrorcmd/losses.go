@@ -168,7 +168,8 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 		return nil, err
 	}
 	ch.q.Topics = mirrorops.Exactly(planned.Topics)
-	// More may have failed while the question stood, and the user has not agreed to lose that.
+	// More partitions may have failed while the prompt was open, and the user has not agreed
+	// to lose their records.
 	if now, err := ch.preview(c); err != nil {
 		return nil, err
 	} else if !slices.EqualFunc(now.Losses, planned.Losses, sameLoss) {

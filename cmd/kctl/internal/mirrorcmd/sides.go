@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// bothSides is a mirror for a command that is a client of the source too.
+// bothSides holds a mirror's settings and the clients of its two clusters, for commands that
+// read the source as well as the copy.
 type bothSides struct {
 	rawlog.Sides
 	status   private.Mirror // with only the topics of --topics

@@ -245,8 +245,9 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 	return err
 }
 
-// watch prints the whole status once. A table then goes on with a line of progress and the new
-// notes, and the other formats with the whole status. It outlasts the loss of the cluster.
+// watch prints a mirror's status again and again. As a table, the whole status comes once,
+// followed by lines of progress and new notes. The other formats repeat the whole status.
+// After the first status, a cluster that stops answering causes only a warning.
 func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 	p, err := output.NewPrinter(s, c)
 	if err != nil {
@@ -281,7 +282,8 @@ func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 	}
 }
 
-// newNotes leaves out the notes about the same thing as before, whose figures may have changed.
+// newNotes returns the notes of now that before lacks. Notes count as equal if their kind,
+// topic and group are, even if the figures in their texts have changed.
 func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 	seen := map[[3]string]bool{}
 	for _, n := range before {

@@ -28,7 +28,8 @@ func printNotes(s *ui.Session, notes []mirrorops.Note, all bool) error {
 	return output.WriteLines(s.Out, noteLines(notes, all), nil)
 }
 
-// noteLines has the kind and text of the first notes of each kind, or of all.
+// noteLines returns a line with the kind and the text of each note. Unless all is set, it
+// keeps only the first ten notes of each kind.
 func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 	const most = 10
 	seen, left := map[string]int{}, 0

@@ -98,7 +98,9 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	return g, nil
 }
 
-// filterValue refuses a list that was meant to say something else than it would.
+// filterValue returns a filter's patterns from a line of a properties file. It refuses a value
+// into which a secret, a comment or quotes have slipped, since they would become part of a
+// pattern.
 func filterValue(l properties.Property, remark func(string, ...any)) (string, error) {
 	value := strings.TrimSpace(l.Value)
 	switch {

@@ -66,7 +66,7 @@ func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 	}
 }
 
-// Was is the text of a count that could not be renewed.
+// Was is the text for a count whose current value is unknown. n is the last known value.
 func Was(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
 
 // StaleColumn is a column of counts that may be out of date. A table then shows "unknown" with the

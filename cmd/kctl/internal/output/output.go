@@ -25,7 +25,7 @@ type Column[T any] struct {
 	Key   string
 	Head  string // of the table; "" is the key in capitals, "-" is not in tables
 	Wide  bool   // only in -o wide
-	Right bool   // numbers
+	Right bool   // align to the right, as for numbers
 	Doc   string // for -o schema and docs/kctl.md
 	Value func(T) any
 	Text  func(T) string // in tables; nil: the value as it is

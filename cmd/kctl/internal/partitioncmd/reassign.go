@@ -119,8 +119,8 @@ type mover struct {
 	dryRun   *partitionops.Plan // the plan that was not carried out, if it has moves
 }
 
-// moving lists the moves that run returns. The sums of a dry run follow them, where they stay in
-// sight.
+// moving makes the action of a command that prints the moves which run returns. In a dry run
+// the totals are printed after the moves, so that they do not scroll out of sight.
 func moving(s *ui.Session, run func(context.Context, *mover) ([]partitionops.ReplicaMove, error),
 	check func(*cli.Context) error,
 ) cli.ActionFunc {
@@ -240,7 +240,8 @@ func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partition
 	return moves, nil
 }
 
-// carryOut starts the moves with --yes, else says what they would be.
+// carryOut starts the plan's moves if --yes was given. Otherwise it keeps the plan for the
+// summary of the dry run.
 func (m *mover) carryOut(ctx context.Context, plan partitionops.Plan, wait bool) error {
 	switch {
 	case len(plan.Moves) == 0:

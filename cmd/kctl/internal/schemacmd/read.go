@@ -103,7 +103,8 @@ func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (ro
 	if err != nil {
 		return nil, err
 	}
-	// This call only saves one for each subject. Other registries lack it, or cut its answer short.
+	// This call only spares a request for each subject, so its error is ignored. Other
+	// registries lack the call, or truncate its answer.
 	some, _ := r.Schemas(ctx, state.Filter{Prefix: prefix, LatestOnly: true})
 	latest := map[string]state.Version{}
 	for _, v := range some {

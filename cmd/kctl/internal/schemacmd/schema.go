@@ -44,7 +44,8 @@ type registry struct {
 	link *admin.Client
 }
 
-// open needs no broker if the command names another registry.
+// open connects to the schema registry. It contacts no broker if the command gives the
+// registry's address.
 func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	var options []admin.Option
 	if c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != "" {
@@ -100,7 +101,7 @@ func idOf(c *cli.Context) (int32, error) {
 	return int32(id), nil
 }
 
-// known is null for the 0 of a number that the registry has not given.
+// known returns n, or nil for 0, which means that the registry has not given the number.
 func known(n int32) any {
 	if n == 0 {
 		return nil

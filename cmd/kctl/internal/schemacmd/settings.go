@@ -183,7 +183,8 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 	})
 }
 
-// checkEmpty gives a dry run the refusal that IMPORT gets where there are schemas.
+// checkEmpty returns an error if the subject or context already has schemas. The registry
+// refuses the mode IMPORT then, and a dry run must fail in the same way.
 func (r registry) checkEmpty(ctx context.Context, subject string) error {
 	names, err := r.Subjects(ctx, state.Filter{Prefix: subject})
 	isContext := subject == "" || strings.HasPrefix(subject, ":.") && strings.HasSuffix(subject, ":")

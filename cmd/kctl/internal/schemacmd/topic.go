@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ownership is the registry's topic after adopt or release.
+// ownership is the state of the registry's topic after `kctl schema adopt` or `kctl schema
+// release`.
 type ownership struct {
 	private.RegistryTopic
 	status string

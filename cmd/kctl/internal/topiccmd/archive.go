@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// archiveOf asks the brokers only about a topic whose settings archive it. If they do not tell, the
-// figures are unknown.
+// archiveOf returns a topic's figures for tiering and backup, or nil if its settings turn on
+// neither. If the brokers do not report the figures, they are -1.
 func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops.ConfigRow) *private.ArchivedTopic {
 	on := func(key string) bool {
 		return slices.ContainsFunc(configs, func(r ops.ConfigRow) bool {

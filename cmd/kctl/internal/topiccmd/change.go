@@ -98,8 +98,8 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	return done, err
 }
 
-// confirm takes back the status "done" if the wait for the brokers has failed, and returns its
-// error.
+// confirm changes the status of rows from "done" to unconfirmed if waiting for the brokers has
+// failed. It returns waitErr.
 func confirm(rows []change, waitErr error) error {
 	for i := range rows {
 		if waitErr != nil && rows[i].status == "done" {

@@ -118,8 +118,9 @@ func topicListCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// movesBehindLag asks for the running moves, which may be why a replica is out of sync.
-// Without the right to ask, or without a controller, all such replicas count as under-replicated.
+// movesBehindLag asks for the running moves, which may be why a replica is out of sync. If the
+// user lacks the permission to ask, or if there is no controller, all replicas that are out of
+// sync count as under-replicated.
 func movesBehindLag(ctx context.Context, l *admin.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))

@@ -76,7 +76,7 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 	return endInPartition(ctx, s, c, l, abortMarker)
 }
 
-// fenceTxn asks, and then fences the producer of a transactional id.
+// fenceTxn asks the user for confirmation, and then fences the producer of a transactional id.
 func fenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
 	found, err := txnops.Describe(ctx, l.Ops(), []string{id})
 	if err != nil {
