@@ -200,10 +200,10 @@ func (p *parser) topicArchive(r *Retention) TopicArchive {
 	a.CopyDisabled = p.bool("remote.log.copy.disable")
 	a.LocalAge, a.LocalBytes = r.Age, r.Bytes
 	if p.int64("local.retention.ms") != inherit {
-		a.LocalAge = tighter(p.duration("local.retention.ms"), r.Age)
+		a.LocalAge = stricterLimit(p.duration("local.retention.ms"), r.Age)
 	}
 	if n := p.int64("local.retention.bytes"); n != inherit {
-		a.LocalBytes = tighter(n, r.Bytes)
+		a.LocalBytes = stricterLimit(n, r.Bytes)
 	}
 	lag, bytes := p.duration("remote.copy.lag.ms"), p.int64("remote.copy.lag.bytes")
 	if lag < 0 {
@@ -218,8 +218,8 @@ func (p *parser) topicArchive(r *Retention) TopicArchive {
 	return a
 }
 
-// tighter returns the stricter of two limits. -1 means "no limit".
-func tighter[T ~int64](a, b T) T {
+// stricterLimit returns the stricter of two limits. -1 means "no limit".
+func stricterLimit[T ~int64](a, b T) T {
 	if a < 0 || b < 0 {
 		return max(a, b)
 	}

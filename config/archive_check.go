@@ -11,7 +11,7 @@ const needsStore = "start the brokers with --store, or set karst.store"
 
 // checkArchive applies Kafka's rules for tiered topics. The errors have Kafka's wording,
 // because tools match on it.
-func checkArchive(l *Layers) error {
+func (l *Layers) checkArchive() error {
 	p := parser{layers: l, scope: ScopeTopic}
 	tiered := p.bool(tieredOption)
 	conflict := func(reason string) error { return &ConflictError{Names: []string{tieredOption}, Reason: reason} }

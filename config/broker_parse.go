@@ -16,7 +16,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	if p.err != nil { // continuing would report follow-up errors
 		return nil, nil, errors.Join(p.errs...)
 	}
-	p.refuseForeign()
+	p.refuseJavaPlugins()
 	b := &Broker{
 		NodeID:        p.nodeID(),
 		Rack:          p.string("broker.rack"),
@@ -42,7 +42,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Share:        p.share(),
 		Transactions: p.transactions(),
 		Process:      p.process(),
-		Metrics:      parseMetrics(&p.parser),
+		Metrics:      p.parser.metrics(),
 	}
 	p.warnOfGroupDefaults()
 	p.warnOfZeros()
@@ -104,9 +104,9 @@ var kafkaAuthorizers = []string{
 	"kafka.security.auth.SimpleAclAuthorizer",
 }
 
-// refuseForeign refuses settings that name a Java plug-in, such as an authorizer. Karst cannot
+// refuseJavaPlugins refuses settings that name a Java plug-in, such as an authorizer. Karst cannot
 // run the class, and ignoring it would silently drop the rules that it enforces.
-func (p *brokerParser) refuseForeign() {
+func (p *brokerParser) refuseJavaPlugins() {
 	authorizer := p.string("authorizer.class.name")
 	if !slices.Contains(kafkaAuthorizers, authorizer) {
 		p.conflict("authorizer.class.name: "+authorizer+" cannot run here, and its rules would be lost silently;"+

@@ -26,7 +26,7 @@ func CheckTopic(l Layers, set map[string]string) error {
 	if _, err := ParseTopic(l); err != nil {
 		return err
 	}
-	return checkArchive(&l)
+	return l.checkArchive()
 }
 
 func checkKnown(s Scope, set map[string]string) error {

@@ -68,7 +68,7 @@ func (p *brokerParser) http(b *Broker) {
 	b.RESTPort.Addr, b.RESTPort.TLS = CutHTTPScheme(p.string("karst.rest.addr"))
 	b.RegistryPort.Addr, b.RegistryPort.TLS = CutHTTPScheme(p.string("karst.registry.addr"))
 	if secure || b.RESTPort.TLS || b.RegistryPort.TLS {
-		login.TLS, b.HTTPPlain = httpTLS(s, b), !secure
+		login.TLS, b.HTTPPlain = s.httpTLS(b), !secure
 	}
 	for _, written := range p.list("karst.http.origins") {
 		b.HTTPOrigins = append(b.HTTPOrigins, origin(written))
@@ -76,7 +76,7 @@ func (p *brokerParser) http(b *Broker) {
 	b.SingleSignOn = p.singleSignOn(b)
 	if s.mechanism(oauthBearer).overrides("sasl.oauthbearer.jwks.endpoint.url") && !b.hasListener(HTTPListener) ||
 		b.SingleSignOn != nil && !b.acceptsTokens() {
-		login.SASL = httpTokens(s)
+		login.SASL = s.httpTokens()
 	}
 	if login.TLS != nil || login.SASL != nil {
 		put(&b.Logins, HTTPListener, login)
@@ -117,7 +117,7 @@ func (b *Broker) acceptsTokens() bool {
 
 // httpTokens reads the OAUTHBEARER settings of an HTTP port that has a token issuer of its
 // own. Its tokens are always signed.
-func httpTokens(s prefixed) *SASL {
+func (s prefixed) httpTokens() *SASL {
 	tokens, m := s.sasl(), Mechanism{Name: oauthBearer}
 	m.JAAS, m.JAASOption = s.mechanism(oauthBearer).lookup("sasl.jaas.config")
 	tokens.Mechanisms, tokens.OAuth.Unsecured = []Mechanism{m}, false
@@ -129,7 +129,7 @@ func httpTokens(s prefixed) *SASL {
 // ssl.client.auth never makes one mandatory. And a certificate logs its owner in, so that
 // setting applies only if a listener already maps the same certificates to the same
 // principals.
-func httpTLS(s prefixed, b *Broker) *TLS {
+func (s prefixed) httpTLS(b *Broker) *TLS {
 	const clientAuth = "ssl.client.auth"
 	t := s.stores()
 	trusts := t.TrustStore != "" || t.TrustPEM != ""

@@ -79,7 +79,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	v.Value, v.Null, v.Source = l.effective(o)
 	v.Text = v.Value
 	if own, set := l.own(s)[name]; set {
-		v.Text = shownText(o, own)
+		v.Text = o.shownText(own)
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: v.Value, Source: ownSource(s)})
 	}
 	behind := l.brokerSynonyms(o.Synonyms)
@@ -172,14 +172,14 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	if !ok || o.Sensitive {
 		return Synonym{Name: name, Null: true, Source: src}
 	}
-	return Synonym{Name: name, Value: shownText(&o, raw), Source: src}
+	return Synonym{Name: name, Value: o.shownText(raw), Source: src}
 }
 
 // effective returns the effective value without building the list of synonyms.
 func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
 	if o.Scope != ScopeBroker {
 		if raw, set := l.own(o.Scope)[o.Name]; set {
-			return canonical(o, raw), false, ownSource(o.Scope)
+			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)
 		}
 	}
 	for _, layer := range l.brokerLayers() {
@@ -200,11 +200,11 @@ func (l *Layers) pick(o *Option, layer map[string]string) (string, bool) {
 	}
 	if o.Scope == ScopeBroker {
 		if raw, set := layer[o.Name]; set {
-			return canonical(o, raw), true
+			return o.canonicalOrRaw(raw), true
 		}
 		if base, ok := baseName(o.Name); ok {
 			raw, set := layer[base]
-			return canonical(o, raw), set
+			return o.canonicalOrRaw(raw), set
 		}
 		return "", false
 	}
@@ -212,7 +212,7 @@ func (l *Layers) pick(o *Option, layer map[string]string) (string, bool) {
 		raw, set := layer[n]
 		from, ok := find(ScopeBroker, n)
 		if set && ok {
-			return convert(canonical(from, raw), from.Unit, o.Unit), true
+			return convert(from.canonicalOrRaw(raw), from.Unit, o.Unit), true
 		}
 	}
 	return "", false
@@ -261,8 +261,9 @@ func (l *Layers) defaultOf(o *Option) string {
 	return o.Default
 }
 
-// canonical is Option.Canonical for values that were already validated. It returns an invalid value unchanged.
-func canonical(o *Option, raw string) string {
+// canonicalOrRaw is Option.Canonical for values that were already validated. It returns an invalid
+// value unchanged.
+func (o *Option) canonicalOrRaw(raw string) string {
 	if v, err := o.Canonical(raw); err == nil {
 		return v
 	}

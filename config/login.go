@@ -105,7 +105,7 @@ func (s prefixed) lookup(option string) (value, name string) {
 	for _, prefix := range s.prefixes {
 		for _, layer := range s.p.layers.brokerLayers() {
 			if raw, set := layer.values[prefix+option]; set {
-				return canonical(s.p.option(option), raw), prefix + option
+				return s.p.option(option).canonicalOrRaw(raw), prefix + option
 			}
 		}
 	}

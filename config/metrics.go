@@ -9,7 +9,7 @@ type Metrics struct {
 	TelemetryMaxBytes int32    // telemetry.max.bytes
 }
 
-func parseMetrics(p *parser) Metrics {
+func (p *parser) metrics() Metrics {
 	return Metrics{p.list("karst.metrics.compat"), p.int64("karst.console.history.bytes"), p.int32("telemetry.max.bytes")}
 }
 

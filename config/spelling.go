@@ -33,7 +33,7 @@ func (o Option) Spelling(value string) (string, error) {
 }
 
 // shownText is Option.Text for a value that was checked when it was set.
-func shownText(o *Option, raw string) string {
+func (o *Option) shownText(raw string) string {
 	if v, err := o.Text(raw); err == nil {
 		return v
 	}

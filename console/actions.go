@@ -24,19 +24,19 @@ func (v *visit) action(f page.Form, do func() error) {
 	if v.input("do") == f.Title {
 		err := do()
 		if err == nil && v.Status == http.StatusOK { // with another status, do has written the answer
-			v.redirect = withAnswer(v, cmp.Or(v.redirect, v.With()))
+			v.redirect = v.withSuccessMessage(cmp.Or(v.redirect, v.With()))
 			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
 			return
 		}
 		if err != nil {
 			v.fail(err)
-			v.redirect, f = "", refilled(v, f)
+			v.redirect, f = "", v.refilled(f)
 		}
 	}
 	v.Forms = append(v.Forms, f)
 }
 
-func refilled(v *visit, f page.Form) page.Form {
+func (v *visit) refilled(f page.Form) page.Form {
 	f.Open, f.Fields = true, slices.Clone(f.Fields)
 	for i, field := range f.Fields {
 		if field.Type != "password" && field.Type != "hidden" {
@@ -79,24 +79,26 @@ func (v *visit) done(format string, args ...any) {
 	v.said = page.Clip(fmt.Sprintf(format, args...), 1000)
 }
 
-// withAnswer adds the action's success message to a redirect address. The message is signed,
-// so that a forged link cannot make the console show a text of the forger's choice.
-func withAnswer(v *visit, address string) string {
+// withSuccessMessage adds the action's success message to a redirect address. The message is
+// signed, so that a forged link cannot make the console show a text of the forger's choice.
+func (v *visit) withSuccessMessage(address string) string {
 	path, query, _ := strings.Cut(address, "?")
 	q, _ := url.ParseQuery(query) // the console wrote it
 	q.Set("done", "1")
 	if v.said != "" {
 		q.Set("said", v.said)
-		q.Set("seal", seal(v, v.said))
+		q.Set("seal", v.signMessage(v.said))
 	}
 	return path + "?" + q.Encode()
 }
 
-func seal(v *visit, text string) string { return v.site.sessions.sign("said", v.cookie, text)[:24] }
+func (v *visit) signMessage(text string) string {
+	return v.site.sessions.sign("said", v.cookie, text)[:24]
+}
 
-func noteDone(v *visit) {
+func (v *visit) noteDone() {
 	switch said := v.param("said"); {
-	case said != "" && hmac.Equal([]byte(v.param("seal")), []byte(seal(v, said))):
+	case said != "" && hmac.Equal([]byte(v.param("seal")), []byte(v.signMessage(said))):
 		v.Note(page.Good, said)
 	case v.param("done") != "":
 		v.Note(page.Good, "Done.")

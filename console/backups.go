@@ -18,10 +18,10 @@ var (
 
 // archiveStatus asks the brokers for the status that `kctl store status` shows. It sends no
 // request if the cluster has no object store.
-func archiveStatus(v *visit) health.Archive {
-	ctx, cancel := v.briefly()
+func (v *visit) archiveStatus() health.Archive {
+	ctx, cancel := v.shortContext()
 	defer cancel()
-	status, gaps := v.ops().ArchiveOf(ctx, clusterOf(v))
+	status, gaps := v.ops().ArchiveOf(ctx, v.healthCluster())
 	for _, g := range gaps {
 		v.Incomplete("No report about " + g.What + ": " + g.Why)
 	}
@@ -29,7 +29,7 @@ func archiveStatus(v *visit) health.Archive {
 }
 
 func backupsPage(v *visit) error {
-	status, now := archiveStatus(v), time.Now()
+	status, now := v.archiveStatus(), time.Now()
 	if status.Store() == "" && status.Restore() == nil {
 		v.Note(page.Info, "This cluster has no store. Tiering and backups need a bucket or a shared directory: "+
 			"start every broker with --store.")
@@ -89,7 +89,7 @@ func showRestore(v *visit, r *private.Restore, now time.Time) {
 // showPoints adds the table of backups. It is the only part of the page that waits for the
 // object store.
 func showPoints(v *visit) {
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.Empty{})
 	if err = cmp.Or(err, list.Err()); err != nil {
@@ -113,10 +113,10 @@ func showPoints(v *visit) {
 
 // showArchivedTopic completes a topic's page for a user who may describe the cluster.
 func showArchivedTopic(v *visit, name string) {
-	if !clusterOf(v).HasArchive() || !v.operator() {
+	if !v.healthCluster().HasArchive() || !v.operator() {
 		return
 	}
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	t := archiveops.Topic(ctx, v.ops(), name)
 	if t == nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func addressesOf(v *visit, id int32) (all []string) {
+func (v *visit) addressesOf(id int32) (all []string) {
 	if registered, ok := v.view.Image.Broker(metadata.BrokerID(id)); ok {
 		for _, e := range registered.Endpoints {
 			all = append(all, address(e))
@@ -46,9 +46,9 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 	return page.Shown{As: shown, Export: state}
 }
 
-// tellAbsences warns on every page if there is no controller or if brokers do not answer. It
+// warnOfAbsentBrokers warns on every page if there is no controller or if brokers do not answer. It
 // runs after the page's handler, and keeps a lead sentence that the handler has set.
-func tellAbsences(v *visit) {
+func warnOfAbsentBrokers(v *visit) {
 	if v.view == nil { // a stream drops its view
 		return
 	}
@@ -59,7 +59,7 @@ func tellAbsences(v *visit) {
 		return
 	}
 	if v.Leading == nil && v.operator() {
-		v.Lead(page.Bad, health.Headline(clusterOf(v), firstOffline(v), time.Now()))
+		v.Lead(page.Bad, health.Headline(v.healthCluster(), v.firstOffline(), time.Now()))
 	}
 	missing := "No report from " + health.BrokerList(v.view.Silent) +
 		": some sizes, rates, groups and clients are unknown."
@@ -91,7 +91,7 @@ func brokersPage(v *visit) error {
 			name.Hint = "controller"
 		}
 		rows = append(rows, []any{
-			name, brokerState(v, b.ID, b.State), addressesOf(v, b.ID), b.Rack, lastKnown(v, b.Leaders), b.Replicas,
+			name, brokerState(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnown(v, b.Leaders), b.Replicas,
 			page.Bar{Value: page.Bytes(b.Size), Of: largest},
 			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
 		})
@@ -112,14 +112,14 @@ func brokerPage(v *visit) error {
 	b := v.view.Brokers[i]
 	v.Title = fmt.Sprint("Broker ", b.ID)
 	v.Tile("State", brokerState(v, b.ID, b.State))
-	v.Tile("Address", addressesOf(v, b.ID))
+	v.Tile("Address", v.addressesOf(b.ID))
 	if b.Rack != "" {
 		v.Tile("Rack", b.Rack)
 	}
 	v.Tile("Leaders", lastKnown(v, b.Leaders))
 	v.Tile("Replicas", b.Replicas)
 	if b.Node == nil {
-		absentBroker(v, b)
+		showAbsentBroker(v, b)
 		return nil
 	}
 	v.Tile("Connections", b.Connections)
@@ -138,7 +138,7 @@ func brokerPage(v *visit) error {
 	}
 	v.Table("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."
 	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) // each refusal is audited
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
 	v.partial(cmp.Or(err, settingsTable(v, ops.BrokerResource(b.ID), described), logLevel(ctx, v, b.ID)))
@@ -154,23 +154,23 @@ func drainForm(v *visit, b readmodel.Broker) {
 	}
 	v.action(f, func() error {
 		v.done(answer, b.ID)
-		done, err := private.Drain.Call(v.ctx, controller(v), private.DrainRequest{Broker: b.ID, Undo: !f.Danger})
+		done, err := private.Drain.Call(v.ctx, v.controller(), private.DrainRequest{Broker: b.ID, Undo: !f.Danger})
 		return cmp.Or(err, done.Err())
 	})
 }
 
-// absentBroker fills the page of a broker that does not report, from what the other brokers
+// showAbsentBroker fills the page of a broker that does not report, from what the other brokers
 // know: the findings about it, and the partitions that have a replica on it.
-func absentBroker(v *visit, b readmodel.Broker) {
+func showAbsentBroker(v *visit, b readmodel.Broker) {
 	if b.State != "fenced" {
 		v.Note(page.Warn, "No report: "+fault.Plain(b.Silent))
 	}
-	found := health.Examine(&health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}, health.Checks())
+	found := health.Examine(&health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now()}, health.Checks())
 	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
 		return f.Subject != health.BrokerSubject(b.ID)
 	}))
 	var offline, others, internal [][]any
-	for topic, p := range visiblePartitions(v) {
+	for topic, p := range v.visiblePartitions() {
 		if !slices.Contains(p.Replicas, metadata.BrokerID(b.ID)) {
 			continue
 		}

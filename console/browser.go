@@ -51,7 +51,7 @@ func newCodec(v *visit) *recordops.Codec {
 
 // mayBrowse returns an error unless the console shows records and the user has the permission
 // to read the topic.
-func mayBrowse(v *visit, t *metadata.Topic) error {
+func (v *visit) mayBrowse(t *metadata.Topic) error {
 	if !v.open(v.site.Records) {
 		return refuse(http.StatusForbidden,
 			"Records are hidden here. To show them, turn on security or set karst.console.records=true")

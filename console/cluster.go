@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// reporting lists the brokers that have sent a report and are not fenced, and so can be
+// reportingBrokers lists the brokers that have sent a report and are not fenced, and so can be
 // expected to answer a request.
-func reporting(v *visit) (ids []int32) {
+func (v *visit) reportingBrokers() (ids []int32) {
 	for _, b := range v.view.Brokers {
 		if b.Node != nil && b.State != "fenced" {
 			ids = append(ids, b.ID)
@@ -28,7 +28,7 @@ func reporting(v *visit) (ids []int32) {
 	return ids
 }
 
-func visiblePartitions(v *visit) iter.Seq2[string, readmodel.Partition] {
+func (v *visit) visiblePartitions() iter.Seq2[string, readmodel.Partition] {
 	return func(yield func(string, readmodel.Partition) bool) {
 		for _, t := range v.view.Topics {
 			if !v.seesTopic(t.Name) {
@@ -54,7 +54,7 @@ func latency(d time.Duration) any {
 	return page.Micros(d.Microseconds())
 }
 
-func requester(v *visit, id int32) *kgo.Broker {
+func (v *visit) requester(id int32) *kgo.Broker {
 	if id == v.ID {
 		return v.client.SeedBrokers()[0]
 	}
@@ -63,11 +63,11 @@ func requester(v *visit, id int32) *kgo.Broker {
 
 // controller returns the client's handle for the controller, or for this broker if the
 // controller is not expected to answer.
-func controller(v *visit) *kgo.Broker {
-	if slices.Contains(reporting(v), v.view.Controller) {
-		return requester(v, v.view.Controller)
+func (v *visit) controller() *kgo.Broker {
+	if slices.Contains(v.reportingBrokers(), v.view.Controller) {
+		return v.requester(v.view.Controller)
 	}
-	return requester(v, v.ID)
+	return v.requester(v.ID)
 }
 
 // certificatesTable adds the table of the brokers' TLS certificates. An HTML page leaves the
@@ -123,12 +123,12 @@ func storagePage(v *visit) error {
 }
 
 func quorumPage(v *visit) error {
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
-	c, err := private.DescribeCluster.Call(ctx, controller(v), private.Empty{})
+	c, err := private.DescribeCluster.Call(ctx, v.controller(), private.Empty{})
 	if err != nil {
 		v.partial(fmt.Errorf("the controller does not answer: %w", err))
-		c, err = private.DescribeCluster.Call(v.ctx, requester(v, v.ID), private.Empty{})
+		c, err = private.DescribeCluster.Call(v.ctx, v.requester(v.ID), private.Empty{})
 	}
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func quorumPage(v *visit) error {
 	for _, b := range c.Brokers {
 		members = append(members, []any{
 			brokerLink(b.ID), stateBadge(b.Gossip), brokerState(v, b.ID, b.State), b.ClusterAddr,
-			troubleCount(v, b.OutOfSync, page.Warn),
+			troubleCell(v, b.OutOfSync, page.Warn),
 		})
 	}
 	v.Table("Raft", "Broker, Role, Address, Match index, Lag, Last contact", servers)

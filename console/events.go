@@ -34,7 +34,7 @@ type story struct {
 	topics [4][]string
 }
 
-func visibleEvents(v *visit) []readmodel.Event {
+func (v *visit) visibleEvents() []readmodel.Event {
 	settings := v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 	return slices.DeleteFunc(v.Model.Events(), func(e readmodel.Event) bool {
 		return e.Topic != "" && !v.seesTopic(e.Topic) || (e.Kind == "config" || e.Kind == "user") && !settings
@@ -118,7 +118,7 @@ func (s story) told() (page.Tone, string) {
 // the broker event that caused them, and exports list every event.
 func eventsTable(v *visit) {
 	var rows [][]any
-	events := visibleEvents(v)
+	events := v.visibleEvents()
 	if v.Format() != "" {
 		for _, e := range events {
 			rows = append(rows, []any{e.At, e.Kind, e.Text})
@@ -136,7 +136,7 @@ func eventsTable(v *visit) {
 // shape.
 func marks(v *visit, of readmodel.Series) (all []page.Mark) {
 	operator := v.operator()
-	for _, s := range fold(visibleEvents(v)) {
+	for _, s := range fold(v.visibleEvents()) {
 		own := of.Of != readmodel.Lag && s.Topic == of.Name
 		if s.Topic == "" && operator || s.Topic != "" && (own || of.Cluster && s.Kind == "config") {
 			tone, text := s.told()

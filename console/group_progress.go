@@ -16,7 +16,7 @@ import (
 
 // visibleProgress returns a group's progress without the topics and transactions that the user
 // may not describe. It is the input of health.Explain.
-func visibleProgress(v *visit, g readmodel.Group) private.GroupProgress {
+func (v *visit) visibleProgress(g readmodel.Group) private.GroupProgress {
 	seesTxn := func(id string) bool { return v.may(acl.Describe, acl.TransactionalID, id) }
 	return health.Visible(g.Progress, v.seesTopic, seesTxn)
 }
@@ -79,7 +79,7 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 			most = max(most, p.Lag)
 		}
 	}
-	marks := standing(visibleProgress(v, g))
+	marks := stalledPartitions(v.visibleProgress(g))
 	var rows [][]any
 	for _, t := range g.Topics {
 		reads := v.may(acl.Read, acl.Topic, t.Topic)
@@ -108,9 +108,9 @@ func memberCell(m readmodel.Member) any {
 	return page.Shown{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
 }
 
-// standing returns the partitions on which health.Explain finds the group held or stuck, each
-// with that reason.
-func standing(p private.GroupProgress) map[ops.TopicPartition]string {
+// stalledPartitions returns the partitions on which health.Explain finds the group held or stuck,
+// each with that reason.
+func stalledPartitions(p private.GroupProgress) map[ops.TopicPartition]string {
 	marks := map[ops.TopicPartition]string{}
 	for _, s := range health.Explain(p) {
 		if s.Reason == health.Held || s.Reason == health.Stuck {

@@ -33,7 +33,7 @@ func stateBadge(state string) page.Badge {
 }
 
 // visiblePart leaves out the topics that the user may not describe, and their lag.
-func visiblePart(v *visit, g readmodel.Group) (_ readmodel.Group, whole bool) {
+func (v *visit) visiblePart(g readmodel.Group) (_ readmodel.Group, whole bool) {
 	hidden := func(t readmodel.TopicLag) bool { return !v.seesTopic(t.Topic) }
 	if !slices.ContainsFunc(g.Topics, hidden) {
 		return g, true
@@ -63,9 +63,9 @@ func groupsPage(v *visit) error {
 		}
 		states[g.State] = true
 		if state == "" || state == g.State {
-			g, whole := visiblePart(v, g)
+			g, whole := v.visiblePart(g)
 			partly[g.ID] = !whole
-			why := health.Explain(visibleProgress(v, g))[0]
+			why := health.Explain(v.visibleProgress(g))[0]
 			rows = append(rows, []any{
 				groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, len(g.Topics), g.Lag, page.Millis(g.TimeLagMs),
 				badge(sentenceTone(why), string(why.Reason)), why.Text,
@@ -114,8 +114,8 @@ func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(
 }
 
 func groupPage(v *visit, detail *readmodel.GroupDetail) error {
-	g, whole := visiblePart(v, detail.Group)
-	progress := visibleProgress(v, g)
+	g, whole := v.visiblePart(detail.Group)
+	progress := v.visibleProgress(g)
 	why := health.Explain(progress)
 	leadWith(v, why)
 	state := stateBadge(g.State)
@@ -166,7 +166,7 @@ const allTopics = "all topics"
 
 // resetPage previews a reset. The form carries the previewed offsets, so exactly those are committed.
 func resetPage(v *visit, detail *readmodel.GroupDetail) error {
-	g, _ := visiblePart(v, detail.Group)
+	g, _ := v.visiblePart(detail.Group)
 	topics := []string{allTopics}
 	for _, t := range g.Topics {
 		topics = append(topics, t.Topic)

@@ -22,7 +22,7 @@ func showFindings(v *visit, c health.Cluster, found []health.Finding) {
 	verdict(v, c, found)
 	var rows [][]any
 	for _, f := range found {
-		f = censored(v, f)
+		f = v.censored(f)
 		rows = append(rows, append(findingRow(f, releasedName(v, f)), f.ID))
 	}
 	findingsTable(v, ", ID", rows)
@@ -33,7 +33,7 @@ func showFindings(v *visit, c health.Cluster, found []health.Finding) {
 func showSomeFindings(v *visit, found []health.Finding) {
 	var rows [][]any
 	for _, f := range found {
-		rows = append(rows, findingRow(censored(v, f), f.ID))
+		rows = append(rows, findingRow(v.censored(f), f.ID))
 	}
 	findingsTable(v, "", rows)
 }
@@ -77,7 +77,7 @@ func releasedName(v *visit, f health.Finding) string {
 }
 
 // censored removes from a finding what the user's ACLs hide on other pages.
-func censored(v *visit, f health.Finding) health.Finding {
+func (v *visit) censored(f health.Finding) health.Finding {
 	kind, name := acl.Cluster, acl.ClusterName
 	if f.Topic != "" {
 		kind, name = acl.Topic, f.Topic
@@ -116,9 +116,9 @@ func subjectLink(f health.Finding) any {
 	return f.Subject
 }
 
-// clusterOf builds the input of the health checks from the read model's view alone, so that
+// healthCluster builds the input of the health checks from the read model's view alone, so that
 // the overview needs no request to any broker.
-func clusterOf(v *visit) health.Cluster {
+func (v *visit) healthCluster() health.Cluster {
 	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}}
 	c.Controller = view.Controller
 	c.Partitions = private.Partitions{
@@ -127,7 +127,7 @@ func clusterOf(v *visit) health.Cluster {
 	}
 	for _, b := range view.Brokers {
 		member := private.Broker{ID: b.ID, State: b.State, Replicas: b.Replicas}
-		if addrs := addressesOf(v, b.ID); len(addrs) > 0 {
+		if addrs := v.addressesOf(b.ID); len(addrs) > 0 {
 			member.Addr = addrs[0]
 		}
 		if b.State == "fenced" {
@@ -176,9 +176,9 @@ func used(d private.Directory) page.Percent {
 // showQuickFindings runs the health checks that need not examine every partition or group, and
 // shows their findings.
 func showQuickFindings(v *visit) *health.Snapshot {
-	snapshot := &health.Snapshot{Cluster: clusterOf(v), Taken: time.Now()}
+	snapshot := &health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now()}
 	addMirrors(v, snapshot)
-	snapshot.Archive = archiveStatus(v)
+	snapshot.Archive = v.archiveStatus()
 	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
 	return snapshot
 }

@@ -44,29 +44,29 @@ type Login struct {
 }
 
 // admit checks the host, the form's origin and token, and the login.
-func admit(v *visit, rt route) error {
+func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
 	}
-	if !knownHost(v.r, ownNames(v)) {
+	if !knownHost(v.r, v.ownNames()) {
 		return refuse(http.StatusMisdirectedRequest,
 			"The console is not served under this name. To allow it, set karst.http.hosts=%s", hostName(v.r.Host))
 	}
 	if c, err := v.r.Cookie(cookieName(v.r)); err == nil {
 		v.cookie = c.Value
 	} else {
-		newCookie(v)
+		v.newCookie()
 	}
 	v.Token = v.site.sessions.sign("form", v.cookie)
 	if rt.section == loginTitle {
 		return signOn(v, rt)
 	}
-	known, limit := authenticate(v), int64(maxLoginBytes)
+	known, limit := v.authenticate(), int64(maxLoginBytes)
 	if known && v.open(v.site.Write) {
 		limit = maxFormBytes
 	}
 	if v.posted() {
-		if err := checkForm(v, limit); err != nil {
+		if err := v.checkForm(limit); err != nil {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ func admit(v *visit, rt route) error {
 	return nil
 }
 
-func ownNames(v *visit) []string {
+func (v *visit) ownNames() []string {
 	names := slices.Clone(v.site.Hosts)
 	for _, b := range v.Image().Brokers() {
 		for _, e := range b.Endpoints {
@@ -87,7 +87,7 @@ func ownNames(v *visit) []string {
 	return names
 }
 
-func checkForm(v *visit, limit int64) error {
+func (v *visit) checkForm(limit int64) error {
 	if err := new(http.CrossOriginProtection).Check(v.r); err != nil {
 		return refuse(http.StatusForbidden, "The form was sent from another site.")
 	}
@@ -109,7 +109,7 @@ func cookieName(r *http.Request) string { return "karst" + (&url.URL{Host: r.Hos
 // newCookie gives the browser a new session cookie. The cookie is SameSite=Strict, or Lax with
 // single sign-on, where the browser must send it on its return from the identity provider. Lax
 // is safe: no GET changes anything, and a form of another site is posted without the cookie.
-func newCookie(v *visit) {
+func (v *visit) newCookie() {
 	v.cookie = rand.Text()
 	sameSite := http.SameSiteStrictMode
 	if v.site.SignOn {
@@ -120,12 +120,12 @@ func newCookie(v *visit) {
 	})
 }
 
-func authenticate(v *visit) bool {
+func (v *visit) authenticate() bool {
 	if !v.site.secured() {
 		v.principal, v.loggedIn = protocol.Anonymous, func() bool { return true }
 		return true
 	}
-	v.loggedIn = func() bool { return inSession(v) }
+	v.loggedIn = func() bool { return v.inSession() }
 	login, ok := v.site.sessions.find(v.cookie)
 	if !ok || !v.loggedIn() {
 		var err error
@@ -145,7 +145,7 @@ func authenticate(v *visit) bool {
 
 // inSession reports whether the cookie belongs to a session with a valid login. It ends a
 // session whose login is no longer valid.
-func inSession(v *visit) bool {
+func (v *visit) inSession() bool {
 	if login, ok := v.site.sessions.find(v.cookie); ok && login.Holds(v.r) {
 		return true
 	}
@@ -157,9 +157,9 @@ func inSession(v *visit) bool {
 
 // startSession starts a session and redirects to next. It issues a new cookie, so that a
 // cookie which an attacker has planted does not become a session (session fixation).
-func startSession(v *visit, login Login, next string) {
+func (v *visit) startSession(login Login, next string) {
 	v.site.sessions.end(v.cookie)
-	newCookie(v)
+	v.newCookie()
 	v.site.sessions.start(v.cookie, login)
 	v.redirect = next
 }
@@ -182,7 +182,7 @@ func loginPage(v *visit) {
 		v.redirect = "/"
 	case v.input("do") == loginTitle:
 		if login, err := v.site.Logins.Password(v.r, v.input("user"), v.input("password")); err == nil {
-			startSession(v, login, v.With())
+			v.startSession(login, v.With())
 		} else {
 			v.fail(refuse(http.StatusUnauthorized, "The user or the password is wrong."))
 		}

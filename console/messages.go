@@ -29,7 +29,7 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	if v.redirect != "" {
 		return nil
 	}
-	if err := mayBrowse(v, t); err != nil {
+	if err := v.mayBrowse(t); err != nil {
 		return err
 	}
 	if err := recordview.Search(v.Page); err != nil {
@@ -227,7 +227,7 @@ func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (positio
 }
 
 func recordPage(v *visit, t *metadata.Topic) error {
-	if err := mayBrowse(v, t); err != nil {
+	if err := v.mayBrowse(t); err != nil {
 		return err
 	}
 	v.query("Show", nameField,

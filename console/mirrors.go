@@ -44,12 +44,12 @@ func mirrorLink(text, name string) page.Link {
 
 // mirrorStatus asks for the status that `kctl mirror status` shows. It sends no request if the
 // cluster has no mirrors.
-func mirrorStatus(v *visit, q private.MirrorsRequest) ([]private.Mirror, error) {
+func (v *visit) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error) {
 	all := metadata.MirrorsOf(v.Image())
 	if _, ok := all.Get(q.Name); all.Len() == 0 || q.Name != "" && !ok {
 		return nil, nil
 	}
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	status, err := private.DescribeMirrors.Call(ctx, v.client.SeedBrokers()[0], q)
 	return status.Mirrors, cmp.Or(err, status.Err())
@@ -58,13 +58,13 @@ func mirrorStatus(v *visit, q private.MirrorsRequest) ([]private.Mirror, error) 
 // addMirrors adds the status of all mirrors to the snapshot that the health checks examine.
 func addMirrors(v *visit, s *health.Snapshot) {
 	var err error
-	s.MirrorStatus, err = mirrorStatus(v, private.MirrorsRequest{})
+	s.MirrorStatus, err = v.mirrorStatus(private.MirrorsRequest{})
 	v.partial(err)
 }
 
 func mirrorsPage(v *visit) error {
 	name := v.param("mirror")
-	mirrors, err := mirrorStatus(v, private.MirrorsRequest{Name: name, Partitions: name != ""})
+	mirrors, err := v.mirrorStatus(private.MirrorsRequest{Name: name, Partitions: name != ""})
 	switch {
 	case err != nil:
 		return err

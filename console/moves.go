@@ -21,7 +21,7 @@ func movesPage(v *visit) error {
 	movesTabs(v, "Running")
 	noteBalance(v)
 	var rows [][]any
-	for topic, p := range visiblePartitions(v) {
+	for topic, p := range v.visiblePartitions() {
 		if len(p.Adding)+len(p.Removing) > 0 {
 			rows = append(rows, []any{topicLink(topic), page.ID(p.Index), p.Replicas, p.Adding, p.Removing, p.ISR, page.Bytes(p.Size)})
 		}
@@ -73,7 +73,7 @@ func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	unknown := func(id int32) bool {
 		return !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.ID == id })
 	}
-	if !ok || int(move.Partition) >= len(t.Partitions) || throttleRate(v) < 0 || slices.ContainsFunc(move.To, unknown) {
+	if !ok || int(move.Partition) >= len(t.Partitions) || v.throttleRate() < 0 || slices.ContainsFunc(move.To, unknown) {
 		return nil
 	}
 	move.From = copyOf(&t.Partitions[move.Partition]).From
@@ -101,28 +101,28 @@ func copyOf(p *metadata.Partition) (c partitionops.Copy) {
 // listReplicas adds to a topic's lists of throttled replicas. A list that is * covers them already.
 func listReplicas(v *visit, topic string, copies partitionops.Copies) error {
 	changes := slices.DeleteFunc(copies.Lists(kmsg.IncrementalAlterConfigOpAppend), func(a ops.Alteration) bool {
-		return topicSetting(v, topic, a.Key) == "*"
+		return v.topicSetting(topic, a.Key) == "*"
 	})
 	if len(changes) > 0 && !v.seesTopic(topic) {
 		return refuse(http.StatusForbidden, "You may not describe the topic.")
 	}
-	return alter(v, changes)
+	return v.alter(changes)
 }
 
 // throttleRate returns the replication throttle that is set as the default of all brokers, or
 // -1 if none is set.
-func throttleRate(v *visit) int64 {
+func (v *visit) throttleRate() int64 {
 	defaults := v.Image().Configs(metadata.Resource{Type: metadata.ResourceBroker})
 	rate, _ := number[int64](partitionops.LeaderRate, defaults[partitionops.LeaderRate]) // validated when set
 	return rate
 }
 
-func topicSetting(v *visit, topic, name string) string {
+func (v *visit) topicSetting(topic, name string) string {
 	return v.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})[name]
 }
 
 func throttleForms(v *visit) {
-	if rate := throttleRate(v); rate >= 0 && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
+	if rate := v.throttleRate(); rate >= 0 && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
 		v.Tile("Throttle", page.Rate(rate))
 		if v.view.Moving == 0 {
 			v.Note(page.Warn, "Nothing is moving. Remove the throttle when you are done: it also slows replicas that recover.")
@@ -142,7 +142,7 @@ func setThrottle(v *visit) error {
 	if mib == 0 {
 		return cmp.Or(err, invalid("A rate of 0 would stop the moves. Use Remove throttle or Cancel move."))
 	}
-	if err := alter(v, partitionops.Rates(ops.BrokerDefaults(), int64(mib)<<20)); err != nil {
+	if err := v.alter(partitionops.Rates(ops.BrokerDefaults(), int64(mib)<<20)); err != nil {
 		return err
 	}
 	for t := range v.Image().Topics() {
@@ -164,16 +164,16 @@ func setThrottle(v *visit) error {
 }
 
 func removeThrottle(v *visit) error {
-	if err := alter(v, ops.BrokerDefaults().Unset(partitionops.LeaderRate, partitionops.FollowerRate)); err != nil {
+	if err := v.alter(ops.BrokerDefaults().Unset(partitionops.LeaderRate, partitionops.FollowerRate)); err != nil {
 		return err
 	}
 	var changes []ops.Alteration
 	for t := range v.Image().Topics() {
 		for _, name := range []string{partitionops.LeaderReplicas, partitionops.FollowerReplicas} {
-			if list := topicSetting(v, t.Name, name); list != "" && list != "*" && v.seesTopic(t.Name) {
+			if list := v.topicSetting(t.Name, name); list != "" && list != "*" && v.seesTopic(t.Name) {
 				changes = append(changes, ops.TopicResource(t.Name).Unset(name)...)
 			}
 		}
 	}
-	return alter(v, changes)
+	return v.alter(changes)
 }

@@ -44,13 +44,13 @@ func refused(err error) error {
 		e = f.Err
 	}
 	if b, ok := errors.AsType[*fault.BrokerError](err); ok {
-		return explained(err, b.Message)
+		return withBrokerMessage(err, b.Message)
 	}
 	return err
 }
 
 // alter changes settings. It does not wait for all brokers: the next page may be stale anyway.
-func alter(v *visit, changes []ops.Alteration) error {
+func (v *visit) alter(changes []ops.Alteration) error {
 	if len(changes) == 0 {
 		return nil
 	}

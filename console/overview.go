@@ -29,10 +29,10 @@ func toneIf(trouble bool, tone page.Tone, value any) any {
 	return value
 }
 
-// troubleCount returns the cell for a number of partitions that should be 0. The number is
+// troubleCell returns the cell for a number of partitions that should be 0. The number is
 // shown as unknown while there is no controller, and so is a 0 while a broker is silent and
 // not yet fenced: the metadata is out of date then.
-func troubleCount(v *visit, n int, tone page.Tone) any {
+func troubleCell(v *visit, n int, tone page.Tone) any {
 	if v.view.Controller < 0 {
 		return lastKnown(v, n)
 	}
@@ -68,11 +68,11 @@ func stored(v *visit, size readmodel.Count) any {
 func overviewPage(v *visit) error {
 	view := v.view
 	snapshot := showQuickFindings(v)
-	up, all := len(reporting(v)), len(view.Brokers)
+	up, all := len(v.reportingBrokers()), len(view.Brokers)
 	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
 	v.Tile("Partitions", view.Health.Partitions)
-	v.Tile("Leaderless", troubleCount(v, view.Leaderless, page.Bad))
-	v.Tile("Under-replicated", troubleCount(v, view.UnderReplicated, page.Warn))
+	v.Tile("Leaderless", troubleCell(v, view.Leaderless, page.Bad))
+	v.Tile("Under-replicated", troubleCell(v, view.UnderReplicated, page.Warn))
 	groups := readmodel.Unknown
 	if view.GroupsComplete {
 		groups = readmodel.Count(len(view.Groups))
@@ -82,7 +82,7 @@ func overviewPage(v *visit) error {
 	if snapshot.Archive.Store() != "" {
 		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
 	}
-	if hasNoTopics(v) {
+	if v.hasNoTopics() {
 		firstSteps(v)
 	} else if v.Format() == "" {
 		v.charts([]readmodel.Series{
@@ -101,8 +101,8 @@ func verdict(v *visit, c health.Cluster, found []health.Finding) {
 		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
 		return
 	}
-	first := censored(v, found[0])
-	text := health.Headline(c, firstOffline(v), time.Now())
+	first := v.censored(found[0])
+	text := health.Headline(c, v.firstOffline(), time.Now())
 	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
 	switch { // the notes that scripts know
 	case v.Format() == "":
@@ -114,7 +114,7 @@ func verdict(v *visit, c health.Cluster, found []health.Finding) {
 }
 
 // firstOffline names a partition without a leader, if possible one of an application.
-func firstOffline(v *visit) (name string) {
+func (v *visit) firstOffline() (name string) {
 	for _, t := range v.view.Topics {
 		if t.Leaderless == 0 || !v.seesTopic(t.Name) {
 			continue
@@ -149,14 +149,14 @@ func leadWithGroup(v *visit, g readmodel.Group) {
 }
 
 func groupSentence(v *visit, g readmodel.Group) health.Sentence {
-	return health.Explain(visibleProgress(v, g))[0]
+	return health.Explain(v.visibleProgress(g))[0]
 }
 
 func slowestGroups(v *visit) {
 	var groups []*readmodel.Group
 	for i := range v.view.Groups {
 		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
-			if part, whole := visiblePart(v, *g); !whole {
+			if part, whole := v.visiblePart(*g); !whole {
 				g = new(part)
 			}
 			if g.Lag != 0 {
@@ -243,7 +243,7 @@ func firstSteps(v *visit) {
 	howToConnect(v)
 }
 
-func hasNoTopics(v *visit) bool {
+func (v *visit) hasNoTopics() bool {
 	return !slices.ContainsFunc(v.view.Topics, func(t readmodel.Topic) bool { return !t.Internal })
 }
 

@@ -208,10 +208,10 @@ func (v schemaVisit) versionTiles(s state.Version) {
 	}
 }
 
-// described returns the text by which two versions of a schema are compared: the schema, then
+// comparedText returns the text by which two versions of a schema are compared: the schema, then
 // its references, metadata and rules. Commas at the ends of lines are left out, or a field
 // would count as changed when another is added after it.
-func described(s state.Version) string {
+func comparedText(s state.Version) string {
 	text := formats.Indent(s.Text)
 	for _, r := range s.References {
 		text += "\nreference " + schemaops.ReferenceText(r)
@@ -229,7 +229,7 @@ func (v schemaVisit) showChanges(s state.Version, against int32) error {
 	other, err := v.registry.Version(v.ctx, s.Subject, against, true)
 	if err == nil {
 		title := fmt.Sprintf("Changes from version %d to %d", other.Version, s.Version)
-		v.Diff(title, described(other), described(s)).Key = "changes"
+		v.Diff(title, comparedText(other), comparedText(s)).Key = "changes"
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func (v schemaVisit) offerSchema(from state.Version) {
 		}}, f.Fields...)
 	}
 	if v.input("do") == f.Title {
-		f = refilled(v.visit, f) // after a comparison, the user goes on with the same text
+		f = v.visit.refilled(f) // after a comparison, the user goes on with the same text
 	}
 	v.action(f, func() error { return v.submitSchema(cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))) })
 }
@@ -93,7 +93,7 @@ func (v schemaVisit) compareSchema(draft state.Version) error {
 			draft.Text = parsed.Text(schema.Stored)
 		}
 		draft.Metadata, draft.RuleSet = cmp.Or(draft.Metadata, latest.Metadata), cmp.Or(draft.RuleSet, latest.RuleSet)
-		v.Diff(fmt.Sprintf("Your changes to version %d", latest.Version), described(latest), described(draft))
+		v.Diff(fmt.Sprintf("Your changes to version %d", latest.Version), comparedText(latest), comparedText(draft))
 	}
 	if verdict.Err() != nil {
 		v.Lead(page.Bad, "T"+verdict.Text[1:]+".", verdict.Reasons...)

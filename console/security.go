@@ -61,7 +61,7 @@ func tokensPage(v *visit) error {
 }
 
 func codeError(code int16, message *string) error {
-	return explained(kerr.ErrorForCode(code), *cmp.Or(message, new("")))
+	return withBrokerMessage(kerr.ErrorForCode(code), *cmp.Or(message, new("")))
 }
 
 func accessFields() []page.Field {

@@ -91,7 +91,7 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 
 // ownSettings asks this broker, which answers even if others do not. It returns nothing to a user
 // who may not describe the settings.
-func ownSettings(v *visit, r ops.Resource, keys ...string) map[string]string {
+func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
 	kind, name := acl.Cluster, acl.ClusterName
 	if r.Kind == kmsg.ConfigResourceTypeTopic {
 		kind, name = acl.Topic, r.Name
@@ -99,7 +99,7 @@ func ownSettings(v *visit, r ops.Resource, keys ...string) map[string]string {
 	if !v.may(acl.DescribeConfigs, kind, name) {
 		return nil
 	}
-	resp, err := r.Describe(keys).RequestWith(v.ctx, requester(v, v.ID))
+	resp, err := r.Describe(keys).RequestWith(v.ctx, v.requester(v.ID))
 	if err != nil {
 		return nil
 	}
@@ -122,10 +122,10 @@ func change(v *visit, r ops.Resource, key, text string) error {
 	}
 	if text == "" {
 		v.done("%s of %s is back at its default.", key, whose)
-		return alter(v, r.Unset(key))
+		return v.alter(r.Unset(key))
 	}
 	value := r.FromWords(key, text)
-	old, known := ownSettings(v, r, key)[key]
+	old, known := v.ownSettings(r, key)[key]
 	switch now, before := r.Explain(key, value), r.Explain(key, old); {
 	case now.Secret || before.Secret:
 		v.done("%s of %s was changed.", key, whose)
@@ -134,7 +134,7 @@ func change(v *visit, r ops.Resource, key, text string) error {
 	default:
 		v.done("%s of %s is now %s.", key, whose, now.Words)
 	}
-	return alter(v, r.Set(value, key))
+	return v.alter(r.Set(value, key))
 }
 
 // logLevel shows a broker's log level and offers to change it. An embedded broker has none.
@@ -143,7 +143,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	describe := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kind, ResourceName: fmt.Sprint(id),
 	}}}
-	resp, err := describe.RequestWith(ctx, requester(v, id))
+	resp, err := describe.RequestWith(ctx, v.requester(id))
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kind, ResourceName: fmt.Sprint(id),
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: root.Name, Value: new(v.input("level"))}},
-		}}}).RequestWith(v.ctx, requester(v, id))
+		}}}).RequestWith(v.ctx, v.requester(id))
 		if err != nil {
 			return err
 		}
@@ -171,9 +171,9 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 
 func configPage(v *visit) error {
 	settingForm(v, "The change applies to all brokers. ", ops.BrokerDefaults())
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
-	described, err := v.admin.DescribeBrokerConfigs(ctx, reporting(v)...)
+	described, err := v.admin.DescribeBrokerConfigs(ctx, v.reportingBrokers()...)
 	if len(described) == 0 {
 		return err
 	}

@@ -46,7 +46,7 @@ func signOn(v *visit, rt route) error {
 func startSignOn(v *visit) (err error) {
 	deadline := strconv.FormatInt(time.Now().Add(signOnLifetime).Unix(), 10)
 	next := base64.RawURLEncoding.EncodeToString([]byte(ownPage(v.param("next"))))
-	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), attemptOf(v, rand.Text(), deadline, next))
+	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), v.attemptOf(rand.Text(), deadline, next))
 	if err != nil {
 		return refuse(http.StatusBadGateway, "Single sign-on is not available: %v", err)
 	}
@@ -60,7 +60,7 @@ func finishSignOn(v *visit) error {
 	if len(parts) != 4 {
 		return expired
 	}
-	attempt := attemptOf(v, parts[:3]...)
+	attempt := v.attemptOf(parts[:3]...)
 	deadline, _ := strconv.ParseInt(parts[1], 10, 64) // it counts only if it is signed
 	next, _ := base64.RawURLEncoding.DecodeString(parts[2])
 	if !hmac.Equal([]byte(attempt.State), []byte(v.param("state"))) || time.Now().Unix() > deadline {
@@ -74,11 +74,11 @@ func finishSignOn(v *visit) error {
 	if err != nil {
 		return refuse(http.StatusUnauthorized, "The login failed: %v", err)
 	}
-	startSession(v, login, ownPage(string(next)))
+	v.startSession(login, ownPage(string(next)))
 	return nil
 }
 
-func attemptOf(v *visit, parts ...string) sso.Attempt {
+func (v *visit) attemptOf(parts ...string) sso.Attempt {
 	text, sign := strings.Join(parts, "."), v.site.sessions.sign
 	back := url.URL{Scheme: "http", Host: v.r.Host, Path: callbackPath}
 	if overTLS(v.r) {

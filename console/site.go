@@ -154,7 +154,7 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			Page:    &page.Page{URL: r.URL, Status: http.StatusOK, Section: rt.section, Title: rt.section},
 			Backend: s.Backend(), site: s, ctx: ctx, w: w, r: r, host: remoteHost(r),
 		}
-		err := admit(v, rt)
+		err := v.admit(rt)
 		if err == nil {
 			lobby.Admit(r.Context())
 		}
@@ -206,8 +206,8 @@ func show(v *visit, rt route) (err error) {
 	if old := time.Since(v.view.At); old > staleView {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
-	noteDone(v)
-	defer tellAbsences(v)
+	v.noteDone()
+	defer warnOfAbsentBrokers(v)
 	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
 		return err
 	}

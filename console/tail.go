@@ -25,7 +25,7 @@ func tailStream(v *visit, t *metadata.Topic) error {
 	if v.Format() != "" {
 		return invalid("A live tail cannot be exported.")
 	}
-	if err := mayBrowse(v, t); err != nil {
+	if err := v.mayBrowse(t); err != nil {
 		return err
 	}
 	b, err := newBrowser(v, t)

@@ -122,7 +122,7 @@ func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	}
 	v.done("Topic %s was created.", t.Topic)
 	v.redirect = "/topics"
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	for v.seesTopic(t.Topic) { // this broker may learn of it a moment after the controller
 		if _, known := v.Image().Topic(t.Topic); known {

@@ -65,7 +65,7 @@ func topicsPage(v *visit) error {
 	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
 		Empty = "No topics yet."
 	createTopicForm(v)
-	if hasNoTopics(v) && v.operator() {
+	if v.hasNoTopics() && v.operator() {
 		howToConnect(v)
 	}
 	return nil
@@ -90,7 +90,7 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 }
 
 func topicPage(v *visit, topic *metadata.Topic) error {
-	kept := ownSettings(v, ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy)
+	kept := v.ownSettings(ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy)
 	retentionForm(v, topic.Name, kept)
 	topicForms(v, topic)
 	if v.redirect != "" {
@@ -137,7 +137,7 @@ func leadWithTrouble(v *visit, t *readmodel.Topic) {
 	if v.view.Controller < 0 {
 		state.Tone = page.Bad
 	}
-	c, offline, holds := clusterOf(v), "", map[metadata.BrokerID]bool{}
+	c, offline, holds := v.healthCluster(), "", map[metadata.BrokerID]bool{}
 	for _, p := range slices.Backward(v.view.Partitions(t.Name)) {
 		for _, id := range p.Replicas {
 			holds[id] = true
@@ -233,7 +233,7 @@ func producersPage(v *visit, t *metadata.Topic) error {
 
 // producersOf returns the producers of the partitions whose leaders answer.
 func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	producers, err := v.ops().Producers(ctx, set)
 	v.partial(err)

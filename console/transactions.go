@@ -38,7 +38,7 @@ func transactionsPage(v *visit) error {
 		}
 	}
 	empty := "None."
-	for topic, p := range visiblePartitions(v) {
+	for topic, p := range v.visiblePartitions() {
 		if !p.Stable.Known() {
 			empty = "Unknown: some partitions cannot be reached."
 		}

@@ -14,7 +14,7 @@ import (
 
 func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
 	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
-	g, _ := visiblePart(v, readmodel.Group{Topics: []readmodel.TopicLag{
+	g, _ := v.visiblePart(readmodel.Group{Topics: []readmodel.TopicLag{
 		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: readmodel.Unknown, TimeLagMs: readmodel.Unknown},
 	}})
 	if g.Lag.Known() || g.TimeLagMs.Known() {
@@ -26,7 +26,7 @@ func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
 	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision {
 		return acl.Decision{Allowed: r.Type != acl.TransactionalID && r.Name != "hidden"}
 	}}}
-	p := visibleProgress(v, readmodel.Group{Progress: private.GroupProgress{Topics: []private.TopicProgress{
+	p := v.visibleProgress(readmodel.Group{Progress: private.GroupProgress{Topics: []private.TopicProgress{
 		{Topic: "hidden"}, {Topic: "read", Held: private.Standing{Partitions: 1, Txn: "secret"}},
 	}}})
 	if len(p.Topics) != 1 || p.Topics[0].Held != (private.Standing{Partitions: 1}) {

@@ -57,9 +57,9 @@ func refuse(status int, format string, args ...any) error {
 
 func invalid(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
 
-// explained replaces the text of a Kafka error by the broker's message, if there is one. The
-// HTTP status stays that of the error.
-func explained(err error, message string) error {
+// withBrokerMessage replaces the text of a Kafka error by the broker's message, if there is one.
+// The HTTP status stays that of the error.
+func withBrokerMessage(err error, message string) error {
 	if err == nil || message == "" {
 		return err
 	}
@@ -94,9 +94,9 @@ func (v *visit) partial(err error) {
 	}
 }
 
-// briefly returns a context with a short timeout for one part of a page, so that a stalled
+// shortContext returns a context with a short timeout for one part of a page, so that a stalled
 // broker does not use up the time of the other parts.
-func (v *visit) briefly() (context.Context, context.CancelFunc) {
+func (v *visit) shortContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(v.ctx, partTimeout)
 }
 

@@ -128,7 +128,7 @@ func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[
 		case l.Masked:
 			s.Warn("%s: %s: %s", file, l.Name, properties.MaskedAdvice)
 			continue
-		case holdsOthersSecret(name, value):
+		case holdsMisplacedSecret(name, value):
 			return nil, fmt.Errorf(`line %d: the value of %s seems to hold a secret that belongs to another property; `+
 				`is there a \ at the end of the line?`, l.Line, name)
 		case isAlias && ownName[name]: // Java would ignore the alias
@@ -145,9 +145,9 @@ func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[
 	return values, resolveProviders(s, values)
 }
 
-// holdsOthersSecret reports whether the value of a property that is no secret seems to contain
+// holdsMisplacedSecret reports whether the value of a property that is no secret seems to contain
 // a key or a password. Errors quote such values, and would reveal the secret.
-func holdsOthersSecret(name, value string) bool {
+func holdsMisplacedSecret(name, value string) bool {
 	_, read := ClientProperties[name]
 	secret := ops.LooksSecret(name) || slices.Contains([]string{
 		"sasl.jaas.config", "ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates",

@@ -35,7 +35,7 @@ func flags(own ...cli.Flag) []cli.Flag { return cmdline.FlagSet(own, output.Flag
 func connected[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T, error),
 ) func(*ui.Session, *cli.Context) (T, error) {
 	return func(s *ui.Session, c *cli.Context) (none T, _ error) {
-		if err := checkLine(c); err != nil {
+		if err := checkArguments(c); err != nil {
 			return none, err
 		}
 		l, err := admin.Connect(s, c)
@@ -52,10 +52,10 @@ func connected[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T,
 	}
 }
 
-// checkLine checks the number of arguments against the command's ArgsUsage. It also refuses
+// checkArguments checks the number of arguments against the command's ArgsUsage. It also refuses
 // empty values, as an unset shell variable gives them: without --topic, a restore takes the
 // whole cluster.
-func checkLine(c *cli.Context) error {
+func checkArguments(c *cli.Context) error {
 	least, most := 0, 0
 	if usage := c.Command.ArgsUsage; usage != "" {
 		most = 1

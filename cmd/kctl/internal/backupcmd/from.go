@@ -33,7 +33,7 @@ func withPoints[T any](do func(*ui.Session, *cli.Context, archiveops.Points) (T,
 				return do(s, c, cluster)
 			})(s, c)
 		}
-		if err := checkLine(c); err != nil {
+		if err := checkArguments(c); err != nil {
 			return none, err
 		}
 		loaded, err := launch.LoadBroker(s, settings.Options{

@@ -85,7 +85,7 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 		Topic: c.String("topic"), As: c.String("as"), Point: c.String("point"), From: c.String("from"),
 		Exact: c.Bool("exact"), Partial: c.Bool("partial"), TakeOver: c.Bool("take-over"),
 	}
-	if err := checkLine(c); err != nil {
+	if err := checkArguments(c); err != nil {
 		return q, err
 	}
 	for _, pair := range [][2]string{{"as", "topic"}, {"exact", "at"}} {

@@ -28,15 +28,15 @@ func sayStranded(s *ui.Session, id int32, all []private.Stranded) {
 	for len(all) > 0 {
 		first := all[0]
 		var partitions []int32
-		for len(all) > 0 && all[0].Topic == first.Topic && fate(all[0]) == fate(first) {
+		for len(all) > 0 && all[0].Topic == first.Topic && outcomeIfGivenUp(all[0]) == outcomeIfGivenUp(first) {
 			partitions, all = append(partitions, all[0].Partition), all[1:]
 		}
-		s.Say("  %s:%s  %s", first.Topic, humanize.IDs(partitions), fate(first))
+		s.Say("  %s:%s  %s", first.Topic, humanize.IDs(partitions), outcomeIfGivenUp(first))
 	}
 }
 
-// fate says what becomes of a partition whose stranded replica is given up.
-func fate(r private.Stranded) (text string) {
+// outcomeIfGivenUp says what becomes of a partition whose stranded replica is given up.
+func outcomeIfGivenUp(r private.Stranded) (text string) {
 	switch {
 	case !r.Lost && len(r.AlsoDown) > 0:
 		return "loses this copy, and stays without a leader while it waits for " + health.BrokerList(r.AlsoDown)

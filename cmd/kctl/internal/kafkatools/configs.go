@@ -79,7 +79,7 @@ type entity struct {
 
 // namedEntities returns the entities that the command line names, by --entity-type and
 // --entity-name or by a shorthand such as --topic.
-func namedEntities(a *aliasCall) ([]entity, error) {
+func (a *aliasCall) namedEntities() ([]entity, error) {
 	var out []entity
 	var names []entity // the n-th name or default belongs to the n-th type
 	given := a.values["entity-name"]
@@ -128,7 +128,7 @@ func runConfigs(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	es, err := namedEntities(a)
+	es, err := a.namedEntities()
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (e entity) resourceType() kmsg.ConfigResourceType {
 }
 
 // configChanges reads --add-config, --add-config-file and --delete-config.
-func configChanges(a *aliasCall) (set map[string]string, unset []string, err error) {
+func (a *aliasCall) configChanges() (set map[string]string, unset []string, err error) {
 	set = map[string]string{}
 	if file := a.value("add-config-file"); file != "" {
 		if set, err = a.s.ReadProperties(file); err != nil {
@@ -217,7 +217,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	if !e.named && !e.isDefault {
 		return exit.Usagef("an entity name must be specified with --alter of %s", e.kind)
 	}
-	set, unset, err := configChanges(a)
+	set, unset, err := a.configChanges()
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func quotaEntity(parts []entity) ops.QuotaEntity {
 
 // alterClient changes the quotas of a user, client id or address, or the credentials of a user.
 func alterClient(ctx context.Context, a *aliasCall, l *admin.Client, parts []entity) error {
-	set, unset, err := configChanges(a)
+	set, unset, err := a.configChanges()
 	if err != nil {
 		return err
 	}

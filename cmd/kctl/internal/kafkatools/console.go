@@ -68,7 +68,7 @@ func consoleProducerAlias(*ui.Session) Alias {
 }
 
 // optionPairs collects KEY=VALUE options, which may be comma-separated, into a map.
-func optionPairs(a *aliasCall, names ...string) (map[string]string, error) {
+func (a *aliasCall) optionPairs(names ...string) (map[string]string, error) {
 	out := map[string]string{}
 	for _, n := range names {
 		for _, p := range a.values[n] {
@@ -83,8 +83,8 @@ func optionPairs(a *aliasCall, names ...string) (map[string]string, error) {
 }
 
 // fileAndPairs merges KEY=VALUE options over an optional properties file.
-func fileAndPairs(a *aliasCall, file string, names ...string) (map[string]string, error) {
-	given, err := optionPairs(a, names...)
+func (a *aliasCall) fileAndPairs(file string, names ...string) (map[string]string, error) {
+	given, err := a.optionPairs(names...)
 	if err != nil || file == "" {
 		return given, err
 	}
@@ -97,8 +97,8 @@ func fileAndPairs(a *aliasCall, file string, names ...string) (map[string]string
 
 // consoleClient returns the cli.Context to connect with, and the client's properties.
 // Properties on the command line win over those of the client's file.
-func consoleClient(a *aliasCall, option string) (*cli.Context, map[string]string, error) {
-	given, err := optionPairs(a, option, "command-property")
+func (a *aliasCall) consoleClient(option string) (*cli.Context, map[string]string, error) {
+	given, err := a.optionPairs(option, "command-property")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -121,11 +121,11 @@ func runConsoleProducer(a *aliasCall) error {
 	if topic == "" {
 		return exit.Usagef("Missing required option(s) [topic]")
 	}
-	props, err := fileAndPairs(a, a.value("reader-config"), "property", "reader-property")
+	props, err := a.fileAndPairs(a.value("reader-config"), "property", "reader-property")
 	if err != nil {
 		return err
 	}
-	c, client, err := consoleClient(a, "producer-property")
+	c, client, err := a.consoleClient("producer-property")
 	if err != nil {
 		return err
 	}
@@ -333,11 +333,11 @@ func consoleConsumerAlias(*ui.Session) Alias {
 }
 
 func runConsoleConsumer(a *aliasCall) error {
-	props, err := fileAndPairs(a, a.value("formatter-config"), "property", "formatter-property")
+	props, err := a.fileAndPairs(a.value("formatter-config"), "property", "formatter-property")
 	if err != nil {
 		return err
 	}
-	c, client, err := consoleClient(a, "consumer-property")
+	c, client, err := a.consoleClient("consumer-property")
 	if err != nil {
 		return err
 	}
@@ -369,7 +369,7 @@ func runConsoleConsumer(a *aliasCall) error {
 	if errors.Is(err, context.Canceled) {
 		err = nil // Ctrl-C is how it ends
 	}
-	if err == nil && commitsOffsets(a, client) {
+	if err == nil && a.commitsOffsets(client) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), 5*time.Second)
 		defer cancel()
 		return l.Kafka.CommitUncommittedOffsets(ctx)
@@ -378,7 +378,7 @@ func runConsoleConsumer(a *aliasCall) error {
 }
 
 // commitsOffsets reports whether the console consumer stores offsets.
-func commitsOffsets(a *aliasCall, client map[string]string) bool {
+func (a *aliasCall) commitsOffsets(client map[string]string) bool {
 	return cmp.Or(a.value("group"), client["group.id"]) != "" && !a.has("partition") &&
 		!strings.EqualFold(client["enable.auto.commit"], "false")
 }
@@ -391,7 +391,7 @@ func makeTopic(ctx context.Context, l *admin.Client, topic string) {
 }
 
 func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) {
-	begin, err := resetOffset(a, client["auto.offset.reset"])
+	begin, err := a.resetOffset(client["auto.offset.reset"])
 	if err != nil {
 		return nil, err
 	}
@@ -422,7 +422,7 @@ func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 	}
 	if group := cmp.Or(a.value("group"), client["group.id"]); group != "" {
 		opts = append(opts, kgo.ConsumerGroup(group))
-		if commitsOffsets(a, client) { // automatic commits cover only earlier polls, which are printed
+		if a.commitsOffsets(client) { // automatic commits cover only earlier polls, which are printed
 			opts = append(opts, groupstart.Hook(func(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
 				recordio.CommitStarts(ctx, a.s, cl, starts, err)
 			})...)
@@ -440,7 +440,7 @@ func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 }
 
 // resetOffset reads auto.offset.reset, with the values of Java and of librdkafka.
-func resetOffset(a *aliasCall, policy string) (kgo.Offset, error) {
+func (a *aliasCall) resetOffset(policy string) (kgo.Offset, error) {
 	if a.has("from-beginning") {
 		policy = "earliest"
 	}

@@ -45,7 +45,7 @@ func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 		}
 	}
 	a.print("")
-	printGroupTable(a, verboseOnly(a, lines, "LEADER-EPOCH"))
+	printGroupTable(a, a.verboseOnly(lines, "LEADER-EPOCH"))
 }
 
 func describeGroupMembers(a *aliasCall, g *groupops.ConsumerGroup) {
@@ -67,5 +67,5 @@ func describeGroupMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 		lines = withoutColumns(lines, "UPGRADED")
 	}
 	a.print("")
-	printGroupTable(a, verboseOnly(a, lines, verbose...))
+	printGroupTable(a, a.verboseOnly(lines, verbose...))
 }

@@ -97,7 +97,7 @@ func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error 
 }
 
 // wantedLevels reads the features to change.
-func wantedLevels(a *aliasCall, verb string) (map[string]int16, error) {
+func (a *aliasCall) wantedLevels(verb string) (map[string]int16, error) {
 	levels := map[string]int16{}
 	for _, f := range a.values["feature"] {
 		if verb == "disable" {
@@ -125,7 +125,7 @@ func wantedLevels(a *aliasCall, verb string) (map[string]int16, error) {
 
 func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	verb := a.operands[0]
-	levels, err := wantedLevels(a, verb)
+	levels, err := a.wantedLevels(verb)
 	if err != nil {
 		return err
 	}

@@ -199,7 +199,7 @@ func withoutColumns(lines [][]string, headings ...string) [][]string {
 }
 
 // verboseOnly removes columns unless --verbose is given.
-func verboseOnly(a *aliasCall, lines [][]string, headings ...string) [][]string {
+func (a *aliasCall) verboseOnly(lines [][]string, headings ...string) [][]string {
 	if a.has("verbose") {
 		return lines
 	}
@@ -278,7 +278,8 @@ func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Cli
 	if t.kind != groupops.Streams {
 		a.print("")
 	}
-	printGroupTable(a, verboseOnly(a, withoutColumns(lines, ""), "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "ASSIGNMENT-EPOCH"))
+	lines = a.verboseOnly(withoutColumns(lines, ""), "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "ASSIGNMENT-EPOCH")
+	printGroupTable(a, lines)
 	return nil
 }
 

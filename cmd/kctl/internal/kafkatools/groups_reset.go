@@ -20,7 +20,7 @@ import (
 )
 
 func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Client, names []string, topics topicChoice) error {
-	target, err := resetTarget(a)
+	target, err := a.resetTarget()
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group stri
 	return err
 }
 
-func resetTarget(a *aliasCall) (string, error) {
+func (a *aliasCall) resetTarget() (string, error) {
 	action, err := a.only("to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "shift-by", "from-file", "to-current")
 	if err != nil {
 		return "", exit.Usagef("Option --reset-offsets takes one of these options: " +

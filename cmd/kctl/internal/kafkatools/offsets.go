@@ -39,7 +39,7 @@ func getOffsetsAlias(*ui.Session) Alias {
 }
 
 func runGetOffsets(a *aliasCall) error {
-	want, err := partitionFilter(a)
+	want, err := a.partitionFilter()
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func exactOffsets(ctx context.Context, l *admin.Client, ms int64, names []string
 }
 
 // partitionFilter reads --topic with --partitions, or --topic-partitions.
-func partitionFilter(a *aliasCall) (func(string, int32) bool, error) {
+func (a *aliasCall) partitionFilter() (func(string, int32) bool, error) {
 	if v := a.value("topic-partitions"); v != "" {
 		if a.has("topic") || a.has("partitions") {
 			return nil, exit.Usagef("--topic-partitions cannot be used with --topic or --partitions")

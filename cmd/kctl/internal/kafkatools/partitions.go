@@ -334,7 +334,7 @@ func runLeaderElection(a *aliasCall) error {
 	default:
 		return exit.Usagef("Missing required option(s): election-type, which is preferred or unclean")
 	}
-	set, err := electionSet(a)
+	set, err := a.electionSet()
 	if err != nil {
 		return err
 	}
@@ -377,7 +377,7 @@ func runLeaderElection(a *aliasCall) error {
 }
 
 // electionSet is the partitions to elect leaders of; nil is all.
-func electionSet(a *aliasCall) (kadm.TopicsSet, error) {
+func (a *aliasCall) electionSet() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
 	_, err := a.only("topic", "all-topic-partitions", "path-to-json-file")
 	switch {

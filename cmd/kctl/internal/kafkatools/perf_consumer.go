@@ -67,7 +67,7 @@ func runConsumerPerf(a *aliasCall) error {
 	if err := cmp.Or(errRecords, errTimeout, errReport, errOptions); err != nil {
 		return err
 	}
-	l, err := perfConnect(a, opts...)
+	l, err := a.perfConnect(opts...)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func runConsumerPerf(a *aliasCall) error {
 
 func (p *consumerPerf) clientOptions() ([]kgo.Opt, error) {
 	source, errSource := p.only("topic", "include")
-	props, err := perfProperties(p.aliasCall)
+	props, err := p.aliasCall.perfProperties()
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(cmp.Or(p.value("group"), fmt.Sprint("perf-consumer-", rand.Int32()))),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { p.joined.CompareAndSwap(nil, new(time.Now())) }),

@@ -51,7 +51,8 @@ func runLatency(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	l, err := perfConnect(a, append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	opts = append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	l, err := a.perfConnect(opts...)
 	if err != nil {
 		return err
 	}

@@ -58,12 +58,12 @@ func producerPerfAlias() Alias {
 
 // perfProperties merges the client properties of the file and the command line. It warns of those that would change a
 // measurement of the Java client and do not change this one.
-func perfProperties(a *aliasCall) (map[string]string, error) {
+func (a *aliasCall) perfProperties() (map[string]string, error) {
 	props, err := admin.ReadClientFile(a.s, a.first("command-config", "producer.config", "consumer.config"))
 	if err != nil {
 		return nil, err
 	}
-	given, err := optionPairs(a, "producer-props", "command-property")
+	given, err := a.optionPairs("producer-props", "command-property")
 	for name, value := range given {
 		props[admin.PropertyName(name)] = value
 	}
@@ -80,7 +80,7 @@ func perfProperties(a *aliasCall) (map[string]string, error) {
 }
 
 // perfConnect connects with the properties of the command line over those of the file.
-func perfConnect(a *aliasCall, opts ...kgo.Opt) (*admin.Client, error) {
+func (a *aliasCall) perfConnect(opts ...kgo.Opt) (*admin.Client, error) {
 	c, err := a.context(slices.Concat(a.values["producer-props"], a.values["command-property"])...)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func runProducerPerf(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	props, err := perfProperties(a)
+	props, err := a.perfProperties()
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,8 @@ func runProducerPerf(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	l, err := perfConnect(a, append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordDeliveryTimeout(2*time.Minute))...)
+	opts = append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordDeliveryTimeout(2*time.Minute))
+	l, err := a.perfConnect(opts...)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func describeShareOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), dash(p.Committed), dash(p.Lag)})
 	}
 	a.print("")
-	printGroupTable(a, verboseOnly(a, lines, "LEADER-EPOCH"))
+	printGroupTable(a, a.verboseOnly(lines, "LEADER-EPOCH"))
 }
 
 func describeShareMembers(a *aliasCall, g *groupops.ConsumerGroup) {
@@ -35,5 +35,5 @@ func describeShareMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 		lines = append(lines, []string{g.ID, m.ID, "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)), dash(m.Epoch), assignmentText(m.Topics)})
 	}
 	a.print("")
-	printGroupTable(a, verboseOnly(a, lines, "MEMBER-EPOCH"))
+	printGroupTable(a, a.verboseOnly(lines, "MEMBER-EPOCH"))
 }

@@ -96,7 +96,7 @@ func describeStreamsOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	for _, p := range g.Partitions {
 		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), dash(p.Committed), leaderEpoch(p), dash(p.End), dash(p.Lag)})
 	}
-	printGroupTable(a, verboseOnly(a, lines, "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"))
+	printGroupTable(a, a.verboseOnly(lines, "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"))
 }
 
 func describeStreamsMembers(a *aliasCall, g *groupops.ConsumerGroup) {
@@ -113,7 +113,8 @@ func describeStreamsMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 			g.ID, dash(g.TargetEpoch), fmt.Sprint(thread.TopologyEpoch), m.ID, m.Protocol, dash(m.Epoch), thread.Process, m.Client, tasks,
 		})
 	}
-	printGroupTable(a, verboseOnly(a, lines, "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER-PROTOCOL", "MEMBER-EPOCH"))
+	lines = a.verboseOnly(lines, "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER-PROTOCOL", "MEMBER-EPOCH")
+	printGroupTable(a, lines)
 }
 
 // tasksText is "ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; ".

@@ -132,7 +132,7 @@ func (r *streamsReset) internalTopics() ([]string, error) {
 func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (moves []groupops.OffsetMove, err error) {
 	target := "start"
 	if slices.ContainsFunc([]string{"to-latest", "to-offset", "to-datetime", "by-duration", "shift-by", "from-file"}, r.has) {
-		if target, err = resetTarget(r.aliasCall); err != nil {
+		if target, err = r.aliasCall.resetTarget(); err != nil {
 			return nil, err
 		}
 	}

@@ -48,14 +48,14 @@ func tokensAlias() Alias {
 }
 
 // requiredPeriod reads milliseconds. Scripts write the largest long for "as long as possible", which overflows a duration.
-func requiredPeriod(a *aliasCall, option string) (time.Duration, error) {
+func (a *aliasCall) requiredPeriod(option string) (time.Duration, error) {
 	ms, err := required[int64](a, option)
 	return time.Duration(min(max(ms, -1), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, err
 }
 
 func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error) {
 	req := kadm.CreateDelegationToken{Renewers: aclrules.TokenPrincipals(a.trimmed("renewer-principal")...)}
-	if req.MaxLifetime, err = requiredPeriod(a, "max-life-time-period"); err != nil {
+	if req.MaxLifetime, err = a.requiredPeriod("max-life-time-period"); err != nil {
 		return err
 	}
 	if owners := aclrules.TokenPrincipals(a.trimmed("owner-principal")...); len(owners) > 0 {
@@ -77,7 +77,7 @@ func changeToken(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	if a.has("renew") {
 		action, option, change = "renew", "renew-time-period", l.Admin.RenewDelegationToken
 	}
-	period, err := requiredPeriod(a, option)
+	period, err := a.requiredPeriod(option)
 	if err != nil {
 		return err
 	}

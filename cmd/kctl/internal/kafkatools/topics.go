@@ -236,7 +236,7 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		}
 		for _, p := range t.Partitions {
 			move, isMoving := moving[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]
-			if some && !wantsPartition(a, p, move.AddingReplicas, minISR[*t.Topic]) {
+			if some && !a.wantsPartition(p, move.AddingReplicas, minISR[*t.Topic]) {
 				continue
 			}
 			leader := fmt.Sprint(p.Leader)
@@ -259,7 +259,7 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
-func wantsPartition(a *aliasCall, p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
+func (a *aliasCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
 	live := len(p.Replicas) - len(p.OfflineReplicas)
 	switch {
 	case a.has("under-replicated-partitions"):

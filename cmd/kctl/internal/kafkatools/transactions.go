@@ -110,13 +110,13 @@ func numberOrNone(n int64) string {
 }
 
 // namedPartition reads --topic and --partition.
-func namedPartition(a *aliasCall) (ops.TopicPartition, error) {
+func (a *aliasCall) namedPartition() (ops.TopicPartition, error) {
 	p, err := required[int32](a, "partition")
 	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.need("topic"), err)
 }
 
 func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	at, err := namedPartition(a)
+	at, err := a.namedPartition()
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
 }
 
 func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	at, err := namedPartition(a)
+	at, err := a.namedPartition()
 	if err != nil {
 		return err
 	}

@@ -197,7 +197,7 @@ func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
 		return nil, err
 	}
 	defer closeClient()
-	look := func() (*status, error) {
+	poll := func() (*status, error) {
 		ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
 		defer cancel()
 		found, err := m.Status(ctx, name, true) // the notes come from all partitions
@@ -207,13 +207,13 @@ func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
 		return &status{found, s.Now(), c.Bool("partitions")}, nil
 	}
 	if c.Bool("watch") {
-		return nil, watch(s, c, look)
+		return nil, watch(s, c, poll)
 	}
 	var failure error
 	if c.Bool("wait") {
 		failure = awaitCopy(s, c, m, name)
 	}
-	found, err := look()
+	found, err := poll()
 	if failure != nil {
 		err = failure
 	}
@@ -248,7 +248,7 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 // watch prints a mirror's status again and again. As a table, the whole status comes once,
 // followed by lines of progress and new notes. The other formats repeat the whole status.
 // After the first status, a cluster that stops answering causes only a warning.
-func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
+func watch(s *ui.Session, c *cli.Context, poll func() (*status, error)) error {
 	p, err := output.NewPrinter(s, c)
 	if err != nil {
 		return err
@@ -256,7 +256,7 @@ func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 	p.Single = true
 	var last *status
 	for {
-		now, err := look()
+		now, err := poll()
 		code, _ := exit.Classify(err)
 		switch {
 		case err != nil && (last == nil || code != exit.Timeout && code != exit.Failed):
