@@ -188,8 +188,9 @@ func checkSSE(v string) string {
 // inherit is the value of local.retention.* that stands for retention.*.
 const inherit = -2
 
-// topicArchive also turns compaction off for a tiered topic, which can inherit it from a later
-// change of the brokers' default.
+// topicArchive reads a topic's settings for tiering and backup. It also turns compaction off
+// in r for a tiered topic, which could otherwise inherit compaction from a later change of the
+// brokers' default.
 func (p *parser) topicArchive(r *Retention) TopicArchive {
 	a := TopicArchive{Backup: p.bool(backupOption), Tiered: p.bool(tieredOption)}
 	if !a.Tiered {
@@ -199,10 +200,10 @@ func (p *parser) topicArchive(r *Retention) TopicArchive {
 	a.CopyDisabled = p.bool("remote.log.copy.disable")
 	a.LocalAge, a.LocalBytes = r.Age, r.Bytes
 	if p.int64("local.retention.ms") != inherit {
-		a.LocalAge = tighter(p.duration("local.retention.ms"), r.Age)
+		a.LocalAge = stricterLimit(p.duration("local.retention.ms"), r.Age)
 	}
 	if n := p.int64("local.retention.bytes"); n != inherit {
-		a.LocalBytes = tighter(n, r.Bytes)
+		a.LocalBytes = stricterLimit(n, r.Bytes)
 	}
 	lag, bytes := p.duration("remote.copy.lag.ms"), p.int64("remote.copy.lag.bytes")
 	if lag < 0 {
@@ -217,8 +218,8 @@ func (p *parser) topicArchive(r *Retention) TopicArchive {
 	return a
 }
 
-// tighter returns the smaller of two limits, of which -1 is none.
-func tighter[T ~int64](a, b T) T {
+// stricterLimit returns the stricter of two limits. -1 means "no limit".
+func stricterLimit[T ~int64](a, b T) T {
 	if a < 0 || b < 0 {
 		return max(a, b)
 	}

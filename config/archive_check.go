@@ -9,8 +9,9 @@ func (l *Layers) hasStore() bool { return strings.TrimSpace(l.Static[storeOption
 
 const needsStore = "start the brokers with --store, or set karst.store"
 
-// checkArchive has Kafka's rules for tiered topics. Tools look for their words.
-func checkArchive(l *Layers) error {
+// checkArchive applies Kafka's rules for tiered topics. The errors have Kafka's wording,
+// because tools match on it.
+func (l *Layers) checkArchive() error {
 	p := parser{layers: l, scope: ScopeTopic}
 	tiered := p.bool(tieredOption)
 	conflict := func(reason string) error { return &ConflictError{Names: []string{tieredOption}, Reason: reason} }

@@ -68,7 +68,7 @@ func (p *brokerParser) http(b *Broker) {
 	b.RESTPort.Addr, b.RESTPort.TLS = CutHTTPScheme(p.string("karst.rest.addr"))
 	b.RegistryPort.Addr, b.RegistryPort.TLS = CutHTTPScheme(p.string("karst.registry.addr"))
 	if secure || b.RESTPort.TLS || b.RegistryPort.TLS {
-		login.TLS, b.HTTPPlain = httpTLS(s, b), !secure
+		login.TLS, b.HTTPPlain = s.httpTLS(b), !secure
 	}
 	for _, written := range p.list("karst.http.origins") {
 		b.HTTPOrigins = append(b.HTTPOrigins, origin(written))
@@ -76,7 +76,7 @@ func (p *brokerParser) http(b *Broker) {
 	b.SingleSignOn = p.singleSignOn(b)
 	if s.mechanism(oauthBearer).overrides("sasl.oauthbearer.jwks.endpoint.url") && !b.hasListener(HTTPListener) ||
 		b.SingleSignOn != nil && !b.acceptsTokens() {
-		login.SASL = httpTokens(s)
+		login.SASL = s.httpTokens()
 	}
 	if login.TLS != nil || login.SASL != nil {
 		put(&b.Logins, HTTPListener, login)
@@ -100,7 +100,8 @@ func (p *brokerParser) singleSignOn(b *Broker) *SingleSignOn {
 
 const oauthBearer = "OAUTHBEARER"
 
-// hasListener finds a client listener that is called HTTP, and so shares the port's prefix.
+// hasListener reports whether a client listener has this name. A listener that is called HTTP
+// shares the prefix of its settings with the HTTP port.
 func (b *Broker) hasListener(name string) bool {
 	return slices.ContainsFunc(b.Listeners, func(l Listener) bool { return strings.EqualFold(l.Name, name) })
 }
@@ -114,18 +115,21 @@ func (b *Broker) acceptsTokens() bool {
 	return false
 }
 
-// httpTokens gives the port an issuer of its own. Its tokens are always signed.
-func httpTokens(s prefixed) *SASL {
+// httpTokens reads the OAUTHBEARER settings of an HTTP port that has a token issuer of its
+// own. Its tokens are always signed.
+func (s prefixed) httpTokens() *SASL {
 	tokens, m := s.sasl(), Mechanism{Name: oauthBearer}
 	m.JAAS, m.JAASOption = s.mechanism(oauthBearer).lookup("sasl.jaas.config")
 	tokens.Mechanisms, tokens.OAuth.Unsecured = []Mechanism{m}, false
 	return tokens
 }
 
-// httpTLS differs from a listener's TLS in when it asks for certificates. Health probes have none,
-// so the general ssl.client.auth never makes one mandatory. And a certificate logs in, so the
-// general setting applies only if a listener already gives the same certificates the same names.
-func httpTLS(s prefixed, b *Broker) *TLS {
+// httpTLS reads the TLS settings of the HTTP port. They differ from a listener's in when
+// client certificates are requested. Health probes have none, so the broker-wide
+// ssl.client.auth never makes one mandatory. And a certificate logs its owner in, so that
+// setting applies only if a listener already maps the same certificates to the same
+// principals.
+func (s prefixed) httpTLS(b *Broker) *TLS {
 	const clientAuth = "ssl.client.auth"
 	t := s.stores()
 	trusts := t.TrustStore != "" || t.TrustPEM != ""

@@ -3,6 +3,8 @@ package config
 import (
 	"math"
 	"strconv"
+	"strings"
+	"time"
 )
 
 // Source is the layer that a value came from; the numbers are those of DescribeConfigs.
@@ -77,7 +79,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	v.Value, v.Null, v.Source = l.effective(o)
 	v.Text = v.Value
 	if own, set := l.own(s)[name]; set {
-		v.Text = shownText(o, own)
+		v.Text = o.shownText(own)
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: v.Value, Source: ownSource(s)})
 	}
 	behind := l.brokerSynonyms(o.Synonyms)
@@ -121,6 +123,32 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	return v, true
 }
 
+// BrokerInt returns the number that is in force for a broker option. The default replaces a value
+// that is no number: a release that did not know the option has stored it without a check.
+// Like BrokerDuration and BrokerBool, it panics for a name that is not in the table of options.
+func (l *Layers) BrokerInt(name string) int64 {
+	o := mustFind(ScopeBroker, name)
+	v, _, _ := l.effective(o)
+	n, err := strconv.ParseInt(strings.TrimSpace(v), 10, 64)
+	if err != nil {
+		n, _ = strconv.ParseInt(l.defaultOf(o), 10, 64) // 0 for an option without a default
+	}
+	return n
+}
+
+// BrokerDuration is BrokerInt for an option with a unit of time. The result is -1 for "no limit",
+// and at most a century, so that callers can add to it without an overflow.
+func (l *Layers) BrokerDuration(name string) time.Duration {
+	return min(mustFind(ScopeBroker, name).duration(l.BrokerInt(name)), century)
+}
+
+// BrokerBool is BrokerInt for an option that is true or false.
+func (l *Layers) BrokerBool(name string) bool {
+	o := mustFind(ScopeBroker, name)
+	v, _, _ := l.effective(o)
+	return v == "true" || v != "false" && o.Default == "true"
+}
+
 // brokerSynonyms lists the values that the broker's layers have for names, defaults last.
 func (l *Layers) brokerSynonyms(names []string) []Synonym {
 	var out []Synonym
@@ -144,14 +172,14 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	if !ok || o.Sensitive {
 		return Synonym{Name: name, Null: true, Source: src}
 	}
-	return Synonym{Name: name, Value: shownText(&o, raw), Source: src}
+	return Synonym{Name: name, Value: o.shownText(raw), Source: src}
 }
 
 // effective returns the effective value without building the list of synonyms.
 func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
 	if o.Scope != ScopeBroker {
 		if raw, set := l.own(o.Scope)[o.Name]; set {
-			return canonical(o, raw), false, ownSource(o.Scope)
+			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)
 		}
 	}
 	for _, layer := range l.brokerLayers() {
@@ -172,11 +200,11 @@ func (l *Layers) pick(o *Option, layer map[string]string) (string, bool) {
 	}
 	if o.Scope == ScopeBroker {
 		if raw, set := layer[o.Name]; set {
-			return canonical(o, raw), true
+			return o.canonicalOrRaw(raw), true
 		}
 		if base, ok := baseName(o.Name); ok {
 			raw, set := layer[base]
-			return canonical(o, raw), set
+			return o.canonicalOrRaw(raw), set
 		}
 		return "", false
 	}
@@ -184,7 +212,7 @@ func (l *Layers) pick(o *Option, layer map[string]string) (string, bool) {
 		raw, set := layer[n]
 		from, ok := find(ScopeBroker, n)
 		if set && ok {
-			return convert(canonical(from, raw), from.Unit, o.Unit), true
+			return convert(from.canonicalOrRaw(raw), from.Unit, o.Unit), true
 		}
 	}
 	return "", false
@@ -233,8 +261,9 @@ func (l *Layers) defaultOf(o *Option) string {
 	return o.Default
 }
 
-// canonical is Option.Canonical for values that were already validated. It returns an invalid value unchanged.
-func canonical(o *Option, raw string) string {
+// canonicalOrRaw is Option.Canonical for values that were already validated. It returns an invalid
+// value unchanged.
+func (o *Option) canonicalOrRaw(raw string) string {
 	if v, err := o.Canonical(raw); err == nil {
 		return v
 	}

@@ -34,7 +34,7 @@ type Logins interface {
 	FinishSignOn(r *http.Request, a sso.Attempt, code string) (Login, error)
 }
 
-// Login is a user whose credentials were right.
+// Login is a user whose credentials were accepted.
 type Login struct {
 	Principal string
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
@@ -44,29 +44,29 @@ type Login struct {
 }
 
 // admit checks the host, the form's origin and token, and the login.
-func admit(v *visit, rt route) error {
+func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
 	}
-	if !knownHost(v.r, ownNames(v)) {
+	if !knownHost(v.r, v.ownNames()) {
 		return refuse(http.StatusMisdirectedRequest,
 			"The console is not served under this name. To allow it, set karst.http.hosts=%s", hostName(v.r.Host))
 	}
 	if c, err := v.r.Cookie(cookieName(v.r)); err == nil {
 		v.cookie = c.Value
 	} else {
-		newCookie(v)
+		v.newCookie()
 	}
 	v.Token = v.site.sessions.sign("form", v.cookie)
 	if rt.section == loginTitle {
 		return signOn(v, rt)
 	}
-	known, limit := authenticate(v), int64(maxLoginBytes)
+	known, limit := v.authenticate(), int64(maxLoginBytes)
 	if known && v.open(v.site.Write) {
 		limit = maxFormBytes
 	}
 	if v.posted() {
-		if err := checkForm(v, limit); err != nil {
+		if err := v.checkForm(limit); err != nil {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ func admit(v *visit, rt route) error {
 	return nil
 }
 
-func ownNames(v *visit) []string {
+func (v *visit) ownNames() []string {
 	names := slices.Clone(v.site.Hosts)
 	for _, b := range v.Image().Brokers() {
 		for _, e := range b.Endpoints {
@@ -87,7 +87,7 @@ func ownNames(v *visit) []string {
 	return names
 }
 
-func checkForm(v *visit, limit int64) error {
+func (v *visit) checkForm(limit int64) error {
 	if err := new(http.CrossOriginProtection).Check(v.r); err != nil {
 		return refuse(http.StatusForbidden, "The form was sent from another site.")
 	}
@@ -106,9 +106,10 @@ func checkForm(v *visit, limit int64) error {
 // cookieName includes the port, because brokers on one host share the browser's cookies.
 func cookieName(r *http.Request) string { return "karst" + (&url.URL{Host: r.Host}).Port() }
 
-// newCookie is strict unless the browser must bring it back from the provider's site. No GET
-// changes anything, and a lax cookie goes with no form of another site.
-func newCookie(v *visit) {
+// newCookie gives the browser a new session cookie. The cookie is SameSite=Strict, or Lax with
+// single sign-on, where the browser must send it on its return from the identity provider. Lax
+// is safe: no GET changes anything, and a form of another site is posted without the cookie.
+func (v *visit) newCookie() {
 	v.cookie = rand.Text()
 	sameSite := http.SameSiteStrictMode
 	if v.site.SignOn {
@@ -119,12 +120,12 @@ func newCookie(v *visit) {
 	})
 }
 
-func authenticate(v *visit) bool {
+func (v *visit) authenticate() bool {
 	if !v.site.secured() {
 		v.principal, v.loggedIn = protocol.Anonymous, func() bool { return true }
 		return true
 	}
-	v.loggedIn = func() bool { return inSession(v) }
+	v.loggedIn = func() bool { return v.inSession() }
 	login, ok := v.site.sessions.find(v.cookie)
 	if !ok || !v.loggedIn() {
 		var err error
@@ -134,15 +135,17 @@ func authenticate(v *visit) bool {
 		v.loggedIn = func() bool { return login.Holds(v.r) }
 	}
 	if login.Automatic {
-		// This login does not depend on the cookie, so a stranger could plant one whose token they know.
+		// This login does not depend on the cookie, so an attacker could plant a cookie whose
+		// form token they know. The token therefore covers the principal too.
 		v.Token = v.site.sessions.sign("form", v.cookie, login.Principal)
 	}
 	v.User, v.principal, v.NoLogOut = strings.TrimPrefix(login.Principal, "User:"), login.Principal, login.Automatic
 	return true
 }
 
-// inSession ends a session whose login is no longer valid.
-func inSession(v *visit) bool {
+// inSession reports whether the cookie belongs to a session with a valid login. It ends a
+// session whose login is no longer valid.
+func (v *visit) inSession() bool {
 	if login, ok := v.site.sessions.find(v.cookie); ok && login.Holds(v.r) {
 		return true
 	}
@@ -152,17 +155,19 @@ func inSession(v *visit) bool {
 	return false
 }
 
-// startSession changes the cookie, so that one which somebody has planted is worth nothing.
-func startSession(v *visit, login Login, next string) {
+// startSession starts a session and redirects to next. It issues a new cookie, so that a
+// cookie which an attacker has planted does not become a session (session fixation).
+func (v *visit) startSession(login Login, next string) {
 	v.site.sessions.end(v.cookie)
-	newCookie(v)
+	v.newCookie()
 	v.site.sessions.start(v.cookie, login)
 	v.redirect = next
 }
 
 const loginTitle = "Log in"
 
-// loginPage takes the place of any page, and returns to it.
+// loginPage shows the login form in place of the requested page, and redirects to that page
+// after the login.
 func loginPage(v *visit) {
 	v.Title = loginTitle
 	const help = "Use a SCRAM or PLAIN user of this cluster."
@@ -177,7 +182,7 @@ func loginPage(v *visit) {
 		v.redirect = "/"
 	case v.input("do") == loginTitle:
 		if login, err := v.site.Logins.Password(v.r, v.input("user"), v.input("password")); err == nil {
-			startSession(v, login, v.With())
+			v.startSession(login, v.With())
 		} else {
 			v.fail(refuse(http.StatusUnauthorized, "The user or the password is wrong."))
 		}

@@ -27,7 +27,8 @@ var faultStatuses = map[fault.Kind]int{
 	fault.Precondition: http.StatusConflict, fault.Timeout: http.StatusServiceUnavailable,
 }
 
-// refused turns the error of an operation into an HTTP status and a text. It returns nil for nil.
+// refused turns the error of an operation into an error with an HTTP status and a text for the
+// page. It returns nil for nil.
 func refused(err error) error {
 	if several, ok := errors.AsType[*fault.Several](err); ok {
 		return refusal{statusOf(refused(several.First())), err.Error()}
@@ -43,13 +44,13 @@ func refused(err error) error {
 		e = f.Err
 	}
 	if b, ok := errors.AsType[*fault.BrokerError](err); ok {
-		return explained(err, b.Message)
+		return withBrokerMessage(err, b.Message)
 	}
 	return err
 }
 
 // alter changes settings. It does not wait for all brokers: the next page may be stale anyway.
-func alter(v *visit, changes []ops.Alteration) error {
+func (v *visit) alter(changes []ops.Alteration) error {
 	if len(changes) == 0 {
 		return nil
 	}

@@ -29,9 +29,10 @@ func toneIf(trouble bool, tone page.Tone, value any) any {
 	return value
 }
 
-// troubleCount shows a number of partitions that should be 0. The metadata does not tell it while
-// there is no controller, or while a broker is silent and not yet fenced.
-func troubleCount(v *visit, n int, tone page.Tone) any {
+// troubleCell returns the cell for a number of partitions that should be 0. The number is
+// shown as unknown while there is no controller, and so is a 0 while a broker is silent and
+// not yet fenced: the metadata is out of date then.
+func troubleCell(v *visit, n int, tone page.Tone) any {
 	if v.view.Controller < 0 {
 		return lastKnown(v, n)
 	}
@@ -41,8 +42,9 @@ func troubleCount(v *visit, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
-// lastKnown shows a count of the metadata, which is unknown without a controller. Exports keep a
-// count above 0, as kctl does.
+// lastKnown returns the cell for a count that comes from the metadata. Without a controller
+// the cell says "unknown" and gives the last value as a hint. Exports keep a count above 0, as
+// kctl does.
 func lastKnown(v *visit, n int) any {
 	if v.view.Controller >= 0 {
 		return n
@@ -54,7 +56,8 @@ func lastKnown(v *visit, n int) any {
 	return page.Shown{As: shown, Export: n}
 }
 
-// stored is a size on all disks, which lacks the part of dead brokers.
+// stored returns the cell for a size that is summed over all brokers. While brokers do not
+// answer, a hint says that their share is missing.
 func stored(v *visit, size readmodel.Count) any {
 	if size.Known() && len(v.view.Silent) > 0 {
 		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
@@ -65,11 +68,11 @@ func stored(v *visit, size readmodel.Count) any {
 func overviewPage(v *visit) error {
 	view := v.view
 	snapshot := showQuickFindings(v)
-	up, all := len(reporting(v)), len(view.Brokers)
+	up, all := len(v.reportingBrokers()), len(view.Brokers)
 	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
 	v.Tile("Partitions", view.Health.Partitions)
-	v.Tile("Leaderless", troubleCount(v, view.Leaderless, page.Bad))
-	v.Tile("Under-replicated", troubleCount(v, view.UnderReplicated, page.Warn))
+	v.Tile("Leaderless", troubleCell(v, view.Leaderless, page.Bad))
+	v.Tile("Under-replicated", troubleCell(v, view.UnderReplicated, page.Warn))
 	groups := readmodel.Unknown
 	if view.GroupsComplete {
 		groups = readmodel.Count(len(view.Groups))
@@ -79,7 +82,7 @@ func overviewPage(v *visit) error {
 	if snapshot.Archive.Store() != "" {
 		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
 	}
-	if hasNoTopics(v) {
+	if v.hasNoTopics() {
 		firstSteps(v)
 	} else if v.Format() == "" {
 		v.charts([]readmodel.Series{
@@ -92,14 +95,14 @@ func overviewPage(v *visit) error {
 	return nil
 }
 
-// verdict leads a page with the state of the cluster.
+// verdict sets the page's lead sentence to the health of the cluster.
 func verdict(v *visit, c health.Cluster, found []health.Finding) {
 	if len(found) == 0 || found[0].Severity == health.Info {
 		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
 		return
 	}
-	first := censored(v, found[0])
-	text := health.Headline(c, firstOffline(v), time.Now())
+	first := v.censored(found[0])
+	text := health.Headline(c, v.firstOffline(), time.Now())
 	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
 	switch { // the notes that scripts know
 	case v.Format() == "":
@@ -111,7 +114,7 @@ func verdict(v *visit, c health.Cluster, found []health.Finding) {
 }
 
 // firstOffline names a partition without a leader, if possible one of an application.
-func firstOffline(v *visit) (name string) {
+func (v *visit) firstOffline() (name string) {
 	for _, t := range v.view.Topics {
 		if t.Leaderless == 0 || !v.seesTopic(t.Name) {
 			continue
@@ -134,7 +137,8 @@ func unlessGroupsMissing(v *visit, sentence string) string {
 	return "Unknown: a coordinator is loading or cannot be reached."
 }
 
-// leadWithGroup takes the place of the verdict that all is well, and stands below any other.
+// leadWithGroup points out a lagging group at the top of the page. It replaces a lead sentence
+// that says that all is well, and is added below any other lead sentence.
 func leadWithGroup(v *visit, g readmodel.Group) {
 	behind := fmt.Sprintf("%s is %s behind.", page.Clip(g.ID, 200), page.Words(page.Millis(g.TimeLagMs)))
 	if v.Leading.Tone == page.Good {
@@ -145,14 +149,14 @@ func leadWithGroup(v *visit, g readmodel.Group) {
 }
 
 func groupSentence(v *visit, g readmodel.Group) health.Sentence {
-	return health.Explain(visibleProgress(v, g))[0]
+	return health.Explain(v.visibleProgress(g))[0]
 }
 
 func slowestGroups(v *visit) {
 	var groups []*readmodel.Group
 	for i := range v.view.Groups {
 		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
-			if part, whole := visiblePart(v, *g); !whole {
+			if part, whole := v.visiblePart(*g); !whole {
 				g = new(part)
 			}
 			if g.Lag != 0 {
@@ -229,7 +233,8 @@ func listener(v *visit, prefix string) (protocol, addresses string) {
 	return self.Endpoints[i].Security, strings.Join(all, ",")
 }
 
-// firstSteps stands in place of the charts of a cluster without topics.
+// firstSteps shows how to create a topic and connect a client. A cluster without topics shows
+// this in place of the charts.
 func firstSteps(v *visit) {
 	if v.Leading.Tone == page.Good && v.Format() == "" {
 		v.Lead(page.Good, "The cluster is ready, and has no topics yet. Create one, or connect a client.")
@@ -238,7 +243,7 @@ func firstSteps(v *visit) {
 	howToConnect(v)
 }
 
-func hasNoTopics(v *visit) bool {
+func (v *visit) hasNoTopics() bool {
 	return !slices.ContainsFunc(v.view.Topics, func(t readmodel.Topic) bool { return !t.Internal })
 }
 

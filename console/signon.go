@@ -16,10 +16,11 @@ import (
 	"github.com/karstlog/karst/security/sso"
 )
 
-// Single sign-on keeps nothing for a browser that has not logged in, so strangers cannot fill the
-// memory or displace an attempt. The state carries the attempt: a random value, its deadline and
-// the page to return to. A signature binds it to the browser's cookie, and the nonce and PKCE's
-// verifier are derived from both. Nobody can finish in one browser what began in another.
+// Single sign-on keeps nothing for a browser that has not logged in, so unauthenticated clients
+// cannot fill the memory or displace an attempt. The state carries the attempt: a random value, its
+// deadline and the page to return to. A signature binds it to the browser's cookie, and the nonce
+// and PKCE's verifier are derived from both. Nobody can finish in one browser what began in
+// another.
 const (
 	signOnPath     = "/login/sso"
 	callbackPath   = "/login/callback"
@@ -45,7 +46,7 @@ func signOn(v *visit, rt route) error {
 func startSignOn(v *visit) (err error) {
 	deadline := strconv.FormatInt(time.Now().Add(signOnLifetime).Unix(), 10)
 	next := base64.RawURLEncoding.EncodeToString([]byte(ownPage(v.param("next"))))
-	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), attemptOf(v, rand.Text(), deadline, next))
+	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), v.attemptOf(rand.Text(), deadline, next))
 	if err != nil {
 		return refuse(http.StatusBadGateway, "Single sign-on is not available: %v", err)
 	}
@@ -59,7 +60,7 @@ func finishSignOn(v *visit) error {
 	if len(parts) != 4 {
 		return expired
 	}
-	attempt := attemptOf(v, parts[:3]...)
+	attempt := v.attemptOf(parts[:3]...)
 	deadline, _ := strconv.ParseInt(parts[1], 10, 64) // it counts only if it is signed
 	next, _ := base64.RawURLEncoding.DecodeString(parts[2])
 	if !hmac.Equal([]byte(attempt.State), []byte(v.param("state"))) || time.Now().Unix() > deadline {
@@ -73,11 +74,11 @@ func finishSignOn(v *visit) error {
 	if err != nil {
 		return refuse(http.StatusUnauthorized, "The login failed: %v", err)
 	}
-	startSession(v, login, ownPage(string(next)))
+	v.startSession(login, ownPage(string(next)))
 	return nil
 }
 
-func attemptOf(v *visit, parts ...string) sso.Attempt {
+func (v *visit) attemptOf(parts ...string) sso.Attempt {
 	text, sign := strings.Join(parts, "."), v.site.sessions.sign
 	back := url.URL{Scheme: "http", Host: v.r.Host, Path: callbackPath}
 	if overTLS(v.r) {

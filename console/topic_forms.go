@@ -114,7 +114,7 @@ func createTopic(v *visit) error {
 	return createAs(v, t)
 }
 
-// createAs creates a topic under the name in the form, and goes there.
+// createAs creates the topic t under the name that the form gives, and redirects to its page.
 func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	t.Topic = strings.TrimSpace(v.input("topic"))
 	if err := ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)); err != nil {
@@ -122,7 +122,7 @@ func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	}
 	v.done("Topic %s was created.", t.Topic)
 	v.redirect = "/topics"
-	ctx, cancel := v.briefly()
+	ctx, cancel := v.shortContext()
 	defer cancel()
 	for v.seesTopic(t.Topic) { // this broker may learn of it a moment after the controller
 		if _, known := v.Image().Topic(t.Topic); known {

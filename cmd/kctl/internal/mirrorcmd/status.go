@@ -197,7 +197,7 @@ func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
 		return nil, err
 	}
 	defer closeClient()
-	look := func() (*status, error) {
+	poll := func() (*status, error) {
 		ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
 		defer cancel()
 		found, err := m.Status(ctx, name, true) // the notes come from all partitions
@@ -207,13 +207,13 @@ func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
 		return &status{found, s.Now(), c.Bool("partitions")}, nil
 	}
 	if c.Bool("watch") {
-		return nil, watch(s, c, look)
+		return nil, watch(s, c, poll)
 	}
 	var failure error
 	if c.Bool("wait") {
 		failure = awaitCopy(s, c, m, name)
 	}
-	found, err := look()
+	found, err := poll()
 	if failure != nil {
 		err = failure
 	}
@@ -245,9 +245,10 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 	return err
 }
 
-// watch prints the whole status once. A table then goes on with a line of progress and the new
-// notes, and the other formats with the whole status. It outlasts the loss of the cluster.
-func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
+// watch prints a mirror's status again and again. As a table, the whole status comes once,
+// followed by lines of progress and new notes. The other formats repeat the whole status.
+// After the first status, a cluster that stops answering causes only a warning.
+func watch(s *ui.Session, c *cli.Context, poll func() (*status, error)) error {
 	p, err := output.NewPrinter(s, c)
 	if err != nil {
 		return err
@@ -255,7 +256,7 @@ func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 	p.Single = true
 	var last *status
 	for {
-		now, err := look()
+		now, err := poll()
 		code, _ := exit.Classify(err)
 		switch {
 		case err != nil && (last == nil || code != exit.Timeout && code != exit.Failed):
@@ -281,7 +282,8 @@ func watch(s *ui.Session, c *cli.Context, look func() (*status, error)) error {
 	}
 }
 
-// newNotes leaves out the notes about the same thing as before, whose figures may have changed.
+// newNotes returns the notes of now that before lacks. Notes count as equal if their kind,
+// topic and group are, even if the figures in their texts have changed.
 func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 	seen := map[[3]string]bool{}
 	for _, n := range before {

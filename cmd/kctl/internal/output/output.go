@@ -9,11 +9,11 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"text/template"
 	"unicode/utf8"
 
-	template "github.com/DataDog/datadog-agent/pkg/template/text"
 	"github.com/urfave/cli/v2"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -25,7 +25,7 @@ type Column[T any] struct {
 	Key   string
 	Head  string // of the table; "" is the key in capitals, "-" is not in tables
 	Wide  bool   // only in -o wide
-	Right bool   // numbers
+	Right bool   // align to the right, as for numbers
 	Doc   string // for -o schema and docs/kctl.md
 	Value func(T) any
 	Text  func(T) string // in tables; nil: the value as it is
@@ -275,6 +275,11 @@ func needsQuotes(n *yaml.Node) bool {
 	}
 	var v any
 	return yaml.Unmarshal([]byte(n.Value), &v) != nil || v != any(n.Value)
+}
+
+// parseTemplate parses the TEMPLATE of -o go=TEMPLATE. A key that a row lacks is an error.
+func parseTemplate(text string) (*template.Template, error) {
+	return template.New("-o").Option("missingkey=error").Parse(text)
 }
 
 // template runs -o go=TEMPLATE over each row; it sees what json shows.
