@@ -1,0 +1,302 @@
+package control_test
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/goleak"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/control"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestMain(m *testing.M) {
+	linktest.RunAllInParallel()
+	goleak.VerifyTestMain(m)
+}
+
+type rig struct {
+	*linktest.Destination
+	t       *testing.T
+	source  *linktest.Source
+	service *control.Service
+	stop    func() // ends the service
+}
+
+// newRig has no mirror yet. Its source has the topic t, with three records in one partition.
+func newRig(t *testing.T) *rig {
+	t.Parallel()
+	r := &rig{t: t, source: linktest.NewSource(t)}
+	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c") })
+	r.Destination = linktest.NewDestination(t, nil)
+	r.start()
+	return r
+}
+
+// start runs a service that remembers nothing, as a new controller does.
+func (r *rig) start() {
+	r.service = control.New(control.Options{
+		Self: linktest.BrokerID, Config: r.Config.Mirror, Quorum: r.Quorum, Cluster: r.Cluster, Replicas: r.Replicas,
+		Extras: r.Extras, Progress: r.Fetchers.Progress, Wall: time.Now, Logger: r.Logger, Failures: r.Failures,
+	})
+	r.stop = testkit.Run(r.t, r.service.Run)
+	r.t.Cleanup(r.stop)
+}
+
+func (r *rig) create(dryRun bool) (private.MirrorPlan, error) {
+	return r.service.Create(r.t.Context(), private.CreateMirrorRequest{
+		Name: linktest.Mirror, Settings: map[string]string{"bootstrap.servers": r.source.Address()}, DryRun: dryRun,
+	})
+}
+
+// mirror creates the mirror, and waits for the copy of t.
+func (r *rig) mirror() *rig {
+	r.t.Helper()
+	if _, err := r.create(false); err != nil {
+		r.t.Fatal(err)
+	}
+	r.AwaitCopied("t", 0, 3)
+	return r
+}
+
+func (r *rig) try(q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
+	q.Name = linktest.Mirror
+	return r.service.Change(r.t.Context(), q)
+}
+
+func (r *rig) change(q private.ChangeMirrorRequest) private.MirrorChanged {
+	r.t.Helper()
+	answer, err := r.try(q)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return answer
+}
+
+func (r *rig) status() private.Mirror {
+	return r.service.Status(r.t.Context(), private.MirrorsRequest{}).Mirrors[0]
+}
+
+func (r *rig) awaitState(want string) {
+	r.t.Helper()
+	testkit.Eventually(r.t, "the state "+want, func() bool { return r.status().State == want })
+}
+
+func (r *rig) awaitWaiting(reason string) {
+	r.t.Helper()
+	testkit.Eventually(r.t, "the cut-over to wait with: "+reason, func() bool {
+		s := r.status()
+		if s.State == private.Stopped {
+			r.t.Fatalf("the cut-over has ended, and should wait with: %s", reason)
+		}
+		return mentions(s.Waiting, reason)
+	})
+}
+
+func (r *rig) awaitSourceSettings(want map[string]string) {
+	r.t.Helper()
+	testkit.Eventually(r.t, "the settings of t at the source", func() (equal bool) {
+		r.source.With(func(st *linktest.State) { equal = maps.Equal(st.Topics["t"].Settings, want) })
+		return equal
+	})
+}
+
+func (r *rig) deny(ops ...kmsg.ACLOperation) {
+	r.source.With(func(st *linktest.State) { st.Topics["t"].Denied = ops })
+}
+
+func (r *rig) wantRefusal(err error, text string) {
+	r.t.Helper()
+	if !errors.As(err, new(*mirror.RefusedError)) || !strings.Contains(err.Error(), text) {
+		r.t.Fatalf("got the error %v, want a refusal with %q", err, text)
+	}
+}
+
+func (r *rig) wantNothingCreated() {
+	r.t.Helper()
+	im := r.Quorum.Image()
+	if _, exists := im.Topic("t"); exists || metadata.MirrorsOf(im).Len() > 0 {
+		r.t.Fatal("the mirror or its topic exists")
+	}
+}
+
+func (r *rig) setting(name string) string {
+	return r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "t"})[name]
+}
+
+func mentions(notes []private.MirrorNote, text string) bool {
+	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool { return strings.Contains(n.Text, text) })
+}
+
+func TestDryRunCountsAndCreatesNothing(t *testing.T) {
+	r := newRig(t)
+	var size int
+	r.source.With(func(st *linktest.State) {
+		p := st.Topics["t"].Partitions[0]
+		p.Start, size = 1, 3*len(p.Batches[0])
+		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 2}}
+	})
+	plan, err := r.create(true)
+	want := []private.PlannedTopic{{Name: "t", Partitions: 1, Records: 2, Bytes: int64(size)}}
+	if err != nil || plan.SourceID != "source" || plan.Groups != 1 || !slices.Equal(plan.Topics, want) {
+		t.Fatalf("got the plan %+v, %v", plan, err)
+	}
+	r.wantNothingCreated()
+}
+
+func TestCreateNamesTheMissingPermissions(t *testing.T) {
+	r := newRig(t)
+	for text, denied := range map[string][]kmsg.ACLOperation{
+		"needs Read on it":                     {kmsg.ACLOperationRead},
+		"needs DescribeConfigs on it":          {kmsg.ACLOperationDescribeConfigs},
+		"needs Read and DescribeConfigs on it": {kmsg.ACLOperationRead, kmsg.ACLOperationDescribeConfigs},
+	} {
+		r.deny(denied...)
+		plan, err := r.create(false)
+		r.wantRefusal(err, text)
+		if !mentions(plan.MissingRights, text) {
+			t.Errorf("the plan has %+v, want %q", plan.MissingRights, text)
+		}
+		r.wantNothingCreated()
+	}
+}
+
+func TestCreateRefusesAnUnusableSource(t *testing.T) {
+	r := newRig(t)
+	for id, text := range map[string]string{
+		"": "has no cluster id", r.Quorum.Image().ClusterID().String(): "is this cluster itself",
+	} {
+		r.source.With(func(st *linktest.State) { st.ClusterID = id })
+		if _, err := r.create(false); err == nil || !strings.Contains(err.Error(), text) {
+			t.Errorf("got the error %v, want %q", err, text)
+		}
+	}
+	r.source.SetDown(true)
+	_, err := r.create(false)
+	r.wantRefusal(err, "cannot reach the source")
+	r.wantNothingCreated()
+}
+
+func TestCreateAsksAgainForSettingsThatABrokerLacks(t *testing.T) {
+	r := newRig(t)
+	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
+	first := true
+	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		if first {
+			resp.Resources[0].ErrorCode, first = kerr.UnknownTopicOrPartition.Code, false
+		}
+	})
+	if got := r.mirror().setting("retention.ms"); got != "123456789" {
+		t.Errorf("the copy has retention.ms=%s", got)
+	}
+}
+
+func TestPollsFollowTopicsPartitionsSettingsAndGroups(t *testing.T) {
+	r := newRig(t).mirror()
+	r.source.With(func(st *linktest.State) {
+		st.AddTopic("new", 1).Partitions[0].Write("x")
+		old := st.Topics["t"]
+		old.Partitions = append(old.Partitions, &linktest.Partition{})
+		old.Partitions[1].Write("y", "z")
+		old.Settings["max.message.bytes"] = "5000"
+		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 2}}
+	})
+	r.AwaitCopied("new", 0, 1)
+	r.AwaitCopied("t", 1, 2)
+	testkit.Eventually(t, "the setting and the offset", func() bool {
+		return r.setting("max.message.bytes") == "5000" && r.Offset("g", "t") == 2
+	})
+}
+
+func TestStatusShowsAnOutageOfTheSource(t *testing.T) {
+	r := newRig(t).mirror()
+	r.source.SetDown(true)
+	testkit.Eventually(t, "an error and an unknown lag", func() bool {
+		s := r.status()
+		return s.SourceError != "" && s.LagRecords == -1
+	})
+	r.source.SetDown(false)
+	testkit.Eventually(t, "no error and no lag", func() bool {
+		s := r.status()
+		return s.SourceError == "" && s.LagRecords == 0
+	})
+}
+
+func TestAnotherClusterIsNeitherFollowedNorAccepted(t *testing.T) {
+	r := newRig(t).mirror()
+	other := linktest.NewSource(t)
+	other.With(func(st *linktest.State) { st.ClusterID = "other" })
+	_, err := r.try(private.ChangeMirrorRequest{
+		Action: private.MirrorAlter, Settings: map[string]string{"bootstrap.servers": other.Address()},
+	})
+	r.wantRefusal(err, "belongs to the cluster other")
+
+	r.source.With(func(st *linktest.State) { st.ClusterID = "other"; st.AddTopic("foreign", 1) })
+	testkit.Eventually(t, "the poll to fail", func() bool {
+		return strings.Contains(r.status().SourceError, "belongs to the cluster other")
+	})
+	if _, exists := r.Quorum.Image().Topic("foreign"); exists {
+		t.Error("a topic of the other cluster was created")
+	}
+}
+
+func TestFailoverNeedsNoSource(t *testing.T) {
+	r := newRig(t).mirror()
+	r.source.SetDown(true)
+	answer := r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover})
+	if len(answer.Losses) != 1 || answer.Losses[0].LagRecords != 0 {
+		t.Errorf("got the losses %+v, want the last known lag of t-0", answer.Losses)
+	}
+	r.awaitState(private.Stopped)
+}
+
+func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
+	for name, c := range map[string]struct {
+		lose func(*linktest.State)
+		from int64
+		anew bool
+	}{
+		"unclean election": {from: 2, lose: func(st *linktest.State) {
+			p := st.Topics["t"].Partitions[0]
+			p.Truncate(2)
+			p.Elect(1)
+			p.Write("x", "y")
+		}},
+		"topic created again": {anew: true, lose: func(st *linktest.State) {
+			st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z")
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t).mirror()
+			r.source.With(c.lose)
+			r.awaitState(private.Failed)
+			testkit.Eventually(t, "retention to be suspended", func() bool {
+				local, _ := r.Quorum.Image().Topic("t")
+				return local.Partitions[0].Copying.Hold
+			})
+			_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+			r.wantRefusal(err, "t-0 has failed")
+
+			recovery := private.ChangeMirrorRequest{Action: private.MirrorRecover}
+			r.source.SetDown(true)
+			_, err = r.try(recovery)
+			r.wantRefusal(err, "cannot reach the source")
+			r.source.SetDown(false)
+			losses := r.change(recovery).Losses
+			if len(losses) != 1 || losses[0].From != c.from || losses[0].To != 3 || losses[0].Anew != c.anew {
+				t.Fatalf("got the losses %+v", losses)
+			}
+			r.AwaitCopied("t", 0, 4)
+		})
+	}
+}

@@ -1,0 +1,104 @@
+package control_test
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestCutoverWaitsForTheSourceAndOutlivesItsController(t *testing.T) {
+	r := newRig(t).mirror()
+	r.source.With(func(st *linktest.State) {
+		st.Topics["t"].Partitions[0].Unstable = 1
+		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 1}, Reads: []string{"t"}}
+	})
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	r.awaitWaiting("a transaction is open at the source, from offset 2 on")
+	r.awaitWaiting("still has members")
+
+	r.stop()
+	r.source.With(func(st *linktest.State) {
+		st.Topics["t"].Partitions[0].Unstable = 0
+		st.Topics["t"].Partitions[0].Write("d")
+		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 4}}
+	})
+	r.start()
+	r.awaitState(private.Stopped)
+	if ends := r.status().Topics[0].Ends; len(ends) != 1 || ends[0] != 4 || r.Offset("g", "t") != 4 {
+		t.Fatalf("the copy ended at %v with the group at %d, want 4 and 4", ends, r.Offset("g", "t"))
+	}
+
+	r.source.Write("t", 0, "late", "later")
+	testkit.Eventually(t, "two late records", func() bool { return r.status().Topics[0].LateRecords == 2 })
+}
+
+func TestCutoverWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
+	r := newRig(t).mirror()
+	linktest.Script(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
+		resp.Topics[0].Partitions[0].EndOffset++
+	})
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	r.awaitWaiting("has not replicated yet")
+}
+
+func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
+	r := newRig(t).mirror()
+	r.source.SetDown(true)
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover, TimeoutMs: 200})
+	r.awaitState(private.Mirroring)
+	r.source.Write("t", 0, "d")
+	r.source.SetDown(false)
+	r.AwaitCopied("t", 0, 4)
+}
+
+func TestFreezeWithoutPermissionIsRefusedAtOnce(t *testing.T) {
+	r := newRig(t).mirror()
+	r.deny(kmsg.ACLOperationAlterConfigs)
+	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
+	r.wantRefusal(err, "needs AlterConfigs on the topic t")
+	if state := r.status().State; state != private.Mirroring {
+		t.Errorf("the mirror is %s", state)
+	}
+}
+
+func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
+	for name, c := range map[string]struct {
+		settings map[string]string
+		oldKafka bool // it lacks IncrementalAlterConfigs
+	}{
+		"limit of its own": {settings: map[string]string{mirror.MaxMessageBytes: "5000"}},
+		"no limit":         {settings: map[string]string{"retention.ms": "-1"}},
+		"Kafka 2.2":        {settings: map[string]string{"retention.ms": "-1"}, oldKafka: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.source.With(func(st *linktest.State) {
+				st.Topics["t"].Settings = maps.Clone(c.settings)
+				if c.oldKafka {
+					delete(st.Versions, kmsg.IncrementalAlterConfigs)
+				}
+				// Without a coordinator at the source, the cut-over stops in the step after the freeze.
+				st.AddTopic(metadata.OffsetsTopic, 1).Partitions[0].Leader = -1
+			})
+			r.mirror().change(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
+			r.awaitWaiting("has no leader at the source")
+			frozen := maps.Clone(c.settings)
+			frozen[mirror.MaxMessageBytes] = mirror.FrozenBytes
+			r.awaitSourceSettings(frozen)
+			if r.setting(mirror.MaxMessageBytes) == mirror.FrozenBytes {
+				t.Error("the freeze was copied")
+			}
+
+			r.change(private.ChangeMirrorRequest{Action: private.MirrorCancel})
+			r.awaitSourceSettings(c.settings)
+			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.status().Topics[0].Frozen })
+		})
+	}
+}

@@ -1,0 +1,315 @@
+package extras_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/goleak"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+type rig struct {
+	*linktest.Destination
+	t      *testing.T
+	source *linktest.Source
+	client *kgo.Client
+	copier *extras.Copier
+}
+
+// newRig mirrors the topic t, whose one partition has five records. filters may be nil.
+func newRig(t *testing.T, filters map[string]string) rig {
+	t.Parallel()
+	r := rig{t: t, source: linktest.NewSource(t)}
+	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c", "d", "e") })
+	r.Destination = linktest.NewDestination(t, nil)
+	r.AddMirror(r.source, filters)
+	r.AwaitCopied("t", 0, 5)
+	var err error
+	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
+	r.must(err)
+	t.Cleanup(r.client.Close)
+	r.copier = r.Extras.Copier(linktest.Mirror)
+	return r
+}
+
+func (r rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r rig) setGroup(id string, g linktest.Group) {
+	r.source.With(func(st *linktest.State) { st.Groups[id] = &g })
+}
+
+func at(offset int64) map[string]int64 { return map[string]int64{"t": offset} }
+
+// wantOffset copies the groups once, and checks a group's offset here. -1 stands for none.
+func (r rig) wantOffset(id string, want int64) {
+	r.t.Helper()
+	r.must(r.copier.CopyGroups(r.t.Context(), r.client))
+	if got := r.Offset(id, "t"); got != want {
+		r.t.Fatalf("group %s is at %d here, want %d; %+v", id, got, want, r.copier.Report())
+	}
+}
+
+// wantNotes checks that each note has the text at the same index.
+func (r rig) wantNotes(notes []private.MirrorNote, texts ...string) {
+	r.t.Helper()
+	has := func(n private.MirrorNote, text string) bool { return strings.Contains(n.Text, text) }
+	if !slices.EqualFunc(notes, texts, has) {
+		r.t.Fatalf("got the notes %+v, want %q", notes, texts)
+	}
+}
+
+// wantFinish checks what a cut-over of t has to wait for.
+func (r rig) wantFinish(texts ...string) {
+	r.t.Helper()
+	waiting, err := r.copier.Finish(r.t.Context(), r.client, []string{"t"})
+	r.must(err)
+	r.wantNotes(waiting, texts...)
+}
+
+// join gives a group a member here.
+func (r rig) join(id string) {
+	r.t.Helper()
+	joined := make(chan error, 1)
+	r.Groups.Call(id, &group.Join{
+		ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range"}}, Session: 5 * time.Minute, Fresh: "m",
+	}, func(_ group.Answer, err error) { joined <- err })
+	r.must(<-joined)
+}
+
+func TestOffsetsFollowTheSourceInBothDirections(t *testing.T) {
+	r := newRig(t, map[string]string{mirror.GroupsExclude: "private"})
+	r.setGroup("private", linktest.Group{Offsets: at(1)})
+	for _, offset := range []int64{2, 4, 1} {
+		r.setGroup("g", linktest.Group{Offsets: at(offset)})
+		r.wantOffset("g", offset)
+	}
+	r.wantOffset("private", -1)
+	if report := r.copier.Report(); report.Groups != 1 || len(report.Skipped)+len(report.MissingRights) > 0 {
+		t.Errorf("got the report %+v", report)
+	}
+}
+
+func TestOffsetIsCappedUntilItsRecordsHaveArrived(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(6)})
+	r.wantOffset("g", 5)
+	r.source.Write("t", 0, "f", "g")
+	r.AwaitCopied("t", 0, 7)
+	r.wantOffset("g", 6)
+}
+
+func TestGroupWithMembersHereIsLeftAlone(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	r.join("g")
+	r.setGroup("g", linktest.Group{Offsets: at(4)})
+	r.wantOffset("g", 2)
+	r.wantNotes(r.copier.Report().Skipped, "has members here")
+
+	cutover, err := r.Target().Cutover(time.Now().Add(time.Hour), false)
+	r.must(err)
+	r.Propose(cutover.Change)
+	r.wantFinish("would not go on where it stopped at the source")
+}
+
+func TestNoOffsetIsCopiedIntoAFailedPartition(t *testing.T) {
+	r := newRig(t, nil)
+	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(3) })
+	r.AwaitFailed("t", 0)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", -1)
+}
+
+func TestNothingIsCopiedAfterAFailover(t *testing.T) {
+	r := newRig(t, nil)
+	r.Propose(r.Target().Failover(time.Now()).Change)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.allow("bob")
+	r.wantOffset("g", -1)
+	r.must(r.copyAccess())
+	r.wantAllowed("bob", false)
+}
+
+func TestUnreadableGroupHoldsUpTheCutoverButNoOtherGroup(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("denied", linktest.Group{Err: kerr.GroupAuthorizationFailed})
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	r.wantNotes(r.copier.Report().MissingRights, `"denied" is not copied: grant Describe`)
+	r.wantFinish(`"denied" is not copied: grant Describe`)
+}
+
+func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {
+	r := newRig(t, nil)
+	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+		resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
+	})
+	r.wantFinish("may not describe are not copied")
+}
+
+func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	linktest.Script(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	r.setGroup("g", linktest.Group{Offsets: at(3)})
+	r.wantOffset("g", 3)
+}
+
+func TestFinishWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("elsewhere", linktest.Group{Reads: []string{"other"}})
+	r.setGroup("g", linktest.Group{Reads: []string{"t"}})
+	r.wantFinish(`"g" reads t and still has members at the source (1)`)
+	r.setGroup("g", linktest.Group{Offsets: at(5)})
+	r.wantFinish(`"g" has just committed`)
+	r.wantFinish()
+	if got := r.Offset("g", "t"); got != 5 {
+		t.Errorf("the group is at %d, want 5", got)
+	}
+	if fetches := linktest.Requests[*kmsg.OffsetFetchRequest](r.source); !fetches[len(fetches)-1].RequireStable {
+		t.Error("the last copy accepts offsets that an open transaction is about to replace")
+	}
+}
+
+func TestFinishFailsWhileGroupsMayBeMissing(t *testing.T) {
+	r := newRig(t, nil)
+	undo := linktest.Script(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+		if broker == 1 {
+			resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
+		}
+	})
+	if _, err := r.copier.Finish(t.Context(), r.client, []string{"t"}); !errors.Is(err, kerr.CoordinatorLoadInProgress) {
+		t.Errorf("with a coordinator that is loading, got %v", err)
+	}
+	undo()
+	r.source.With(func(st *linktest.State) { st.AddTopic(metadata.OffsetsTopic, 2).Partitions[1].Leader = -1 })
+	_, err := r.copier.Finish(t.Context(), r.client, []string{"t"})
+	if err == nil || !strings.Contains(err.Error(), "__consumer_offsets-1 has no leader") {
+		t.Errorf("without a coordinator, got %v", err)
+	}
+}
+
+// allow replaces the source's ACLs by one for each user, which lets the user read t.
+func (r rig) allow(users ...string) {
+	resource := kmsg.DescribeACLsResponseResource{
+		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: "t",
+		ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+	}
+	for _, user := range users {
+		resource.ACLs = append(resource.ACLs, kmsg.DescribeACLsResponseResourceACL{
+			Principal: "User:" + user, Host: "*", Operation: kmsg.ACLOperationRead,
+			PermissionType: kmsg.ACLPermissionTypeAllow,
+		})
+	}
+	r.source.With(func(st *linktest.State) { st.ACLs = []kmsg.DescribeACLsResponseResource{resource} })
+}
+
+func (r rig) copyAccess() error { return r.copier.CopyAccess(r.t.Context(), r.client) }
+
+func (r rig) wantAllowed(user string, want bool) {
+	r.t.Helper()
+	if got := r.Quorum.Image().Security().ACLs.Has(acl.Binding{
+		Type: acl.Topic, Name: "t", Pattern: acl.Literal, Principal: "User:" + user, Host: "*",
+		Operation: acl.Read, Permission: acl.Allow,
+	}); got != want {
+		r.t.Fatalf("the ACL of %s exists here: %v, want %v", user, got, want)
+	}
+}
+
+func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
+	r := newRig(t, nil)
+	r.allow("alice", "bob")
+	r.source.With(func(st *linktest.State) {
+		st.Users = []string{"carol"}
+		st.Quotas = []kmsg.DescribeClientQuotasResponseEntry{{
+			Entity: []kmsg.DescribeClientQuotasResponseEntryEntity{{Type: "user", Name: new("bob")}},
+			Values: []kmsg.DescribeClientQuotasResponseEntryValue{{Key: "producer_byte_rate", Value: 1000}},
+		}}
+	})
+	quotas := func() []metadata.Quota { return slices.Collect(r.Quorum.Image().Security().Quotas.All()) }
+	r.must(r.copyAccess())
+	r.wantAllowed("bob", true)
+	if got := quotas(); len(got) != 1 || got[0].Value != 1000 {
+		t.Errorf("got the quotas %+v", got)
+	}
+	if got := r.copier.Report(); got.ACLs != 2 || !slices.Equal(got.UsersToCreate, []string{"alice", "bob", "carol"}) {
+		t.Errorf("got the report %+v", got)
+	}
+
+	r.allow("alice")
+	r.source.With(func(st *linktest.State) { st.Quotas = nil })
+	r.must(r.copyAccess())
+	r.wantAllowed("alice", true)
+	r.wantAllowed("bob", false)
+	if got := quotas(); len(got) > 0 {
+		t.Errorf("the quotas %+v are left", got)
+	}
+}
+
+func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
+	r := newRig(t, nil)
+	r.allow("bob")
+	r.must(r.copyAccess())
+
+	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+		resp.ErrorCode, resp.Resources = kerr.ClusterAuthorizationFailed.Code, nil
+	})
+	r.must(r.copyAccess())
+	r.wantAllowed("bob", true)
+	r.wantNotes(r.copier.Report().MissingRights, "ACLs cannot be read: grant Describe")
+	undo()
+
+	r.source.SetDown(true)
+	if r.copyAccess() == nil {
+		t.Error("no error without the source")
+	}
+	r.wantAllowed("bob", true)
+	r.wantNotes(r.copier.Report().Skipped, "may be out of date")
+
+	r.source.SetDown(false)
+	testkit.Eventually(t, "a round to succeed", func() bool { return r.copyAccess() == nil })
+	r.wantNotes(r.copier.Report().Skipped)
+}
+
+func TestExcludedACLsAreNotAskedFor(t *testing.T) {
+	r := newRig(t, map[string]string{mirror.ACLsExclude: ".*"})
+	r.must(r.copyAccess())
+	if n := len(linktest.Requests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
+		t.Errorf("the source got %d requests for its ACLs", n)
+	}
+}
+
+func TestSurveyCountsAndWritesNothing(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("elsewhere", linktest.Group{Offsets: map[string]int64{"other": 1}})
+	r.allow("bob")
+	got, err := r.Extras.Survey(t.Context(), r.client, nil, []string{"t"})
+	if err != nil || got.Groups != 1 || got.ACLs != 1 || r.Offset("g", "t") != -1 {
+		t.Errorf("got %+v, %v, and the group is at %d here", got, err, r.Offset("g", "t"))
+	}
+	r.wantAllowed("bob", false)
+}
