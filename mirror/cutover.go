@@ -124,16 +124,17 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 	case !reported:
 		return "its leader here does not answer"
 	case p.HighWatermark != end.HighWatermark || p.End != end.HighWatermark:
-		return fmt.Sprintf("the copy ends at %d and the source at %d", p.HighWatermark, end.HighWatermark) + because(p)
+		return fmt.Sprintf("the copy ends at %d and the source at %d", p.HighWatermark, end.HighWatermark) +
+			p.problemSuffix()
 	case !p.Verified:
-		return "the copy has not been checked against the source's leader yet" + because(p)
+		return "the copy has not been checked against the source's leader yet" + p.problemSuffix()
 	case t.State == metadata.MirrorStopping && look.Synced[at] < end.HighWatermark:
 		return "the copy is not on the disks yet" // what a power cut takes later is not copied again
 	}
 	return ""
 }
 
-func because(p Progress) string {
+func (p Progress) problemSuffix() string {
 	if p.Problem == "" {
 		return ""
 	}

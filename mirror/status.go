@@ -156,7 +156,7 @@ func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) pri
 	if p, reported := g.Progress[at]; reported {
 		s.Start, s.HighWatermark, s.Error, s.Missed = p.Start, p.HighWatermark, p.Problem, max(s.Missed, p.Missed)
 		if p.Known && mt.State.Fetches() && !hasFailed(record) { // else nobody asks the source
-			s.SourceEnd, s.MirrorLag = p.SourceEnd, lagOf(p)
+			s.SourceEnd, s.MirrorLag = p.SourceEnd, p.statusLag()
 		}
 		s.Records = p.HighWatermark - p.Start
 	}
@@ -166,7 +166,7 @@ func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) pri
 	return s
 }
 
-func lagOf(p Progress) private.MirrorLag {
+func (p Progress) statusLag() private.MirrorLag {
 	lag := private.MirrorLag{
 		LagRecords: p.LagRecords, LagMs: p.Lag.Milliseconds(),
 		RecordsPerSecond: p.RecordsPerSecond, BytesPerSecond: p.BytesPerSecond,

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -173,9 +174,7 @@ func (c *Copier) write(ctx context.Context, version uint64, groups []*sourceGrou
 		}) {
 			return results
 		}
-		select {
-		case <-time.After(writePause):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), writePause) {
 			return results
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol"
 )
@@ -69,18 +70,11 @@ func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOff
 		copies[i] = s.compare(ctx, q.Mirror, g)
 	}
 	logs := s.measure(ctx, copies)
-	var writes sync.WaitGroup
-	slots := make(turn, maxCommits)
-	for _, g := range copies {
-		if g.err == nil && len(g.due) > 0 {
-			slots <- struct{}{}
-			writes.Go(func() {
-				defer slots.release()
-				g.err = s.store(ctx, q.Mirror, g, logs)
-			})
+	tasks.Each(maxCommits, len(copies), func(i int) {
+		if g := copies[i]; g.err == nil && len(g.due) > 0 {
+			g.err = s.store(ctx, q.Mirror, g, logs)
 		}
-	}
-	writes.Wait()
+	})
 	s.awaitSynced(ctx, copies)
 	a := &wire.PbOffsetsCopied{}
 	for _, g := range copies {
