@@ -21,7 +21,7 @@ type SourceAccess struct {
 	ACLsKnown   bool // false: the source did not list them
 	Quotas      []quota.Rule
 	QuotasKnown bool
-	Users       []string // those with a SCRAM credential
+	Users       []string // topicsWhere with a SCRAM credential
 }
 
 // AccessPlan is one round of changes.
@@ -30,7 +30,7 @@ type AccessPlan struct {
 	Made    []metadata.Record // the mirror's list after the change
 	Differs bool              // Change or Made has to be written
 
-	ACLs, Quotas int      // those of the source that are here after the change
+	ACLs, Quotas int      // topicsWhere of the source that are here after the change
 	Users        []string // names that have no SCRAM credential here, sorted
 	Skipped      []string // whole sentences
 }
@@ -67,14 +67,14 @@ func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
 		a, ok := r.(metadata.ACL)
 		switch b := acl.Binding(a); {
 		case !ok:
-		case wanted[b] || !source.ACLsKnown || p.hasMoved(b):
+		case wanted[b] || !source.ACLsKnown || p.isCutOver(b):
 			p.Made, made[b] = append(p.Made, a), true
 		case p.here.ACLs.Has(b):
 			p.Change.Delete = append(p.Change.Delete, a)
 		}
 	}
 	for _, b := range source.ACLs {
-		if !wanted[b] || p.hasMoved(b) {
+		if !wanted[b] || p.isCutOver(b) {
 			continue
 		}
 		wanted[b] = false // a source may list one twice
@@ -90,9 +90,9 @@ func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
 	}
 }
 
-// hasMoved reports whether an ACL is about one topic that was cut over. Tidying up at the source
+// isCutOver reports whether an ACL is about one topic that was cut over. Tidying up at the source
 // must not lock out the clients that have moved.
-func (p *accessPlanner) hasMoved(b acl.Binding) bool {
+func (p *accessPlanner) isCutOver(b acl.Binding) bool {
 	t, ok := p.mirror.Topic(b.Name)
 	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.Ended()
 }

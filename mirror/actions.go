@@ -56,20 +56,20 @@ func TargetOf(im *metadata.Image, name string, patterns []string) (Target, error
 	if err != nil {
 		return Target{}, badRequest("%v", err)
 	}
-	t.Topics = t.those(func(mt *metadata.MirrorTopic) bool { return named.Match(mt.Name) })
+	t.Topics = t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return named.Match(mt.Name) })
 	return t, nil
 }
 
-func (t Target) those(keep func(*metadata.MirrorTopic) bool) []*metadata.MirrorTopic {
+func (t Target) topicsWhere(keep func(*metadata.MirrorTopic) bool) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !keep(mt) })
 }
 
 func (t Target) inState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
-	return t.those(func(mt *metadata.MirrorTopic) bool { return slices.Contains(states, mt.State) })
+	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return slices.Contains(states, mt.State) })
 }
 
-func (t Target) unended() []*metadata.MirrorTopic {
-	return t.those(func(mt *metadata.MirrorTopic) bool { return !mt.State.Ended() })
+func (t Target) notEnded() []*metadata.MirrorTopic {
+	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !mt.State.Ended() })
 }
 
 func (t Target) deleted(mt *metadata.MirrorTopic) bool {
@@ -86,9 +86,9 @@ func Names(topics []*metadata.MirrorTopic) []string {
 	return names
 }
 
-// enter puts topics into a state in which nothing of an earlier cut-over or stop is left but the
+// setState puts topics into a state in which nothing of an earlier cut-over or stop is left but the
 // record of a freeze, which the controller lifts.
-func (t Target) enter(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
+func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
 	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { reset(mt, state) })
 	return Action{Change: c, Answer: private.MirrorChanged{Topics: Names(topics)}}
 }
@@ -114,10 +114,10 @@ func (t Target) Pause() (Action, error) {
 	if err := t.refuseDuringCutover(); err != nil {
 		return Action{}, err
 	}
-	if len(t.unended()) == 0 && (!t.Whole || t.Mirror.State.Ended()) {
+	if len(t.notEnded()) == 0 && (!t.Whole || t.Mirror.State.Ended()) {
 		return Action{}, refused("the copy has ended, so there is nothing to pause")
 	}
-	a := t.enter(t.inState(metadata.MirrorMirroring), metadata.MirrorPaused)
+	a := t.setState(t.inState(metadata.MirrorMirroring), metadata.MirrorPaused)
 	if t.Whole {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorPaused)
 	}
@@ -127,10 +127,10 @@ func (t Target) Pause() (Action, error) {
 // Resume goes on after Pause. It also copies a stopped topic again that was deleted here, as after
 // a rehearsal. It never touches a stopped topic that exists: that one is in use.
 func (t Target) Resume() (Action, error) {
-	a := t.enter(t.those(func(mt *metadata.MirrorTopic) bool {
+	a := t.setState(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.deleted(mt)) && t.settings.Selects(mt.Name)
 	}), metadata.MirrorMirroring)
-	open := t.those(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.deleted(mt) })
+	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.deleted(mt) })
 	if len(open) == len(t.Topics) && (!t.Whole || t.Mirror.State.Ended()) {
 		return Action{}, refused("the copy has ended; to copy a topic again, delete it here and resume the mirror")
 	}
@@ -153,7 +153,7 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	if err := t.refuseDuringCutover(); err != nil {
 		return Action{}, err
 	}
-	changed := t.those(func(mt *metadata.MirrorTopic) bool {
+	changed := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return !mt.State.Ended() && t.settings.Selects(mt.Name) != after.Selects(mt.Name)
 	})
 	a := Action{Answer: private.MirrorChanged{Topics: Names(changed)}}
@@ -171,7 +171,7 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 
 // Cutover begins to wait for the source to stand still. The controller does the rest.
 func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
-	topics := t.those(func(mt *metadata.MirrorTopic) bool {
+	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.deleted(mt)
 	})
 	for _, mt := range topics {
@@ -206,7 +206,7 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 
 // Cancel ends the wait of a cut-over, and the topics are mirrored as before.
 func (t Target) Cancel() Action {
-	a := t.enter(t.inState(metadata.MirrorStopping), metadata.MirrorMirroring)
+	a := t.setState(t.inState(metadata.MirrorStopping), metadata.MirrorMirroring)
 	if t.Mirror.State == metadata.MirrorStopping && len(a.Answer.Topics) > 0 {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
 	}
@@ -216,8 +216,10 @@ func (t Target) Cancel() Action {
 // Failover ends the copy at once. Pending deletions are dropped: they may be why the user fails
 // over.
 func (t Target) Failover(now time.Time) Action {
-	a := Action{Change: t.end(t.unended(), now, nil)}
-	a.Answer.Topics = Names(t.those(func(mt *metadata.MirrorTopic) bool { return mt.State <= metadata.MirrorStopped }))
+	a := Action{Change: t.end(t.notEnded(), now, nil)}
+	a.Answer.Topics = Names(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+		return mt.State <= metadata.MirrorStopped
+	}))
 	if t.Whole || t.Mirror.State == metadata.MirrorStopping && !t.leavesStopping() {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
 	}
@@ -287,7 +289,7 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 	var a Action
 	var rewinds []metadata.CopyChange
 	var failed error
-	topics := t.those(func(mt *metadata.MirrorTopic) bool {
+	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return !t.deleted(mt) && slices.ContainsFunc(mt.Partitions, hasFailed)
 	})
 	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {

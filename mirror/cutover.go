@@ -51,16 +51,16 @@ type stillEnd struct {
 }
 
 // stillFor notes an end, and returns for how long it has been the same at least.
-func (s *Stillness) stillFor(at PartitionName, offset int64, look Look) time.Duration {
+func (s *Stillness) stillFor(at PartitionName, offset int64, observed Look) time.Duration {
 	if s.seen == nil {
 		s.seen = map[PartitionName]stillEnd{}
 	}
 	last, ok := s.seen[at]
 	if !ok || last.offset != offset {
-		last = stillEnd{offset, look.Answered}
+		last = stillEnd{offset, observed.Answered}
 		s.seen[at] = last
 	}
-	return look.Asked.Sub(last.since)
+	return observed.Asked.Sub(last.since)
 }
 
 // Look is one look at both sides.
@@ -80,10 +80,10 @@ type Verdict struct {
 
 // Judge checks the conditions of a cut-over for the target's topics. It names one reason for each
 // topic that is not ready.
-func (s *Stillness) Judge(t Target, look Look) (v Verdict) {
+func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
 	for _, mt := range t.Topics {
 		local, exists := t.Image.TopicByID(mt.ID)
-		ends, reason := look.Ends[mt.Name], ""
+		ends, reason := observed.Ends[mt.Name], ""
 		switch {
 		case !exists && len(ends) == 0: // it was deleted on both sides
 			continue
@@ -94,10 +94,10 @@ func (s *Stillness) Judge(t Target, look Look) (v Verdict) {
 		}
 		for i, end := range ends {
 			at := PartitionName{mt.Name, int32(i)}
-			if why := s.waitsFor(at, mt, end, look); why != "" && reason == "" {
+			if why := s.waitsFor(at, mt, end, observed); why != "" && reason == "" {
 				reason = fmt.Sprintf("%s-%d: %s", mt.Name, i, why)
 			}
-			v.Untrimmed = v.Untrimmed || look.Progress[at].PendingStart > look.Progress[at].Start
+			v.Untrimmed = v.Untrimmed || observed.Progress[at].PendingStart > observed.Progress[at].Start
 		}
 		if reason != "" {
 			v.Waiting = append(v.Waiting, private.MirrorNote{Topic: mt.Name, Text: reason})
@@ -106,12 +106,12 @@ func (s *Stillness) Judge(t Target, look Look) (v Verdict) {
 	return v
 }
 
-func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end SourceEnd, look Look) string {
+func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end SourceEnd, observed Look) string {
 	if !end.Known {
 		return "the source does not tell its end"
 	}
-	still := s.stillFor(at, end.HighWatermark, look)
-	p, reported := look.Progress[at]
+	still := s.stillFor(at, end.HighWatermark, observed)
+	p, reported := observed.Progress[at]
 	switch record := t.Partition(at.Partition); {
 	case hasFailed(record):
 		return "the copy has failed: " + record.Reason
@@ -128,7 +128,7 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 			p.problemSuffix()
 	case !p.Verified:
 		return "the copy has not been checked against the source's leader yet" + p.problemSuffix()
-	case t.State == metadata.MirrorStopping && look.Synced[at] < end.HighWatermark:
+	case t.State == metadata.MirrorStopping && observed.Synced[at] < end.HighWatermark:
 		return "the copy is not on the disks yet" // what a power cut takes later is not copied again
 	}
 	return ""
@@ -166,7 +166,7 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 			own[s.Name] = s.Settings[MaxMessageBytes].Value
 		}
 	}
-	unrecorded := t.those(func(mt *metadata.MirrorTopic) bool {
+	unrecorded := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		_, read := own[mt.Name]
 		return read && mt.Freeze && !mt.Frozen
 	})
@@ -219,7 +219,7 @@ func Watched(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
 func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64) {
 	local, exists := im.TopicByID(t.ID)
 	for i, end := range ends {
-		if exists && int32(local.Partitions[0].LeaderEpoch)-end.Epoch < endedEpochs {
+		if exists && int32(local.Partitions[0].LeaderEpoch)-end.Epoch < maxStaleEpochs {
 			return 0
 		}
 		var then int64

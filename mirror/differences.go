@@ -70,7 +70,8 @@ func (s Settings) Selects(topic string) bool {
 
 // Differences returns the change that makes the mirror's topics like the source's.
 func (p Poll) Differences() Differences {
-	d := differ{Poll: p, Differences: Differences{Change: p.Mirror.Alter()}, room: controller.MaxPartitionsPerRequest}
+	d := differ{Poll: p, partitionsLeft: controller.MaxPartitionsPerRequest}
+	d.Change = p.Mirror.Alter()
 	for i := range p.Source {
 		s := &p.Source[i]
 		old, known := p.Mirror.Topic(s.Name)
@@ -95,7 +96,7 @@ func (p Poll) Differences() Differences {
 type differ struct {
 	Poll
 	Differences
-	room int // partitions that the change may still create
+	partitionsLeft int // partitions that the change may still create
 }
 
 // add creates or adopts a topic. deleted is its record if the local topic was deleted, else nil.
@@ -136,7 +137,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 		return err
 	}
 	d.skip(s.Name, skipped)
-	if !d.takeRoom(len(create.Partitions)) {
+	if !d.reservePartitions(len(create.Partitions)) {
 		return nil
 	}
 	d.More = d.More || len(create.Partitions) < len(s.Epochs)
@@ -204,7 +205,7 @@ func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Top
 func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *metadata.Topic) error {
 	missing := len(s.Epochs) - len(t.Partitions)
 	added := min(missing, controller.MaxPartitionsPerRequest)
-	if missing <= 0 || !d.takeRoom(added) {
+	if missing <= 0 || !d.reservePartitions(added) {
 		return nil
 	}
 	more := controller.MorePartitions{Name: t.Name, Count: int32(len(t.Partitions) + added)}
@@ -217,12 +218,12 @@ func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *meta
 	return nil
 }
 
-func (d *differ) takeRoom(partitions int) bool {
-	if partitions > d.room {
+func (d *differ) reservePartitions(partitions int) bool {
+	if partitions > d.partitionsLeft {
 		d.More = true
 		return false
 	}
-	d.room -= partitions
+	d.partitionsLeft -= partitions
 	return true
 }
 

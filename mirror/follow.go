@@ -53,29 +53,29 @@ type Follower struct {
 	// sourceEpoch is the source's leader epoch, which fences every request; -1 if it has none.
 	sourceEpoch int32
 	search      search
-	// refused is the offset that the source last called out of range; -1 for none.
-	refused int64
-	// resume is the source's log start at the last check. Fetches begin there if the log ends
+	// outOfRangeAt is the offset that the source last called out of range; -1 for none.
+	outOfRangeAt int64
+	// checkedStart is the source's log start at the last check. Fetches begin there if the log ends
 	// below.
-	resume int64
-	// born is the source's first log start if nothing had been copied by then, or 0. Records below
+	checkedStart int64
+	// firstStart is the source's first log start if nothing had been copied by then, or 0. Records below
 	// it were gone before the mirror began, so they are not missed.
-	born int64
-	// vacant is a log start of the source that was seen while the local log was empty.
-	vacant int64
-	// After an absence of that length, a gap below exposedBelow may have held a tombstone.
-	absence      time.Duration
-	exposedBelow int64
-	source       sourceEnds
+	firstStart int64
+	// startWhileEmpty is a log start of the source that was seen while the local log was empty.
+	startWhileEmpty int64
+	// After an absence of that length, a gap below tombstoneRiskBelow may have held a tombstone.
+	idleFor            time.Duration
+	tombstoneRiskBelow int64
+	source             sourceEnds
 }
 
 // search is the state of a check that takes several rounds (KIP-279).
 type search struct {
 	// below is the highest epoch that both logs may still share; -1 in the first round.
 	below int32
-	// suspect is where the log diverges if the comparison finds an older epoch; -1 for no
+	// suspectedAt is where the log diverges if the comparison finds an older epoch; -1 for no
 	// suspicion.
-	suspect int64
+	suspectedAt int64
 	// staleSince is when the source's epoch was first seen below the log's; zero if it is not.
 	staleSince time.Time
 }
@@ -83,20 +83,20 @@ type search struct {
 // NewFollower returns a follower that has not checked its log. A source that seems to have gone
 // back in time is given grace to correct its metadata.
 func NewFollower(grace time.Duration) *Follower {
-	return &Follower{grace: grace, sourceEpoch: -1, refused: -1, search: search{below: -1, suspect: -1}}
+	return &Follower{grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: search{below: -1, suspectedAt: -1}}
 }
 
 // SetSourceEpoch takes the leader epoch from the source's metadata. A new one needs a new check.
 func (f *Follower) SetSourceEpoch(epoch int32) {
 	if epoch != f.sourceEpoch {
-		f.sourceEpoch, f.refused = epoch, -1
+		f.sourceEpoch, f.outOfRangeAt = epoch, -1
 		f.Recheck()
 	}
 }
 
 // Recheck makes the next request a check. Call it after any error or lost connection: the source
 // may have restarted and lost records without an election.
-func (f *Follower) Recheck() { f.phase, f.search.below, f.search.suspect = checking, -1, -1 }
+func (f *Follower) Recheck() { f.phase, f.search.below, f.search.suspectedAt = checking, -1, -1 }
 
 // Verified reports whether the log is known to be a prefix of the source's.
 func (f *Follower) Verified() bool { return f.phase == copying }
@@ -126,7 +126,7 @@ func (f *Follower) Next(log LogState) Request {
 	case comparing:
 		q.From = log.End - 1
 	case copying:
-		q.From = max(log.End, f.resume)
+		q.From = max(log.End, f.checkedStart)
 	}
 	return q
 }
@@ -181,9 +181,9 @@ type CheckResponse struct {
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
 var errSourceBehind = errors.New("the source's leader epoch is older than the copied records")
 
-// endedEpochs is less than the jump of the epochs at the end of a copy, and more than a stale
+// maxStaleEpochs is less than the jump of the epochs at the end of a copy, and more than a stale
 // leader is ever behind.
-const endedEpochs = 5000
+const maxStaleEpochs = 5000
 
 // Checked reacts to the answer to a check.
 func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step {
@@ -204,13 +204,13 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		return Step{Wait: err}
 	case shared < log.End:
 		return diverged(shared, log, replacedFrom, shared)
-	case f.refused > r.End && f.refused >= r.Start && log.End > r.End:
+	case f.outOfRangeAt > r.End && f.outOfRangeAt >= r.Start && log.End > r.End:
 		return diverged(r.End, log, "the source ends at offset %d, and this copy at %d", r.End, log.End)
 	}
 	if !f.source.known && log.End == 0 {
-		f.born = r.Start
+		f.firstStart = r.Start
 	}
-	f.phase, f.refused, f.resume = comparing, -1, r.Start
+	f.phase, f.outOfRangeAt, f.checkedStart = comparing, -1, r.Start
 	if log.Start == log.End || log.End <= r.Start { // no record is on both sides
 		f.phase = copying
 	}
@@ -226,7 +226,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 // waitsForStaleLeader reports whether the source's epoch is below the log's last one for a reason
 // that may pass: a deposed leader answers, and the metadata came from a broker as stale as it.
 func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
-	if f.sourceEpoch < 0 || f.sourceEpoch >= log.LastEpoch || log.LastEpoch-f.sourceEpoch > endedEpochs {
+	if f.sourceEpoch < 0 || f.sourceEpoch >= log.LastEpoch || log.LastEpoch-f.sourceEpoch > maxStaleEpochs {
 		f.search.staleSince = time.Time{}
 		return false
 	}
@@ -256,7 +256,7 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 			return 0, false, err
 		case log.Compacted && r.To.Epoch == log.LastEpoch && r.EpochEnd >= log.End:
 			// A replica that copied a compacted log knows only the epochs whose records were left.
-			f.search.suspect = max(end, log.Start)
+			f.search.suspectedAt = max(end, log.Start)
 			return log.End, false, nil
 		case found < 0:
 			return log.Start, false, nil

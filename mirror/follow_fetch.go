@@ -30,7 +30,7 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	}
 	if r.OutOfRange { // such an answer has no offsets, so the next check must say which end it was
 		f.Recheck()
-		f.refused = r.To.From
+		f.outOfRangeAt = r.To.From
 		return Step{}
 	}
 	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076). An empty
@@ -69,22 +69,22 @@ func (f *Follower) deliver(now time.Time, a *arrival, log LogState, local LocalL
 		return Step{}
 	}
 	if log.Compacted && log.Start < log.End && now.Sub(f.source.completeAt) > log.DeleteRetention {
-		if away := now.Sub(local.LastAppend()); away > log.DeleteRetention {
-			f.absence, f.exposedBelow = away, f.source.end // this append renews LastAppend
+		if idle := now.Sub(local.LastAppend()); idle > log.DeleteRetention {
+			f.idleFor, f.tombstoneRiskBelow = idle, f.source.end // this append renews LastAppend
 		}
 	}
-	if a.gaps && log.End < f.exposedBelow {
-		return tombstonesMissed(f.absence, log)
+	if a.gaps && log.End < f.tombstoneRiskBelow {
+		return tombstonesMissed(f.idleFor, log)
 	}
 	f.source.newest = max(f.source.newest, a.newest)
-	return Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.resume-max(log.End, f.born))}
+	return Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.firstStart))}
 }
 
-func tombstonesMissed(away time.Duration, log LogState) Step {
+func tombstonesMissed(idle time.Duration, log LogState) Step {
 	return Step{Failure: &Failure{Reason: TombstonesMissed, At: log.Start, Anew: true, Text: fmt.Sprintf(
 		"the source has compacted records after offset %d, and nothing was copied for %s: "+
 			"that is longer than delete.retention.ms, so deleted keys may still be here",
-		log.End, away.Round(time.Millisecond))}}
+		log.End, idle.Round(time.Millisecond))}}
 }
 
 // arrival collects the batches of one response that continue the log.
@@ -103,7 +103,7 @@ type arrival struct {
 
 func (f *Follower) arrival(log LogState, sourceEnd int64) arrival {
 	return arrival{
-		next: log.End, epoch: max(log.LastEpoch, 0), sourceStart: f.resume, sourceEnd: sourceEnd,
+		next: log.End, epoch: max(log.LastEpoch, 0), sourceStart: f.checkedStart, sourceEnd: sourceEnd,
 		sourceEpoch: f.sourceEpoch,
 	}
 }
@@ -192,8 +192,8 @@ func (f *Follower) compare(r FetchResponse, emptyTo int64, log LogState, local L
 		}
 		return Step{}
 	}
-	if err == nil && theirs != nil && f.search.suspect >= 0 && theirs.LeaderEpoch() < log.LastEpoch {
-		return diverged(f.search.suspect, log, replacedFrom, f.search.suspect)
+	if err == nil && theirs != nil && f.search.suspectedAt >= 0 && theirs.LeaderEpoch() < log.LastEpoch {
+		return diverged(f.search.suspectedAt, log, replacedFrom, f.search.suspectedAt)
 	}
 	var ours batch.Batch
 	if err == nil {
@@ -220,22 +220,22 @@ func sameRecord(ours, theirs batch.Batch, offset int64) (bool, error) {
 	if sameEpoch && ours.BaseOffset() == theirs.BaseOffset() && ours.CRC() == theirs.CRC() {
 		return true, nil
 	}
-	a, errOurs := markAt(ours, offset)
-	b, errTheirs := markAt(theirs, offset)
+	a, errOurs := fingerprintAt(ours, offset)
+	b, errTheirs := fingerprintAt(theirs, offset)
 	if err := cmp.Or(errOurs, errTheirs); err != nil || a == nil || b == nil {
 		return true, err
 	}
 	return *a == *b && sameEpoch, nil
 }
 
-// recordMark tells records apart.
-type recordMark struct {
+// fingerprint tells records apart.
+type fingerprint struct {
 	timestamp int64
 	key       string
 	valueSum  uint32
 }
 
-func markAt(b batch.Batch, offset int64) (*recordMark, error) {
+func fingerprintAt(b batch.Batch, offset int64) (*fingerprint, error) {
 	r := batch.NewReader(0)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {
@@ -243,7 +243,7 @@ func markAt(b batch.Batch, offset int64) (*recordMark, error) {
 	}
 	for r.NextWithin(batch.WholeRecordBytes) {
 		if rec := r.Record(); rec.Offset == offset {
-			return &recordMark{rec.Timestamp, string(rec.Key), r.ValueSum()}, nil
+			return &fingerprint{rec.Timestamp, string(rec.Key), r.ValueSum()}, nil
 		}
 	}
 	return nil, r.Err()

@@ -17,7 +17,7 @@ type sourceEnds struct {
 	newest     int64 // the largest copied timestamp in ms; 0 for none
 }
 
-func (s *sourceEnds) settle(logEnd int64) {
+func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 	switch {
 	case !s.known:
 	case logEnd >= s.end:
@@ -29,13 +29,13 @@ func (s *sourceEnds) settle(logEnd int64) {
 
 func (f *Follower) observe(now time.Time, start, end int64, log LogState) {
 	s := &f.source
-	s.settle(log.End)
+	s.updateCompleteAt(log.End)
 	if !s.known || log.End >= s.goal {
 		s.goal, s.goalAt = end, now
 	}
 	s.known, s.start, s.end, s.answeredAt = true, max(start, 0), end, now
 	if log.Start == log.End {
-		f.vacant = max(f.vacant, s.start)
+		f.startWhileEmpty = max(f.startWhileEmpty, s.start)
 	}
 }
 
@@ -87,7 +87,7 @@ const silentAfter = 15 * time.Second
 // Progress returns the offsets and the lag.
 func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	s := &f.source
-	s.settle(log.End)
+	s.updateCompleteAt(log.End)
 	p := Progress{
 		Start: log.Start, End: log.End, HighWatermark: log.HighWatermark, Known: s.known, Lag: -1, BytesLeft: -1,
 		Verified: f.Verified(),
@@ -124,13 +124,13 @@ type amount struct{ bytes, records int64 }
 
 // Add counts an append.
 func (m *Meter) Add(now time.Time, bytes, records int64) {
-	m.turn(now)
+	m.rotate(now)
 	for _, a := range []*amount{&m.total, &m.current} {
 		a.bytes, a.records = a.bytes+bytes, a.records+records
 	}
 }
 
-func (m *Meter) turn(now time.Time) {
+func (m *Meter) rotate(now time.Time) {
 	switch age := now.Sub(m.since); {
 	case m.since.IsZero(), m.current == amount{} && age >= meterWindow:
 		m.previous, m.before, m.since = amount{}, now, now
@@ -141,7 +141,7 @@ func (m *Meter) turn(now time.Time) {
 
 // Describe sets the rates of p, and estimates the bytes left from the size of the records so far.
 func (m *Meter) Describe(now time.Time, p *Progress) {
-	m.turn(now)
+	m.rotate(now)
 	seconds := max(now.Sub(m.before).Seconds(), 1)
 	p.BytesCopied = m.total.bytes
 	p.BytesPerSecond = float64(m.current.bytes+m.previous.bytes) / seconds

@@ -28,7 +28,7 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 	}
 	start := f.source.start
 	pending.Offset = min(pending.Offset, start) // an election can take a start back
-	to := min(f.vacant, start)
+	to := min(f.startWhileEmpty, start)
 	switch {
 	case !rules.Follows:
 	case rules.Delay <= 0:
@@ -50,5 +50,5 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 
 // TrimsLater reports whether Trim may still move the log start, without any news from the source.
 func (f *Follower) TrimsLater(rules StartRules, log LogState) bool {
-	return f.source.start > log.Start && (rules.Follows || f.vacant > log.Start)
+	return f.source.start > log.Start && (rules.Follows || f.startWhileEmpty > log.Start)
 }

@@ -284,21 +284,21 @@ func TestFollowerCountsRecordsDeletedBeforeTheCopy(t *testing.T) {
 
 func TestFollowerFailsWhenTombstonesMayBeMissed(t *testing.T) {
 	for name, test := range map[string]struct {
-		away               time.Duration
+		idle               time.Duration
 		watched, compacted bool
 		fails              bool
 	}{
-		"a short absence": {away: time.Hour, compacted: true},
-		"a long absence":  {away: time.Hour + 1, compacted: true, fails: true},
-		"an idle source":  {away: 2 * time.Hour, compacted: true, watched: true},
-		"no compaction":   {away: 2 * time.Hour},
+		"a short absence": {idle: time.Hour, compacted: true},
+		"a long absence":  {idle: time.Hour + 1, compacted: true, fails: true},
+		"an idle source":  {idle: 2 * time.Hour, compacted: true, watched: true},
+		"no compaction":   {idle: 2 * time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newFollowing(t)
 			c.local.compacted = test.compacted
 			c.source.write(0, 1, "a")
 			c.catchUp()
-			c.now = c.now.Add(test.away)
+			c.now = c.now.Add(test.idle)
 			if test.watched {
 				c.Unchanged(c.now)
 			} else {

@@ -225,7 +225,7 @@ func pendingOf(mt *metadata.MirrorTopic, delay time.Duration) (pending []private
 
 // FailoverLosses lists the last known lag and the open transactions of each partition that copies.
 func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
-	for _, mt := range t.unended() {
+	for _, mt := range t.notEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
 			at := PartitionName{mt.Name, int32(i)}

@@ -34,9 +34,9 @@ const (
 	timestampBefore = "message.timestamp.before.max.ms"
 )
 
-// inForce are copied even if they come from the source's brokers. The others are copied if the
+// alwaysCopied are copied even if they come from the source's brokers. The others are copied if the
 // topic has a value of its own on either side.
-var inForce = []string{
+var alwaysCopied = []string{
 	cleanupPolicy, retentionMs, retentionBytes, "delete.retention.ms", "min.compaction.lag.ms",
 	"max.compaction.lag.ms", "min.cleanable.dirty.ratio", "message.timestamp.type", timestampAfter,
 	timestampBefore, MaxMessageBytes, "segment.bytes", "segment.ms", "compression.type",
@@ -73,26 +73,26 @@ func wantedSettings(source map[string]SourceSetting, names Filter, local config.
 		s := source[name]
 		_, setHere := local.Topic[name]
 		setHere = setHere && !strings.HasPrefix(name, "karst.")
-		if !names.Match(name) || aboutReplicas(name) || !s.Own && !setHere && !slices.Contains(inForce, name) {
+		if !names.Match(name) || aboutReplicas(name) || !s.Own && !setHere && !slices.Contains(alwaysCopied, name) {
 			continue
 		}
 		if name == MaxMessageBytes && s.Value == FrozenBytes {
 			continue
 		}
-		value, err := localSpelling(name, s.Value)
+		value, err := localValue(name, s.Value)
 		if err != nil {
 			skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: %v", name, s.Value, err))
 			continue
 		}
 		want[name] = value
 	}
-	skipped = append(skipped, dropIdleRetention(want, source, local)...)
+	skipped = append(skipped, liftIneffectiveLimits(want, source, local)...)
 	return want, append(skipped, dropConflicts(want, local)...)
 }
 
-// dropIdleRetention lifts the limits that have no effect under the source's policy, but would under
+// liftIneffectiveLimits lifts the limits that have no effect under the source's policy, but would under
 // the copy's. The two differ if the source's is excluded or not valid here.
-func dropIdleRetention(want map[string]string, source map[string]SourceSetting, local config.Layers,
+func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetting, local config.Layers,
 ) (skipped []string) {
 	policy, copied := want[cleanupPolicy]
 	if !copied {
@@ -140,7 +140,7 @@ func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetti
 	return source
 }
 
-func localSpelling(name, value string) (string, error) {
+func localValue(name, value string) (string, error) {
 	o, ok := config.Lookup(config.ScopeTopic, name)
 	switch {
 	case aboutTiering(name):
@@ -184,11 +184,11 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 	now time.Time, delay time.Duration,
 ) (set map[string]string, pending []metadata.PendingSetting) {
 	set = map[string]string{}
-	spare := false
+	suspendLimits := false
 	for _, name := range slices.Sorted(maps.Keys(want)) { // the policy comes before the limits
 		value := want[name]
 		own, ok := local.Topic[name]
-		lifted := spare && isLimit(name, value)
+		lifted := suspendLimits && isLimit(name, value)
 		if lifted && own != keepAll[name] {
 			set[name] = keepAll[name]
 		}
@@ -205,7 +205,7 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 			pending = append(pending, p)
 			if name == cleanupPolicy {
 				have, _ := local.TopicValue(name)
-				spare = hasRetention(have.Value) && !hasRetention(value)
+				suspendLimits = hasRetention(have.Value) && !hasRetention(value)
 			}
 		} else {
 			set[name] = value

@@ -112,7 +112,7 @@ func (s *Service) addTopics(ctx context.Context, name string, found listing, ans
 		answer.Notes = append(answer.Notes, private.MirrorNote{Topic: name, Text: text})
 	}
 	slices.Sort(answer.Topics)
-	answer.Topics, answer.Notes = slices.Compact(answer.Topics), append(answer.Notes, explained(d.Refused)...)
+	answer.Topics, answer.Notes = slices.Compact(answer.Topics), append(answer.Notes, refusalNotes(d.Refused)...)
 	return answer, err
 }
 
@@ -164,15 +164,15 @@ func (s *Service) wouldWait(ctx context.Context, t mirror.Target) []private.Mirr
 		return waitFor(err.Error())
 	}
 	defer source.client.Close()
-	var still mirror.Stillness
+	var stillness mirror.Stillness
 	var verdict mirror.Verdict
 	for _, pause := range []time.Duration{0, mirror.StillFor + cutoverPause} {
 		tick.Sleep(ctx.Done(), pause)
-		look, _, err := s.look(ctx, source, t)
+		observed, _, err := s.observe(ctx, source, t)
 		if err != nil {
 			return waitFor(err.Error())
 		}
-		verdict = still.Judge(t, look)
+		verdict = stillness.Judge(t, observed)
 	}
 	active, err := s.o.Extras.Copier(t.Mirror.Name).Active(ctx, source.client, mirror.Names(t.Topics))
 	if err != nil {
@@ -193,7 +193,7 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 			return err
 		}
 	}
-	if err := refusal(explained(d.Refused)); err != nil && len(q.Topics) == 0 {
+	if err := refusal(refusalNotes(d.Refused)); err != nil && len(q.Topics) == 0 {
 		return err
 	}
 	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, q.Topics)
@@ -203,7 +203,7 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	copying := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() })
-	err = source.setLimits(ctx, toFreeze(found.originals(copying)), true)
+	err = source.setLimits(ctx, toFreeze(found.sourcesOf(copying)), true)
 	if errors.As(err, new(*alterDeniedError)) {
 		return refused("%v; grant it, or cut over without a freeze", err)
 	}

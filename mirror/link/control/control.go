@@ -71,7 +71,7 @@ func (s *Service) Run(ctx context.Context) error {
 				return
 			}
 			if delta.Mirrors {
-				poke(changed)
+				notify(changed)
 			}
 		}
 	})
@@ -87,7 +87,7 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
-func poke(c chan<- struct{}) {
+func notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -110,8 +110,8 @@ func (s *Service) assign(ctx context.Context, all *sync.WaitGroup) {
 	}
 	for m := range mirrors.All() {
 		if p, ok := s.mu.pollers[m.Name]; ok {
-			poke(p.changed)
-			poke(p.groupsChanged)
+			notify(p.changed)
+			notify(p.groupsChanged)
 			continue
 		}
 		ctx, stop := context.WithCancel(ctx)
@@ -144,7 +144,7 @@ func (s *Service) differences(v controller.View, m *metadata.Mirror, topics []mi
 	settings, _ := mirror.ParseSettings(m.Settings) // they were checked before they were stored
 	return mirror.Poll{
 		View: v, Mirror: m, Settings: settings, Source: topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
-		Draw: draw, Adopt: adopt,
+		Draw: randomDraw, Adopt: adopt,
 	}.Differences()
 }
 
@@ -160,7 +160,7 @@ func (s *Service) follow(ctx context.Context, name string, topics []mirror.Sourc
 	return d, err
 }
 
-func draw() controller.Draw {
+func randomDraw() controller.Draw {
 	id, _ := uuid.New(rand.Reader) // it does not fail
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }

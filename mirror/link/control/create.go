@@ -58,7 +58,7 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 			return nil, &mirror.ExistsError{Name: m.Name}
 		}
 		d = s.differences(v, m, found.topics, true)
-		if err := refusal(explained(d.Refused)); err != nil || q.DryRun {
+		if err := refusal(refusalNotes(d.Refused)); err != nil || q.DryRun {
 			return nil, err
 		}
 		d.Change.Head, proposed = &m.MirrorHead, true
@@ -109,14 +109,15 @@ func (s *Service) seal(stored, changes map[string]string) (map[string]string, er
 // the client. It reads the settings of the topics that are not copied yet, as far as the time
 // allows; the controller creates the others. With rights, a topic that may not be read has a
 // Problem.
-func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, rights bool) (*source, listing, error) {
+func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
+) (*source, listing, error) {
 	source, err := connect(s.o.Config.Key, m.MirrorHead)
 	if err != nil {
 		return nil, listing{}, badRequest("%v", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	found, err := source.list(ctx, m, rights)
+	found, err := source.list(ctx, m, checkPermissions)
 	if err != nil {
 		source.client.Close()
 		return nil, found, refused("%v", err)
@@ -155,7 +156,7 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 	sizes := source.sizes(ctx)
 	var names []string
 	unread := 0
-	var rights []private.MirrorNote
+	var missing []private.MirrorNote
 	for _, t := range found.topics {
 		planned := private.PlannedTopic{Name: t.Name, Partitions: len(t.Epochs), Records: -1, Bytes: -1}
 		start, hasStart := total(starts, t)
@@ -166,7 +167,7 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 			planned.Bytes = size
 		}
 		if slices.Contains([]string{lacksRead, lacksDescribeConfigs, lacksBoth}, t.Problem) {
-			rights = append(rights, private.MirrorNote{Topic: t.Name, Text: "topic " + t.Name + ": " + t.Problem})
+			missing = append(missing, private.MirrorNote{Topic: t.Name, Text: "topic " + t.Name + ": " + t.Problem})
 		}
 		if t.Settings == nil && t.Problem == "" {
 			unread++
@@ -183,7 +184,7 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: fmt.Sprintf(
 			"the settings of %d topics were not read in time; the mirror adds those topics a little later", unread)})
 	}
-	plan.MissingRights = append(rights, plan.MissingRights...)
+	plan.MissingRights = append(missing, plan.MissingRights...)
 	plan.Skipped = append(plan.Skipped, unmatched(m.Settings[mirror.TopicsInclude], names)...)
 }
 

@@ -25,8 +25,8 @@ import (
 
 const (
 	cutoverPause = 100 * time.Millisecond
-	// slowPause spaces the requests that are costly for the source while a cut-over waits.
-	slowPause = time.Second
+	// costlyCheckPause spaces the requests that are costly for the source while a cut-over waits.
+	costlyCheckPause = time.Second
 	// thawTimeout bounds how long a silent source delays the end of a cut-over that gives up.
 	thawTimeout = 5 * time.Second
 )
@@ -34,13 +34,13 @@ const (
 // cutovers is what a poller's main goroutine remembers between rounds.
 type cutovers struct {
 	*poller
-	still    mirror.Stillness
-	frozenAt map[string]time.Time // when the source first showed a topic as frozen
-	// described has the deadlines of the cut-overs for which the source has been polled.
-	described map[time.Time]bool
-	// active are the groups that had members at slowAt.
-	active []private.MirrorNote
-	slowAt time.Time
+	stillness mirror.Stillness
+	frozenAt  map[string]time.Time // when the source first showed a topic as frozen
+	// polledFor has the deadlines of the cut-overs for which the source has been polled.
+	polledFor map[time.Time]bool
+	// active are the groups that had members at costlyCheckAt.
+	active        []private.MirrorNote
+	costlyCheckAt time.Time
 }
 
 func deadline(t mirror.Target) time.Time { return time.UnixMilli(t.Topics[0].DeadlineMillis) }
@@ -60,26 +60,26 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	}
 	all := mirror.Cutovers(im, m)
 	if len(all) == 0 {
-		clear(c.described)
+		clear(c.polledFor)
 	}
 	var waiting []private.MirrorNote
-	current := len(all) > 0
+	complete := len(all) > 0
 	for _, t := range all {
 		if expired(t) {
 			frozen := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
 			c.giveUp(ctx, t, len(frozen) > 0 && c.thaw(ctx, m, frozen))
-			current = false
+			complete = false
 			continue
 		}
-		limited, cancel := context.WithDeadline(ctx, deadline(t))
-		notes, err := c.round(limited, t)
+		bounded, cancel := context.WithDeadline(ctx, deadline(t))
+		notes, err := c.round(bounded, t)
 		if err != nil {
 			notes = []private.MirrorNote{{Text: err.Error()}}
 		}
-		waiting, current = append(waiting, notes...), current && limited.Err() == nil
+		waiting, complete = append(waiting, notes...), complete && bounded.Err() == nil
 		cancel()
 	}
-	if current { // else the last whole round says what was still active
+	if complete { // else the last whole round says what was still active
 		c.setWaiting(waiting)
 	}
 	return len(all) > 0
@@ -114,23 +114,23 @@ func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.Mirror
 // check is step 1. It looks at the ends before it polls, so that the poll's time counts as
 // stillness.
 func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict, source listing, err error) {
-	look, source, err := c.s.look(ctx, c.source, t)
+	observed, source, err := c.s.observe(ctx, c.source, t)
 	if err != nil {
 		return v, source, err
 	}
-	v = c.still.Judge(t, look)
-	slow := time.Since(c.slowAt) > slowPause
-	if !c.described[deadline(t)] || slow && lacks(t, source) {
+	v = c.stillness.Judge(t, observed)
+	costlyCheckDue := time.Since(c.costlyCheckAt) > costlyCheckPause
+	if !c.polledFor[deadline(t)] || costlyCheckDue && sourceHasMore(t, source) {
 		if err := c.poll(ctx, t.Mirror); err != nil {
 			return v, source, err
 		}
-		c.described[deadline(t)] = true
+		c.polledFor[deadline(t)] = true
 	}
-	if slow || len(v.Waiting) == 0 && len(c.active) > 0 { // step 4 asks in any case
+	if costlyCheckDue || len(v.Waiting) == 0 && len(c.active) > 0 { // step 4 asks in any case
 		c.active, err = c.copier.Active(ctx, c.source.client, mirror.Names(t.Topics))
-		c.slowAt = time.Now()
+		c.costlyCheckAt = time.Now()
 	}
-	if v.Waiting = slices.Concat(c.active, v.Waiting, c.refusedOf(t)); len(v.Waiting) == 0 && lacks(t, source) {
+	if v.Waiting = slices.Concat(c.active, v.Waiting, c.refusedOf(t)); len(v.Waiting) == 0 && sourceHasMore(t, source) {
 		v.Waiting = waitFor(newAtSource)
 	}
 	return v, source, err
@@ -138,20 +138,21 @@ func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict
 
 const newAtSource = "the source has new topics or partitions"
 
-func (s *Service) look(ctx context.Context, source *source, t mirror.Target) (look mirror.Look, l listing, err error) {
+func (s *Service) observe(ctx context.Context, source *source, t mirror.Target,
+) (observed mirror.Look, l listing, err error) {
 	if l, err = source.list(ctx, t.Mirror, false); err != nil {
-		return look, l, err
+		return observed, l, err
 	}
-	look.Asked = time.Now()
-	look.Ends = source.ends(ctx, l.originals(t.Topics))
-	look.Answered = time.Now()
-	look.Gathered, _ = s.gather(ctx, t.Image, t.Mirror, false)
-	return look, l, nil
+	observed.Asked = time.Now()
+	observed.Ends = source.ends(ctx, l.sourcesOf(t.Topics))
+	observed.Answered = time.Now()
+	observed.Gathered, _ = s.gather(ctx, t.Image, t.Mirror, false)
+	return observed, l, nil
 }
 
-// lacks reports whether the source has topics or partitions that belong to a cut-over and are not
+// sourceHasMore reports whether the source has topics or partitions that belong to a cut-over and are not
 // here.
-func lacks(t mirror.Target, source listing) bool {
+func sourceHasMore(t mirror.Target, source listing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
 		if !known || mt.State != metadata.MirrorStopping {
@@ -196,22 +197,22 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 // freeze is step 3. A topic is changed at the source only when the image has its old limit.
 func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
-	originals := source.originals(topics)
-	if err := c.source.describe(ctx, originals, mirror.MaxMessageBytes); err != nil {
+	atSource := source.sourcesOf(topics)
+	if err := c.source.describe(ctx, atSource, mirror.MaxMessageBytes); err != nil {
 		return false, err
 	}
-	if i := slices.IndexFunc(originals, func(s mirror.SourceTopic) bool { return s.Problem != "" }); i >= 0 {
-		return false, fmt.Errorf("topic %s cannot be frozen: %s", originals[i].Name, originals[i].Problem)
+	if i := slices.IndexFunc(atSource, func(s mirror.SourceTopic) bool { return s.Problem != "" }); i >= 0 {
+		return false, fmt.Errorf("topic %s cannot be frozen: %s", atSource[i].Name, atSource[i].Problem)
 	}
-	if slices.ContainsFunc(originals, func(s mirror.SourceTopic) bool {
+	if slices.ContainsFunc(atSource, func(s mirror.SourceTopic) bool {
 		mt, _ := t.Mirror.Topic(s.Name)
 		return !mt.Frozen
 	}) {
 		return false, c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
-			return t.RecordFreeze(originals)
+			return t.RecordFreeze(atSource)
 		})
 	}
-	if limits := toFreeze(originals); len(limits) > 0 {
+	if limits := toFreeze(atSource); len(limits) > 0 {
 		if failpoint.Here("cutover-freeze", c.name) {
 			return false, nil
 		}
@@ -232,7 +233,7 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) 
 
 // stopCopy is step 5. It judges on the very image that the command is conditional on.
 func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []private.MirrorNote, err error) {
-	look, source, err := c.s.look(ctx, c.source, t)
+	observed, source, err := c.s.observe(ctx, c.source, t)
 	if err != nil {
 		return nil, err
 	}
@@ -241,14 +242,14 @@ func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []pri
 	}
 	stopped := false
 	err = c.changeCutover(ctx, t, func(now mirror.Target) metadata.AlterMirror {
-		waiting = c.still.Judge(now, look).Waiting
-		if lacks(now, source) || !slices.Equal(mirror.Names(now.Topics), mirror.Names(t.Topics)) {
+		waiting = c.stillness.Judge(now, observed).Waiting
+		if sourceHasMore(now, source) || !slices.Equal(mirror.Names(now.Topics), mirror.Names(t.Topics)) {
 			waiting = waitFor(newAtSource)
 		}
 		if stopped = len(waiting) == 0; !stopped {
 			return metadata.AlterMirror{}
 		}
-		return now.Stop(c.s.o.Wall(), look.Ends)
+		return now.Stop(c.s.o.Wall(), observed.Ends)
 	})
 	if err == nil && stopped {
 		c.log.Info("the cut-over has ended the copy", "topics", len(t.Topics))
@@ -281,12 +282,12 @@ func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed bool) {
 // thaw lifts the freeze of a cut-over that has been given up. After an error it is tried again at
 // the next refresh.
 func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) bool {
-	limited, cancel := context.WithTimeout(ctx, thawTimeout)
+	bounded, cancel := context.WithTimeout(ctx, thawTimeout)
 	defer cancel()
 	for _, t := range topics {
 		delete(c.frozenAt, t.Name)
 	}
-	err := c.source.thaw(limited, m, topics)
+	err := c.source.thaw(bounded, m, topics)
 	c.report("the freeze at the source", c.thawing, err)
 	if err != nil && ctx.Err() == nil {
 		c.log.Warn("cannot lift the freeze at the source yet", "err", err)

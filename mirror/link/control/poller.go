@@ -23,9 +23,9 @@ const (
 	// pollTimeout bounds one round of requests to a source, which may have thousands of topics. Each
 	// request has the client's own timeout.
 	pollTimeout = 5 * time.Minute
-	// restFactor keeps a source that is slow to describe its topics from doing nothing else: the
+	// pollPauseFactor keeps a source that is slow to describe its topics from doing nothing else: the
 	// pause after a poll is at least so many times as long as the poll.
-	restFactor = 4
+	pollPauseFactor = 4
 )
 
 // poller is the controller's work for one mirror with one set of settings. One goroutine follows
@@ -48,12 +48,12 @@ type poller struct {
 
 	mu struct {
 		sync.Mutex
-		polledAt         time.Time
-		sourceError      string
-		extrasError      string
-		refused, skipped []private.MirrorNote
-		waiting          []private.MirrorNote
-		late             map[string]int64
+		polledAt          time.Time
+		sourceError       string
+		groupsAccessError string
+		refused, skipped  []private.MirrorNote
+		waiting           []private.MirrorNote
+		late              map[string]int64
 	}
 }
 
@@ -84,14 +84,14 @@ func (p *poller) run(ctx context.Context) {
 	defer p.source.client.Close()
 	var groups sync.WaitGroup
 	defer groups.Wait()
-	groups.Go(func() { p.runExtras(ctx) })
-	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, described: map[time.Time]bool{}}
+	groups.Go(func() { p.copyGroupsAndAccess(ctx) })
+	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, polledFor: map[time.Time]bool{}}
 	for ctx.Err() == nil {
 		m, exists := p.current()
 		if !exists {
 			return
 		}
-		p.holdFailed(ctx, m)
+		p.suspendCleanupOfFailed(ctx, m)
 		waits := cutovers.advance(ctx)
 		if !time.Now().Before(p.due) {
 			p.due = time.Now().Add(p.s.o.Config.Refresh)
@@ -103,7 +103,7 @@ func (p *poller) run(ctx context.Context) {
 		case m.State.Fetches() || len(mirror.Watched(m, p.s.o.Wall()))+len(mirror.ToThaw(m)) > 0:
 			tick.SleepOr(ctx.Done(), p.changed, time.Until(p.due))
 		default:
-			await(ctx, p.changed)
+			waitForNotice(ctx, p.changed)
 			p.due = time.Time{}
 		}
 	}
@@ -113,7 +113,7 @@ func (p *poller) run(ctx context.Context) {
 // end at its deadline.
 func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	for m, exists := p.current(); exists && ctx.Err() == nil; m, exists = p.current() {
-		p.holdFailed(ctx, m)
+		p.suspendCleanupOfFailed(ctx, m)
 		for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
 			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
 			if expired(t) {
@@ -124,7 +124,7 @@ func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	}
 }
 
-func await(ctx context.Context, c <-chan struct{}) {
+func waitForNotice(ctx context.Context, c <-chan struct{}) {
 	select {
 	case <-ctx.Done():
 	case <-c:
@@ -135,8 +135,8 @@ func (p *poller) current() (*metadata.Mirror, bool) {
 	return metadata.MirrorsOf(p.s.o.Quorum.Image()).Get(p.name)
 }
 
-// holdFailed stops retention and compaction on the partitions that have failed.
-func (p *poller) holdFailed(ctx context.Context, m *metadata.Mirror) {
+// suspendCleanupOfFailed stops retention and compaction on the partitions that have failed.
+func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror) {
 	var err error
 	if !mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
 		err = p.s.change(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
@@ -161,7 +161,7 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 		_ = p.poll(ctx, m) // it has recorded the error
 	}
 	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
-		p.watch(ctx, m, watched)
+		p.countLateRecords(ctx, m, watched)
 	}
 }
 
@@ -177,9 +177,9 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		d, err = p.s.follow(ctx, p.name, l.topics, false)
 	}
 	if err == nil {
-		p.due = time.Now().Add(max(p.s.o.Config.Refresh, restFactor*time.Since(began)))
+		p.due = time.Now().Add(max(p.s.o.Config.Refresh, pollPauseFactor*time.Since(began)))
 		p.mu.Lock()
-		p.mu.refused, p.mu.skipped = explained(d.Refused), d.Skipped
+		p.mu.refused, p.mu.skipped = refusalNotes(d.Refused), d.Skipped
 		p.mu.Unlock()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
@@ -188,8 +188,8 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	return err
 }
 
-// explained makes sentences of the reasons why topics are refused.
-func explained(refused []private.MirrorNote) (notes []private.MirrorNote) {
+// refusalNotes makes sentences of the reasons why topics are refused.
+func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	for _, r := range refused {
 		r.Text = fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
 		notes = append(notes, r)
@@ -227,14 +227,14 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// watch looks for records that the source has taken after the cut-over. An unreachable source is no
+// countLateRecords looks for records that the source has taken after the cut-over. An unreachable source is no
 // error here: it is meant to be shut down.
-func (p *poller) watch(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
+func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
 	l, err := p.source.list(ctx, m, false)
 	if err != nil {
 		return
 	}
-	ends := p.source.ends(ctx, l.originals(topics))
+	ends := p.source.ends(ctx, l.sourcesOf(topics))
 	if now, exists := p.current(); !exists || now.Version != m.Version { // the writes may be those of `back`
 		return
 	}
@@ -250,26 +250,26 @@ func (p *poller) watch(ctx context.Context, m *metadata.Mirror, topics []*metada
 	}
 }
 
-// runExtras copies group offsets twice in each refresh interval, and ACLs and quotas once.
-func (p *poller) runExtras(ctx context.Context) {
+// copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas once.
+func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	var accessErr error
 	for round := 0; ctx.Err() == nil; round++ {
 		if m, exists := p.current(); !exists || !m.State.Fetches() {
-			await(ctx, p.groupsChanged)
+			waitForNotice(ctx, p.groupsChanged)
 			round = -1
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, pollTimeout)
-		err := p.source.checkID(limited)
+		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
+		err := p.source.checkID(bounded)
 		if err == nil {
 			if round%2 == 0 {
-				accessErr = p.copier.CopyAccess(limited, p.source.client)
+				accessErr = p.copier.CopyAccess(bounded, p.source.client)
 			}
-			err = errors.Join(accessErr, p.copier.CopyGroups(limited, p.source.client))
+			err = errors.Join(accessErr, p.copier.CopyGroups(bounded, p.source.client))
 		}
 		cancel()
 		p.mu.Lock()
-		p.mu.extrasError = errorText(err)
+		p.mu.groupsAccessError = errorText(err)
 		p.mu.Unlock()
 		p.report("group offsets, ACLs and quotas", p.copying, err)
 		tick.Sleep(ctx.Done(), p.s.o.Config.Refresh/2)
@@ -293,8 +293,8 @@ func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 	f.Extras.Skipped = slices.Concat(p.mu.refused, p.mu.skipped, f.Extras.Skipped)
 	if m.State.Fetches() {
 		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
-		if p.mu.extrasError != "" && p.mu.sourceError == "" {
-			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.extrasError})
+		if p.mu.groupsAccessError != "" && p.mu.sourceError == "" {
+			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.groupsAccessError})
 		}
 	}
 	maps.DeleteFunc(p.mu.late, func(name string, _ int64) bool {

@@ -75,9 +75,9 @@ func (l *listing) topic(name string) (*mirror.SourceTopic, bool) {
 
 // list asks for the topics that m has or selects. With rights it also asks what the user may do,
 // which Kafka tells from 2.3 on.
-func (s *source) list(ctx context.Context, m *metadata.Mirror, rights bool) (l listing, err error) {
+func (s *source) list(ctx context.Context, m *metadata.Mirror, checkPermissions bool) (l listing, err error) {
 	req := kmsg.NewPtrMetadataRequest()
-	req.IncludeTopicAuthorizedOperations = rights
+	req.IncludeTopicAuthorizedOperations = checkPermissions
 	resp, err := s.metadata(ctx, req)
 	if err != nil {
 		return l, err
@@ -92,7 +92,7 @@ func (s *source) list(ctx context.Context, m *metadata.Mirror, rights bool) (l l
 		}
 		l.topics = append(l.topics, topicOf(&t))
 		const describe, read = 1 << kmsg.ACLOperationDescribe, 1 << kmsg.ACLOperationRead
-		if rights && t.AuthorizedOperations&(describe|read) == describe {
+		if checkPermissions && t.AuthorizedOperations&(describe|read) == describe {
 			l.unreadable = append(l.unreadable, *t.Topic)
 		}
 	}

@@ -13,17 +13,17 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// limit is a topic of the source and the max.message.bytes that it is to have; "" removes its own.
-type limit struct {
+// sizeLimit is a topic of the source and the max.message.bytes that it is to have; "" removes its own.
+type sizeLimit struct {
 	topic mirror.SourceTopic
 	value string
 }
 
 // toFreeze lists the topics that the source does not show as frozen.
-func toFreeze(topics []mirror.SourceTopic) (limits []limit) {
+func toFreeze(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	for _, t := range topics {
 		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {
-			limits = append(limits, limit{t, mirror.FrozenBytes})
+			limits = append(limits, sizeLimit{t, mirror.FrozenBytes})
 		}
 	}
 	return limits
@@ -36,17 +36,17 @@ func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadat
 	if err != nil {
 		return err
 	}
-	var limits []limit
+	var limits []sizeLimit
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
-			limits = append(limits, limit{*t, mt.ThawTo})
+			limits = append(limits, sizeLimit{*t, mt.ThawTo})
 		}
 	}
 	return s.setLimits(ctx, limits, false)
 }
 
 // setLimits changes max.message.bytes at the source, or only asks whether it could.
-func (s *source) setLimits(ctx context.Context, limits []limit, validateOnly bool) error {
+func (s *source) setLimits(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	if len(limits) == 0 {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (s *source) setLimits(ctx context.Context, limits []limit, validateOnly boo
 	return nil
 }
 
-func (s *source) alterSettings(ctx context.Context, limits []limit, validateOnly bool) error {
+func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {
@@ -89,7 +89,7 @@ func (s *source) alterSettings(ctx context.Context, limits []limit, validateOnly
 }
 
 // replaceSettings is for Kafka before 2.3, where a change replaces all of a topic's own settings.
-func (s *source) replaceSettings(ctx context.Context, limits []limit, validateOnly bool) error {
+func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	req := kmsg.NewPtrAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {

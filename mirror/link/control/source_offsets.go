@@ -15,8 +15,8 @@ const (
 	readUncommitted, readCommitted = 0, 1
 )
 
-// originals returns the source's topics of which topics are copies.
-func (l *listing) originals(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
+// sourcesOf returns the source's topics of which topics are copies.
+func (l *listing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
 			found = append(found, *t)

@@ -21,24 +21,24 @@ import (
 )
 
 const (
-	// maxMade bounds the list that each change of a mirror's head carries through the metadata log.
-	maxMade = 100_000
-	// maxPlans is how often a round plans again after somebody else has changed the mirror or a rule.
-	maxPlans = 10
+	// maxCopiedRules bounds the list that each change of a mirror's head carries through the metadata log.
+	maxCopiedRules = 100_000
+	// maxConflictTries is how often a round plans again after somebody else has changed the mirror or a rule.
+	maxConflictTries = 10
 )
 
 // CopyAccess brings the ACLs and quotas up to date once. The caller has checked the source's id.
 func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
-	if err := c.accessTurn.take(ctx); err != nil {
+	if err := c.accessLock.lock(ctx); err != nil {
 		return err
 	}
-	defer c.accessTurn.release()
+	defer c.accessLock.unlock()
 	m, _, err := c.mirror()
 	if m == nil || !m.State.Fetches() {
 		return err
 	}
 	r := readAccess(ctx, source, m.Settings)
-	for range maxPlans {
+	for range maxConflictTries {
 		if err = c.applyAccess(ctx, r); !controller.IsConflict(err) {
 			break
 		}
@@ -57,8 +57,8 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 		return err
 	}
 	plan := mirror.PlanAccess(r.SourceAccess, settings.ACLs, m, c.o.Image().Security())
-	if len(plan.Made) > maxMade {
-		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; narrow acls.include", maxMade)
+	if len(plan.Made) > maxCopiedRules {
+		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; narrow acls.include", maxCopiedRules)
 	}
 	if plan.Differs {
 		cmd, head := m.Alter(), m.MirrorHead
@@ -68,7 +68,7 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 		}
 		err := c.o.Propose(ctx, cmd)
 		if !controller.IsConflict(err) { // a change that timed out may still commit
-			c.record(plan.Change, err)
+			c.logToAudit(plan.Change, err)
 		}
 		if err != nil {
 			return err
@@ -80,8 +80,8 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 	return nil
 }
 
-// record writes changes to the audit log, with the mirror as the one who made them.
-func (c *Copier) record(change metadata.AlterSecurity, err error) {
+// logToAudit writes changes to the audit log, with the mirror as the one who made them.
+func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 	for i, r := range slices.Concat(change.Delete, change.Put) {
 		deleted := i < len(change.Delete)
 		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name}
@@ -135,7 +135,7 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 	if err == nil {
 		err = kerr.ErrorForCode(versions.ErrorCode)
 	}
-	if !r.check("versions", "", err) {
+	if !r.noteError("versions", "", err) {
 		return r
 	}
 	has := func(key kmsg.Key) bool {
@@ -145,25 +145,26 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 	}
 	// A source that is asked for nothing logs no refusals.
 	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has(kmsg.DescribeACLs) {
-		r.ACLsKnown = r.check("ACLs", "Describe", r.readACLs(ctx, source))
+		r.ACLsKnown = r.noteError("ACLs", "Describe", r.readACLs(ctx, source))
 	}
 	if has(kmsg.DescribeClientQuotas) {
-		r.QuotasKnown = r.check("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
+		r.QuotasKnown = r.noteError("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
 	} else {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source cannot list them.")
 	}
 	if has(kmsg.DescribeUserSCRAMCredentials) {
-		r.check("users", "Describe", r.readUsers(ctx, source))
+		r.noteError("users", "Describe", r.readUsers(ctx, source))
 	}
 	return r
 }
 
-// check files the error of one request, and reports whether there was none.
-func (r *accessRead) check(what, right string, err error) bool {
+// noteError files the error of one request, and reports whether there was none.
+func (r *accessRead) noteError(what, operation string, err error) bool {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		r.missing = append(r.missing, notef("The source's %s cannot be read: grant %s on the cluster there.", what, right))
+		r.missing = append(r.missing,
+			notef("The source's %s cannot be read: grant %s on the cluster there.", what, operation))
 	case r.err == nil:
 		r.err = fmt.Errorf("read the source's %s: %w", what, err)
 	}

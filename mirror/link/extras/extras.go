@@ -60,15 +60,15 @@ type Copier struct {
 	name string
 
 	// A round holds its turn from the read to the write, so that an older read is never written last.
-	groupsTurn, accessTurn turn
-	seen                   map[string]*sourceGroup // by id; guarded by groupsTurn
+	groupsLock, accessLock contextMutex
+	seen                   map[string]*sourceGroup // by id; guarded by groupsLock
 
 	groups, access atomic.Pointer[private.MirrorExtras] // of the last rounds
 }
 
 // Copier returns a Copier that knows nothing of earlier rounds.
 func (s *Service) Copier(name string) *Copier {
-	c := &Copier{Service: s, name: name, groupsTurn: make(turn, 1), accessTurn: make(turn, 1)}
+	c := &Copier{Service: s, name: name, groupsLock: make(contextMutex, 1), accessLock: make(contextMutex, 1)}
 	c.seen = map[string]*sourceGroup{}
 	c.groups.Store(&private.MirrorExtras{})
 	c.access.Store(&private.MirrorExtras{})
@@ -106,12 +106,12 @@ func (c *Copier) mirror() (*metadata.Mirror, mirror.Settings, error) {
 
 func merge(groups, access private.MirrorExtras) private.MirrorExtras {
 	access.Groups = groups.Groups
-	access.Skipped = slices.Concat(limited(groups.Skipped), limited(access.Skipped))
-	access.MissingRights = slices.Concat(limited(groups.MissingRights), access.MissingRights)
+	access.Skipped = slices.Concat(capNotes(groups.Skipped), capNotes(access.Skipped))
+	access.MissingRights = slices.Concat(capNotes(groups.MissingRights), access.MissingRights)
 	return access
 }
 
-func limited(notes []private.MirrorNote) []private.MirrorNote {
+func capNotes(notes []private.MirrorNote) []private.MirrorNote {
 	if len(notes) <= maxNotes {
 		return notes
 	}
@@ -137,16 +137,16 @@ func setOf(names []string) map[string]bool {
 	return set
 }
 
-// turn is a lock whose wait ends with a context.
-type turn chan struct{}
+// contextMutex is a lock whose wait ends with a context.
+type contextMutex chan struct{}
 
-func (t turn) take(ctx context.Context) error {
+func (m contextMutex) lock(ctx context.Context) error {
 	select {
-	case t <- struct{}{}:
+	case m <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (t turn) release() { <-t }
+func (m contextMutex) unlock() { <-m }

@@ -47,26 +47,26 @@ func (c *Copier) Finish(ctx context.Context, source *kgo.Client, topics []string
 		return waiting, err
 	}
 	if waiting, err := c.copyGroups(ctx, source, topics); len(waiting) > 0 || err != nil {
-		return limited(waiting), err
+		return capNotes(waiting), err
 	}
 	return nil, c.CopyAccess(ctx, source)
 }
 
 // copyGroups is one round for the topics of a cut-over, or for all if last is nil. It names the
 // groups that a cut-over has to wait for.
-func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, last []string,
+func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopics []string,
 ) (waiting []private.MirrorNote, _ error) {
-	if err := c.groupsTurn.take(ctx); err != nil {
+	if err := c.groupsLock.lock(ctx); err != nil {
 		return nil, err
 	}
-	defer c.groupsTurn.release()
+	defer c.groupsLock.unlock()
 	m, settings, err := c.mirror()
 	if m == nil {
 		return nil, err
 	}
-	q := groupQuery{filter: settings.Groups, topics: setOf(last), known: c.seen, stable: last != nil}
+	q := groupQuery{filter: settings.Groups, topics: setOf(cutoverTopics), known: c.seen, stable: cutoverTopics != nil}
 	for t := range m.Topics() {
-		if last == nil && t.State.Fetches() {
+		if cutoverTopics == nil && t.State.Fetches() {
 			q.topics[t.Name] = true
 		}
 	}
@@ -92,7 +92,7 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, last []stri
 	for i, result := range c.write(ctx, m.Version, due) {
 		note := groupNotef(due[i].id, "%s", result.Reason)
 		if result.Outcome == wire.PbGroupCopied_DONE {
-			c.settle(due[i])
+			c.markDecided(due[i])
 		} else {
 			waiting = append(waiting, note)
 		}
@@ -100,10 +100,10 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, last []stri
 			report.Skipped = append(report.Skipped, note)
 		}
 	}
-	if last == nil {
+	if cutoverTopics == nil {
 		maps.DeleteFunc(c.seen, func(id string, _ *sourceGroup) bool { return !q.filter.Match(id) })
 	}
-	if last == nil || len(waiting) == 0 && r.err == nil {
+	if cutoverTopics == nil || len(waiting) == 0 && r.err == nil {
 		c.groups.Store(&report)
 	}
 	return waiting, r.err
@@ -137,8 +137,8 @@ func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
 	return moved
 }
 
-// settle notes that the coordinator has decided on a group's offsets.
-func (c *Copier) settle(g *sourceGroup) {
+// markDecided notes that the coordinator has decided on a group's offsets.
+func (c *Copier) markDecided(g *sourceGroup) {
 	for tp, o := range g.offsets {
 		o.Changed = false
 		c.seen[g.id].offsets[tp] = o

@@ -42,14 +42,14 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 	}
 	members, err := describeMembers(ctx, source, open)
 	if err != nil {
-		return nil, fmt.Errorf("describe the groups at the source: %w", cause(err))
+		return nil, fmt.Errorf("describe the groups at the source: %w", firstShardError(err))
 	}
 	for _, g := range open {
 		if n, ok := members[g.id].reads(g, q.topics); ok {
 			waiting = append(waiting, n)
 		}
 	}
-	return limited(waiting), nil
+	return capNotes(waiting), nil
 }
 
 // membership is how many members a group has, and the topics that they ask for.

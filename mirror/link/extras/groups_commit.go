@@ -57,8 +57,8 @@ type offsetCopy struct {
 // errInUse is no failure: the group has moved here.
 var errInUse = errors.New("has members here, so its offsets are not copied")
 
-// errStranded keeps a cut-over waiting: its topic's offsets would never be copied.
-var errStranded = errors.New("it has members here, and would not go on where it stopped at the source")
+// errLeftBehind keeps a cut-over waiting: its topic's offsets would never be copied.
+var errLeftBehind = errors.New("it has members here, and would not go on where it stopped at the source")
 
 func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
 	if versionOf(s.o.Image(), q.Mirror) < max(q.Version, 1) {
@@ -69,7 +69,7 @@ func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOff
 	for i, g := range q.Groups {
 		copies[i] = s.compare(ctx, q.Mirror, g)
 	}
-	logs := s.measure(ctx, copies)
+	logs := s.offsetRanges(ctx, copies)
 	tasks.Each(maxCommits, len(copies), func(i int) {
 		if g := copies[i]; g.err == nil && len(g.due) > 0 {
 			g.err = s.store(ctx, q.Mirror, g, logs)
@@ -120,9 +120,9 @@ func (s *Service) syncOffsets(ctx context.Context, partition int32) error {
 	return replica.WaitDurable(ctx, part, ends.Epoch, ends.HighWatermark)
 }
 
-// target returns the local topic of an offset, or nil if the offset is not to be copied. A failed
+// targetTopic returns the local topic of an offset, or nil if the offset is not to be copied. A failed
 // partition no longer has the source's records, so the source's offsets mean nothing in it.
-func target(im *metadata.Image, name string, tp group.TopicPartition) *metadata.Topic {
+func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *metadata.Topic {
 	t, ok := im.Topic(tp.Topic)
 	if !ok || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
 		return nil
@@ -154,12 +154,12 @@ func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourc
 		c := offsetCopy{TopicPartition: group.TopicPartition{Topic: o.Topic, Partition: o.Partition}}
 		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
 		c.source.Changed, c.local = o.Changed, local[c.TopicPartition]
-		switch t := target(im, name, c.TopicPartition); {
+		switch t := targetTopic(im, name, c.TopicPartition); {
 		case t == nil:
 		case inUse:
 			_, mt, mirrored := metadata.MirrorsOf(im).Of(t)
 			if mirrored && mt.State == metadata.MirrorStopping && mirror.LeftBehind(c.source, c.local) {
-				g.err = errStranded
+				g.err = errLeftBehind
 			}
 		case mirror.MayWrite(c.source, c.local):
 			g.due = append(g.due, c)
@@ -212,8 +212,8 @@ func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *group
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
 
-// measure asks the leaders about each partition once. It leaves out those that did not answer.
-func (s *Service) measure(ctx context.Context, copies []*groupCopy) ranges {
+// offsetRanges asks the leaders about each partition once. It leaves out those that did not answer.
+func (s *Service) offsetRanges(ctx context.Context, copies []*groupCopy) ranges {
 	var asked []coordinator.Lag
 	seen := map[group.TopicPartition]bool{}
 	for _, g := range copies {
@@ -240,7 +240,7 @@ func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ran
 	im := s.o.Image()
 	var offsets []group.CommitOffset
 	for _, c := range g.due {
-		t := target(im, name, c.TopicPartition)
+		t := targetTopic(im, name, c.TopicPartition)
 		if t == nil {
 			continue
 		}
@@ -314,7 +314,7 @@ func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: g.remark}
 	case is(errInUse, group.ErrUnknownMember, group.ErrNonEmpty):
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: errInUse.Error()}
-	case is(errStranded):
+	case is(errLeftBehind):
 		return refused("stop its members here", g.err)
 	case is(group.ErrMetadataTooLarge):
 		return refused("raise offset.metadata.max.bytes", g.err)

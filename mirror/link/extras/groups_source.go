@@ -71,7 +71,7 @@ func readGroups(ctx context.Context, source *kgo.Client, q groupQuery) (r groups
 		}
 	}
 	q.fetchOffsets(ctx, source, others)
-	q.fetchStarts(ctx, source, shared)
+	q.fetchShareStarts(ctx, source, shared)
 	if r.err == nil && q.filter.Match(probeGroup) {
 		r.hidden, r.err = hidesGroups(ctx, source)
 	}
@@ -151,11 +151,11 @@ func (q groupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 	}
 }
 
-// fetchStarts asks for one group at a time, since kadm drops a whole response over one refusal.
-func (q groupQuery) fetchStarts(ctx context.Context, source *kgo.Client, groups []*sourceGroup) {
+// fetchShareStarts asks for one group at a time, since kadm drops a whole response over one refusal.
+func (q groupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, groups []*sourceGroup) {
 	for _, g := range groups {
 		described, err := kadm.NewClient(source).DescribeShareGroupOffsets(ctx, g.id)
-		g.fail(cmp.Or(cause(err), described[g.id].Err))
+		g.fail(cmp.Or(firstShardError(err), described[g.id].Err))
 		for _, partitions := range described[g.id].Offsets {
 			for _, o := range partitions {
 				q.add(g, o.Topic, o.Partition, mirror.Position{Offset: o.StartOffset, LeaderEpoch: -1}, o.Err)
@@ -164,8 +164,8 @@ func (q groupQuery) fetchStarts(ctx context.Context, source *kgo.Client, groups 
 	}
 }
 
-// cause returns the first error of a request that went to several brokers.
-func cause(err error) error {
+// firstShardError returns the first error of a request that went to several brokers.
+func firstShardError(err error) error {
 	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shards.Errs) > 0 {
 		return shards.Errs[0].Err
 	}

@@ -19,9 +19,9 @@ import (
 const (
 	firstPause   = 25 * time.Millisecond
 	longestPause = 2 * time.Second
-	// shownAfter is how many attempts in a row must fail before the error is shown. An election at
+	// attemptsUntilShown is how many attempts in a row must fail before the error is shown. An election at
 	// the source takes fewer.
-	shownAfter = 4
+	attemptsUntilShown = 4
 )
 
 type key struct {
@@ -87,7 +87,7 @@ func (p *partition) notifySession() {
 }
 
 // take passes the partition from the router to a session.
-func (p *partition) take(s *session, to route) {
+func (p *partition) assignTo(s *session, to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.follower.SetSourceEpoch(to.epoch)
@@ -98,7 +98,7 @@ func (p *partition) take(s *session, to route) {
 
 // release ends the session's hold.
 func (p *partition) release() {
-	p.decide(func(*mirror.Follower) { p.session.Store(nil) })
+	p.withFollower(func(*mirror.Follower) { p.session.Store(nil) })
 }
 
 func (p *partition) sourceID() uuid.UUID {
@@ -113,17 +113,17 @@ func (p *partition) next(log *localLog) mirror.Request {
 	return p.mu.follower.Next(log.state)
 }
 
-// decide calls f with the follower, which knows of the session's last answer.
-func (p *partition) decide(f func(*mirror.Follower)) {
+// withFollower calls f with the follower, which knows of the session's last answer.
+func (p *partition) withFollower(f func(*mirror.Follower)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.settleLocked()
+	p.passAnswerTimeLocked()
 	f(p.mu.follower)
 }
 
-// settleLocked passes on the time of the session's last answer. That is done on demand, so that an
+// passAnswerTimeLocked passes on the time of the session's last answer. That is done on demand, so that an
 // answer costs nothing for the partitions that it leaves out.
-func (p *partition) settleLocked() {
+func (p *partition) passAnswerTimeLocked() {
 	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
 		if at := s.answeredAt.Load(); at != nil {
 			p.mu.follower.Unchanged(*at)
@@ -150,13 +150,13 @@ func (p *partition) append(step mirror.Step, log *localLog) error {
 	if step.Missed > 0 {
 		p.source.logger.Warn("the source deleted records before they were copied",
 			"topic", p.key.topic, "partition", p.key.index, "offset", log.state.End, "records", step.Missed)
-		p.source.recorder.touch(p)
+		p.source.recorder.notify(p)
 	}
 	return nil
 }
 
-// delay counts a failed attempt.
-func (p *partition) delay(now time.Time, err error) {
+// backOff counts a failed attempt.
+func (p *partition) backOff(now time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.follower.Recheck()
@@ -178,7 +178,7 @@ func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Loa
 func (p *partition) lastingProblem() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.attempts < shownAfter {
+	if p.mu.attempts < attemptsUntilShown {
 		return nil
 	}
 	return p.mu.problem
@@ -209,14 +209,14 @@ func (p *partition) fail(f *mirror.Failure) {
 	p.report(nil) // it is no longer retried, and the mirror's state says so
 	p.source.logger.Error("mirrored partition has failed and keeps its records; see kctl mirror recover",
 		"topic", p.key.topic, "partition", p.key.index, "offset", f.At, "err", f.Text)
-	p.source.recorder.touch(p)
+	p.source.recorder.notify(p)
 }
 
 func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress {
 	record, rules := p.record(), p.source.startRules(p)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.settleLocked()
+	p.passAnswerTimeLocked()
 	out := p.mu.follower.Progress(now, log)
 	p.mu.meter.Describe(now, &out)
 	out.Topic, out.Partition, out.Missed = p.key.topic, p.key.index, p.mu.missed
@@ -229,9 +229,9 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	switch {
 	case p.mu.failure != nil:
 		out.Problem = p.mu.failure.Text
-	case p.source.unusable != nil:
-		out.Problem = p.source.unusable.Error()
-	case p.mu.attempts >= shownAfter:
+	case p.source.connectErr != nil:
+		out.Problem = p.source.connectErr.Error()
+	case p.mu.attempts >= attemptsUntilShown:
 		out.Problem = p.mu.problem.Error()
 	}
 	return out

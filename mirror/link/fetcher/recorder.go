@@ -24,38 +24,38 @@ const (
 // leader: failures, missed records and pending starts. It compares what a partition should have
 // there with what it has, so a lost proposal is simply made again. No fetch waits for it.
 type recorder struct {
-	source *source
-	inbox  *inbox
-	open   map[*partition]struct{} // they must be looked at again
+	source    *source
+	inbox     *inbox
+	unsettled map[*partition]struct{} // they must be looked at again
 }
 
 func newRecorder(s *source) *recorder {
-	return &recorder{source: s, inbox: newInbox(), open: map[*partition]struct{}{}}
+	return &recorder{source: s, inbox: newInbox(), unsettled: map[*partition]struct{}{}}
 }
 
-// touch says that a partition's start, findings or record may have changed.
-func (r *recorder) touch(p *partition) { r.inbox.put(p) }
+// notify says that a partition's start, findings or record may have changed.
+func (r *recorder) notify(p *partition) { r.inbox.put(p) }
 
 func (r *recorder) run(ctx context.Context) {
-	var passAt time.Time
+	var recheckAt time.Time
 	for ctx.Err() == nil {
 		now, parts := time.Now(), r.inbox.take()
 		var reports []metadata.MirrorReport
-		if !now.Before(passAt) {
+		if !now.Before(recheckAt) {
 			for p := range parts {
-				r.open[p] = struct{}{}
+				r.unsettled[p] = struct{}{}
 			}
-			parts, passAt = r.open, now.Add(tick.Until(now, recordEvery))
+			parts, recheckAt = r.unsettled, now.Add(tick.Until(now, recordEvery))
 		}
 		for p := range parts {
-			if report, differs := r.tend(now, p); differs {
+			if report, differs := r.reconcile(now, p); differs {
 				reports = append(reports, report)
 			}
 		}
 		r.propose(ctx, reports)
 		tick.Sleep(ctx.Done(), recordPause)
-		if len(r.open) > 0 {
-			tick.SleepOr(ctx.Done(), r.inbox.wake, time.Until(passAt))
+		if len(r.unsettled) > 0 {
+			tick.SleepOr(ctx.Done(), r.inbox.wake, time.Until(recheckAt))
 			continue
 		}
 		select {
@@ -65,15 +65,15 @@ func (r *recorder) run(ctx context.Context) {
 	}
 }
 
-// tend moves a partition's log start, and returns its record if the image has another.
-func (r *recorder) tend(now time.Time, p *partition) (report metadata.MirrorReport, differs bool) {
+// reconcile moves a partition's log start, and returns its record if the image has another.
+func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.MirrorReport, differs bool) {
 	if p.ended.Load() || !p.fetches {
-		delete(r.open, p)
+		delete(r.unsettled, p)
 		return report, false
 	}
 	local, err := p.log()
 	if err != nil {
-		r.open[p] = struct{}{}
+		r.unsettled[p] = struct{}{}
 		return report, false
 	}
 	has, log, rules := p.record(), local.state, r.source.startRules(p)
@@ -89,9 +89,9 @@ func (r *recorder) tend(now time.Time, p *partition) (report metadata.MirrorRepo
 		}
 	}
 	if waits || want != has || pending.Offset > 0 {
-		r.open[p] = struct{}{}
+		r.unsettled[p] = struct{}{}
 	} else {
-		delete(r.open, p)
+		delete(r.unsettled, p)
 	}
 	return metadata.MirrorReport{TopicID: p.local.TopicID(), LeaderEpoch: p.epoch, MirrorPartition: want}, want != has
 }

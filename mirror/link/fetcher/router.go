@@ -40,14 +40,14 @@ type router struct {
 
 	waiting  map[*partition]time.Time // the time since which the source lacks it; zero if it does not
 	routes   map[*partition]route     // of those that sessions have
-	sessions map[lane]*session
+	sessions map[sessionKey]*session
 	warnedAt time.Time
 }
 
 func newRouter(s *source) *router {
 	return &router{
 		source: s, inbox: newInbox(),
-		waiting: map[*partition]time.Time{}, routes: map[*partition]route{}, sessions: map[lane]*session{},
+		waiting: map[*partition]time.Time{}, routes: map[*partition]route{}, sessions: map[sessionKey]*session{},
 	}
 }
 
@@ -111,16 +111,16 @@ func (r *router) route(ctx context.Context, parts []*partition) {
 				p.notifySession()
 			}
 		} else if err != nil {
-			r.keep(now, p, err)
+			r.retryOrFail(now, p, err)
 		} else {
 			r.assign(ctx, p, to)
 		}
 	}
 }
 
-// keep delays a partition that has no route. It fails once the source has lacked it for so long
+// retryOrFail delays a partition that has no route. It fails once the source has lacked it for so long
 // that stale metadata is no explanation.
-func (r *router) keep(now time.Time, p *partition, err error) {
+func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 	switch since := r.waiting[p]; {
 	case !isGone(err):
 		r.waiting[p] = time.Time{}
@@ -131,7 +131,7 @@ func (r *router) keep(now time.Time, p *partition, err error) {
 		p.fail(&mirror.Failure{Reason: mirror.SourceDeleted, Anew: true, Text: err.Error()})
 		return
 	}
-	p.delay(now, err)
+	p.backOff(now, err)
 	r.warn(now, p)
 }
 
@@ -147,7 +147,7 @@ func (r *router) warn(now time.Time, p *partition) {
 func (r *router) assign(ctx context.Context, p *partition, to route) {
 	clients := r.source.clients
 	spread := crc32.ChecksumIEEE([]byte(p.key.topic)) + uint32(p.key.index)
-	l := lane{broker: to.broker, client: int(spread % uint32(len(clients))), byName: to.id == uuid.UUID{}}
+	l := sessionKey{broker: to.broker, client: int(spread % uint32(len(clients))), byName: to.id == uuid.UUID{}}
 	s := r.sessions[l]
 	if s == nil {
 		s = newSession(r.source, l)
@@ -158,7 +158,7 @@ func (r *router) assign(ctx context.Context, p *partition, to route) {
 	delete(r.waiting, p)
 	r.routes[p] = to
 	replica.CopierOf(p.local).RaiseAbove(metadata.LeaderEpoch(to.epoch))
-	p.take(s, to)
+	p.assignTo(s, to)
 	s.inbox.put(p)
 }
 

@@ -18,13 +18,13 @@ const (
 	fetchWait = 500 * time.Millisecond
 	// blockedWait replaces it while a partition waits for its followers.
 	blockedWait = 5 * time.Millisecond
-	// blockedFor is how long it may do so before it goes back to the router, which shows the
+	// maxBlockedTime is how long it may do so before it goes back to the router, which shows the
 	// reason.
-	blockedFor = 250 * time.Millisecond
+	maxBlockedTime = 250 * time.Millisecond
 )
 
-// lane names a session.
-type lane struct {
+// sessionKey names a session.
+type sessionKey struct {
 	broker int32
 	client int
 	byName bool // the source has no topic ids
@@ -32,10 +32,10 @@ type lane struct {
 
 // session copies the partitions of one lane. Each round looks only at those in todo.
 type session struct {
-	source *source
-	lane   lane
-	client *kgo.Client
-	inbox  *inbox // partitions that join, or may have to leave
+	source     *source
+	sessionKey sessionKey
+	client     *kgo.Client
+	inbox      *inbox // partitions that join, or may have to leave
 	// answeredAt is when the last fetch that the source answered was sent.
 	answeredAt atomic.Pointer[time.Time]
 
@@ -57,9 +57,9 @@ type entry struct {
 	seenStart    int64 // the source's log start that the recorder was told of
 }
 
-func newSession(s *source, l lane) *session {
+func newSession(s *source, l sessionKey) *session {
 	return &session{
-		source: s, lane: l, client: s.clients[l.client], inbox: newInbox(),
+		source: s, sessionKey: l, client: s.clients[l.client], inbox: newInbox(),
 		entries: map[key]*entry{}, names: map[uuid.UUID]string{}, todo: map[*entry]struct{}{},
 		starved: map[*entry]time.Time{}, remote: remoteSession{forget: map[key]uuid.UUID{}},
 	}
@@ -120,7 +120,7 @@ func (s *session) remove(e *entry) {
 
 func (s *session) handBack(e *entry, err error) {
 	s.remove(e)
-	e.delay(time.Now(), err)
+	e.backOff(time.Now(), err)
 	s.source.router.inbox.put(e.partition)
 }
 
@@ -184,7 +184,7 @@ func (s *session) plan(now time.Time) (changed []*entry) {
 		case e.blockedSince.IsZero():
 			e.blockedSince = now
 			s.unlist(e)
-		case now.Sub(e.blockedSince) > blockedFor:
+		case now.Sub(e.blockedSince) > maxBlockedTime:
 			s.handBack(e, log.blocked)
 		}
 	}
@@ -192,7 +192,7 @@ func (s *session) plan(now time.Time) (changed []*entry) {
 }
 
 // take executes a step. It returns false if the partition has left the session.
-func (s *session) take(e *entry, step mirror.Step, log *localLog) bool {
+func (s *session) applyStep(e *entry, step mirror.Step, log *localLog) bool {
 	s.todo[e] = struct{}{}
 	var err error
 	if len(step.Batches) > 0 {

@@ -53,11 +53,11 @@ func (s *session) check(ctx context.Context) error {
 		as[e.key] = &answer{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}, missing: 2}
 	}
 	if err := s.askEpochs(ctx, due, as); err != nil {
-		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.lane.broker, err)
+		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.sessionKey.broker, err)
 	}
 	for _, which := range []int64{earliest, latest} {
 		if err := s.askOffsets(ctx, due, as, which); err != nil {
-			return fmt.Errorf("ask broker %d of the source for offsets: %w", s.lane.broker, err)
+			return fmt.Errorf("ask broker %d of the source for offsets: %w", s.sessionKey.broker, err)
 		}
 	}
 	for _, e := range due {
@@ -71,7 +71,7 @@ func (s *session) checked(e *entry, a *answer) {
 		a.err = errors.New("its response is incomplete")
 	}
 	if a.err != nil {
-		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.lane.broker, a.err))
+		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.sessionKey.broker, a.err))
 		return
 	}
 	log, ok := s.logOf(e)
@@ -79,9 +79,9 @@ func (s *session) checked(e *entry, a *answer) {
 		return
 	}
 	var step mirror.Step
-	e.decide(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
-	if s.take(e, step, log) {
-		s.source.recorder.touch(e.partition)
+	e.withFollower(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
+	if s.applyStep(e, step, log) {
+		s.source.recorder.notify(e.partition)
 	}
 }
 
@@ -146,7 +146,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as answers, whic
 	return nil
 }
 
-func (s *session) broker() kmsg.Requestor { return s.client.Broker(int(s.lane.broker)) }
+func (s *session) broker() kmsg.Requestor { return s.client.Broker(int(s.sessionKey.broker)) }
 
 // byTopic groups entries by their topic, and otherwise keeps their order. That order is random, so
 // a source without fetch sessions does not serve the same partitions first each time.

@@ -56,11 +56,11 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	req := fetchRequest(s.listed(changed), set.fetchBytes(s.remote.behind))
 	req.SessionID, req.SessionEpoch = s.remote.id, s.remote.epoch
 	req.ForgottenTopics = s.forgotten()
-	var claim memory.Claim
-	defer claim.Release()
+	var reserved memory.Claim
+	defer reserved.Release()
 	if req.MaxBytes > smallFetchBytes {
 		var err error
-		if claim, err = set.o.Memory.Wait(ctx, int(req.MaxBytes)); err != nil {
+		if reserved, err = set.o.Memory.Wait(ctx, int(req.MaxBytes)); err != nil {
 			return err
 		}
 	} else if req.SessionEpoch > 0 || req.SessionID == 0 && len(changed) == 0 {
@@ -72,8 +72,8 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 		return err
 	}
 	if req.MaxBytes <= smallFetchBytes || size > int(req.MaxBytes) {
-		claim.Release()
-		claim = set.o.Memory.Force(size)
+		reserved.Release()
+		reserved = set.o.Memory.Force(size)
 	}
 	s.remote.advance(resp.SessionID)
 	s.remote.behind = size >= smallFetchBytes/2
@@ -148,7 +148,7 @@ func (namedFetch) MaxVersion() int16 { return lastNamedFetch }
 // send returns a response and the bytes of its records, which it charges to the throttle.
 func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
 	var sent kmsg.Request = req
-	if s.lane.byName {
+	if s.sessionKey.byName {
 		sent = namedFetch{req}
 	}
 	answer, err := s.broker().Request(ctx, sent)
@@ -157,7 +157,7 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("fetch from broker %d of the source: %w", s.lane.broker, err)
+		return nil, 0, fmt.Errorf("fetch from broker %d of the source: %w", s.sessionKey.broker, err)
 	}
 	size := 0
 	for _, t := range resp.Topics {
@@ -195,7 +195,7 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 		Records: p.RecordBatches, Alone: alone,
 	}
 	if err != nil && !r.OutOfRange {
-		s.handBack(e, fmt.Errorf("fetch from broker %d of the source: %w", s.lane.broker, err))
+		s.handBack(e, fmt.Errorf("fetch from broker %d of the source: %w", s.sessionKey.broker, err))
 		return
 	}
 	log, ok := s.logOf(e)
@@ -205,11 +205,11 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	now := time.Now()
 	var step mirror.Step
 	var behind bool
-	e.decide(func(f *mirror.Follower) { step, behind = f.Fetched(now, r, log), f.Behind(log.state) })
+	e.withFollower(func(f *mirror.Follower) { step, behind = f.Fetched(now, r, log), f.Behind(log.state) })
 	if r.OutOfRange { // the pause keeps a source that goes on saying so from being asked in a loop
 		step.Wait = fmt.Errorf("fetch offset %d from the source: %w", r.To.From, err)
 	}
-	if !s.take(e, step, log) {
+	if !s.applyStep(e, step, log) {
 		return
 	}
 	// After an error the copy's last batch is fetched again. That proves nothing about the next
@@ -225,7 +225,7 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	}
 	if r.Start > log.state.Start && r.Start != e.seenStart {
 		e.seenStart = r.Start
-		s.source.recorder.touch(e.partition)
+		s.source.recorder.notify(e.partition)
 	}
 }
 
@@ -245,9 +245,9 @@ func (s *session) probe(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		claim := s.source.set.o.Memory.Force(size)
+		reserved := s.source.set.o.Memory.Force(size)
 		s.handle(resp, resp.ThrottleMillis == 0 && (size > 0 || s.onSourceDisk(ctx, e)))
-		claim.Release()
+		reserved.Release()
 	}
 	return nil
 }
@@ -256,7 +256,7 @@ func (s *session) probe(ctx context.Context) error {
 // whose slowness also gives empty responses. The copy is still compacted for a while after the
 // source has changed from compaction to tiering.
 func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
-	const earliestLocal, itsVersion = -4, 8
+	const earliestLocal, firstVersionWithLocal = -4, 8
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: e.key.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{
 		{Partition: e.key.index, CurrentLeaderEpoch: e.request.SourceEpoch, Timestamp: earliestLocal},
@@ -266,5 +266,5 @@ func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
 		return false
 	}
 	p := resp.Topics[0].Partitions[0]
-	return resp.Version < itsVersion || p.ErrorCode == 0 && p.Offset <= e.request.From
+	return resp.Version < firstVersionWithLocal || p.ErrorCode == 0 && p.Offset <= e.request.From
 }

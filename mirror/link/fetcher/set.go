@@ -95,7 +95,7 @@ func (s *Set) apply(ctx context.Context, im *metadata.Image) {
 	s.rate.Store(s.settings.ThrottledRate)
 	mirrors := metadata.MirrorsOf(im)
 	for name, src := range s.mu.sources {
-		if m, ok := mirrors.Get(name); !ok || m.SourceID != src.clusterID || !maps.Equal(m.Settings, src.stored) {
+		if m, ok := mirrors.Get(name); !ok || m.SourceID != src.clusterID || !maps.Equal(m.Settings, src.rawSettings) {
 			s.stop(name)
 		}
 	}
@@ -129,7 +129,7 @@ func (s *Set) stop(name string) {
 func (s *Set) ledTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
 	for mt := range m.Topics() {
 		t, ok := im.TopicByID(mt.ID)
-		if ok && !mt.State.Ended() && slices.ContainsFunc(t.Partitions, s.copies) {
+		if ok && !mt.State.Ended() && slices.ContainsFunc(t.Partitions, s.leadsCopy) {
 			fetches := m.State != metadata.MirrorPaused && mt.State.Fetches()
 			topics = append(topics, topicView{local: t, mirrored: mt, fetches: fetches})
 		}
@@ -137,7 +137,7 @@ func (s *Set) ledTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicV
 	return topics
 }
 
-func (s *Set) copies(p metadata.Partition) bool {
+func (s *Set) leadsCopy(p metadata.Partition) bool {
 	return p.Leader == s.o.Self && p.Copying.TakesBatches()
 }
 

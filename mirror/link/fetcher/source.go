@@ -23,9 +23,9 @@ const (
 	requestTimeout = 30 * time.Second
 	// maxResponseBytes admits any batch that a source can hold: a fetch brings its first one whole.
 	maxResponseBytes = 1 << 30
-	// leastGrace is the shortest time for which a source's metadata must show a loss before it
+	// minGrace is the shortest time for which a source's metadata must show a loss before it
 	// counts.
-	leastGrace = 2 * time.Second
+	minGrace = 2 * time.Second
 )
 
 // source is one mirror on this broker. It is replaced when the mirror's settings change.
@@ -33,14 +33,14 @@ type source struct {
 	set          *Set
 	name         string
 	clusterID    string
-	stored       map[string]string // the mirror's settings
+	rawSettings  map[string]string // the mirror's settings
 	settings     config.Mirror     // its read-only fields
 	followsStart bool
 	logger       *slog.Logger
 
-	router   *router
-	recorder *recorder
-	unusable error // why there are no clients
+	router     *router
+	recorder   *recorder
+	connectErr error // why there are no clients
 	// clients has one for each of mirror.num.replica.fetchers, because a client has one connection
 	// for fetches to a broker.
 	clients []*kgo.Client
@@ -68,24 +68,24 @@ type topic struct {
 
 func newSource(set *Set, m *metadata.Mirror) *source {
 	s := &source{
-		set: set, name: m.Name, clusterID: m.SourceID, stored: m.Settings, settings: set.settings,
+		set: set, name: m.Name, clusterID: m.SourceID, rawSettings: m.Settings, settings: set.settings,
 		logger: set.o.Logger.With("mirror", m.Name),
 	}
 	s.router, s.recorder = newRouter(s), newRecorder(s)
-	if s.unusable = s.connect(); s.unusable != nil {
-		s.logger.Error("mirror cannot connect to its source", "err", s.unusable)
+	if s.connectErr = s.connect(); s.connectErr != nil {
+		s.logger.Error("mirror cannot connect to its source", "err", s.connectErr)
 	}
 	return s
 }
 
 // connect makes the clients, which dial only when they are used.
 func (s *source) connect() error {
-	filters, err := mirror.ParseSettings(s.stored)
+	filters, err := mirror.ParseSettings(s.rawSettings)
 	if err != nil {
 		return err
 	}
 	s.followsStart = filters.FollowsStart()
-	plain, err := dial.Open(s.settings.Key, s.stored)
+	plain, err := dial.Open(s.settings.Key, s.rawSettings)
 	if err != nil {
 		return err
 	}
@@ -109,8 +109,8 @@ func (s *source) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	s.set.o.Failures.Report(failing.Work{
 		Part: failing.Mirrors, Name: "mirror " + s.name, Owner: failing.Until(ctx),
-	}, s.unusable)
-	if s.unusable == nil {
+	}, s.connectErr)
+	if s.connectErr == nil {
 		s.running.Go(func() { s.router.run(ctx) })
 		s.running.Go(func() { s.recorder.run(ctx) })
 	}
@@ -126,7 +126,7 @@ func (s *source) stop() {
 }
 
 // grace is how long the source's metadata may be stale.
-func (s *source) grace() time.Duration { return max(s.settings.Refresh, leastGrace) }
+func (s *source) grace() time.Duration { return max(s.settings.Refresh, minGrace) }
 
 func (s *source) startRules(p *partition) mirror.StartRules {
 	if p.topic.view.Load().mirrored.ApplyDeletions {
@@ -165,11 +165,11 @@ func (s *source) update(views []topicView) {
 func (s *source) updatePartitionsLocked(t *topic, v *topicView) {
 	for i, meta := range v.local.Partitions {
 		index := int32(i)
-		copies := s.set.copies(meta)
+		copies := s.set.leadsCopy(meta)
 		fetches := copies && v.fetches && v.mirrored.Partition(index).Cause == 0
 		if p := t.parts[index]; p != nil {
 			if copies && p.epoch == meta.LeaderEpoch && p.fetches == fetches && !p.local.Gone() {
-				s.recorder.touch(p)
+				s.recorder.notify(p)
 				continue
 			}
 			p.end()
@@ -184,7 +184,7 @@ func (s *source) updatePartitionsLocked(t *topic, v *topicView) {
 		}
 		p := newPartition(s, t, local, meta.LeaderEpoch)
 		p.fetches, t.parts[index] = fetches, p
-		if fetches && s.unusable == nil {
+		if fetches && s.connectErr == nil {
 			s.router.inbox.put(p)
 		}
 	}
