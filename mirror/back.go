@@ -69,9 +69,9 @@ func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackReque
 	case q.Step == private.BackDone:
 		t.State = metadata.MirrorReturned
 	case q.Step != private.BackStore:
-		return t, false, badRequest("the way back has no step %q", q.Step)
+		return t, false, badRequest("`kctl mirror back` has no step %q", q.Step)
 	case len(q.Topics) != 1 || q.Next.Partition < 0 || int(q.Next.Partition) >= len(local.Partitions):
-		return t, false, badRequest("a mark is for one partition that exists")
+		return t, false, badRequest("a request that stores a mark must name one topic and an existing partition")
 	case markOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorReturning:
 		at, found := findMark(&t, q.Next.Partition)
 		t.Marks = slices.Clone(t.Marks)

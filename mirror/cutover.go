@@ -108,7 +108,7 @@ func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
 
 func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end SourceEnd, observed Look) string {
 	if !end.Known {
-		return "the source does not tell its end"
+		return "the source does not report its end offset"
 	}
 	still := s.stillFor(at, end.HighWatermark, observed)
 	p, reported := observed.Progress[at]

@@ -24,7 +24,7 @@ func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.Back
 		return private.BackState{}, err
 	}
 	if q.Step != private.BackRead && q.Step != private.BackStore {
-		s.o.Logger.Info("a mirror's way back took a step", "mirror", q.Name, "step", q.Step, "topics", len(q.Topics))
+		s.o.Logger.Info("kctl mirror back took a step", "mirror", q.Name, "step", q.Step, "topics", len(q.Topics))
 	}
 	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, nil)
 	if err != nil {

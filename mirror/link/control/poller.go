@@ -245,7 +245,7 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 		p.mu.late[t.Name] = max(before, late)
 		p.mu.Unlock()
 		if late > 0 && before == 0 {
-			p.log.Warn("the source has taken records after the cut-over, and they are not here", "topic", t.Name)
+			p.log.Warn("records were written at the source after the cut-over, and are not copied", "topic", t.Name)
 		}
 	}
 }

@@ -177,7 +177,7 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, 
 		return false, fmt.Errorf("read the settings of topics at %s: %w", s.address, err)
 	}
 	for _, t := range asked {
-		t.Problem = "the source does not tell its settings"
+		t.Problem = "the source does not report its settings"
 	}
 	for _, r := range resp.Resources {
 		t, ok := asked[r.ResourceName]

@@ -108,7 +108,7 @@ func hidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
 			return len(resp.Groups) > 0 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code, nil
 		}
 	}
-	return false, fmt.Errorf("check the right to describe groups at the source: %w", err)
+	return false, fmt.Errorf("check the permission to describe groups at the source: %w", err)
 }
 
 // checkCoordinators fails while a partition of the source's offsets has no leader: no broker lists
@@ -118,7 +118,7 @@ func checkCoordinators(ctx context.Context, source *kgo.Client) error {
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(metadata.OffsetsTopic)}}
 	resp, err := req.RequestWith(ctx, source)
 	if err != nil {
-		return fmt.Errorf("look for the coordinators at the source: %w", err)
+		return fmt.Errorf("find the group coordinators at the source: %w", err)
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -131,7 +131,7 @@ func checkCoordinators(ctx context.Context, source *kgo.Client) error {
 	return nil
 }
 
-var errNoAnswer = errors.New("the source's answer does not mention it")
+var errNoAnswer = errors.New("the source's response leaves the group out")
 
 func (q groupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups []*sourceGroup) {
 	if q.stable {

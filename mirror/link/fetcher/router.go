@@ -147,11 +147,11 @@ func (r *router) warn(now time.Time, p *partition) {
 func (r *router) assign(ctx context.Context, p *partition, to route) {
 	clients := r.source.clients
 	spread := crc32.ChecksumIEEE([]byte(p.key.topic)) + uint32(p.key.index)
-	l := sessionKey{broker: to.broker, client: int(spread % uint32(len(clients))), byName: to.id == uuid.UUID{}}
-	s := r.sessions[l]
+	k := sessionKey{broker: to.broker, client: int(spread % uint32(len(clients))), byName: to.id == uuid.UUID{}}
+	s := r.sessions[k]
 	if s == nil {
-		s = newSession(r.source, l)
-		r.sessions[l] = s
+		s = newSession(r.source, k)
+		r.sessions[k] = s
 		r.source.running.Go(func() { s.run(ctx) })
 	}
 	r.warn(time.Now(), p)

@@ -57,9 +57,9 @@ type entry struct {
 	seenStart    int64 // the source's log start that the recorder was told of
 }
 
-func newSession(s *source, l sessionKey) *session {
+func newSession(s *source, k sessionKey) *session {
 	return &session{
-		source: s, sessionKey: l, client: s.clients[l.client], inbox: newInbox(),
+		source: s, sessionKey: k, client: s.clients[k.client], inbox: newInbox(),
 		entries: map[key]*entry{}, names: map[uuid.UUID]string{}, todo: map[*entry]struct{}{},
 		starved: map[*entry]time.Time{}, remote: remoteSession{forget: map[key]uuid.UUID{}},
 	}
